@@ -20,22 +20,26 @@ impl DecisionContext<'_> {
         if self.state.plan.is_none() {
             return Some(self.offer_before_rejecting(found));
         }
-        if let Some(entry) = self
-            .unrecorded_outcome()
-            .or_else(|| Some(answer_pending_command(self.state, &self.observed.update)?.into()))
-        {
-            return Some(Decision::record(entry));
+
+        if let Some(outcome) = self.unrecorded_outcome() {
+            return Some(Decision::record(outcome));
         }
+        if let Some(answer) = answer_pending_command(self.state, &self.observed.update) {
+            return Some(Decision::record_event(answer));
+        }
+
         // An update that has nothing to undo can end, so that it can be cancelled without another worker.
         if let Decision::Record(entries) = self.run_stages(&self.gates())
             && entries.iter().any(|entry| entry.event().is_some_and(Event::ends_the_update))
         {
             return Some(Decision::Record(entries));
         }
+
         // The update would be halted with any worker.
         if matches!(self.proposal, Proposal::Halted(..)) {
             return Some(self.proposal.clone().into());
         }
+
         let remedy = "start a worker, or apply, with the AWS profile or role of the cluster's account; it takes over the \
                       update automatically";
         Some(self.unmet(None, Code::AWS_ACCOUNT_DIFFERS, found, remedy.into()))

@@ -16,53 +16,67 @@ const REPORT_VIOLATION_AFTER: Duration = Duration::from_secs(3);
 impl Update {
     /// Replaces a wait with its record if that is due, and adds the unresponsive nodes to a delay or park.
     pub(super) fn with_delay_records(&self, decision: Decision, inputs: &Inputs<'_>, now: Moment) -> Decision {
+        // A failing append takes seconds, and would delay the start of a stopped node.
+        let can_record = inputs.observed.store.away_since.is_none();
         let decision = match decision {
-            // A failing append takes seconds, and would delay the start of a stopped node.
-            Decision::Wait(waiting) if inputs.observed.store.away_since.is_none() => {
-                match self.unrecorded_outage(&waiting, inputs, now) {
-                    Some(outage) => Decision::record_event(outage),
-                    None if self.is_unrecorded_delay(&waiting, now) => {
-                        Decision::record_event(StepDelayed::from(waiting))
-                    }
-                    None if self.outlasts_the_window(&waiting, now) => Decision::record_event(UpdateParked {
-                        code: waiting.code.into(),
-                        found: format!("the update was also blocked when its window last closed: {}", waiting.detail),
-                        remedy: "fix the cause, and the update continues automatically in its window".into(),
-                    }),
-                    None if self.is_overdue(&waiting, now) => Decision::record_event(UpdateParked {
-                        code: waiting.code.into(),
-                        found: format!("the update has been waiting for over an hour: {}", waiting.detail),
-                        remedy: "fix the cause, and the update continues automatically".into(),
-                    }),
-                    None => Decision::Wait(waiting),
-                }
-            }
+            Decision::Wait(waiting) if can_record => self.record_wait_if_due(waiting, inputs, now),
             decision => decision,
         };
+
         let Decision::Record(entries) = decision else { return decision };
         let complete = |entry| self.with_unresponsive_nodes(entry, inputs.observed.watch);
         Decision::Record(entries.into_iter().map(complete).collect())
     }
 
+    fn record_wait_if_due(&self, waiting: Waiting, inputs: &Inputs<'_>, now: Moment) -> Decision {
+        if let Some(outage) = self.unrecorded_outage(&waiting, inputs, now) {
+            return Decision::record_event(outage);
+        }
+        if !waiting.delay {
+            return Decision::Wait(waiting);
+        }
+        if self.is_unrecorded_delay(&waiting, now) {
+            return Decision::record_event(StepDelayed::from(waiting));
+        }
+
+        if self.outlasts_the_window(&waiting, now) {
+            return Decision::record_event(UpdateParked {
+                code: waiting.code.into(),
+                found: format!("the update was also blocked when its window last closed: {}", waiting.detail),
+                remedy: "fix the cause, and the update continues automatically in its window".into(),
+            });
+        }
+        if self.is_overdue(&waiting, now) {
+            return Decision::record_event(UpdateParked {
+                code: waiting.code.into(),
+                found: format!("the update has been waiting for over an hour: {}", waiting.detail),
+                remedy: "fix the cause, and the update continues automatically".into(),
+            });
+        }
+        Decision::Wait(waiting)
+    }
+
     /// Whether an old delay has returned with the window. A short window would otherwise end it before it parks.
     fn outlasts_the_window(&self, waiting: &Waiting, now: Moment) -> bool {
-        let is_old = |(code, since): &(String, Moment)| code == waiting.code && now.since(*since) > DELAY_CALLS_AFTER;
+        let Some((interrupted_code, first_seen)) = &self.delays.interrupted else { return false };
+        let is_old = interrupted_code == waiting.code && now.since(*first_seen) > DELAY_CALLS_AFTER;
+
         let is_recorded = self.state.delayed.as_ref().is_some_and(|delay| delay.reason == waiting.code);
         let lasts = is_recorded && self.state.delayed_seen.is_some_and(|at| now.since(at) > SETTLE_AFTER);
-        waiting.delay && lasts && self.state.parked.is_none() && self.delays.interrupted.as_ref().is_some_and(is_old)
+
+        is_old && lasts && self.state.parked.is_none()
     }
 
     /// Whether this delay has blocked the update for [`HOLD_CALLS_AFTER`].
     fn is_overdue(&self, waiting: &Waiting, now: Moment) -> bool {
         let may_park = self.state.plan.is_some() && self.state.parked.is_none();
-        waiting.delay
-            && may_park
-            && self.delays.blocked_since(waiting).is_some_and(|at| now.since(at) > HOLD_CALLS_AFTER)
+        may_park && self.delays.blocked_since(waiting).is_some_and(|at| now.since(at) > HOLD_CALLS_AFTER)
     }
 
     fn is_unrecorded_delay(&self, waiting: &Waiting, now: Moment) -> bool {
-        let is_current = |delay: &StepDelayed| delay.reason == waiting.code && delay.node == waiting.node;
-        waiting.delay && !self.state.delayed.as_ref().is_some_and(is_current) && !self.delays.is_recent(waiting, now)
+        let is_recorded =
+            self.state.delayed.as_ref().is_some_and(|delay| delay.reason == waiting.code && delay.node == waiting.node);
+        !is_recorded && !self.delays.is_recent(waiting, now)
     }
 
     /// The record of an event store outage that has ended, unless the stream has it.
@@ -74,6 +88,7 @@ impl Update {
         if self.delays.outage_seen.is_some_and(|seen| seen >= to) {
             return None;
         }
+
         let at = |moment| (inputs.observed.wall - now.since(moment)).strftime("%H:%M:%S");
         Some(StepDelayed {
             reason: reason::STORE_AWAY.into(),

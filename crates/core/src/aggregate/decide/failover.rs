@@ -12,13 +12,19 @@ use crate::domain::ids::NodeName;
 const FAILURES_MAX: usize = 2;
 
 impl Update {
-    /// The diagnosis and what to check, once no further resignation may be made. A rollback keeps all its attempts.
+    /// The diagnosis and what to check, once no further resignation may be made.
     pub(in crate::aggregate) fn cannot_fail_over(&self) -> Option<(String, String)> {
         let failed = &self.failovers.failed;
-        if failed.len() < FAILURES_MAX || self.is_rollback() {
+        if failed.len() < FAILURES_MAX {
             return None;
         }
-        let voters: BTreeSet<String> = failed.iter().map(|e| format!("{} ({})", e.node, e.replication)).collect();
+        // A rollback keeps all its attempts.
+        if self.is_rollback() {
+            return None;
+        }
+
+        let voters: BTreeSet<String> =
+            failed.iter().map(|failure| format!("{} ({})", failure.node, failure.replication)).collect();
         let found = format!(
             "the cluster may be unable to fail over: {} resignations left the same leader and restarted a voter",
             failed.len()
@@ -37,11 +43,25 @@ impl DecisionContext<'_> {
 
     /// The failure of the last resignation, if it is not recorded yet.
     pub(super) fn failover_failure(&self) -> Option<NewEntry> {
-        let open = self.update.failovers.open.as_ref()?;
-        self.leader().filter(|(leader, own)| leader.node == open.leader && own.epoch > open.epoch)?;
-        open.followers.iter().find_map(|FollowerProcess { node, process }| {
-            let replication = self.own_entry(node).filter(|own| own.process != *process)?.replication.clone();
-            Some(FailoverFailed { node: node.clone(), replication, leader: open.leader.clone() }.into())
-        })
+        let resignation = self.update.failovers.open.as_ref()?;
+        let (leader, leader_entry) = self.leader()?;
+        let is_reelected = leader.node == resignation.leader && leader_entry.epoch > resignation.epoch;
+        if !is_reelected {
+            return None;
+        }
+
+        for FollowerProcess { node, process } in &resignation.followers {
+            if let Some(entry) = self.own_entry(node)
+                && entry.process != *process
+            {
+                let failure = FailoverFailed {
+                    node: node.clone(),
+                    replication: entry.replication.clone(),
+                    leader: resignation.leader.clone(),
+                };
+                return Some(failure.into());
+            }
+        }
+        None
     }
 }

@@ -100,7 +100,10 @@ impl Gates<'_> {
 
     /// The read that the blocking gate needs before it can decide.
     pub fn query(&self) -> Option<Query> {
-        if let Some((_, Decision::Observe(query))) = &self.blocked { Some(query.clone()) } else { None }
+        match self.blocker() {
+            Some(Decision::Observe(query)) => Some(query.clone()),
+            _ => None,
+        }
     }
 
     /// The step that the blocking gate takes instead.
@@ -114,6 +117,7 @@ impl DecisionContext<'_> {
         if let Some((node, blocked)) = self.blocked_before_the_stop() {
             return Gates { node: Some(node), blocked: Some(blocked) };
         }
+
         let node = self.selected_node().or(self.resumed_node());
         let step = if self.state.in_hand.is_none() { Selection } else { Continuation };
         Gates { node, blocked: node.and_then(|node| self.blocking_gate(step, node)) }
@@ -127,10 +131,18 @@ impl DecisionContext<'_> {
     /// The same for the current node, if the proposal leads to its first stop or its task. A further stop recovers the
     /// node, and so does the repetition of a task that has left it down.
     pub(in crate::aggregate) fn blocked_before_the_stop(&self) -> Option<(&NodeName, (GateName, Decision))> {
-        let current = self.state.in_hand.as_ref().filter(|c| c.step <= Step::Stopping && c.started_type.is_none())?;
+        let current = self.state.in_hand.as_ref()?;
+        if current.step > Step::Stopping || current.started_type.is_some() {
+            return None;
+        }
+
         let is_left_down = self.update.task.may_have_run && self.own_entry(&current.node).is_none();
-        let advances = self.proposed().iter().any(advances_the_node) && !is_left_down;
-        if advances { Some((&current.node, self.blocking_gate(Stop, &current.node)?)) } else { None }
+        if is_left_down || !self.proposed().iter().any(advances_the_node) {
+            return None;
+        }
+
+        let blocked = self.blocking_gate(Stop, &current.node)?;
+        Some((&current.node, blocked))
     }
 
     pub(super) fn is_parked_before_the_stop(&self) -> bool {
@@ -146,10 +158,13 @@ impl DecisionContext<'_> {
         let held_since = self.state.holder.as_ref().map_or(self.now, |holder| holder.seen);
         let ready_at = self.signals.next_node_ready_at.map_or(held_since, |at| at.max(held_since));
         let is_stale = !gates.reached(GateName::Capacity) && self.now.since(ready_at) > PREPARED_FOR;
+
         // `stands_still` counts only if no node is proposed, because the `windowClosed` delay is not cleared when the
         // window opens. It can stay recorded until a node is selected.
-        let is_halted = gates.node.is_none() && self.state.stands_still() || gates.is_frozen();
-        is_stale || is_halted || gates.node.is_some_and(|next| next != node)
+        let is_halted = (gates.node.is_none() && self.state.stands_still()) || gates.is_frozen();
+        let is_another_node_next = gates.node.is_some_and(|next| next != node);
+
+        is_stale || is_halted || is_another_node_next
     }
 
     /// The freeze gate. It does not block a rollback, whether of this update or of a finished one.
@@ -157,19 +172,20 @@ impl DecisionContext<'_> {
         if self.update.is_rollback() {
             return None;
         }
+
         let freeze = match &self.signals.freeze {
             None => return Some(Decision::Observe(Query::Freeze)),
             Some(Err(error)) => {
-                return Some(self.wait(
-                    None,
-                    Code::STORE_AWAY,
-                    format!("cannot read the cluster's change freeze: {error}"),
-                ));
+                let detail = format!("cannot read the cluster's change freeze: {error}");
+                return Some(self.wait(None, Code::STORE_AWAY, detail));
             }
-            Some(Ok(freeze)) => freeze.as_ref()?,
+            Some(Ok(None)) => return None,
+            Some(Ok(Some(freeze))) => freeze,
         };
+
         let waiting = self.waiting(None, Code::FROZEN, freeze.description.clone(), false);
-        if self.update.delays.freeze == Some(freeze.revision) {
+        let is_recorded = self.update.delays.freeze == Some(freeze.revision);
+        if is_recorded {
             return Some(Decision::Wait(waiting));
         }
         let fields = DelayedFields { freeze_revision: Some(freeze.revision), ..Default::default() };
@@ -181,10 +197,12 @@ impl DecisionContext<'_> {
         if !disrupts_a_node(self.state, self.proposed()) {
             return None;
         }
+
         let fresh = self.inputs.survey.filter(|(at, _)| self.now.since(*at) <= SURVEY_MAX_AGE);
         let observed = Observed { survey: fresh.map(|(_, survey)| survey), ..self.observed.clone() };
         let unanswered_for = self.inputs.survey_unanswered_for;
         let next = held_by_checks_for(self.state, &self.signals.setup.spec, &observed, unanswered_for, self.now)?;
+
         if let [Event::UpdateParked(parked)] = next.events() {
             return Some(Decision::record(parked_at(Some(GateName::Checks), parked.clone())));
         }
@@ -200,17 +218,24 @@ impl DecisionContext<'_> {
         if disrupts_a_node(self.state, self.proposed()) && !gates.is_frozen() && !awaits_credentials {
             return Some(aged);
         }
-        let current = self.state.in_hand.as_ref().filter(|current| current.step >= Step::Rejoined)?;
+
+        let current = self.state.in_hand.as_ref()?;
+        if current.step < Step::Rejoined {
+            return None;
+        }
         if self.state.goes_back() || self.state.remaining().next().is_none() {
             return None;
         }
+
         let watch = self.observed.watch;
         let is_level = watch.node(&current.node).is_some_and(|track| {
             let level = level(track, watch.samples(), self.observed.policy.max_replication_delay, self.now);
             matches!(level, Ok(()) | Err(NotCaughtUp::Confirming { .. }))
         });
+
         // Survey when the node rejoins. Survey again when it has caught up, if the first survey is old by then.
-        let rejoined = (current.step == Step::Rejoined).then_some(current.step_seen);
-        rejoined.max(is_level.then_some(aged))
+        let after_rejoining = (current.step == Step::Rejoined).then_some(current.step_seen);
+        let after_catching_up = is_level.then_some(aged);
+        after_rejoining.max(after_catching_up)
     }
 }

@@ -14,23 +14,38 @@ impl Update {
 
     /// Whether the update is at a safe point: no node needs this worker, and it has nothing left to record that only it
     /// knows.
+    ///
+    /// The worker does not wait for failing appends to succeed, because the event store may have been replaced.
     pub fn is_at_safe_point(&self, inputs: &Inputs<'_>, now: Moment) -> bool {
-        // The worker does not wait for failing appends to succeed, because the event store may have been replaced.
-        let is_back_unrecorded =
-            inputs.observed.ticket_spent && inputs.heartbeats_fail_since.is_some() || self.needs_no_start(inputs);
-        let can_record = inputs.heartbeats_fail_since.is_none_or(|since| now.since(since) < LASTING);
-        let is_down = self.node_is_out_of_service()
-            && !is_back_unrecorded
-            && !serves_unheard(&self.state, inputs.observed.watch, now);
-        !(is_down || can_record && self.awaits_own_record(inputs.signals, now))
+        if self.node_needs_this_worker(inputs, now) {
+            return false;
+        }
+
+        let cannot_record = inputs.heartbeats_fail_since.is_some_and(|since| now.since(since) >= LASTING);
+        cannot_record || !self.awaits_own_record(inputs.signals, now)
+    }
+
+    /// Whether the stream has the current node out of service, and no observation shows otherwise.
+    fn node_needs_this_worker(&self, inputs: &Inputs<'_>, now: Moment) -> bool {
+        if !self.node_is_out_of_service() {
+            return false;
+        }
+
+        let is_back_unrecorded = inputs.observed.ticket_spent && inputs.heartbeats_fail_since.is_some();
+        if is_back_unrecorded || self.needs_no_start(inputs) {
+            return false;
+        }
+        !serves_unheard(&self.state, inputs.observed.watch, now)
     }
 
     /// Whether EC2 shows that the current node needs no start, so long after the last recorded intent that no stop can
     /// still take effect.
     fn needs_no_start(&self, inputs: &Inputs<'_>) -> bool {
         let Inputs { observed, signals, .. } = inputs;
-        let seen = self.state.in_hand.as_ref().and_then(|current| observed.instances.get(&current.instance));
-        let Some((seen, failing_since)) = seen.zip(observed.appends_fail_since) else { return false };
+        let Some(current) = &self.state.in_hand else { return false };
+        let Some(seen) = observed.instances.get(&current.instance) else { return false };
+        let Some(failing_since) = observed.appends_fail_since else { return false };
+
         let is_settled = seen.times >= 2 && seen.at.since(failing_since) >= LASTING;
         is_settled
             && matches!(seen.instance.state, InstanceState::Running | InstanceState::Terminated)

@@ -49,32 +49,42 @@ impl Attempts {
 impl Update {
     /// The intents whose effects may still matter.
     pub(in crate::aggregate) fn open_intents(&self) -> impl Iterator<Item = Revision> {
-        let task = self.task.run.iter().map(|run| run.announced);
-        let scavenge = self.task.scavenge.run.iter();
-        let scavenge = scavenge.flat_map(|run| [Some(run.announced), run.stop.map(|stop| stop.announced)]).flatten();
-        let hook = self.hooks.open_attempt().map(|(announced, _)| *announced);
-        let requests = self.capacity.requests.iter().filter(|r| r.result.is_none()).map(|r| r.announced);
-        let release = self.capacity.release.map(|(announced, _)| announced);
-        let groups = self.groups.by_name.values().filter_map(|group| Some(group.open.as_ref()?.intent));
+        let task = self.task.run.as_ref().map(|run| run.announced);
+        let groups = self.groups.by_name.values().filter_map(|group| group.open.as_ref()).map(|open| open.intent);
         let election = self.canary.election.as_ref().map(|election| election.intent);
-        task.chain(groups)
+        let priority = self.canary.priority.as_ref().map(|change| change.intent);
+        let scavenge = self.task.scavenge.run.as_ref();
+        let scavenge_start = scavenge.map(|run| run.announced);
+        let scavenge_stop = scavenge.and_then(|run| run.stop).map(|stop| stop.announced);
+        let hook = self.hooks.open_attempt().map(|(announced, _)| *announced);
+        let unanswered = self.capacity.requests.iter().filter(|request| request.result.is_none());
+        let reservations = unanswered.map(|request| request.announced);
+        let release = self.capacity.release.map(|(announced, _)| announced);
+
+        task.into_iter()
+            .chain(groups)
             .chain(election)
-            .chain(self.canary.priority.as_ref().map(|change| change.intent))
-            .chain(scavenge)
+            .chain(priority)
+            .chain(scavenge_start)
+            .chain(scavenge_stop)
             .chain(hook)
-            .chain(requests)
+            .chain(reservations)
             .chain(release)
-            .map(|announced| announced.revision)
+            .map(|intent| intent.revision)
     }
 
     /// Whether this process has yet to record a hook's outcome, a scavenge's id or a recovery suspension. No other
     /// process knows them. A worker that took over now would have to wait for the hook's timeout, or would be unable to
     /// stop the scavenge.
     pub(super) fn awaits_own_record(&self, signals: &Signals, now: Moment) -> bool {
-        let hook = self.hooks.open_attempt().map(|(announced, _)| announced);
-        let scavenge = self.task.scavenge.run.as_ref().filter(|run| run.started.is_none()).map(|run| &run.announced);
-        let mut statuses = hook.into_iter().chain(scavenge).map(|intent| signals.attempts.status(intent.revision, now));
-        signals.groups.has_unrecorded() || statuses.any(|status| !matches!(status, EffectStatus::OtherProcess))
+        let is_own = |intent: &IntentRecord| {
+            !matches!(signals.attempts.status(intent.revision, now), EffectStatus::OtherProcess)
+        };
+        let awaits_hook_outcome = self.hooks.open_attempt().is_some_and(|(announced, _)| is_own(announced));
+        let awaits_scavenge_id =
+            self.task.scavenge.run.as_ref().is_some_and(|run| run.started.is_none() && is_own(&run.announced));
+
+        signals.groups.has_unrecorded() || awaits_hook_outcome || awaits_scavenge_id
     }
 
     /// The last check before a call or effect, using the latest observations. It is independent of `decide`.
@@ -85,6 +95,7 @@ impl Update {
         let Inputs { observed, signals, .. } = inputs;
         self.audit_groups(decision, signals)?;
         self.audit_election(decision, observed.watch, now)?;
+
         match decision {
             Decision::Call(action) => {
                 audit(action, &self.state, observed, now)?;
@@ -95,10 +106,13 @@ impl Update {
                 audit_task(&execution.node, execution.intent, &self.state, observed, now)
             }
             Decision::Execute(execution) => {
-                let is_mine = self.state.holder.as_ref().is_some_and(|holder| holder.incarnation == observed.me);
+                let holds_lease = self.state.holder.as_ref().is_some_and(|holder| holder.incarnation == observed.me);
                 let is_due = matches!(signals.attempts.status(execution.intent, now), EffectStatus::Due(_));
+                if holds_lease && is_due {
+                    return Ok(());
+                }
                 let found = "this worker does not hold the update's lease, or the intent is not due".to_owned();
-                if is_mine && is_due { Ok(()) } else { Err(vec![Violation { rule: "S4", found }]) }
+                Err(vec![Violation { rule: "S4", found }])
             }
             Decision::Record(_) | Decision::Observe(_) | Decision::Wait(_) | Decision::Done(_) => Ok(()),
         }
@@ -112,8 +126,12 @@ impl DecisionContext<'_> {
 
     /// The effect whose intent was just recorded.
     pub(super) fn due_effect(&self) -> Option<Execution> {
-        let task = self.due_task().or_else(|| self.due_scavenge_call()).or_else(|| self.due_election_call());
-        task.or_else(|| self.due_hook()).or_else(|| self.due_reservation()).or_else(|| self.due_release())
+        self.due_task()
+            .or_else(|| self.due_scavenge_call())
+            .or_else(|| self.due_election_call())
+            .or_else(|| self.due_hook())
+            .or_else(|| self.due_reservation())
+            .or_else(|| self.due_release())
     }
 
     /// The execution of an intent's effect, if that is due.
@@ -124,7 +142,8 @@ impl DecisionContext<'_> {
         effect: impl FnOnce() -> Option<SideEffect>,
     ) -> Option<Execution> {
         let EffectStatus::Due(deadline) = self.effect_status(intent) else { return None };
-        Some(Execution { intent: intent.revision, deadline, node: node.clone(), effect: effect()? })
+        let effect = effect()?;
+        Some(Execution { intent: intent.revision, deadline, node: node.clone(), effect })
     }
 
     /// Handles a command that was started by another process, and returns the moment by which it must have exited. If
@@ -136,6 +155,7 @@ impl DecisionContext<'_> {
     ) -> Result<Moment, jiff::Timestamp> {
         let lifetime = ACT_WINDOW + limit + KILLED_WITHIN;
         let exits = intent.seen.after(lifetime);
+
         // The wall clock can step in either direction, or differ from that of the other process.
         let age = Duration::try_from(self.observed.wall.duration_since(intent.at)).unwrap_or_default();
         match age.checked_sub(lifetime + CLOCK_ERROR_MAX) {

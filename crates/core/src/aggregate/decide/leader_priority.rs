@@ -20,13 +20,17 @@ impl DecisionContext<'_> {
     }
 
     fn low_priority_leader(&self) -> Option<LowPriorityLeader> {
-        let (leader, its) = self.leader()?;
-        let (preferred, highest) = self.responding_voters().max_by_key(|(_, own)| own.priority)?;
-        (leader.role != Role::Leader && its.priority < highest.priority).then(|| LowPriorityLeader {
+        let (leader, leader_entry) = self.leader()?;
+        let (preferred, preferred_entry) = self.responding_voters().max_by_key(|(_, entry)| entry.priority)?;
+        if leader.role == Role::Leader || leader_entry.priority >= preferred_entry.priority {
+            return None;
+        }
+
+        Some(LowPriorityLeader {
             node: leader.node.clone(),
-            priority: its.priority,
+            priority: leader_entry.priority,
             preferred: preferred.node.clone(),
-            preferred_priority: highest.priority,
+            preferred_priority: preferred_entry.priority,
             resign_url: self.resign_url(leader),
         })
     }

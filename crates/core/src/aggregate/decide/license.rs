@@ -24,16 +24,22 @@ impl DecisionContext<'_> {
     pub(super) fn licensed_members(&self, plan: &UpdatePlanned) -> Vec<NodeName> {
         let result = |node: &NodeName| Some(&self.observed.watch.node(node)?.license()?.is_valid);
         let nodes = || plan.members.iter().map(|member| &member.node);
-        let is_licensed = nodes().any(|node| result(node) == Some(&Ok(true)));
-        nodes().filter(|node| is_licensed && result(node) != Some(&Ok(false))).cloned().collect()
+
+        let is_cluster_licensed = nodes().any(|node| result(node) == Some(&Ok(true)));
+        if !is_cluster_licensed {
+            return Vec::new();
+        }
+        nodes().filter(|node| result(node) != Some(&Ok(false))).cloned().collect()
     }
 
     /// Adds the node's license to `CaughtUp`. `Err`: the query or the wait that must come first.
     pub(super) fn with_license(&self, caught_up: CaughtUp) -> Result<NewEntry, Box<Decision>> {
         let node = &caught_up.node;
-        let Some(member) = self.state.member(node).filter(|_| self.update.license.licensed.contains(node)) else {
-            return Ok(Event::from(caught_up).into());
+        let member = match self.state.member(node) {
+            Some(member) if self.update.license.licensed.contains(node) => member,
+            _ => return Ok(Event::from(caught_up).into()),
         };
+
         let poll = self.observed.watch.node(node).and_then(|track| track.license()).filter(|poll| {
             poll.process == Some(caught_up.instance_id_of_process) && self.now.since(poll.at) < POLL_INTERVAL
         });
@@ -41,6 +47,7 @@ impl DecisionContext<'_> {
             let query = Query::License { node: node.clone(), address: member.address.clone() };
             return Err(Box::new(Decision::Observe(query)));
         };
+
         let license = match poll.is_valid {
             Ok(true) => LicenseStatus::Valid,
             _ if poll.at.since(poll.first_at) < VALIDATION_TIMEOUT => {
@@ -56,10 +63,17 @@ impl DecisionContext<'_> {
     }
 
     /// The event to record after `entry`, if `entry` finishes a node that has no valid license. That event pauses the
-    /// update, because the next node would probably lose its license too. A rollback is not paused.
+    /// update, because the next node would probably lose its license too.
     pub(super) fn license_lost(&self, entry: &NewEntry) -> Option<NewEntry> {
         let Some(Event::NodeUpdated(updated)) = entry.event() else { return None };
-        let problem = self.update.license.current.as_ref()?.problem().filter(|_| !self.state.goes_back())?;
+        let checked = self.update.license.current.as_ref()?;
+        let problem = checked.problem()?;
+
+        // A rollback is not paused.
+        if self.state.goes_back() {
+            return None;
+        }
+
         let lost = ForeignChangeSeen {
             node: updated.node.clone(),
             attempt: updated.attempt,

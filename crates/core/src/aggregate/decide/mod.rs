@@ -40,26 +40,47 @@ impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
     /// special code.
     pub fn decide(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
-        let instances = without_hold_tag(self, &inputs.observed);
-        let for_lifecycle =
-            Observed { instances: instances.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
-        let refusal = self.current.refusal.as_ref();
-        let no_failover = self.cannot_fail_over().map(|(found, check)| format!("{found}; {check}"));
-        let added = AddedFacts { refusal, no_failover: no_failover.as_deref(), due_canary: self.due_canary() };
-        let proposal = propose(&self.state, &inputs.signals.setup.spec, added, &for_lifecycle, now);
-        let Inputs { observed, signals, .. } = inputs;
-        let context =
-            DecisionContext { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };
+        let proposal = self.lifecycle_proposal(inputs, now);
+        let context = DecisionContext {
+            update: self,
+            state: &self.state,
+            inputs,
+            observed: &inputs.observed,
+            signals: inputs.signals,
+            proposal: &proposal,
+            now,
+        };
         let Directive { decision, polls, needs_another_worker, is_in_wrong_account } = self.next_step(&context);
+
         let needs_another_worker = match &decision {
             Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
             // The offer stands between the retries too.
-            _ if self.state.is_holder_refused() == Some(true) => self.state.in_hand.as_ref().map(|h| h.node.clone()),
+            _ if self.state.is_holder_refused() == Some(true) => {
+                self.state.in_hand.as_ref().map(|current| current.node.clone())
+            }
             _ => needs_another_worker,
         };
+
         // A wait may become the record of a delay or an outage. These come last, because they only report.
-        let decision = self.with_outage_records(self.with_delay_records(decision, inputs, now), inputs, now);
-        Directive { decision: context.with_workloads(decision), polls, needs_another_worker, is_in_wrong_account }
+        let decision = self.with_delay_records(decision, inputs, now);
+        let decision = self.with_outage_records(decision, inputs, now);
+        let decision = context.with_workloads(decision);
+        Directive { decision, polls, needs_another_worker, is_in_wrong_account }
+    }
+
+    /// What the node lifecycle would do next, given the facts that only the aggregate knows.
+    fn lifecycle_proposal(&self, inputs: &Inputs<'_>, now: Moment) -> Proposal {
+        let instances = without_hold_tag(self, &inputs.observed);
+        let observed =
+            Observed { instances: instances.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
+
+        let no_failover = self.cannot_fail_over().map(|(found, check)| format!("{found}; {check}"));
+        let added = AddedFacts {
+            refusal: self.current.refusal.as_ref(),
+            no_failover: no_failover.as_deref(),
+            due_canary: self.due_canary(),
+        };
+        propose(&self.state, &inputs.signals.setup.spec, added, &observed, now)
     }
 
     fn next_step(&self, context: &DecisionContext<'_>) -> Directive {
@@ -75,6 +96,7 @@ impl Update {
         if self.state.plan.is_none() || self.state.end.is_some() || matches!(context.proposal, Proposal::Done(_)) {
             return without_polls(context.step_without_stages(), false);
         }
+
         // The polls depend on how far the next node gets, so the gates are evaluated before any stage.
         let gates = context.gates();
         let polls = Polls {
@@ -86,6 +108,7 @@ impl Update {
             fresh_workloads: context.needs_fresh_workloads(),
         };
         let needs_another_worker = context.node_left_drained(&gates).cloned();
+
         let decision = context.with_silence_after_command(context.run_stages(&gates));
         Directive {
             decision: context.park_if_suspension_lifted(decision),
@@ -120,8 +143,11 @@ impl DecisionContext<'_> {
         if self.observed.store.away_since.is_some() {
             return None;
         }
-        let outcome = self.hook_outcome().or_else(|| self.reservation_outcome()).or_else(|| self.failover_failure());
-        outcome.or_else(|| self.write_gap_violation()).or_else(|| self.health_change())
+        self.hook_outcome()
+            .or_else(|| self.reservation_outcome())
+            .or_else(|| self.failover_failure())
+            .or_else(|| self.write_gap_violation())
+            .or_else(|| self.health_change())
     }
 
     pub(super) fn lifecycle(&self) -> Option<UpdateContext<'_>> {
@@ -135,7 +161,10 @@ impl DecisionContext<'_> {
 
     /// The node that the lifecycle proposes to select.
     pub(super) fn selected_node(&self) -> Option<&NodeName> {
-        self.proposed().iter().find_map(|event| if let Event::NodeSelected(e) = event { Some(&e.node) } else { None })
+        self.proposed().iter().find_map(|event| match event {
+            Event::NodeSelected(selected) => Some(&selected.node),
+            _ => None,
+        })
     }
 
     /// The current node, if the lifecycle proposes to continue with it after its drain or reservation was undone.
@@ -147,11 +176,16 @@ impl DecisionContext<'_> {
     /// Whether the update is paused, outside its window or parked for a precondition, while the current node is in
     /// service with nothing outstanding. That may last for days.
     pub(super) fn waits_with_a_serving_node(&self) -> bool {
-        let is_halted =
-            matches!(self.proposal, Proposal::Halted(halt, _) if *halt == Halt::Window || self.state.paused.is_some());
-        self.state.in_hand.as_ref().is_some_and(|current| current.step < Step::Stopping)
-            && self.update.awaited_restart().is_none()
-            && (is_halted || self.is_parked_before_the_stop() || self.expired_credentials().is_some())
+        let is_before_the_stop = self.state.in_hand.as_ref().is_some_and(|current| current.step < Step::Stopping);
+        if !is_before_the_stop || self.update.awaited_restart().is_some() {
+            return false;
+        }
+
+        let is_halted = match self.proposal {
+            Proposal::Halted(halt, _) => *halt == Halt::Window || self.state.paused.is_some(),
+            _ => false,
+        };
+        is_halted || self.is_parked_before_the_stop() || self.expired_credentials().is_some()
     }
 
     pub(super) fn ends_the_node_update(&self) -> bool {
@@ -185,7 +219,8 @@ impl DecisionContext<'_> {
 
     /// The voter that reports itself as the leader in the highest epoch.
     pub(super) fn leader(&self) -> Option<(&PlannedMember, &MemberEntry)> {
-        self.responding_voters().filter(|(_, own)| own.state == NodeState::Leader).max_by_key(|(_, own)| own.epoch)
+        let leaders = self.responding_voters().filter(|(_, entry)| entry.state == NodeState::Leader);
+        leaders.max_by_key(|(_, entry)| entry.epoch)
     }
 
     /// The URL to which a POST makes this member resign.

@@ -6,21 +6,35 @@
 use super::DecisionContext;
 use crate::aggregate::signals::with_last_line;
 use crate::aggregate::{
-    AcceptedFields, Decision, Ec2Explanation, Extension, LastRun, NewEntry, NodeEstimate, Operation, Outcome,
-    PlannedFields, Refusal, ResignationFields, StopFields, TaskFields,
+    AcceptedFields, AdoptedGroup, Decision, Ec2Explanation, Extension, LastRun, NewEntry, NodeEstimate, Operation,
+    Outcome, PlannedFields, Refusal, ResignationFields, StopFields, TaskFields,
 };
+use crate::domain::data_loss::Unreviewed;
 use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::reason::{self, REPLICA_LEFT_OUT};
 use crate::domain::words::without_code;
 use crate::update::event::{
-    Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
+    Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled, UpdatePlanned,
     UpdateSuperseded,
 };
 use crate::update::lifecycle::{Proposal, ec2_message, unwanted_end};
 use crate::update::plan::{exposure, managed_nodes, seconds_per_node};
 use crate::update::state::{InHand, Step, round_ms};
 use crate::update::task::run_id;
+
+/// What the task means for the result of a node that has caught up.
+enum TaskVerdict<'a> {
+    Succeeded,
+    /// The task failed, or missed its expected effect, for this reason.
+    Failed(String),
+    /// The outcome is unknown, and the instance was stopped during the task.
+    InstanceStopped,
+    /// The outcome is unknown for any other reason.
+    Unknown {
+        last_line: Option<&'a String>,
+    },
+}
 
 impl DecisionContext<'_> {
     /// The decision before the plan, after the end, and while another worker holds the lease. Adds the extension fields
@@ -33,41 +47,57 @@ impl DecisionContext<'_> {
         if !self.proposed().iter().any(|event| matches!(event, Event::UpdatePlanned(_))) {
             return self.proposal.clone().into();
         }
-        let (hooks, earlier) = match self.earlier_data_losses() {
-            Ok(losses) => (self.configured_hooks(), losses),
+
+        let earlier = match self.earlier_data_losses() {
+            Ok(earlier) => earlier,
             Err(wait) => return *wait,
         };
         let (adopted_groups, observed_groups) = match self.adoption() {
             Ok(adoption) => adoption,
             Err(wait) => return *wait,
         };
+
         let extension = |event: &Event| match event {
             Event::UpdateAccepted(_) => Some(Extension::Accepted(AcceptedFields { spec: self.update.spec.clone() })),
             Event::UpdatePlanned(plan) => {
-                let seconds_per_node = self.observed.survey.and_then(|survey| seconds_per_node(survey, &plan.order));
-                let estimates = self.observed.survey.iter().flat_map(|survey| exposure(survey, &plan.order));
-                let estimates = estimates.map(|(node, s)| NodeEstimate { node, seconds: round_ms(s) }).collect();
-                let licensed = self.licensed_members(plan);
-                let survey = self.observed.survey.filter(|_| self.update.spec.operation.stops_the_instance());
-                let details = self.observed.watch.survey_details();
-                let managed = survey.map(|survey| managed_nodes(survey, details)).unwrap_or_default();
-                let (hooks, data_losses, data_doubts) = (hooks.clone(), earlier.losses.clone(), earlier.doubts.clone());
-                let fields = PlannedFields {
-                    hooks,
-                    seconds_per_node,
-                    estimates,
-                    managed,
-                    adopted_groups: adopted_groups.clone(),
-                    licensed,
-                    data_losses,
-                    data_doubts,
-                };
+                let fields = self.planned_fields(plan, &earlier, &adopted_groups);
                 (fields != PlannedFields::default()).then_some(Extension::Planned(fields))
             }
             _ => None,
         };
-        let entries = self.proposed().iter().map(|e| NewEntry::Released(Box::new(e.clone()), extension(e)));
+        let entries = self.proposed().iter().map(|event| NewEntry::Released(Box::new(event.clone()), extension(event)));
         Decision::Record(entries.chain(observed_groups).collect())
+    }
+
+    fn planned_fields(
+        &self,
+        plan: &UpdatePlanned,
+        earlier: &Unreviewed,
+        adopted_groups: &[AdoptedGroup],
+    ) -> PlannedFields {
+        let survey = self.observed.survey;
+        let estimates = survey
+            .iter()
+            .flat_map(|survey| exposure(survey, &plan.order))
+            .map(|(node, seconds)| NodeEstimate { node, seconds: round_ms(seconds) })
+            .collect();
+        let managed = match survey {
+            Some(survey) if self.update.spec.operation.stops_the_instance() => {
+                managed_nodes(survey, self.observed.watch.survey_details())
+            }
+            _ => Vec::new(),
+        };
+
+        PlannedFields {
+            hooks: self.configured_hooks(),
+            seconds_per_node: survey.and_then(|survey| seconds_per_node(survey, &plan.order)),
+            estimates,
+            managed,
+            adopted_groups: adopted_groups.to_vec(),
+            licensed: self.licensed_members(plan),
+            data_losses: earlier.losses.clone(),
+            data_doubts: earlier.doubts.clone(),
+        }
     }
 
     /// The lifecycle's proposal, adapted to this operation and its options.
@@ -76,10 +106,14 @@ impl DecisionContext<'_> {
             return self.during_task(waiting.clone());
         }
         let Proposal::Record(events, refusal) = self.proposal else { return self.proposal.clone().into() };
+
         // For a selection, the gates have already run the checks.
-        if let Some(blocked) = self.selected_node().is_none().then(|| self.checks()).flatten() {
+        if self.selected_node().is_none()
+            && let Some(blocked) = self.checks()
+        {
             return blocked;
         }
+
         let mut entries: Vec<NewEntry> = self.probe_measurement().into_iter().chain(self.skipped_hooks()).collect();
         for event in events {
             let entry = match self.adapt(event, refusal.as_ref()) {
@@ -102,17 +136,37 @@ impl DecisionContext<'_> {
         let Some(current) = &self.state.in_hand else {
             return Ok(self.incomplete_scavenge_end(event).unwrap_or_else(|| event.clone()).into());
         };
+
         if let Some(blocked) = self.group_blocks(current, event) {
             return Err(Box::new(blocked));
         }
-        if matches!(event, Event::NodeFailed(failed) if failed.code == REPLICA_LEFT_OUT && self.state.cancelled.is_none())
+        let leaves_out_a_replica = matches!(event, Event::NodeFailed(failed) if failed.code == REPLICA_LEFT_OUT);
+        if leaves_out_a_replica
+            && self.state.cancelled.is_none()
             && let Some(parked) = self.unreachable_replica(&current.node)
         {
             return Err(Box::new(parked));
         }
-        let task = self.update.spec.operation.task_name();
-        let end = || self.hides_unfinished_task(event).then(|| unwanted_end(self.state, self.observed, self.now))?;
-        Ok(match (end().unwrap_or_else(|| event.clone()), task) {
+
+        let event = if self.hides_unfinished_task(event)
+            && let Some(end) = unwanted_end(self.state, self.observed, self.now)
+        {
+            end
+        } else {
+            event.clone()
+        };
+        self.adapt_for_node(current, event, refusal)
+    }
+
+    /// Adds the extension fields to an event of the current node, and applies the task to it. `Err`: the step to take
+    /// instead.
+    fn adapt_for_node(
+        &self,
+        current: &InHand,
+        event: Event,
+        refusal: Option<&Refusal>,
+    ) -> Result<NewEntry, Box<Decision>> {
+        Ok(match (event, self.update.spec.operation.task_name()) {
             // Only the first stop becomes the task. A second stop is part of recovering the node.
             (Event::InstanceStopRequested(stop), Some(task)) if current.started_type.is_none() => {
                 if let Some(blocked) = self.command_is_configured(&current.node) {
@@ -122,7 +176,8 @@ impl DecisionContext<'_> {
             }
             (Event::InstanceStopRequested(stop), None) if current.started_type.is_none() => {
                 let fields = self.disk(&current.node).map(|disk| Extension::StopRequested(StopFields { disk }));
-                NewEntry::Released(Box::new(self.with_capacity(stop)?.into()), fields)
+                let stop = self.with_capacity(stop)?;
+                NewEntry::Released(Box::new(stop.into()), fields)
             }
             (Event::InstanceStartFailed(failed), _) => {
                 let explanation = self.ec2_explanation(&failed.instance, &failed.code);
@@ -157,7 +212,7 @@ impl DecisionContext<'_> {
         // An unresponsive node may respond again with the same process, which must not count as a restart.
         let last_seen = || Some(self.observed.watch.node(&node)?.last_own()?.process);
         let process = process.or_else(last_seen);
-        let (attempt, run) = (current.next_attempt(Step::Rebooting), run_id(self.observed.update, current));
+
         let terms = self.configured_terms();
         let fields = TaskFields {
             timeout_seconds: terms.map(|terms| terms.timeout_seconds),
@@ -165,7 +220,17 @@ impl DecisionContext<'_> {
             disk: self.disk(&node),
         };
         let fields = (fields != TaskFields::default()).then_some(fields);
-        let started = TaskStarted { node, attempt, instance, task: task.to_owned(), run, baseline, process, observed };
+
+        let started = TaskStarted {
+            node,
+            attempt: current.next_attempt(Step::Rebooting),
+            instance,
+            task: task.to_owned(),
+            run: run_id(self.observed.update, current),
+            baseline,
+            process,
+            observed,
+        };
         NewEntry::Released(Box::new(started.into()), fields.map(Extension::TaskStarted))
     }
 
@@ -180,9 +245,13 @@ impl DecisionContext<'_> {
 
     /// Whether this event would report a node as updated or unchanged, although its task may have run in part.
     fn hides_unfinished_task(&self, event: &Event) -> bool {
-        let claims = matches!(event, Event::NodeUpdated(_))
-            || matches!(event, Event::NodeRolledBack(rolled_back) if rolled_back.code == reason::ROLLED_BACK);
-        claims && self.last_run().is_some_and(|run| matches!(run.outcome, Outcome::Unknown | Outcome::Suspended))
+        let reports_a_result = match event {
+            Event::NodeUpdated(_) => true,
+            Event::NodeRolledBack(rolled_back) => rolled_back.code == reason::ROLLED_BACK,
+            _ => false,
+        };
+        reports_a_result
+            && self.last_run().is_some_and(|run| matches!(run.outcome, Outcome::Unknown | Outcome::Suspended))
     }
 
     /// Whether a cancelled or rolling-back update must end now, because the proposed event would hide an unfinished
@@ -209,21 +278,29 @@ impl DecisionContext<'_> {
 
     /// The result of a node that has caught up. It counts as updated only if its task is known to have succeeded.
     fn node_result(&self, task: &str, current: &InHand, updated: NodeUpdated) -> Event {
-        let (node, id) = (&current.node, self.observed.update);
+        let node = &current.node;
+        let id = self.observed.update;
         let failed = |found: String, left_in: String| {
             let found = without_code(&found);
             let remedy =
                 format!("{found}; the node is in service; fix the cause, then retry: `esdb-rollout retry {id}`");
-            let (node, observed) = (node.clone(), updated.observed.clone());
-            Event::from(NodeFailed { node, attempt: 1, code: reason::TASK_FAILED.into(), remedy, left_in, observed })
+            Event::from(NodeFailed {
+                node: node.clone(),
+                attempt: 1,
+                code: reason::TASK_FAILED.into(),
+                remedy,
+                left_in,
+                observed: updated.observed.clone(),
+            })
         };
-        let failure = match self.last_run() {
-            Some(LastRun { outcome: Outcome::Succeeded, .. }) => self.missed_effect(current),
-            Some(LastRun { outcome: Outcome::Failed, reason, output }) => {
-                Some(with_last_line(reason.as_deref().unwrap_or("no reason recorded"), output))
+
+        match self.task_verdict(current) {
+            TaskVerdict::Succeeded => updated.into(),
+            TaskVerdict::Failed(why) => {
+                failed(format!("{task} failed on {node} ({why})"), format!("in service, but {task} did not succeed"))
             }
             // The update pauses, and `resume` selects the node again.
-            _ if current.marks.contains_key(&Step::Stopped) => {
+            TaskVerdict::InstanceStopped => {
                 let NodeUpdated { node, attempt, instance_type, seconds, observed } = updated;
                 let remedy = format!(
                     "the instance was stopped during {}, whose outcome is unknown; to run it again: \
@@ -231,19 +308,27 @@ impl DecisionContext<'_> {
                     without_code(task)
                 );
                 let code = reason::FOREIGN_CHANGE.into();
-                return NodeRolledBack { node, attempt, instance_type, seconds, code, remedy, observed }.into();
+                NodeRolledBack { node, attempt, instance_type, seconds, code, remedy, observed }.into()
             }
-            unknown => {
-                let why = unknown.and_then(|run| run.output.last()).map(|why| format!(" ({why})")).unwrap_or_default();
+            TaskVerdict::Unknown { last_line } => {
+                let why = last_line.map(|why| format!(" ({why})")).unwrap_or_default();
                 let found = format!("the outcome of {task} on {node} is unknown{why}");
-                return failed(found, format!("in service, but the outcome of {task} is unknown"));
+                failed(found, format!("in service, but the outcome of {task} is unknown"))
             }
-        };
-        match failure {
-            Some(why) => {
-                failed(format!("{task} failed on {node} ({why})"), format!("in service, but {task} did not succeed"))
+        }
+    }
+
+    fn task_verdict(&self, current: &InHand) -> TaskVerdict<'_> {
+        match self.last_run() {
+            Some(LastRun { outcome: Outcome::Succeeded, .. }) => match self.missed_effect(current) {
+                Some(problem) => TaskVerdict::Failed(problem),
+                None => TaskVerdict::Succeeded,
+            },
+            Some(LastRun { outcome: Outcome::Failed, reason, output }) => {
+                TaskVerdict::Failed(with_last_line(reason.as_deref().unwrap_or("no reason recorded"), output))
             }
-            None => updated.into(),
+            _ if current.marks.contains_key(&Step::Stopped) => TaskVerdict::InstanceStopped,
+            last_run => TaskVerdict::Unknown { last_line: last_run.and_then(|run| run.output.last()) },
         }
     }
 
@@ -254,11 +339,12 @@ impl DecisionContext<'_> {
             Operation::Reboot => current.ran_on().then(|| super::reboot::not_restarted(&current.node)),
             Operation::Run(run) => {
                 let expected = run.expect_version.as_ref()?;
-                let own = self.observed.watch.node(&current.node).and_then(|track| track.last_own());
-                let found = own.and_then(|own| own.version.as_deref()).unwrap_or("an unreported version");
-                let mut parts = found.split(['.', '-']);
+                let entry = self.observed.watch.node(&current.node).and_then(|track| track.last_own());
+                let version = entry.and_then(|entry| entry.version.as_deref()).unwrap_or("an unreported version");
+
+                let mut parts = version.split(['.', '-']);
                 let is_expected = expected.split('.').all(|part| parts.next() == Some(part));
-                (!is_expected).then(|| format!("it runs {found}, but {expected} was expected"))
+                (!is_expected).then(|| format!("it runs {version}, but {expected} was expected"))
             }
             Operation::Resize | Operation::Restart | Operation::Scavenge(_) => None,
         }

@@ -40,7 +40,8 @@ impl DecisionContext<'_> {
     /// Records a delay, and parks if it lasts.
     pub(super) fn unmet(&self, gate: Option<GateName>, code: Code, found: String, remedy: String) -> Decision {
         let is_new_holder = self.state.holder.as_ref().is_some_and(|holder| self.now.since(holder.seen) <= PARKS_AFTER);
-        if self.is_parked(gate, code) || self.delayed_for(code, PARKS_AFTER) && !is_new_holder {
+        let has_lasted = self.delayed_for(code, PARKS_AFTER) && !is_new_holder;
+        if self.is_parked(gate, code) || has_lasted {
             return self.park(gate, code, found, remedy);
         }
         self.delay(None, code, found)
@@ -53,12 +54,21 @@ impl DecisionContext<'_> {
     }
 
     pub(super) fn clock(&self) -> Option<Decision> {
-        let offset = self.environment()?.clock.filter(|offset| offset.is_excessive())?;
-        let is_waived =
-            self.state.waivers.iter().any(|waiver| waiver.covers(reason::CLOCK_DIFFERS, None, self.true_time()));
-        if is_waived || self.update.is_rollback() || !is_scheduled(self.state.request.as_ref()?) {
+        let offset = self.environment()?.clock?;
+        if !offset.is_excessive() {
             return None;
         }
+
+        let is_waived =
+            self.state.waivers.iter().any(|waiver| waiver.covers(reason::CLOCK_DIFFERS, None, self.true_time()));
+        if is_waived || self.update.is_rollback() {
+            return None;
+        }
+        let request = self.state.request.as_ref()?;
+        if !is_scheduled(request) {
+            return None;
+        }
+
         let found = format!("the worker's clock is {offset}, so it cannot keep to the requested times");
         let remedy = format!(
             "{SET_THE_CLOCK}, and the update continues automatically; or cancel it: `esdb-rollout cancel {}`, and \
@@ -71,8 +81,11 @@ impl DecisionContext<'_> {
 
     /// The wall clock, corrected by its offset if that is known.
     fn true_time(&self) -> jiff::Timestamp {
-        let corrected = || self.observed.wall.checked_sub(self.environment()?.clock?.ahead).ok();
-        corrected().unwrap_or(self.observed.wall)
+        let wall = self.observed.wall;
+        match self.environment().and_then(|environment| environment.clock) {
+            Some(offset) => wall.checked_sub(offset.ahead).unwrap_or(wall),
+            None => wall,
+        }
     }
 
     pub(super) fn credentials(&self, node: &NodeName) -> Option<Decision> {
@@ -80,6 +93,7 @@ impl DecisionContext<'_> {
         if is_exempt || self.is_overridden(GateName::Credentials) {
             return None;
         }
+
         let credentials = &self.environment()?.credentials;
         let (found, remedy) = match credentials {
             CredentialsState::NoKnownEnd => return None,
@@ -88,14 +102,19 @@ impl DecisionContext<'_> {
             }
             CredentialsState::Expiring { at, remedy } | CredentialsState::Cached { at, remedy } => {
                 let needed = self.expected_time(node);
-                if Duration::try_from(at.duration_since(self.true_time())).is_ok_and(|left| left >= needed) {
+                let time_left = Duration::try_from(at.duration_since(self.true_time()));
+                if time_left.is_ok_and(|left| left >= needed) {
                     return None;
                 }
-                let (at, needed) = (at.strftime("%Y-%m-%d %H:%M:%S"), lasting(needed));
+                let at = at.strftime("%Y-%m-%d %H:%M:%S");
+                let needed = lasting(needed);
                 (format!("the AWS credentials expire at {at} UTC, and {node} may need {needed}"), remedy)
             }
         };
-        if matches!(credentials, CredentialsState::Cached { at, .. } if !self.is_replacement_overdue(*at)) {
+
+        if let CredentialsState::Cached { at, .. } = credentials
+            && !self.is_replacement_overdue(*at)
+        {
             let detail = format!("{found}; waiting for their source to replace them");
             return Some(self.delay(None, Code::CREDENTIALS_EXPIRING, detail));
         }
@@ -114,10 +133,14 @@ impl DecisionContext<'_> {
     /// proposes no step, so the gate is not asked.
     pub(super) fn expired_credentials(&self) -> Option<Decision> {
         let failing_for = self.now.since(self.observed.fleet_trouble?.since);
-        self.proposal.waiting().filter(|waiting| waiting.delay && waiting.code == reason::DESCRIBING_INSTANCES)?;
+        let waiting = self.proposal.waiting()?;
+        if !waiting.delay || waiting.code != reason::DESCRIBING_INSTANCES {
+            return None;
+        }
         if self.state.in_hand.as_ref().is_some_and(|current| current.step >= Step::Stopping) {
             return None;
         }
+
         let (found, remedy) = match &self.environment()?.credentials {
             CredentialsState::Cached { at, remedy } if self.is_replacement_overdue(*at) => {
                 (format!("the AWS credentials expired at {} UTC", at.strftime("%Y-%m-%d %H:%M:%S")), remedy)
@@ -137,6 +160,7 @@ impl DecisionContext<'_> {
         if rejected_for < PERSON_AFTER {
             return None;
         }
+
         let why = &self.observed.fleet_trouble?.why;
         let found = format!("EC2 has rejected the worker's AWS credentials for {}: {why}", lasting(rejected_for));
         let remedy = "renew the credentials in the worker's profile or role, and the update continues automatically; \
@@ -145,33 +169,54 @@ impl DecisionContext<'_> {
     }
 
     fn expected_time(&self, node: &NodeName) -> Duration {
-        let own = self.update.estimates.iter().find(|estimate| estimate.node == *node).map(|e| e.seconds);
-        crate::aggregate::fold::duration(expected_node_seconds(own.or(self.update.seconds_per_node)))
+        let estimate = self.update.estimates.iter().find(|estimate| estimate.node == *node);
+        let seconds = estimate.map(|estimate| estimate.seconds).or(self.update.seconds_per_node);
+        crate::aggregate::fold::duration(expected_node_seconds(seconds))
     }
 
     /// Each process takes its quorum from its own `ClusterSize`, so the other voters may have none without `node`.
     pub(super) fn cluster_size(&self, node: &NodeName) -> Option<Decision> {
-        self.state.member(node).filter(|member| member.role != Role::ReadOnlyReplica && !self.is_only_started(node))?;
+        let member = self.state.member(node)?;
+        if member.role == Role::ReadOnlyReplica || self.is_only_started(node) {
+            return None;
+        }
         let planned = self.state.plan.as_ref()?.voters.0;
-        let (mut due, mut unread, mut differing) = (Vec::new(), Vec::new(), Vec::new());
-        for (voter, own) in self.responding_voters().filter(|(voter, _)| voter.node != *node) {
-            let reading = self.signals.cluster_sizes.of(&voter.node, own.process);
-            match reading.filter(|r| self.now.since(r.at) < SIZE_MAX_AGE).map(|r| (r.size, r.at.since(r.first_at))) {
-                None => due.push((voter.node.clone(), voter.address.clone(), own.process)),
-                Some((None, failed_for)) if failed_for < SIZE_UNREADABLE_AFTER => unread.push(voter.node.as_str()),
-                Some((Some(Some(size)), _)) if size != planned => differing.push((voter.node.as_str(), size)),
-                Some(_) => {}
+
+        let mut due = Vec::new();
+        let mut unread = Vec::new();
+        let mut differing = Vec::new();
+        for (voter, entry) in self.responding_voters().filter(|(voter, _)| voter.node != *node) {
+            let reading = self.signals.cluster_sizes.of(&voter.node, entry.process);
+            let Some(reading) = reading.filter(|reading| self.now.since(reading.at) < SIZE_MAX_AGE) else {
+                due.push((voter.node.clone(), voter.address.clone(), entry.process));
+                continue;
+            };
+            match reading.size {
+                None if reading.at.since(reading.first_at) < SIZE_UNREADABLE_AFTER => unread.push(voter.node.as_str()),
+                Some(Some(size)) if size != planned => differing.push((voter.node.as_str(), size)),
+                _ => {}
             }
         }
+
         if !due.is_empty() {
             return Some(Decision::Observe(Query::ClusterSizes(due)));
         }
-        if differing.is_empty() {
-            let detail = format!("reading the ClusterSize of {}", unread.join(", "));
-            return (!unread.is_empty()).then(|| self.wait(Some(node), Code::SURVEYING, detail));
+        if !differing.is_empty() {
+            return Some(self.cluster_size_differs(node, planned, &differing));
         }
-        let (voters, sizes): (Vec<_>, Vec<_>) =
-            differing.iter().map(|(voter, size)| (*voter, format!("{voter} runs with ClusterSize {size}"))).unzip();
+        if !unread.is_empty() {
+            let detail = format!("reading the ClusterSize of {}", unread.join(", "));
+            return Some(self.wait(Some(node), Code::SURVEYING, detail));
+        }
+        None
+    }
+
+    /// The delay or park for the `differing` voters, each with its `ClusterSize`.
+    fn cluster_size_differs(&self, node: &NodeName, planned: u32, differing: &[(&str, u32)]) -> Decision {
+        let voters: Vec<_> = differing.iter().map(|(voter, _)| *voter).collect();
+        let sizes: Vec<_> =
+            differing.iter().map(|(voter, size)| format!("{voter} runs with ClusterSize {size}")).collect();
+
         let found = format!("{} instead of {planned}, so writes may stop without {node}", sizes.join(" and "));
         let remedy = format!(
             "set ClusterSize to {planned} in the configuration file of every node, and restart {} by hand; the update \
@@ -179,6 +224,6 @@ impl DecisionContext<'_> {
             voters.join(", then "),
             self.observed.update
         );
-        Some(self.unmet(Some(GateName::ClusterSize), Code::CLUSTER_SIZE_DIFFERS, found, remedy))
+        self.unmet(Some(GateName::ClusterSize), Code::CLUSTER_SIZE_DIFFERS, found, remedy)
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn not_restarted(node: &NodeName) -> String {
 
 impl DecisionContext<'_> {
     pub(super) fn reboot_step(&self, task: OpenTask<'_>) -> Decision {
-        let (called, accepted) = match self.effect_status(task.run.announced) {
+        let (called_at, accepted) = match self.effect_status(task.run.announced) {
             EffectStatus::Finished(at, EffectReport::Call(CallOutcome::Refused { code, message, again })) => {
                 return match again {
                     Again::Never => self.end_task(task, RunEnd::failed(code).with_output(vec![message.clone()])),
@@ -31,13 +31,15 @@ impl DecisionContext<'_> {
             }
             _ => (task.run.announced.seen, false),
         };
+
         let node = &task.current.node;
-        // A node that did not respond before may have been restarted from outside, or may only have hung.
-        let end = if self.has_restarted(task.current) && !accepted && !task.run.node_responded {
+        let has_restarted = self.has_restarted(task.current);
+        let end = if has_restarted && !accepted && !task.run.node_responded {
+            // A node that did not respond before may have been restarted from outside, or may only have hung.
             self.interrupted("it is unknown whether EC2 received the call, and the node was already unresponsive")
-        } else if self.has_restarted(task.current) {
+        } else if has_restarted {
             RunEnd::succeeded()
-        } else if self.now.since(called) < REBOOTS_WITHIN {
+        } else if self.now.since(called_at) < REBOOTS_WITHIN {
             return self.task_waits(task, if accepted { "is in progress" } else { "may be in progress" });
         } else if !accepted {
             self.interrupted("it is unknown whether EC2 received the call, and no new process has responded")

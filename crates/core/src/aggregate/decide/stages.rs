@@ -49,7 +49,7 @@ const STAGES: &[Stage] = &[
     |_, gates| gates.blocker().cloned(),
     // Park if EC2 rejects credentials that their source has not replaced, or any for two minutes. Without EC2, no step
     // reaches the gates.
-    |d, _| d.expired_credentials().filter(|_| d.state.parked.is_none()),
+    |d, _| if d.state.parked.is_none() { d.expired_credentials() } else { None },
     // Select the canary.
     |d, _| d.select_canary(),
     // Follow the reboot, command or scavenge to its end.
@@ -85,9 +85,13 @@ impl DecisionContext<'_> {
     /// The lifecycle's events for a node that is out of service.
     fn node_recovery(&self) -> Option<Decision> {
         let is_out = self.state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
-        let records = matches!(self.proposal, Proposal::Record(..));
-        let recovers = is_out && records && self.outstanding_restart().is_none() && !self.ends_the_update();
-        recovers.then(|| self.lifecycle_step())
+        if !is_out || !matches!(self.proposal, Proposal::Record(..)) {
+            return None;
+        }
+        if self.outstanding_restart().is_some() || self.ends_the_update() {
+            return None;
+        }
+        Some(self.lifecycle_step())
     }
 
     fn restart_step(&self) -> Option<Decision> {
@@ -103,8 +107,10 @@ impl DecisionContext<'_> {
 
     /// The lifecycle's events that need neither a gate nor a cleanup.
     fn lifecycle_event(&self, gates: &Gates<'_>) -> Option<Decision> {
-        let is_free = matches!(self.proposal, Proposal::Record(..)) && !self.needs_cleanups(gates);
-        is_free.then(|| self.lifecycle_step())
+        if !matches!(self.proposal, Proposal::Record(..)) || self.needs_cleanups(gates) {
+            return None;
+        }
+        Some(self.lifecycle_step())
     }
 
     /// Cleanups run side by side while the lifecycle waits. They block only the next node, a canary and the end.

@@ -13,13 +13,17 @@ impl Update {
         let is_down_for_capacity = current.step.out_of_service()
             && current.started_type.is_none()
             && current.failed_starts.iter().any(|failed| lacks_capacity(&failed.code));
-        self.successor.filter(|_| is_down_for_capacity)
+        if is_down_for_capacity { self.successor } else { None }
     }
 
     /// The type that `successor` requests for the current node, if its request is valid.
     pub fn superseding_type(&self, successor: &Update, allowed_types: &[String]) -> Option<InstanceType> {
         let request = successor.state.request.as_ref()?;
-        let is_valid = check_request_for(&successor.spec.operation, request, allowed_types).is_empty();
-        request.wanted_type(&self.state.in_hand.as_ref()?.node).filter(|_| is_valid)
+        if !check_request_for(&successor.spec.operation, request, allowed_types).is_empty() {
+            return None;
+        }
+
+        let current = self.state.in_hand.as_ref()?;
+        request.wanted_type(&current.node)
     }
 }

@@ -80,7 +80,8 @@ impl DecisionContext<'_> {
     pub(in crate::aggregate) fn open_task(&self) -> Option<OpenTask<'_>> {
         let current = self.state.in_hand.as_ref().filter(|current| current.has_a_task())?;
         let run = self.update.task.run.as_ref().filter(|run| run.ended.is_none())?;
-        Some(OpenTask { name: self.update.spec.operation.task_name()?, current, run })
+        let name = self.update.spec.operation.task_name()?;
+        Some(OpenTask { name, current, run })
     }
 
     /// The start of the task, unless the update was paused or cancelled after `TaskStarted`, or a pre-stop check has
@@ -90,7 +91,9 @@ impl DecisionContext<'_> {
             return None;
         }
         let OpenTask { current, run, .. } = self.open_task()?;
-        let (node, cluster) = (&current.node, self.lifecycle()?.cluster);
+        let node = &current.node;
+        let cluster = self.lifecycle()?.cluster;
+
         self.if_due(run.announced, node, || match &self.update.spec.operation {
             // Each run of a scavenge has an intent of its own.
             Operation::Resize | Operation::Restart | Operation::Scavenge(_) => None,
@@ -108,9 +111,11 @@ impl DecisionContext<'_> {
             return None;
         }
         let task = self.open_task()?;
+        let stopped = self.stopped_instance(task.current);
         if let Operation::Scavenge(_) = self.update.spec.operation {
-            return Some(self.scavenge_step(task, self.stopped_instance(task.current).is_some()));
+            return Some(self.scavenge_step(task, stopped.is_some()));
         }
+
         match self.effect_status(task.run.announced) {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) => {
                 return Some(self.task_waits(task, "has not started"));
@@ -119,19 +124,22 @@ impl DecisionContext<'_> {
             EffectStatus::Expired => return Some(self.end_task(task, RunEnd::not_started())),
             EffectStatus::Running | EffectStatus::Finished(..) | EffectStatus::OtherProcess => {}
         }
-        Some(match (&self.update.spec.operation, self.stopped_instance(task.current)) {
-            (Operation::Run(_), stopped) => self.command_step(task, stopped),
-            (_, Some(_)) => self.end_task(task, instance_was_stopped()),
-            (Operation::Reboot, None) => self.reboot_step(task),
-            (Operation::Resize | Operation::Restart | Operation::Scavenge(_), None) => return None,
-        })
+
+        match &self.update.spec.operation {
+            Operation::Run(_) => Some(self.command_step(task, stopped)),
+            _ if stopped.is_some() => Some(self.end_task(task, instance_was_stopped())),
+            Operation::Reboot => Some(self.reboot_step(task)),
+            Operation::Resize | Operation::Restart | Operation::Scavenge(_) => None,
+        }
     }
 
     /// The node's instance, if EC2 has twice reported it as stopping or stopped. The lifecycle starts the instance
     /// again after the task has ended.
     fn stopped_instance(&self, current: &InHand) -> Option<&InstanceSeen> {
-        let seen = self.observed.instances.get(&current.instance).filter(|seen| seen.times >= 2)?;
-        matches!(seen.instance.state, InstanceState::Stopping | InstanceState::Stopped).then_some(seen)
+        let seen = self.observed.instances.get(&current.instance)?;
+        let is_confirmed = seen.times >= 2;
+        let is_off = matches!(seen.instance.state, InstanceState::Stopping | InstanceState::Stopped);
+        (is_confirmed && is_off).then_some(seen)
     }
 
     /// A wait for the task. The wait is recorded only to replace an earlier delay that no longer applies.

@@ -13,12 +13,14 @@ impl DecisionContext<'_> {
     /// The delay that replaces an ordinary wait if the current node of a command is down. Readers cannot infer that from
     /// the step, because a node may keep serving during and after its command.
     pub(in crate::aggregate) fn silence_delay(&self) -> Option<Decision> {
-        let (Some(current), Operation::Run(run)) = (&self.state.in_hand, &self.update.spec.operation) else {
-            return None;
-        };
-        if !self.lifecycle()?.cluster.verdict_after(Threshold::LastingBesidePeers, &current.node).is_unresponsive() {
+        let current = self.state.in_hand.as_ref()?;
+        let Operation::Run(run) = &self.update.spec.operation else { return None };
+
+        let cluster = self.lifecycle()?.cluster;
+        if !cluster.verdict_after(Threshold::LastingBesidePeers, &current.node).is_unresponsive() {
             return None;
         }
+
         let when = if current.has_a_task() { "during" } else { "after" };
         Some(self.delay(None, Code::NODE_SILENT, format!("{} does not respond {when} {}", current.node, run.command)))
     }
@@ -31,7 +33,9 @@ impl DecisionContext<'_> {
 
     /// Replaces an ordinary wait for the node's return from its command with that delay.
     pub(super) fn with_silence_after_command(&self, decision: Decision) -> Decision {
-        let (Decision::Wait(waiting), Some(current)) = (&decision, &self.state.in_hand) else { return decision };
+        let Decision::Wait(waiting) = &decision else { return decision };
+        let Some(current) = &self.state.in_hand else { return decision };
+
         let follows_the_task = current.step == Step::Started && !current.marks.contains_key(&Step::Starting);
         let is_ordinary = follows_the_task && !waiting.delay && self.state.parked.is_none();
         if is_ordinary { self.silence_delay().unwrap_or(decision) } else { decision }
@@ -46,8 +50,11 @@ impl Update {
         let current = self.state.in_hand.as_ref().map(|current| &current.node);
         let silent = watch.nodes().filter(|(node, track)| track.silent_since.is_some() && Some(*node) != current);
         let unresponsive: Vec<NodeName> = silent.map(|(node, _)| node.clone()).collect();
+        if unresponsive.is_empty() {
+            return NewEntry::Released(event, extension);
+        }
+
         let extension = match (&*event, extension) {
-            (_, extension) if unresponsive.is_empty() => extension,
             (_, Some(Extension::Delayed(fields))) => Some(Extension::Delayed(DelayedFields { unresponsive, ..fields })),
             (Event::StepDelayed(_), None) => {
                 Some(Extension::Delayed(DelayedFields { unresponsive, ..Default::default() }))
