@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Recent, RecentUpdate};
+use super::{Recent, RecentUpdate, requests_type};
 use crate::aggregate::Spec;
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::update::event::{OnFailure, UpdateRequested};
@@ -27,12 +27,11 @@ impl RecentUpdate<'_> {
         if !self.is_resize() || matches!(state.end, None | Some(End::Superseded(_))) {
             return None;
         }
-        let is_automatic = state.rolls_back() && state.on_failure() == OnFailure::RollBackAll;
-        match self.undoes() {
-            _ if state.rollback.is_some() => Some(self.id),
-            None if is_automatic => Some(self.id),
-            undone => undone,
-        }
+
+        let is_requested = state.rollback.is_some();
+        let is_automatic =
+            self.undoes().is_none() && state.rolls_back() && state.on_failure() == OnFailure::RollBackAll;
+        if is_requested || is_automatic { Some(self.id) } else { self.undoes() }
     }
 }
 
@@ -51,7 +50,8 @@ impl<'a> Recent<'a> {
 
     /// The nodes that an ended rollback has left, unless a later resize has decided on their types.
     pub fn kept_after(self, rollback: RecentUpdate<'a>) -> Option<KeptNodes> {
-        let resize = self.get(rollback.ended_rollback_of()?)?;
+        let resize_id = rollback.ended_rollback_of()?;
+        let resize = self.get(resize_id)?;
         if self.after(rollback).any(|later| later.is_resize() && later.state().plan.is_some()) {
             return None;
         }
@@ -74,18 +74,22 @@ impl<'a> Recent<'a> {
     fn kept_nodes(self, resize: RecentUpdate<'a>, types: BTreeMap<&NodeName, &InstanceType>) -> Option<KeptNodes> {
         let request = resize.state().request.as_ref()?;
         let stages = self.stages(resize, request);
+
         let mut kept = Vec::new();
         let mut targets = Vec::new();
-        for (node, has) in types {
-            if stages.iter().any(|stage| requests(stage, node, has))
-                && let Some(previous) = previous_type(&stages, node).filter(|previous| *previous != has)
+        for (node, current_type) in types {
+            if stages.iter().any(|stage| requests(stage, node, current_type))
+                && let Some(previous) = previous_type(&stages, node)
+                && previous != current_type
             {
-                kept.push((node.clone(), has.clone()));
+                kept.push((node.clone(), current_type.clone()));
                 targets.push((node.clone(), previous.clone()));
             }
         }
+
+        let target = wanted_text(&targets)?;
         let request = UpdateRequested {
-            target_instance_type: Some(wanted_text(&targets)?),
+            target_instance_type: Some(target),
             nodes: Some(targets.into_iter().map(|(node, _)| node).collect()),
             fallback_types: None,
             window: None,
@@ -117,8 +121,7 @@ impl<'a> Recent<'a> {
 
 /// Whether a type is the node's target in a resize, or a fallback.
 fn requests(resize: &State, node: &NodeName, instance_type: &InstanceType) -> bool {
-    let Some(request) = &resize.request else { return false };
-    request.wanted_type(node).iter().chain(request.fallback_types.iter().flatten()).any(|of| of == instance_type)
+    resize.request.as_ref().is_some_and(|request| requests_type(request, node, instance_type))
 }
 
 /// The type that a node had before the first of `stages`. If it was selected but never needed a change, the type that

@@ -18,7 +18,7 @@ pub use self::kept_nodes::KeptNodes;
 pub use self::overwrite::overwrite;
 pub use self::recent::{Recent, RecentUpdate};
 pub use self::request::FollowUp;
-use crate::domain::ids::UpdateId;
+use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::update::event::{
     CancelRequested, Event, Reason, ResumeRequested, RetryRequested, RollbackRequested, UpdateRequested,
 };
@@ -96,6 +96,7 @@ pub fn resolve(instruction: &Instruction, recent: Recent<'_>, now: Timestamp) ->
         Verb::Rollback { of: None, .. } => select(recent)?,
     };
     let subject = recent.get(id).ok_or(Candidates(Vec::new()))?;
+
     let meaning = match instruction.verb {
         Verb::Retry(_) => retry(instruction, subject, recent, now),
         Verb::Rollback { of, in_window } => {
@@ -103,9 +104,19 @@ pub fn resolve(instruction: &Instruction, recent: Recent<'_>, now: Timestamp) ->
         }
     };
     let meaning = meaning.unwrap_or_else(Meaning::Refuse);
-    let only_cancels = matches!((instruction.verb, &meaning), (Verb::Rollback { of: None, .. }, Meaning::Append(_)))
-        && (!subject.is_resize() || is_scheduled(subject, now) && recent.undoable_resize().is_some());
+
+    let appends_without_an_id =
+        matches!(instruction.verb, Verb::Rollback { of: None, .. }) && matches!(meaning, Meaning::Append(_));
+    let only_cancels = appends_without_an_id && may_mean_an_ended_resize(subject, recent, now);
     Ok(Resolution { subject: id, meaning, is_guess, only_cancels })
+}
+
+/// Whether a rollback without an id may be meant for an ended resize, rather than for the unfinished `subject`.
+fn may_mean_an_ended_resize(subject: RecentUpdate<'_>, recent: Recent<'_>, now: Timestamp) -> bool {
+    if !subject.is_resize() {
+        return true;
+    }
+    is_scheduled(subject, now) && recent.undoable_resize().is_some()
 }
 
 /// Whether an update waits for its start time or its first window.
@@ -145,20 +156,25 @@ fn retry(
         let Instruction { by, why, .. } = instruction.clone();
         return Ok(Meaning::Append(RetryRequested { answers, check: None, node: None, until: None, by, why }.into()));
     }
+
     let follow_up = FollowUp::retry(subject, instruction, now)?;
-    let not_before = follow_up.request.not_before;
-    let repeats_it = |other: &RecentUpdate<'_>| {
-        let Some(request) = &other.state().request else { return false };
-        other.state().cancelled.is_none()
-            && !other.state().rolls_back()
-            && *other.update.spec() == follow_up.spec
-            && request.not_before <= not_before.or(Some(now))
-            && UpdateRequested { not_before, ..request.comparable() } == follow_up.request.comparable()
-    };
-    match recent.under_way().find(repeats_it) {
+    match recent.under_way().find(|other| already_does(*other, &follow_up, now)) {
         Some(existing) => Ok(Meaning::Continue { update: existing.id, resume: None }),
         None => submit(follow_up, subject, recent),
     }
+}
+
+/// Whether an unfinished update does what `follow_up` requests, and starts no later.
+fn already_does(existing: RecentUpdate<'_>, follow_up: &FollowUp, now: Timestamp) -> bool {
+    let state = existing.state();
+    let Some(request) = &state.request else { return false };
+    if state.cancelled.is_some() || state.rolls_back() || *existing.update.spec() != follow_up.spec {
+        return false;
+    }
+
+    let not_before = follow_up.request.not_before;
+    let starts_in_time = request.not_before.is_none_or(|start| start <= not_before.unwrap_or(now));
+    starts_in_time && UpdateRequested { not_before, ..request.comparable() } == follow_up.request.comparable()
 }
 
 fn submit(follow_up: FollowUp, subject: RecentUpdate<'_>, recent: Recent<'_>) -> Result<Meaning, Refusal> {
@@ -185,6 +201,7 @@ impl Rollback<'_> {
         if let Some(undo) = undo {
             return self.with_undo(undo);
         }
+
         if !self.subject.has_ended() {
             return self.of_unfinished();
         }
@@ -211,19 +228,23 @@ impl Rollback<'_> {
     }
 
     fn new_undo(&self) -> Result<Meaning, Refusal> {
-        submit(FollowUp::undo(self.subject, self.in_window, self.instruction)?, self.subject, self.recent)
+        let follow_up = FollowUp::undo(self.subject, self.in_window, self.instruction)?;
+        submit(follow_up, self.subject, self.recent)
     }
 
     fn with_undo(&self, undo: RecentUpdate<'_>) -> Result<Meaning, Refusal> {
         let state = undo.state();
-        if state.cancelled.is_some() || state.rolls_back() || state.failure.is_some() && !state.held() {
+        let ends_as_failed = state.failure.is_some() && !state.held();
+        if state.cancelled.is_some() || state.rolls_back() || ends_as_failed {
             return Err(Refusal::UndoIsEnding(undo.id));
         }
+
         let window = state.request.as_ref().and_then(|request| request.window.as_ref());
         let is_closed = window.is_some_and(|window| !window::is_open(window, self.now));
         let needs_a_response = state.retryable_revision().is_some() || state.awaited.is_some();
         if is_closed && !self.in_window && !needs_a_response {
-            return submit(FollowUp::immediate(undo, self.instruction)?, self.subject, self.recent);
+            let follow_up = FollowUp::immediate(undo, self.instruction)?;
+            return submit(follow_up, self.subject, self.recent);
         }
         Ok(self.continuation(undo))
     }
@@ -237,4 +258,10 @@ impl Rollback<'_> {
 
 fn is_completed(update: RecentUpdate<'_>) -> bool {
     matches!(update.state().end, Some(End::Completed(_)))
+}
+
+/// Whether a type is the node's target in a request, or a fallback.
+fn requests_type(request: &UpdateRequested, node: &NodeName, instance_type: &InstanceType) -> bool {
+    let is_target = request.wanted_type(node).as_ref() == Some(instance_type);
+    is_target || request.fallback_types.iter().flatten().any(|fallback| fallback == instance_type)
 }

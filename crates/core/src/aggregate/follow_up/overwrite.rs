@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Recent, RecentUpdate};
+use super::{Recent, RecentUpdate, requests_type};
 use crate::aggregate::Spec;
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::reason::Code;
@@ -33,21 +33,23 @@ fn overwritten(earlier: &State, request: &UpdateRequested, later: &[RecentUpdate
     let mut latest = BTreeMap::new();
     for resize in later {
         let state = resize.state();
-        for node in state.results.keys().filter(|node| state.request.as_ref().is_some_and(|r| resizes(r, node))) {
+        let Some(later_request) = &state.request else { continue };
+        for node in state.results.keys().filter(|node| resizes(later_request, node)) {
             latest.insert(node, resize);
         }
     }
+
     let mut changes: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for (node, resize) in latest.into_iter().filter(|(node, _)| resizes(request, node)) {
+        let Some(current_type) = type_left(resize.state(), node) else { continue };
         // An update without a plan left the type that the next resize found.
-        let found_next = || later.iter().find_map(|next| Some(&next.state().member(node)?.old_type));
-        let left = type_left(earlier, node).or_else(found_next);
-        let target = request.wanted_type(node);
-        let mut own = left.into_iter().chain(&target).chain(request.fallback_types.iter().flatten());
-        if let Some(current) = type_left(resize.state(), node).filter(|current| !own.any(|own| own == *current)) {
-            changes.entry((resize.id, current)).or_default().push(node.as_str());
+        let found_next = || later.iter().find_map(|next| next.state().member(node)).map(|member| &member.old_type);
+        let left_by_earlier = type_left(earlier, node).or_else(found_next);
+        if left_by_earlier != Some(current_type) && !requests_type(request, node, current_type) {
+            changes.entry((resize.id, current_type)).or_default().push(node.as_str());
         }
     }
+
     changes
         .iter()
         .map(|((update, left), nodes)| format!("update {update} left {} as {left}", nodes.join(", ")))
@@ -59,5 +61,5 @@ fn resizes(request: &UpdateRequested, node: &NodeName) -> bool {
 }
 
 fn type_left<'a>(state: &'a State, node: &NodeName) -> Option<&'a InstanceType> {
-    Some(state.recorded_type(state.member(node)?))
+    state.member(node).map(|member| state.recorded_type(member))
 }

@@ -38,7 +38,8 @@ impl<'a> RecentUpdate<'a> {
     /// A request that was cancelled before a worker picked it up counts as ended, because no worker may ever record that.
     pub fn has_ended(self) -> bool {
         let state = self.state();
-        state.end.is_some() || state.holder.is_none() && state.cancelled.is_some()
+        let is_withdrawn = state.holder.is_none() && state.cancelled.is_some();
+        state.end.is_some() || is_withdrawn
     }
 
     /// Whether it is a resize that was not rejected, or an undo that has a plan.
@@ -115,7 +116,8 @@ impl<'a> Recent<'a> {
 
     /// The latest resize that has ended, unless it has left nothing to roll back.
     pub fn undoable_resize(self) -> Option<RecentUpdate<'a>> {
-        let resize = self.get(self.latest_resize()?.original())?;
+        let latest = self.latest_resize()?;
+        let resize = self.get(latest.original())?;
         (resize.left_a_node_changed() && !self.is_rolled_back(resize)).then_some(resize)
     }
 

@@ -8,6 +8,7 @@ use super::{Instruction, RecentUpdate, Refusal, is_completed};
 use crate::aggregate::{Operation, Spec};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::update::event::{ResumedNode, UpdateRequested};
+use crate::update::state::State;
 use crate::update::strategy::wanted_text;
 
 /// A request that retries or undoes an earlier update. It keeps that update's operation and options, but not its
@@ -33,24 +34,16 @@ impl FollowUp {
         if is_completed(ended) {
             return Err(Refusal::Completed);
         }
+
         let not_before = if spec.rolls_back.is_none() { request.not_before.filter(|at| *at > now) } else { None };
         let mut request =
             UpdateRequested { not_before, ..inherited(request, instruction, format!("retry of {}", ended.id)) };
+
         let mut resumes = request.resumes.take().unwrap_or_default();
         // After a resize, a node's instance type shows that it is done. Other operations leave no visible trace, so the
         // request lists the finished nodes.
         if spec.operation != Operation::Resize {
-            for node in state.results.keys().filter(|node| state.is_finished(node)) {
-                match resumes.iter_mut().find(|resumed| resumed.node == *node) {
-                    Some(resumed) => resumed.done = true,
-                    None => resumes.push(ResumedNode {
-                        node: node.clone(),
-                        done: true,
-                        original_priority: None,
-                        spent_seconds: None,
-                    }),
-                }
-            }
+            mark_finished_nodes(&mut resumes, state);
             // Older requests could list fallback types for operations that never use them.
             request.fallback_types = None;
         }
@@ -58,6 +51,7 @@ impl FollowUp {
         if !resumes.is_empty() && !matches!(spec.operation, Operation::Scavenge(_)) {
             request.resumes = Some(resumes);
         }
+
         Ok(Self { request, spec, withdraws: None })
     }
 
@@ -70,24 +64,18 @@ impl FollowUp {
             return Err(Refusal::Irreversible);
         }
         let original = state.request.as_ref().ok_or(Refusal::NothingChanged)?;
-        let window = if in_window { Some(original.window.clone().ok_or(Refusal::NoWindow)?) } else { None };
-        let is_running = state.end.is_none();
-        let mut changed: BTreeSet<&NodeName> = state.left_changed().collect();
-        if is_running {
-            changed.extend(state.in_hand.iter().map(|current| &current.node));
+        if in_window && original.window.is_none() {
+            return Err(Refusal::NoWindow);
         }
-        if is_running && !changed.is_empty() {
-            // More nodes may be resized before the update ends, so include them all. The undo skips unchanged nodes.
-            changed.extend(state.remaining());
-        }
-        let previous_type = |node| Some((NodeName::clone(node), state.member(node)?.old_type.clone()));
-        let types: Vec<(NodeName, InstanceType)> = changed.into_iter().filter_map(previous_type).collect();
+        let types = previous_types(state);
+        let target = wanted_text(&types).ok_or(Refusal::NothingChanged)?;
+
         let request = UpdateRequested {
-            target_instance_type: Some(wanted_text(&types).ok_or(Refusal::NothingChanged)?),
+            target_instance_type: Some(target),
             nodes: Some(types.into_iter().map(|(node, _)| node).collect()),
             fallback_types: None,
-            window,
-            supersedes: is_running.then_some(resize.id),
+            window: if in_window { original.window.clone() } else { None },
+            supersedes: state.end.is_none().then_some(resize.id),
             resumes: None,
             ..inherited(original, instruction, format!("rollback of {}", resize.id))
         };
@@ -107,6 +95,40 @@ impl FollowUp {
         };
         Ok(Self { request, spec: undo.update.spec().clone(), withdraws: (!is_picked_up).then_some(undo.id) })
     }
+}
+
+/// Marks each node that the update has finished as done, and adds it to `resumes` if it is missing.
+fn mark_finished_nodes(resumes: &mut Vec<ResumedNode>, state: &State) {
+    for node in state.results.keys().filter(|node| state.is_finished(node)) {
+        match resumes.iter_mut().find(|resumed| resumed.node == *node) {
+            Some(resumed) => resumed.done = true,
+            None => resumes.push(ResumedNode {
+                node: node.clone(),
+                done: true,
+                original_priority: None,
+                spent_seconds: None,
+            }),
+        }
+    }
+}
+
+/// The nodes that an undo of `resize` selects, each with its type before the resize.
+fn previous_types(resize: &State) -> Vec<(NodeName, InstanceType)> {
+    let mut changed: BTreeSet<&NodeName> = resize.left_changed().collect();
+    if resize.end.is_none() {
+        if let Some(current) = &resize.in_hand {
+            changed.insert(&current.node);
+        }
+        if !changed.is_empty() {
+            // More nodes may be resized before the update ends, so include them all. The undo skips unchanged nodes.
+            changed.extend(resize.remaining());
+        }
+    }
+
+    changed
+        .into_iter()
+        .filter_map(|node| resize.member(node).map(|member| (node.clone(), member.old_type.clone())))
+        .collect()
 }
 
 /// The options that every follow-up keeps.
