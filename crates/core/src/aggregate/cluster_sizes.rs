@@ -21,8 +21,11 @@ pub(super) struct SizeReading {
 impl ClusterSizes {
     /// Records a query of `process`. A failed one, `None`, keeps the earlier result, because only a restart changes it.
     pub fn observe(&mut self, node: NodeName, process: ProcessId, at: Moment, size: Option<Option<u32>>) {
-        let (first_at, known) = self.of(&node, process).map_or((at, None), |earlier| (earlier.first_at, earlier.size));
-        self.0.insert(node, SizeReading { process, first_at, at, size: size.or(known) });
+        let reading = match self.of(&node, process) {
+            Some(earlier) => SizeReading { process, first_at: earlier.first_at, at, size: size.or(earlier.size) },
+            None => SizeReading { process, first_at: at, at, size },
+        };
+        self.0.insert(node, reading);
     }
 
     pub(super) fn of(&self, node: &NodeName, process: ProcessId) -> Option<&SizeReading> {

@@ -93,8 +93,10 @@ impl Update {
 
     /// The current node, while a worker must return it to service.
     pub fn node_out_of_service(&self) -> Option<&NodeName> {
-        let is_out = self.node_is_out_of_service() && self.state.end.is_none();
-        self.state.in_hand.as_ref().filter(|_| is_out).map(|current| &current.node)
+        if !self.node_is_out_of_service() || self.state.end.is_some() {
+            return None;
+        }
+        self.state.in_hand.as_ref().map(|current| &current.node)
     }
 
     /// Sets the node whose restarts `watch` attributes to this update.
@@ -108,32 +110,48 @@ impl<'a> CurrentNode<'a> {
     /// The current node of `state`. `update` has no events if `state` was read from a projection.
     pub fn of(state: &'a State, update: &Update) -> Option<Self> {
         let current = state.in_hand.as_ref()?;
-        let (activity, operation) = (Activity::of(current), &update.spec.operation);
-        let is_silent = state.delayed.as_ref().is_some_and(|delay| means_down(&delay.reason))
-            || state.parked.as_ref().is_some_and(|parked| means_down(&parked.code));
-        let projected = state.last_at.filter(|_| update.state.last.is_none());
-        let silent_since = update.silence.since().or(projected).filter(|_| is_silent);
-        let keeps_serving = operation.leaves_the_node_serving() && !current.marks.contains_key(&Step::Stopped);
+        let activity = Activity::of(current);
+        let silent_since = silent_since(state, update);
+
+        let keeps_serving =
+            update.spec.operation.leaves_the_node_serving() && !current.marks.contains_key(&Step::Stopped);
+        let may_be_down = activity.is_under_way() && !keeps_serving;
         Some(Self {
             node: &current.node,
             instance: &current.instance,
             activity,
             service: service(state, update, current, silent_since.is_some()),
-            is_restart_expected: update.awaited_restart().is_some() || activity.is_under_way() && !keeps_serving,
+            is_restart_expected: update.awaited_restart().is_some() || may_be_down,
             silent_since,
         })
     }
 }
 
+/// When the worker recorded that the current node does not respond, if the current delay or park still says so.
+fn silent_since(state: &State, update: &Update) -> Option<Timestamp> {
+    let is_silent = state.delayed.as_ref().is_some_and(|delay| means_down(&delay.reason))
+        || state.parked.as_ref().is_some_and(|parked| means_down(&parked.code));
+    if !is_silent {
+        return None;
+    }
+
+    let is_projected = update.state.last.is_none();
+    match update.silence.since() {
+        None if is_projected => state.last_at,
+        since => since,
+    }
+}
+
 fn service(state: &State, update: &Update, current: &InHand, is_silent: bool) -> Service {
-    let own_delay = state.delayed.as_ref().filter(|delay| delay.node.as_ref() == Some(&current.node));
-    let is_unreachable = own_delay.is_some_and(|delay| delay.reason == reason::TLS_FAILED)
+    let node_delay = state.delayed.as_ref().filter(|delay| delay.node.as_ref() == Some(&current.node));
+    let is_unreachable = node_delay.is_some_and(|delay| delay.reason == reason::TLS_FAILED)
         || state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
     let has_failed =
         !update.task_is_running() && update.last_run(&current.node).is_some_and(|run| run.outcome == Outcome::Failed);
     let is_rebooted = update.spec.operation == Operation::Reboot && !has_failed;
     // An interrupted command may restart the node before it is run again.
     let awaits_restart = update.awaited_restart().is_some();
+
     match Activity::of(current) {
         Activity::Preparing | Activity::Finishing if !awaits_restart => Service::Up,
         Activity::Preparing | Activity::Finishing if is_silent => Service::Down,

@@ -14,9 +14,12 @@ impl Warning {
 impl Update {
     /// The node whose priority may still be changed, and its original priority.
     pub(super) fn changed_priority(&self) -> Option<(NodeName, i32)> {
-        let lowered =
-            self.state.in_hand.as_ref().and_then(|current| Some((current.node.clone(), current.lowered?.original)));
-        lowered.or_else(|| self.canary.priority.as_ref().map(|change| (change.node.clone(), change.original)))
+        if let Some(current) = &self.state.in_hand
+            && let Some(lowered) = current.lowered
+        {
+            return Some((current.node.clone(), lowered.original));
+        }
+        self.canary.priority.as_ref().map(|change| (change.node.clone(), change.original))
     }
 
     /// Adds the warnings of a final event. `changed_priority` is from before that event, which clears the current node.

@@ -402,8 +402,11 @@ impl NewEntry {
 
     /// The entry for a proposed event. A `ForeignChangeSeen` gets the proposal's refusal.
     pub(super) fn with_refusal(event: Event, refusal: Option<&Refusal>) -> Self {
-        let refusal = refusal.filter(|_| matches!(event, Event::ForeignChangeSeen(_)));
-        Self::Released(Box::new(event), refusal.cloned().map(Extension::Refused))
+        let extension = match event {
+            Event::ForeignChangeSeen(_) => refusal.cloned().map(Extension::Refused),
+            _ => None,
+        };
+        Self::Released(Box::new(event), extension)
     }
 
     /// The stored event type.

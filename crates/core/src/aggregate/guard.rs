@@ -16,15 +16,17 @@ use crate::update::state::{Body, Recorded};
 ///
 /// `history` may be a node's outdated copy. Each tag has a unique value, so an earlier removal never matches it.
 pub fn has_leftover_tag(instance: &Instance, history: &[Recorded]) -> bool {
-    let is_removal = |recorded: &Recorded| {
-        let Body::Event(event) = &recorded.body else { return None };
+    for recorded in history.iter().rev() {
+        let Body::Event(event) = &recorded.body else { continue };
         match &**event {
-            Event::TagRequested(e) if e.instance == instance.id => Some(e.remove && instance.fence() == Some(&e.value)),
-            Event::InstanceStopRequested(e) if e.instance == instance.id => Some(false),
-            _ => None,
+            Event::TagRequested(tag) if tag.instance == instance.id => {
+                return tag.remove && instance.fence() == Some(&tag.value);
+            }
+            Event::InstanceStopRequested(stop) if stop.instance == instance.id => return false,
+            _ => {}
         }
-    };
-    history.iter().rev().find_map(is_removal) == Some(true)
+    }
+    false
 }
 
 /// The tagged instances that are stopped, and when EC2 first reported each as stopped.
@@ -49,7 +51,9 @@ impl StoppedInstances {
             self.0.remove(&instance.id);
             return false;
         }
-        let stopped_for = now.since(*self.0.entry(instance.id.clone()).or_insert(now));
+
+        let stopped_since = *self.0.entry(instance.id.clone()).or_insert(now);
+        let stopped_for = now.since(stopped_since);
         let is_fresh = now.since(asked) <= EC2_CALL_TIMEOUT;
         let is_due = is_fresh && stopped_for.min(writes_fail_for) >= TICKET_AFTER_REPLACEMENT;
         if is_due {

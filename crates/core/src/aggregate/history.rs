@@ -25,9 +25,14 @@ impl History {
         if entry.recorded.revision < self.next_revision() {
             return;
         }
+
         self.update.evolve(&entry);
-        self.extensions.extend(entry.extension.map(|extension| (entry.recorded.revision, extension)));
-        self.workloads.extend(entry.workloads.map(|workloads| (entry.recorded.revision, workloads)));
+        if let Some(extension) = entry.extension {
+            self.extensions.insert(entry.recorded.revision, extension);
+        }
+        if let Some(workloads) = entry.workloads {
+            self.workloads.insert(entry.recorded.revision, workloads);
+        }
         self.recorded.push(entry.recorded);
     }
 
@@ -90,7 +95,9 @@ pub fn describe_foreign_change(change: &ForeignChangeSeen, extension: Option<&Ex
 
 impl Extend<Entry> for History {
     fn extend<I: IntoIterator<Item = Entry>>(&mut self, entries: I) {
-        entries.into_iter().for_each(|entry| self.push(entry));
+        for entry in entries {
+            self.push(entry);
+        }
     }
 }
 

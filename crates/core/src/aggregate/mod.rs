@@ -117,16 +117,20 @@ impl Update {
         if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
             return;
         }
+
         let changed_priority = self.changed_priority();
         if let Some(spec) = spec {
-            (self.spec, self.unused_fields) = (spec.clone(), unused_fields.clone());
+            self.spec = spec.clone();
+            self.unused_fields = unused_fields.clone();
         }
+
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         let folded = fold::Folded { recorded, event, extension: extension.as_ref() };
         let is_applied = fold::evolve_lifecycle(&mut self.state, folded);
+        let retried = self.overrides.retried_gate(folded, &self.state);
+
         // Capacity must be released, groups resumed, and measurements and data losses kept even if the history is
         // illegal.
-        let retried = self.overrides.retried_gate(folded, &self.state);
         if let Some(Event::CancelRequested(cancel)) = event {
             self.successor = cancel.superseded_by.or(self.successor);
         }
@@ -142,25 +146,29 @@ impl Update {
         self.silence.evolve(folded);
         self.workloads.evolve(folded, workloads.as_ref());
         self.outages.evolve(folded, &self.state);
-        if is_applied {
-            if let Some(Extension::Planned(planned)) = extension {
-                self.seconds_per_node = planned.seconds_per_node;
-                self.estimates.clone_from(&planned.estimates);
-                self.managed.clone_from(&planned.managed);
-            }
-            self.current.evolve(folded, &self.state);
-            self.task.evolve(folded);
-            self.hooks.evolve(folded, &self.state);
-            self.overrides.evolve(folded, &self.state);
-            self.license.evolve(folded);
-            self.versions.evolve(folded);
-            self.down_members.evolve(folded, &self.state);
-            self.failovers.evolve(folded, retried);
-            if event.is_some_and(|event| event.ends_the_update()) {
-                self.note_end_warnings(changed_priority);
-            }
-            self.note_warning(folded);
+
+        if !is_applied {
+            return;
         }
+
+        if let Some(Extension::Planned(planned)) = extension {
+            self.seconds_per_node = planned.seconds_per_node;
+            self.estimates.clone_from(&planned.estimates);
+            self.managed.clone_from(&planned.managed);
+        }
+        self.current.evolve(folded, &self.state);
+        self.task.evolve(folded);
+        self.hooks.evolve(folded, &self.state);
+        self.overrides.evolve(folded, &self.state);
+        self.license.evolve(folded);
+        self.versions.evolve(folded);
+        self.down_members.evolve(folded, &self.state);
+        self.failovers.evolve(folded, retried);
+
+        if event.is_some_and(Event::ends_the_update) {
+            self.note_end_warnings(changed_priority);
+        }
+        self.note_warning(folded);
     }
 
     /// The operation and its options.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::fold::Folded;
 use super::{
-    DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, LowPriorityLeader, ManagedNode, Operation,
-    Outcome, RestartKind, TaskResult, Update,
+    DeclaredRestart, Extension, GateName, GroupLeftSuspended, Hook, HookNames, HookStarted, LowPriorityLeader,
+    ManagedNode, Operation, Outcome, ReplicaLeftOut, RestartKind, RestartNotSeen, TaskResult, Update,
 };
 use crate::domain::auto_scaling::processes_command;
 use crate::domain::ids::{InstanceType, NodeName};
@@ -54,10 +54,10 @@ pub struct ProbeResult {
 /// The advice on making a leader resign through this URL, and the command in it.
 #[doc(hidden)]
 pub fn resign_by_hand(url: &str) -> (String, String) {
-    let (login, ca) = match url.starts_with("https:") {
-        true => ("--user admin ", "; add `--cacert FILE` for a private CA"),
-        false => ("", ""),
-    };
+    let is_https = url.starts_with("https:");
+    let login = if is_https { "--user admin " } else { "" };
+    let ca = if is_https { "; add `--cacert FILE` for a private CA" } else { "" };
+
     let command = format!("curl {login}-X POST -d '' {}", shell_word(url));
     (format!("to make it resign: `{command}`{ca}"), command)
 }
@@ -111,21 +111,25 @@ impl Update {
 
     /// The gate at which the update is parked. `RetryRequested` overrides only this gate.
     pub fn parked_gate(&self) -> Option<GateName> {
-        self.overrides.parked_for.filter(|_| self.state.parked.is_some())
+        if self.state.parked.is_some() { self.overrides.parked_for } else { None }
     }
 
     /// The restart that the update is waiting for, as declared by the current node's command.
     pub fn awaited_restart(&self) -> Option<DeclaredRestart> {
-        self.task.restart.as_ref().map(|pending| pending.declared).filter(|_| self.state.in_hand.is_some())
+        let pending = self.task.restart.as_ref()?;
+        self.state.in_hand.is_some().then_some(pending.declared)
     }
 
     /// A note if the current node's server restarted too early to count as the reboot that its command declares.
     #[doc(hidden)]
     pub fn early_restart(&self) -> Option<&'static str> {
         let run = self.task.run.as_ref()?;
-        let has_new_process = run.process_after? != self.state.in_hand.as_ref()?.process_before?;
-        (has_new_process && run.terms?.restart?.kind == RestartKind::Machine)
-            .then_some("its server restarted, but that may not have been the reboot")
+        let process_after = run.process_after?;
+        let process_before = self.state.in_hand.as_ref()?.process_before?;
+        let declared = run.terms?.restart?;
+
+        let is_early = process_after != process_before && declared.kind == RestartKind::Machine;
+        is_early.then_some("its server restarted, but that may not have been the reboot")
     }
 
     /// When the running command times out, and the restart that it declares.
@@ -133,38 +137,48 @@ impl Update {
     pub fn command_deadline(&self) -> Option<(jiff::Timestamp, Option<DeclaredRestart>)> {
         let run = self.task.run.as_ref().filter(|run| run.ended.is_none())?;
         let terms = run.terms?;
-        Some((run.announced.at.checked_add(super::fold::duration(terms.timeout_seconds)).ok()?, terms.restart))
+        let timeout = super::fold::duration(terms.timeout_seconds);
+        let deadline = run.announced.at.checked_add(timeout).ok()?;
+        Some((deadline, terms.restart))
     }
 
     /// Whether the current node may be down because of the update. This is always true while a declared restart is
     /// outstanding.
     pub fn node_is_out_of_service(&self) -> bool {
-        let in_hand = self.state.in_hand.as_ref().filter(|current| current.step.out_of_service());
-        self.awaited_restart().is_some()
-            || in_hand.is_some_and(|current| !(current.has_a_task() && self.spec.operation.leaves_the_node_serving()))
+        if self.awaited_restart().is_some() {
+            return true;
+        }
+
+        let Some(current) = &self.state.in_hand else { return false };
+        let serves_during_its_task = current.has_a_task() && self.spec.operation.leaves_the_node_serving();
+        current.step.out_of_service() && !serves_during_its_task
     }
 
     /// Whether a worker has something to finish or undo for a node that is in service: a running task or hook, a
-    /// changed priority, a canary's election, the fencing tag, `after_node` or a capacity reservation. The drain and the reservation of a
-    /// node that is not done yet count only while the update is paused, because a running update still needs them.
+    /// changed priority, a canary's election, the fencing tag, `after_node` or a capacity reservation. The drain and
+    /// the reservation of a node that is not done yet count only while the update is paused, because a running update
+    /// still needs them.
     pub fn has_pending_cleanup(&self) -> bool {
         if self.state.end.is_some() {
             return false;
         }
-        let steers = self.canary.priority.is_some() || self.canary.election.is_some() || self.failed_canary().is_some();
-        if steers || self.task_is_running() || self.running_hook().is_some() {
+
+        let has_canary_cleanup =
+            self.canary.priority.is_some() || self.canary.election.is_some() || self.failed_canary().is_some();
+        if has_canary_cleanup || self.task_is_running() || self.running_hook().is_some() {
             return true;
         }
+
         let is_paused = self.state.paused.is_some();
-        let cycle = self.hooks.cycle.as_ref().filter(|_| self.hooks().after_node.is_some());
+        let drain = if self.hooks().after_node.is_some() { self.hooks.cycle.as_ref() } else { None };
+        let has_reservation = self.capacity.node.is_some();
         match &self.state.in_hand {
-            Some(current) if current.step < Step::Stopping => {
-                is_paused && (cycle.is_some() || self.capacity.node.is_some())
-            }
+            Some(current) if current.step < Step::Stopping => is_paused && (drain.is_some() || has_reservation),
             Some(current) => current.step >= Step::CaughtUp,
             None => {
-                cycle.is_some_and(|cycle| cycle.selected || is_paused)
-                    || self.capacity.node.is_some() && (self.capacity.node_finished || is_paused)
+                let is_after_node_due = drain.is_some_and(|cycle| cycle.selected || is_paused);
+                let is_release_due = has_reservation && (self.capacity.node_finished || is_paused);
+                is_after_node_due || is_release_due
             }
         }
     }
@@ -172,10 +186,11 @@ impl Update {
     /// The node for which capacity is reserved, and the reserved instance types.
     #[doc(hidden)]
     pub fn reservations(&self) -> Option<(&NodeName, BTreeSet<&InstanceType>)> {
+        let node = self.capacity.node.as_ref()?;
         let results = self.capacity.requests.iter().filter_map(|request| request.result.as_ref());
-        let held = results.filter(|(_, result)| result.outcome == Outcome::Succeeded);
-        let types: BTreeSet<&InstanceType> = held.map(|(_, result)| &result.instance_type).collect();
-        self.capacity.node.as_ref().zip((!types.is_empty()).then_some(types))
+        let reserved = results.filter(|(_, result)| result.outcome == Outcome::Succeeded);
+        let types: BTreeSet<&InstanceType> = reserved.map(|(_, result)| &result.instance_type).collect();
+        (!types.is_empty()).then_some((node, types))
     }
 
     /// Whether the current node has a `TaskStarted` without a `TaskEnded`.
@@ -195,18 +210,21 @@ impl Update {
 
     /// If the update is parked because of a hook, the node that the hook applies to.
     pub fn hook_node(&self) -> Option<&NodeName> {
-        let is_hook = matches!(self.parked_gate(), Some(GateName::BeforeNode | GateName::AfterNode));
-        self.hooks.cycle.as_ref().filter(|_| is_hook).map(|cycle| &cycle.node)
+        match self.parked_gate() {
+            Some(GateName::BeforeNode | GateName::AfterNode) => self.hooks.cycle.as_ref().map(|cycle| &cycle.node),
+            _ => None,
+        }
     }
 
     /// The nodes that the operation has changed, in order. This includes nodes whose task failed or is still running,
     /// because such a task may have changed its node.
     pub fn changed_nodes(&self) -> impl Iterator<Item = &NodeName> {
         let state = &self.state;
-        let current = state.in_hand.as_ref().filter(|_| self.task_is_running()).map(|current| &current.node);
+        let current = state.in_hand.as_ref().map(|current| &current.node);
         state.order.iter().filter(move |node| {
             let is_updated = state.results.get(*node).is_some_and(|outcome| outcome.result == NodeResult::Updated);
-            is_updated || self.last_run(node).is_some() || current == Some(node)
+            let runs_its_task = current == Some(node) && self.task_is_running();
+            is_updated || self.last_run(node).is_some() || runs_its_task
         })
     }
 
@@ -225,7 +243,7 @@ impl Update {
 
     /// The probes' measurements, if the request enables the probe.
     pub fn probe_result(&self) -> Option<&ProbeResult> {
-        self.spec.probe.map(|_| &self.probe.result)
+        self.spec.probe.is_some().then_some(&self.probe.result)
     }
 
     /// The Auto Scaling groups in which the update currently has processes suspended.
@@ -245,13 +263,17 @@ impl Update {
     pub fn ends_despite_its_park(&self) -> bool {
         let state = &self.state;
         let is_incomplete = state.cancelled.is_some() || state.failure.is_some() || state.goes_back();
+
+        // The wait for a group does not clear an earlier park.
+        if is_incomplete && self.groups.resume_delayed_at.is_some() && state.has_no_node_left() {
+            return true;
+        }
+
         match self.parked_gate() {
-            // The wait for a group does not clear an earlier park.
-            _ if is_incomplete && self.groups.resume_delayed_at.is_some() && state.has_no_node_left() => true,
             Some(GateName::GroupResume) => is_incomplete,
             Some(GateName::GroupLifted) => {
-                state.cancelled.is_some()
-                    || state.failure.is_some() && state.in_hand.is_none() && state.has_no_node_left()
+                let ends_as_failed = state.failure.is_some() && state.in_hand.is_none() && state.has_no_node_left();
+                state.cancelled.is_some() || ends_as_failed
             }
             _ => false,
         }
@@ -263,39 +285,29 @@ impl Update {
     }
 
     pub(super) fn note_warning(&mut self, folded: Folded<'_>) {
+        if let Some(Event::UpdatePlanned(plan)) = folded.event {
+            let warnings = plan.checks.iter().filter_map(|check| warning_of_check(check, &self.spec.operation));
+            self.warnings.extend(warnings.take(WARNINGS_MAX));
+        } else if let Some(warning) = self.warning_of_event(folded)
+            && self.warnings.len() < WARNINGS_MAX
+        {
+            self.warnings.push(warning);
+        }
+    }
+
+    fn warning_of_event(&self, folded: Folded<'_>) -> Option<Warning> {
         let (code, node, message) = match (folded.event, folded.extension) {
-            (Some(Event::UpdatePlanned(plan)), _) => {
-                let warnings = plan.checks.iter().filter_map(|check| warning_of_check(check, &self.spec.operation));
-                return self.warnings.extend(warnings.take(WARNINGS_MAX));
-            }
             (_, Some(Extension::RestartNotSeen(e))) => {
-                let waited = lasting(super::fold::duration(e.waited_seconds));
-                let found = match self.early_restart() {
-                    Some(early) => format!("{}: {early}; no other restart followed", e.node),
-                    None => format!("{} did not restart", e.node),
-                };
-                let message = format!(
-                    "{found} within {waited} after command `{}` exited; a restart may still be scheduled on it",
-                    e.task
-                );
-                (Code::RESTART_NOT_SEEN, &e.node, message)
+                (Code::RESTART_NOT_SEEN, &e.node, self.describe_missing_restart(e))
             }
             (_, Some(Extension::GroupLeftSuspended(e))) => {
-                let (group, resume) = (&e.group, processes_command("resume", &e.group, &e.processes));
-                let (reason, advice) = (&e.reason, format!("once every member is healthy, run: `{resume}`"));
-                let message = match e.successor {
-                    None => format!("Auto Scaling group {group} was left suspended ({reason}); {advice}"),
-                    Some(successor) => format!(
-                        "Auto Scaling group {group} was left suspended for update {successor} to resume; only if neither \
-                         that update nor a successor gets a plan, and {advice}; cause: {reason}"
-                    ),
-                };
-                (Code::GROUP_NOT_RESUMED, &e.node, self.state.with_region(&message))
+                (Code::GROUP_NOT_RESUMED, &e.node, self.describe_group_left_suspended(e))
             }
             (_, Some(Extension::GroupSuspensionLifted(e))) => {
-                let current = self.state.in_hand.as_ref().map(|current| &current.node);
-                let first = || Some(&self.state.plan.as_ref()?.members.first()?.node);
-                let Some(node) = current.or_else(first) else { return };
+                let node = match &self.state.in_hand {
+                    Some(current) => &current.node,
+                    None => &self.state.plan.as_ref()?.members.first()?.node,
+                };
                 let message = format!(
                     "Auto Scaling group {} was resumed outside this update; check that it replaced no member",
                     e.group
@@ -303,38 +315,24 @@ impl Update {
                 (Code::GROUP_SUSPENSION_LIFTED, node, message)
             }
             (_, Some(Extension::ReplicaLeftOut(e))) => {
-                let consequence = match (e.skipped, &self.spec.operation) {
-                    (false, _) => "the update continued without it",
-                    (true, Operation::Scavenge(_)) => "it was not scavenged, so deleted data stays there",
-                    (true, _) if self.is_rollback() => "it was not rolled back",
-                    (true, _) => "it was not updated",
-                };
-                (
-                    Code::REPLICA_LEFT_OUT,
-                    &e.node,
-                    format!("the replica {} was {}, and {consequence}", e.node, e.condition()),
-                )
+                (Code::REPLICA_LEFT_OUT, &e.node, self.describe_replica_left_out(e))
             }
             (Some(Event::NodeFailed(e)), _) if e.code == reason::REPLICA_LEFT_OUT => {
                 (Code::REPLICA_LEFT_OUT, &e.node, e.remedy.clone())
             }
             (_, Some(Extension::HookSkipped(e))) => {
                 let check = if e.hook == Hook::AfterNode { "; check that the node is back in use" } else { "" };
-                (
-                    Code::HOOK_SKIPPED,
-                    &e.node,
-                    format!("{} was skipped for {}: {}{check}", e.hook.key(), e.node, e.reason),
-                )
+                let message = format!("{} was skipped for {}: {}{check}", e.hook.key(), e.node, e.reason);
+                (Code::HOOK_SKIPPED, &e.node, message)
             }
             (Some(Event::CaughtUp(e)), Some(Extension::CaughtUp(checked))) => {
-                let Some(problem) = checked.problem() else { return };
+                let problem = checked.problem()?;
                 (Code::SERVER_LICENSE, &e.node, format!("{} rejoined, but {problem}; check the node's log", e.node))
             }
-            (Some(Event::TaskEnded(e)), _) if e.code.as_deref() == Some(reason::OUTCOME_UNKNOWN) => (
-                Code::OUTCOME_UNKNOWN,
-                &e.node,
-                format!("the outcome of {} on {} is unknown; check the node", e.task, e.node),
-            ),
+            (Some(Event::TaskEnded(e)), _) if e.code.as_deref() == Some(reason::OUTCOME_UNKNOWN) => {
+                let message = format!("the outcome of {} on {} is unknown; check the node", e.task, e.node);
+                (Code::OUTCOME_UNKNOWN, &e.node, message)
+            }
             (Some(Event::TaskEnded(e)), Some(Extension::TaskEnded(TaskResult { left_running: Some(id), .. }))) => {
                 let message = format!(
                     "scavenge {id} was left running on {}, because this update is not known to have started it; to \
@@ -353,10 +351,45 @@ impl Update {
                 );
                 (Code::LOW_PRIORITY_LEADER, node, message)
             }
-            _ => return,
+            _ => return None,
         };
-        if self.warnings.len() < WARNINGS_MAX {
-            self.warnings.push(Warning::new(code, node.clone(), message));
-        }
+        Some(Warning::new(code, node.clone(), message))
+    }
+
+    fn describe_missing_restart(&self, event: &RestartNotSeen) -> String {
+        let waited = lasting(super::fold::duration(event.waited_seconds));
+        let found = match self.early_restart() {
+            Some(early) => format!("{}: {early}; no other restart followed", event.node),
+            None => format!("{} did not restart", event.node),
+        };
+        format!("{found} within {waited} after command `{}` exited; a restart may still be scheduled on it", event.task)
+    }
+
+    fn describe_group_left_suspended(&self, event: &GroupLeftSuspended) -> String {
+        let GroupLeftSuspended { group, reason, .. } = event;
+        let resume = processes_command("resume", group, &event.processes);
+        let advice = format!("once every member is healthy, run: `{resume}`");
+
+        let message = match event.successor {
+            None => format!("Auto Scaling group {group} was left suspended ({reason}); {advice}"),
+            Some(successor) => format!(
+                "Auto Scaling group {group} was left suspended for update {successor} to resume; only if neither \
+                 that update nor a successor gets a plan, and {advice}; cause: {reason}"
+            ),
+        };
+        self.state.with_region(&message)
+    }
+
+    fn describe_replica_left_out(&self, event: &ReplicaLeftOut) -> String {
+        let consequence = if !event.skipped {
+            "the update continued without it"
+        } else if matches!(self.spec.operation, Operation::Scavenge(_)) {
+            "it was not scavenged, so deleted data stays there"
+        } else if self.is_rollback() {
+            "it was not rolled back"
+        } else {
+            "it was not updated"
+        };
+        format!("the replica {} was {}, and {consequence}", event.node, event.condition())
     }
 }

@@ -31,17 +31,25 @@ impl RecoveryStart {
 
     /// Returns the state if it belongs to the current node's stop intent, and `None` if it is from a previous node.
     pub fn for_current_node(&self, state: &State) -> Option<&Self> {
-        let ticket = state.in_hand.as_ref().and_then(|h| h.ticket);
-        Some(self).filter(|t| t.intent.is_some() && t.intent == ticket)
+        let current = state.in_hand.as_ref()?;
+        let stop_intent = current.ticket?;
+        (self.intent == Some(stop_intent)).then_some(self)
     }
 
     /// Detects that the current node's instance runs again after its stop, even if this worker did not start it.
     pub fn note_return(&mut self, state: &State, seen: &InstanceSeen) {
-        let current = state.in_hand.as_ref().filter(|h| h.step.out_of_service() && h.instance == seen.instance.id);
-        let Some(intent) = current.and_then(|h| h.ticket) else { return };
-        let ticket = self.of(intent);
-        ticket.seen_down |= seen.instance.state == InstanceState::Stopped;
-        // Require two observations, because a single one may be stale data from before the stop.
-        ticket.spent |= ticket.seen_down && seen.instance.state == InstanceState::Running && seen.times >= 2;
+        let Some(current) = &state.in_hand else { return };
+        if !current.step.out_of_service() || current.instance != seen.instance.id {
+            return;
+        }
+        let Some(stop_intent) = current.ticket else { return };
+
+        let recovery = self.of(stop_intent);
+        match seen.instance.state {
+            InstanceState::Stopped => recovery.seen_down = true,
+            // Require two observations, because a single one may be stale data from before the stop.
+            InstanceState::Running if recovery.seen_down && seen.times >= 2 => recovery.spent = true,
+            _ => {}
+        }
     }
 }

@@ -181,12 +181,16 @@ impl Attempts {
     /// Notes that the store acknowledged the append that starts at `first`. An unacknowledged intent is never executed,
     /// even if it is read back from the stream.
     pub fn acknowledged(&mut self, first: Revision) {
-        self.0.range_mut(first..).for_each(|(_, attempt)| attempt.acknowledged = true);
+        for (_, attempt) in self.0.range_mut(first..) {
+            attempt.acknowledged = true;
+        }
     }
 
     /// Notes that the intent's effect has started.
     pub fn executing(&mut self, intent: Revision) {
-        self.0.entry(intent).and_modify(|attempt| attempt.executed = true);
+        if let Some(attempt) = self.0.get_mut(&intent) {
+            attempt.executed = true;
+        }
     }
 
     /// Ends the time for every effect that has not started.
@@ -238,5 +242,8 @@ pub struct CommandReport {
 
 /// A failure, with the last line of output.
 pub(super) fn with_last_line(failure: &str, output: &[String]) -> String {
-    output.last().map_or_else(|| failure.to_owned(), |line| format!("{failure}: {line}"))
+    match output.last() {
+        Some(line) => format!("{failure}: {line}"),
+        None => failure.to_owned(),
+    }
 }

@@ -13,18 +13,25 @@ impl Update {
 
     /// Why the request would not do what its author meant. An update that a worker has accepted has no mistakes.
     pub fn request_mistakes(&self) -> Vec<Reason> {
-        let fields = self.unused_fields.iter().filter(|_| self.state.accepted_at.is_none());
+        if self.state.accepted_at.is_some() {
+            return Vec::new();
+        }
+
         let in_a_new_stream = |reason: Reason| Reason {
             remedy: format!("{}, and append the request to a new stream", reason.remedy),
             ..reason
         };
-        fields.filter_map(|field| field.mistake.clone()).map(in_a_new_stream).collect()
+        self.unused_fields.iter().filter_map(|field| field.mistake.clone()).map(in_a_new_stream).collect()
     }
 
     /// The rejection that is due for those mistakes.
     pub fn rejection_for_mistakes(&self) -> Option<UpdateRejected> {
-        let (state, reasons) = (&self.state, self.request_mistakes());
-        let is_open = state.end.is_none() && state.cancelled.is_none() && state.broken.is_none();
-        (is_open && !reasons.is_empty()).then_some(UpdateRejected { reasons })
+        let state = &self.state;
+        if state.end.is_some() || state.cancelled.is_some() || state.broken.is_some() {
+            return None;
+        }
+
+        let reasons = self.request_mistakes();
+        (!reasons.is_empty()).then_some(UpdateRejected { reasons })
     }
 }

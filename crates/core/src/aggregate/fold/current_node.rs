@@ -28,11 +28,13 @@ impl Update {
 impl CurrentNodeFacts {
     /// Folds one event. `state` must already include it.
     pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
-        let undoes = matches!(folded.event, Some(Event::CapacityReleaseRequested(_) | Event::CapacityReleased(_)))
-            || matches!(folded.extension, Some(Extension::HookStarted(e)) if e.hook == Hook::AfterNode);
-        self.is_unprepared = (self.is_unprepared || undoes)
-            && state.in_hand.as_ref().is_some_and(|current| current.step < Step::Stopping)
-            && !folded.event.is_some_and(super::advances_the_node);
+        let is_before_the_stop = state.in_hand.as_ref().is_some_and(|current| current.step < Step::Stopping);
+        if !is_before_the_stop || folded.event.is_some_and(super::advances_the_node) {
+            self.is_unprepared = false;
+        } else if undoes_the_preparation(folded) {
+            self.is_unprepared = true;
+        }
+
         match (folded.event, folded.extension) {
             (Some(Event::NodeSelected(_)), _) => *self = Self::default(),
             (_, Some(Extension::Refused(refusal))) => self.refusal = Some(refusal.clone()),
@@ -57,4 +59,10 @@ impl CurrentNodeFacts {
             _ => {}
         }
     }
+}
+
+/// Whether an event undoes a node's reservation or drain.
+fn undoes_the_preparation(folded: Folded<'_>) -> bool {
+    matches!(folded.event, Some(Event::CapacityReleaseRequested(_) | Event::CapacityReleased(_)))
+        || matches!(folded.extension, Some(Extension::HookStarted(started)) if started.hook == Hook::AfterNode)
 }

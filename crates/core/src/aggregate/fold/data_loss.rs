@@ -30,8 +30,8 @@ impl DataLosses {
                 self.earlier = Unreviewed { losses: planned.data_losses.clone(), doubts: planned.data_doubts.clone() };
             }
             (Some(Event::CaughtUp(e)), _) if e.data_kept.kept != DataKept::Yes && state.member(&e.node).is_some() => {
-                let own = if e.data_kept.kept == DataKept::No { &mut self.own } else { &mut self.own_doubts };
-                own.insert(e.node.clone(), folded.recorded.at);
+                let findings = if e.data_kept.kept == DataKept::No { &mut self.own } else { &mut self.own_doubts };
+                findings.insert(e.node.clone(), folded.recorded.at);
             }
             // An approval after the end is refused.
             (Some(Event::ApprovalGranted(_)), _) if state.end.is_none() && state.broken.is_none() => {
@@ -51,10 +51,13 @@ impl Update {
     pub fn unreviewed_data_losses(&self, id: UpdateId) -> Unreviewed {
         let DataLosses { earlier, own, own_doubts, .. } = &self.data_losses;
         let Unreviewed { mut losses, mut doubts } = earlier.clone();
+
         losses.retain(|loss| !own.contains_key(&loss.node));
         losses.extend(own.iter().map(|(node, at)| DataLoss { node: node.clone(), update: id, at: *at }));
+
         doubts.retain(|doubt| !own_doubts.contains_key(&doubt.node));
         doubts.extend(own_doubts.iter().map(|(node, at)| DataDoubt { node: node.clone(), update: id, at: *at }));
+
         Unreviewed { losses, doubts }
     }
 }

@@ -38,20 +38,25 @@ impl RecordedDelays {
         if state.delayed.is_none() || matches!(folded.event, Some(Event::WorkerAssigned(_))) {
             self.recent.clear();
         }
-        self.freeze = self.freeze.filter(|_| state.delayed.is_some());
+        if state.delayed.is_none() {
+            self.freeze = None;
+        }
         if folded.event.is_some_and(|event| advances_the_node(event) || ends_a_node_update(event)) {
-            (self.last, self.interrupted) = (None, None);
+            self.last = None;
+            self.interrupted = None;
         }
+
         let Some(Event::StepDelayed(delay)) = folded.event else { return };
-        if ![reason::WINDOW_CLOSED, reason::DWELLING, reason::FROZEN].contains(&delay.reason.as_str()) {
-            self.last = Some((delay.reason.clone(), seen));
-        } else if let Some(last) = self.last.take()
-            && delay.reason == reason::WINDOW_CLOSED
-        {
-            self.interrupted = self.interrupted.take().filter(|(reason, _)| *reason == last.0).or(Some(last));
+        match delay.reason.as_str() {
+            reason::WINDOW_CLOSED => self.interrupt_last(),
+            reason::DWELLING | reason::FROZEN => self.last = None,
+            _ => self.last = Some((delay.reason.clone(), seen)),
         }
-        self.freeze =
-            if let Some(Extension::Delayed(fields)) = folded.extension { fields.freeze_revision } else { None };
+
+        self.freeze = match folded.extension {
+            Some(Extension::Delayed(fields)) => fields.freeze_revision,
+            _ => None,
+        };
         self.recent.retain(|_, at| seen.since(*at) < RECORD_INTERVAL);
         self.recent.insert((delay.reason.clone(), delay.node.clone()), seen);
         if delay.reason == reason::STORE_AWAY {
@@ -59,10 +64,22 @@ impl RecordedDelays {
         }
     }
 
+    /// Notes that the window has closed during the last delay. One that was interrupted before keeps its first time.
+    fn interrupt_last(&mut self) {
+        let Some((code, seen)) = self.last.take() else { return };
+        let is_repeated = self.interrupted.as_ref().is_some_and(|(earlier_code, _)| *earlier_code == code);
+        if !is_repeated {
+            self.interrupted = Some((code, seen));
+        }
+    }
+
     /// When this wait was recorded, if it is the last delay and no work is in progress during it.
     pub fn blocked_since(&self, waiting: &Waiting) -> Option<Moment> {
-        let (stored, since) = self.last.as_ref()?;
-        (stored == waiting.code && !Code::parse(stored).is_some_and(Code::is_work_in_progress)).then_some(*since)
+        let (code, since) = self.last.as_ref()?;
+        if code != waiting.code || Code::parse(code).is_some_and(Code::is_work_in_progress) {
+            return None;
+        }
+        Some(*since)
     }
 
     /// Whether this wait was recorded so recently that it must not be recorded again yet.

@@ -23,23 +23,18 @@ pub(in crate::aggregate) struct Failovers {
 impl Failovers {
     /// Folds one event. `retried` is the gate that the event overrides.
     pub fn evolve(&mut self, folded: Folded<'_>, retried: Option<GateName>) {
-        let starts_over = retried == Some(GateName::Canary)
-            || folded.event.is_some_and(|e| {
-                ends_a_node_update(e)
-                    || matches!(
-                        e,
-                        Event::NodeSelected(_)
-                            | Event::LeadershipTransferred(_)
-                            | Event::InstanceStopRequested(_)
-                            | Event::TaskStarted(_)
-                    )
-            })
-            || matches!(folded.extension, Some(Extension::CanarySelected(_) | Extension::CanaryStarted(_)));
+        if retried == Some(GateName::Canary) || starts_over(folded) {
+            *self = Self::default();
+            return;
+        }
+
         match (folded.event, folded.extension) {
-            _ if starts_over => *self = Self::default(),
             (Some(Event::ResignationRequested(e)), Some(Extension::Resignation(fields))) => {
-                let (leader, followers) = (e.node.clone(), fields.followers.clone());
-                self.open = e.epoch.map(|epoch| Resignation { leader, epoch, followers });
+                self.open = e.epoch.map(|epoch| Resignation {
+                    leader: e.node.clone(),
+                    epoch,
+                    followers: fields.followers.clone(),
+                });
             }
             (_, Some(Extension::ElectionRequested(e))) => {
                 self.open =
@@ -48,8 +43,25 @@ impl Failovers {
             (_, Some(Extension::ElectionEnded(e))) => {
                 self.open.take_if(|open| open.leader != e.node || e.outcome == Outcome::NotStarted);
             }
-            (_, Some(Extension::FailoverFailed(e))) => self.failed.extend(self.open.take().map(|_| e.clone())),
+            (_, Some(Extension::FailoverFailed(e))) if self.open.is_some() => {
+                self.open = None;
+                self.failed.push(e.clone());
+            }
             _ => {}
         }
     }
+}
+
+/// Whether the earlier resignations no longer count after this event.
+fn starts_over(folded: Folded<'_>) -> bool {
+    let is_node_progress = folded.event.is_some_and(|event| match event {
+        Event::NodeSelected(_)
+        | Event::LeadershipTransferred(_)
+        | Event::InstanceStopRequested(_)
+        | Event::TaskStarted(_) => true,
+        _ => ends_a_node_update(event),
+    });
+    let is_canary_progress =
+        matches!(folded.extension, Some(Extension::CanarySelected(_) | Extension::CanaryStarted(_)));
+    is_node_progress || is_canary_progress
 }

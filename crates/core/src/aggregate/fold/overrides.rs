@@ -22,14 +22,20 @@ impl Overrides {
         match (folded.event, folded.extension) {
             (_, Some(Extension::Parked(parked))) => self.parked_for = Some(parked.gate),
             (Some(Event::UpdateParked(parked)), _) => self.parked_for = gate_of_older_worker(parked),
-            (Some(Event::RetryRequested(_)), _) => self.granted.extend(self.retried_gate(folded, state)),
+            (Some(Event::RetryRequested(_)), _) => {
+                if let Some(gate) = self.retried_gate(folded, state) {
+                    self.granted.insert(gate);
+                }
+            }
             (Some(event), _) if ends_a_node_update(event) => self.granted.clear(),
             // The credentials are checked again before the stop.
             (Some(Event::NodeSelected(_)), _) => self.granted.retain(|gate| *gate == GateName::Credentials),
             (_, Some(Extension::CanaryPassed(_) | Extension::CanaryFailed(_))) => {
                 self.granted.remove(&GateName::Credentials);
             }
-            (_, Some(Extension::ReplicaLeftOut(_))) => _ = self.granted.remove(&GateName::ReplicaFailed),
+            (_, Some(Extension::ReplicaLeftOut(_))) => {
+                self.granted.remove(&GateName::ReplicaFailed);
+            }
             // `after_node` closes the hook cycle, so overrides of that cycle's hooks no longer apply.
             (_, Some(Extension::HookSkipped(e))) if e.hook == Hook::AfterNode => self.revoke_hooks(),
             (_, Some(Extension::HookEnded(e))) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
@@ -44,7 +50,7 @@ impl Overrides {
     pub fn retried_gate(&self, folded: Folded<'_>, state: &State) -> Option<GateName> {
         let Some(Event::RetryRequested(retry)) = folded.event else { return None };
         let took_effect = state.granting.contains(&folded.recorded.revision) && state.parked_at == Some(retry.answers);
-        self.parked_for.filter(|_| took_effect)
+        if took_effect { self.parked_for } else { None }
     }
 
     fn revoke_hooks(&mut self) {

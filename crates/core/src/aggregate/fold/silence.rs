@@ -33,6 +33,9 @@ impl RecordedSilence {
     }
 
     fn report(&mut self, at: Timestamp) {
-        *self = Self { since: self.since.filter(|_| !self.is_interrupted).or(Some(at)), is_interrupted: false };
+        if self.since.is_none() || self.is_interrupted {
+            self.since = Some(at);
+        }
+        self.is_interrupted = false;
     }
 }

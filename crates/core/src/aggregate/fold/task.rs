@@ -54,17 +54,18 @@ impl TaskState {
         self.scavenge.evolve(folded);
         match (folded.event, folded.extension) {
             (Some(event), _) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
-                (self.run, self.restart, self.may_have_run) = (None, None, false);
+                self.run = None;
+                self.restart = None;
+                self.may_have_run = false;
             }
             (Some(Event::TaskStarted(e)), extension) => {
                 let terms = if let Some(Extension::TaskStarted(fields)) = extension { fields.terms() } else { None };
-                let announced = folded.intent_record();
                 // Older workers recorded no end for an interrupted attempt.
                 let is_rerun =
                     self.may_have_run || self.run.as_ref().is_some_and(|run| run.is_rerun || run.ended.is_none());
                 self.run = Some(TaskRun {
                     id: e.run,
-                    announced,
+                    announced: folded.intent_record(),
                     terms,
                     node_responded: e.baseline.is_some(),
                     is_rerun,
@@ -77,7 +78,9 @@ impl TaskState {
                 self.end(e, result, folded.recorded.seen);
             }
             (_, Some(Extension::RestartAwaited(e))) => {
-                self.restart.iter_mut().for_each(|pending| pending.serving = Some(e.process));
+                if let Some(pending) = &mut self.restart {
+                    pending.serving = Some(e.process);
+                }
                 if let Some(run) = &mut self.run {
                     run.process_after = Some(e.process);
                 }
@@ -87,22 +90,33 @@ impl TaskState {
         }
     }
 
-    fn end(&mut self, e: &TaskEnded, result: Option<&TaskResult>, seen: Moment) {
-        // Older workers recorded only the code.
-        let outcome = result.map(|result| result.outcome).unwrap_or(match e.code.as_deref() {
-            None => Outcome::Succeeded,
-            Some(reason::NOT_BEGUN) => Outcome::NotStarted,
-            Some(reason::PUT_OFF) => Outcome::Suspended,
-            Some(_) => Outcome::Failed,
-        });
-        self.run.iter_mut().for_each(|run| run.ended = Some(outcome));
+    fn end(&mut self, ended: &TaskEnded, result: Option<&TaskResult>, seen: Moment) {
+        let outcome = match result {
+            Some(result) => result.outcome,
+            None => outcome_of_older_worker(ended),
+        };
+        if let Some(run) = &mut self.run {
+            run.ended = Some(outcome);
+        }
         if outcome == Outcome::NotStarted {
             return;
         }
+
         self.may_have_run = true;
         let declared = result.and_then(|result| result.restart_pending);
         self.restart = declared.map(|declared| PendingRestart { declared, since: seen, serving: None });
-        let output = e.observed.iter().map(|line| line.what.clone()).collect();
-        self.last_runs.insert(e.node.clone(), LastRun { outcome, reason: e.code.clone(), output });
+
+        let output = ended.observed.iter().map(|line| line.what.clone()).collect();
+        self.last_runs.insert(ended.node.clone(), LastRun { outcome, reason: ended.code.clone(), output });
+    }
+}
+
+/// Infers the outcome from an event of an older worker, which recorded only the code.
+fn outcome_of_older_worker(ended: &TaskEnded) -> Outcome {
+    match ended.code.as_deref() {
+        None => Outcome::Succeeded,
+        Some(reason::NOT_BEGUN) => Outcome::NotStarted,
+        Some(reason::PUT_OFF) => Outcome::Suspended,
+        Some(_) => Outcome::Failed,
     }
 }
