@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::signals::ExitCause;
 use super::{
     Decision, Directive, Ending, Goal, HolderHeartbeat, LISTEN_FOR, Reason, Signals, Wait, WorkerFailure, is_paused,
     is_paused_by_apply,
@@ -51,14 +52,15 @@ const DESCRIPTION_MAX_AGE: Duration = EC2_CALL_TIMEOUT.saturating_add(Duration::
 /// Decides the next step. `superseded` is the unfinished update that `update` is waiting to supersede.
 pub fn decide(update: &Update, superseded: Option<&Update>, signals: &Signals, now: Moment) -> Directive {
     let context = SessionContext { update, active: superseded.unwrap_or(update), state: update.state(), signals, now };
-    let (decision, wait) = match signals.goal {
-        Goal::Watch => (context.end_of_watch().map_or(Decision::Wait, Decision::Exit), None),
+    let Step { decision, wait } = match signals.goal {
+        Goal::Watch => Step { decision: context.end_of_watch().map_or(Decision::Wait, Decision::Exit), wait: None },
         Goal::Finish | Goal::Recover | Goal::Guard => context.step(),
     };
+
     Directive {
         decision,
-        waits: wait.into_iter().chain(context.operator_wait(wait)).chain(context.lease_wait()).collect(),
-        gate_to_ask: context.answerable_gate().filter(|_| context.reason().is_none() && !is_paused(context.state)),
+        waits: [wait, context.operator_wait(wait), context.lease_wait()].into_iter().flatten().collect(),
+        gate_to_ask: context.gate_to_ask(),
         holds_lease: context.holds_lease(),
         has_standing_worker: context.has_standing_worker(),
         is_watched_by_another: context.has_standing_worker()
@@ -68,7 +70,10 @@ pub fn decide(update: &Update, superseded: Option<&Update>, signals: &Signals, n
 }
 
 /// A decision, and what it waits for.
-type Step = (Decision, Option<Wait>);
+struct Step {
+    decision: Decision,
+    wait: Option<Wait>,
+}
 
 struct SessionContext<'a> {
     update: &'a Update,
@@ -81,10 +86,19 @@ struct SessionContext<'a> {
 
 impl SessionContext<'_> {
     fn end_of_watch(&self) -> Option<Ending> {
-        let interruption = self.signals.interruption(self.now).map(|(_, reason)| reason);
-        let is_lost = |(since, is_refused): (Moment, bool)| is_refused || self.now.since(since) >= OUTAGE_TIMEOUT;
-        let lost = self.signals.outage.is_some_and(is_lost).then_some(Ending::StoreLost);
-        Ending::of(self.state).or(self.halt().or(interruption).map(Ending::from)).or(lost)
+        if let Some(result) = Ending::of(self.state) {
+            return Some(result);
+        }
+        if let Some(reason) = self.halt() {
+            return Some(reason.into());
+        }
+        if let Some(interruption) = self.signals.interruption(self.now) {
+            return Some(interruption.reason.into());
+        }
+
+        let (since, is_refused) = self.signals.outage?;
+        let is_store_lost = is_refused || self.now.since(since) >= OUTAGE_TIMEOUT;
+        is_store_lost.then_some(Ending::StoreLost)
     }
 
     fn step(&self) -> Step {
@@ -101,41 +115,60 @@ impl SessionContext<'_> {
             && self.node_is_stuck()
         {
             // The worker keeps running, because the command continues.
-            return (Decision::Exit(Ending::Completed), None);
+            return Step { decision: Decision::Exit(Ending::Completed), wait: None };
         }
-        let reason = self.reason();
-        let wait = match reason.map(|(since, reason)| (reason, self.blocker(since, reason))) {
-            Some((reason, None)) if self.has_a_fresh_read() => return self.exit(self.ending(reason)),
-            Some((_, blocker)) => blocker,
-            None => None,
-        };
-        let command = || match reason {
-            _ if self.signals.outage.is_some() => None,
+
+        let cause = self.exit_cause();
+        let blocker = cause.and_then(|cause| self.blocker(cause));
+        if let Some(cause) = cause
+            && blocker.is_none()
+            && self.has_a_fresh_read()
+        {
+            return self.exit(self.ending(cause.reason));
+        }
+
+        Step {
+            decision: self.decide_while_running(cause),
+            wait: if self.is_listening() { Some(Wait::StandingWorker) } else { blocker },
+        }
+    }
+
+    /// The decision of a command that does not exit yet: start a worker, pause or resume the update, or wait.
+    fn decide_while_running(&self, cause: Option<ExitCause>) -> Decision {
+        if self.needs_own_worker() && self.may_start_worker() {
+            return Decision::StartWorker;
+        }
+        if self.signals.outage.is_some() {
+            return Decision::Wait;
+        }
+
+        match cause {
             // A standing worker may still be heard, and would continue the update.
-            Some(_) if self.signals.goal == Goal::Finish && self.is_listening() => None,
-            Some((_, reason)) if self.must_pause(reason) => Some(Decision::Pause(reason)),
-            None if self.may_resume() => Some(Decision::Resume),
-            Some(_) | None => None,
-        };
-        let decision = if self.needs_own_worker() { self.start_worker() } else { None };
-        let listens = self.is_listening().then_some(Wait::StandingWorker);
-        (decision.or_else(command).unwrap_or(Decision::Wait), listens.or(wait))
+            Some(_) if self.signals.goal == Goal::Finish && self.is_listening() => Decision::Wait,
+            Some(ExitCause { reason, .. }) if self.must_pause(reason) => Decision::Pause(reason),
+            None if self.may_resume() => Decision::Resume,
+            Some(_) | None => Decision::Wait,
+        }
     }
 
     /// Stops the worker first. A success, or an exit for an operator, needs a poll of the members as well.
     fn exit(&self, ending: Ending) -> Step {
         let worker = &self.signals.worker;
         if worker.is_running() {
-            return (if worker.is_stopping { Decision::Wait } else { Decision::StopWorker }, Some(Wait::Cleanup));
+            let decision = if worker.is_stopping { Decision::Wait } else { Decision::StopWorker };
+            return Step { decision, wait: Some(Wait::Cleanup) };
         }
+
         if ending == Ending::NeedsOperator {
             let since = self.signals.halted_since.unwrap_or(self.signals.started);
-            return (self.signals.voters.decide_for_operator(since, self.now), Some(Wait::Members));
+            let decision = self.signals.voters.decide_for_operator(since, self.now);
+            return Step { decision, wait: Some(Wait::Members) };
         }
-        if ending != Ending::Completed || self.signals.goal == Goal::Guard {
-            return (Decision::Exit(ending), None);
+        if ending == Ending::Completed && self.signals.goal != Goal::Guard {
+            let decision = self.signals.members.decide(self.signals.busy_at, self.now);
+            return Step { decision, wait: Some(Wait::Members) };
         }
-        (self.signals.members.decide(self.signals.busy_at, self.now), Some(Wait::Members))
+        Step { decision: Decision::Exit(ending), wait: None }
     }
 
     /// The ending for a command that cannot continue, because the event store is lost or its worker has failed.
@@ -145,35 +178,58 @@ impl SessionContext<'_> {
             Some((_, Some(WorkerFailure::Other))) if !self.node_is_down() => return Some(Ending::WorkerFailed),
             Some(_) | None => {}
         }
-        let ((since, is_refused), interruption) = (self.signals.outage?, self.signals.interruption(self.now));
-        let timeout = match self.node_is_down() {
-            _ if is_refused || interruption.is_some() => OUTAGE_TIMEOUT_WHEN_ENDING,
-            true => OUTAGE_TIMEOUT_WITH_NODE_DOWN,
-            false => OUTAGE_TIMEOUT,
+
+        let (since, is_refused) = self.signals.outage?;
+        let interruption = self.signals.interruption(self.now);
+        let timeout = if is_refused || interruption.is_some() {
+            OUTAGE_TIMEOUT_WHEN_ENDING
+        } else if self.node_is_down() {
+            OUTAGE_TIMEOUT_WITH_NODE_DOWN
+        } else {
+            OUTAGE_TIMEOUT
         };
-        (self.now.since(since) >= timeout).then(|| interruption.map_or(Ending::StoreLost, |(_, reason)| reason.into()))
+        if self.now.since(since) < timeout {
+            return None;
+        }
+
+        match interruption {
+            Some(interruption) => Some(interruption.reason.into()),
+            None => Some(Ending::StoreLost),
+        }
     }
 
     /// The stream shows neither a stop that came after the last read nor a recovery start, so EC2 decides.
     fn exit_unless_a_node_is_stopped(&self, ending: Ending) -> Step {
         let worker_ended = self.signals.worker.ended.map(|(at, _)| at);
         let is_fresh = |asked: Moment| self.now.since(asked) <= DESCRIPTION_MAX_AGE && Some(asked) >= worker_ended;
-        match self.signals.stopped_node.filter(|(asked, _)| is_fresh(*asked)) {
-            Some((_, is_stopped)) if is_stopped.unwrap_or(self.node_is_down()) => {
-                (self.start_worker().unwrap_or(Decision::Wait), Some(Wait::StoppedNode))
-            }
-            Some(_) => self.exit(ending),
-            None => (Decision::DescribeInstances, self.node_is_down().then_some(Wait::StoppedNode)),
+        let Some((_, is_stopped)) = self.signals.stopped_node.filter(|(asked, _)| is_fresh(*asked)) else {
+            return Step {
+                decision: Decision::DescribeInstances,
+                wait: self.node_is_down().then_some(Wait::StoppedNode),
+            };
+        };
+
+        // If EC2 did not respond, only the stream is left to decide.
+        if is_stopped.unwrap_or(self.node_is_down()) {
+            let decision = if self.may_start_worker() { Decision::StartWorker } else { Decision::Wait };
+            return Step { decision, wait: Some(Wait::StoppedNode) };
         }
+        self.exit(ending)
     }
 
-    /// Why the command wants to exit, and since when.
-    fn reason(&self) -> Option<(Moment, Reason)> {
+    fn exit_cause(&self) -> Option<ExitCause> {
+        if let Some(interruption) = self.signals.interruption(self.now) {
+            return Some(interruption);
+        }
+
         let Signals { goal, started, halted_since, .. } = *self.signals;
-        self.signals.interruption(self.now).or_else(|| match goal {
-            Goal::Recover | Goal::Guard => Some((started, Reason::Recovering)),
-            Goal::Finish | Goal::Watch => Some((halted_since.unwrap_or(started), self.halt()?)),
-        })
+        match goal {
+            Goal::Recover | Goal::Guard => Some(ExitCause { since: started, reason: Reason::Recovering }),
+            Goal::Finish | Goal::Watch => {
+                let reason = self.halt()?;
+                Some(ExitCause { since: halted_since.unwrap_or(started), reason })
+            }
+        }
     }
 
     fn ending(&self, reason: Reason) -> Ending {
@@ -181,52 +237,87 @@ impl SessionContext<'_> {
         if leaves_a_cleanup { Ending::NeedsOperator } else { reason.into() }
     }
 
-    /// The reason why the update cannot continue by itself. `watch` waits for a pause to be lifted.
+    /// The reason why the update cannot continue by itself.
     fn halt(&self) -> Option<Reason> {
         if self.state.broken.is_some() && !self.state.needs_a_person() && self.state.cancelled.is_none() {
             return Some(Reason::Unreadable);
         }
-        let is_held = is_paused(self.state) && !self.may_resume() && !self.is_ending();
-        let is_halted =
-            self.needs_operator() && self.answerable_gate().is_none() || is_held && self.signals.goal != Goal::Watch;
-        (is_halted && !self.signals.stays).then_some(Reason::NeedsOperator)
+        if self.signals.stays {
+            return None;
+        }
+        if self.needs_operator() && self.answerable_gate().is_none() {
+            return Some(Reason::NeedsOperator);
+        }
+
+        // `watch` waits for a pause to be lifted.
+        if self.signals.goal == Goal::Watch {
+            return None;
+        }
+        let stays_paused = is_paused(self.state) && !self.may_resume() && !self.is_ending();
+        stays_paused.then_some(Reason::NeedsOperator)
+    }
+
+    fn gate_to_ask(&self) -> Option<Revision> {
+        let gate = self.answerable_gate()?;
+        if self.exit_cause().is_some() || is_paused(self.state) {
+            return None;
+        }
+        Some(gate)
     }
 
     /// The pending approval, if the user can give it here and the update needs nothing else. Unverified data needs a
     /// check first, so it is never approved at a prompt.
     fn answerable_gate(&self) -> Option<Revision> {
+        let can_ask = self.signals.asks_at_gates && self.signals.goal == Goal::Finish && self.is_unfinished();
         let State { parked, foreign, broken, .. } = self.state;
-        let needs_nothing_else = parked.is_none() && foreign.is_none() && broken.is_none();
-        let asks = self.signals.asks_at_gates && self.signals.goal == Goal::Finish && self.is_unfinished();
-        let awaited = self.state.requested_approval()?;
-        (asks && needs_nothing_else).then_some(awaited.revision)
+        let needs_something_else = parked.is_some() || foreign.is_some() || broken.is_some();
+        if !can_ask || needs_something_else {
+            return None;
+        }
+        self.state.requested_approval().map(|awaited| awaited.revision)
     }
 
-    /// Whether the update needs an operator, and a worker has had the chance to find otherwise. It may if a command has
-    /// arrived since the park, or if the cause was fixed while no worker ran.
+    /// Whether the update needs an operator, and a worker has had the chance to find otherwise.
     fn needs_operator(&self) -> bool {
-        let state = self.state;
-        if !state.needs_a_person() || self.update.ends_despite_its_park() {
+        if !self.state.needs_a_person() || self.update.ends_despite_its_park() {
             return false;
         }
-        let parked_at = state.parked_at.filter(|_| state.parked.is_some() || state.was_parked_for_its_node());
-        let since = parked_at.max(state.awaited.as_ref().map(|awaited| awaited.revision));
-        // `watch` starts no worker to read a pause or its end, and neither passes a gate or ends a park.
-        let is_irrelevant = |pending: &UnansweredCommand| {
-            self.signals.goal == Goal::Watch
-                && since.is_some()
-                && matches!(pending.command.as_deref(), Ok(Event::PauseRequested(_) | Event::ResumeRequested(_)))
-        };
-        let has_a_command =
-            state.unanswered.iter().any(|command| Some(command.revision) > since && !is_irrelevant(command));
-        let is_old = parked_at.is_some_and(|at| self.signals.first_revision.is_none_or(|first| at <= first));
-        let is_in_doubt = has_a_command || is_old && self.signals.goal != Goal::Watch;
-        let has_had_its_chance = self.holder().alive_at >= state.last_seen.map(|last| last.after(PARK_GRACE));
-        !is_in_doubt || has_had_its_chance && self.update.running_hook().is_none()
+        if !self.worker_may_find_otherwise() {
+            return true;
+        }
+
+        let grace_ends = self.state.last_seen.map(|last| last.after(PARK_GRACE));
+        let has_had_its_chance = self.holder().alive_at >= grace_ends;
+        has_had_its_chance && self.update.running_hook().is_none()
     }
 
-    /// What keeps the command from exiting for a `reason` that has applied `since` then.
-    fn blocker(&self, since: Moment, reason: Reason) -> Option<Wait> {
+    /// Whether a worker may find that the update no longer needs an operator. It may if a command has arrived since the
+    /// park, or if the cause was fixed while no worker ran.
+    fn worker_may_find_otherwise(&self) -> bool {
+        let state = self.state;
+        let is_watching = self.signals.goal == Goal::Watch;
+        let is_parked = state.parked.is_some() || state.was_parked_for_its_node();
+        let parked_at = if is_parked { state.parked_at } else { None };
+        let halted_at = parked_at.max(state.awaited.as_ref().map(|awaited| awaited.revision));
+
+        // `watch` starts no worker to read a pause or its end, and neither passes a gate or ends a park.
+        let is_irrelevant = |pending: &UnansweredCommand| {
+            is_watching
+                && halted_at.is_some()
+                && matches!(pending.command.as_deref(), Ok(Event::PauseRequested(_) | Event::ResumeRequested(_)))
+        };
+        if state.unanswered.iter().any(|command| Some(command.revision) > halted_at && !is_irrelevant(command)) {
+            return true;
+        }
+
+        let predates_the_first_read =
+            parked_at.is_some_and(|at| self.signals.first_revision.is_none_or(|first| at <= first));
+        predates_the_first_read && !is_watching
+    }
+
+    /// What keeps the command from exiting.
+    fn blocker(&self, cause: ExitCause) -> Option<Wait> {
+        let ExitCause { since, reason } = cause;
         if self.signals.goal == Goal::Guard && !self.holds_lease() && !self.is_due() && !self.must_pause(reason) {
             return None;
         }
@@ -237,58 +328,86 @@ impl SessionContext<'_> {
         if self.node_is_down() {
             return Some(Wait::Node(reason));
         }
-        let needs_operator = self.needs_operator();
-        let waits_since = match reason {
-            Reason::Recovering => self.signals.halted_since.filter(|_| needs_operator),
-            Reason::Interrupted(_) | Reason::TimedOut | Reason::NeedsOperator | Reason::Unreadable => Some(since),
-        };
-        if waits_since.is_some_and(|since| self.now.since(since.max(self.signals.busy_at)) >= CLEANUP_TIMEOUT) {
+        if self.has_cleanup_timed_out(cause) {
             return None;
         }
-        let is_stuck = needs_operator && (self.update.hook_node().is_some() || self.is_ending());
-        let is_pending = match self.state.holder {
-            Some(_) => answer_command(self.state).is_some() || reason == Reason::Recovering && !self.is_at_rest(),
-            None => !self.has_had_time_for_admission(),
-        };
-        (is_pending || self.must_pause(reason) || self.is_due() && !is_stuck).then_some(Wait::Cleanup)
+        self.awaits_cleanup(reason).then_some(Wait::Cleanup)
     }
 
-    /// Whether no worker would take the next node out of service. A standing worker continues a parked update by itself
-    /// once the cause is gone.
+    fn has_cleanup_timed_out(&self, cause: ExitCause) -> bool {
+        let waits_since = match cause.reason {
+            Reason::Recovering if self.needs_operator() => self.signals.halted_since,
+            Reason::Recovering => None,
+            Reason::Interrupted(_) | Reason::TimedOut | Reason::NeedsOperator | Reason::Unreadable => Some(cause.since),
+        };
+        waits_since.is_some_and(|since| self.now.since(since.max(self.signals.busy_at)) >= CLEANUP_TIMEOUT)
+    }
+
+    /// Whether an admission, a command, a pause or a cleanup is outstanding before an exit for `reason`.
+    fn awaits_cleanup(&self, reason: Reason) -> bool {
+        let awaits_a_worker = if self.state.holder.is_some() {
+            let has_pending_command = answer_command(self.state).is_some();
+            has_pending_command || (reason == Reason::Recovering && !self.is_at_rest())
+        } else {
+            !self.has_had_time_for_admission()
+        };
+        if awaits_a_worker || self.must_pause(reason) {
+            return true;
+        }
+
+        let is_stuck = self.needs_operator() && (self.update.hook_node().is_some() || self.is_ending());
+        self.is_due() && !is_stuck
+    }
+
+    /// Whether no worker would take the next node out of service.
     fn is_at_rest(&self) -> bool {
-        self.state.paused.is_some() || self.state.needs_a_person() && !self.holder().is_standing
+        if self.state.paused.is_some() {
+            return true;
+        }
+        // A standing worker continues a parked update by itself once the cause is gone.
+        self.state.needs_a_person() && !self.holder().is_standing
     }
 
     fn has_had_time_for_admission(&self) -> bool {
-        let since = self.signals.worker.started.or(self.has_standing_worker().then_some(self.signals.started));
-        since.is_some_and(|since| self.now.since(since) >= ADMISSION_TIMEOUT)
+        let since = match self.signals.worker.started {
+            Some(worker_started) => worker_started,
+            None if self.has_standing_worker() => self.signals.started,
+            None => return false,
+        };
+        self.now.since(since) >= ADMISSION_TIMEOUT
     }
 
     /// If the goal allows leaving the update to a live process, when that process was last known to be alive.
     fn left_to_another(&self) -> Option<Moment> {
-        let standing = self.signals.standing_worker_at.filter(|_| self.has_standing_worker());
-        let holder = self.holder().alive_at.filter(|_| self.has_another_live_holder());
+        if self.holds_lease() || self.is_offered() {
+            return None;
+        }
+
+        let standing_worker_at = if self.has_standing_worker() { self.signals.standing_worker_at } else { None };
+        let holder_at = if self.has_another_live_holder() { self.holder().alive_at } else { None };
         match self.signals.goal {
-            _ if self.holds_lease() || self.is_offered() => None,
-            Goal::Finish => standing,
-            Goal::Guard => standing.max(holder),
+            Goal::Finish => standing_worker_at,
+            Goal::Guard => standing_worker_at.max(holder_at),
             Goal::Recover | Goal::Watch => None,
         }
     }
 
     /// Whether the reason calls for a pause that is not in the stream yet.
     fn must_pause(&self, reason: Reason) -> bool {
+        if is_paused(self.state) || self.state.cancelled.is_some() {
+            return false;
+        }
+
         // An update without a lease holder has not started, and must not start now.
         let is_unassigned = self.state.holder.is_none();
-        let pauses = match (self.signals.goal, reason) {
+        match (self.signals.goal, reason) {
             (Goal::Watch, _) | (_, Reason::NeedsOperator | Reason::Unreadable) => false,
-            (Goal::Guard, _) => self.holds_lease() || is_unassigned && self.signals.worker.is_running(),
+            (Goal::Guard, _) => self.holds_lease() || (is_unassigned && self.signals.worker.is_running()),
             (Goal::Finish, _) => self.left_to_another().is_none(),
             // An update that another live `apply` runs is left to that command's user.
             (Goal::Recover, Reason::Recovering) => is_unassigned || self.holds_lease() || self.holder().is_standing,
             (Goal::Recover, _) => true,
-        };
-        pauses && !is_paused(self.state) && self.state.cancelled.is_none()
+        }
     }
 
     /// Whether the update has the pause of an earlier `apply`, which this one lifts.
@@ -310,11 +429,10 @@ impl SessionContext<'_> {
         }
     }
 
-    /// `None` if a worker is running, or has just failed.
-    fn start_worker(&self) -> Option<Decision> {
+    fn may_start_worker(&self) -> bool {
         let worker = &self.signals.worker;
         let has_just_failed = matches!(worker.ended, Some((at, Some(_))) if self.now.since(at) < RESTART_DELAY);
-        (!worker.is_running() && !has_just_failed).then_some(Decision::StartWorker)
+        !worker.is_running() && !has_just_failed
     }
 
     /// Whether it is too early to conclude that no standing worker runs. One would have taken over from an `apply`.
@@ -329,20 +447,29 @@ impl SessionContext<'_> {
 
     /// Adds that the node for which an exit waits will not return without an operator.
     fn operator_wait(&self, wait: Option<Wait>) -> Option<Wait> {
-        let operator = Wait::Node(Reason::NeedsOperator);
-        (matches!(wait, Some(Wait::Node(_))) && wait != Some(operator) && self.needs_operator()).then_some(operator)
+        let Some(Wait::Node(reason)) = wait else { return None };
+        if reason == Reason::NeedsOperator {
+            return None;
+        }
+        self.needs_operator().then_some(Wait::Node(Reason::NeedsOperator))
     }
 
     /// Why this process's worker does not act yet.
     fn lease_wait(&self) -> Option<Wait> {
-        let holder = self.state.holder.as_ref().filter(|_| self.signals.worker.is_running() && self.is_unfinished())?;
+        let holder = self.state.holder.as_ref()?;
+        if !self.signals.worker.is_running() || !self.is_unfinished() {
+            return None;
+        }
+
         if !self.holds_lease() {
             let is_held = self.signals.holder.is_some_and(|holder| !holder.offers_the_lease);
             return (is_held && !self.has_standing_worker()).then_some(Wait::Lease);
         }
         if self.state.plan.is_none() {
-            return self.state.request.as_ref().filter(|request| request.not_before.is_none()).map(|_| Wait::Plan);
+            let request = self.state.request.as_ref()?;
+            return request.not_before.is_none().then_some(Wait::Plan);
         }
+
         let is_quiet = holder.reason != AssignedBecause::Admitted && self.now.since(holder.seen) < TAKE_OVER_QUIET;
         (is_quiet && !self.node_is_down()).then_some(Wait::Quiet)
     }
@@ -370,10 +497,14 @@ impl SessionContext<'_> {
     /// Whether the update ends, or is put on hold, without taking another node out of service.
     fn is_ending(&self) -> bool {
         let state = self.active.state();
+        if state.cancelled.is_some() {
+            return true;
+        }
+
         let is_between_nodes = state.plan.is_some() && state.in_hand.is_none();
         let will_be_held = state.held() && state.parked.is_none();
         let is_done = state.has_no_node_left() && self.active.due_canary().is_none();
-        state.cancelled.is_some() || is_between_nodes && (is_done || will_be_held)
+        is_between_nodes && (is_done || will_be_held)
     }
 
     /// Whether a worker has something to do now, even if the update is paused.

@@ -42,16 +42,17 @@ struct Series {
 impl MemberChecks {
     /// Adds a poll that was sent at `asked`. One that no node answers does not replace a recent result.
     pub fn note(&mut self, result: Members, asked: Moment) {
-        let series = self.0.filter(|series| asked.since(series.latest) <= MAX_AGE);
-        let kept = series.filter(|series| result == Members::Unknown && asked.since(series.found) <= MAX_AGE);
-        let (result, found) = kept.map_or((result, asked), |series| (series.result, series.found));
-        self.0 = Some(Series {
-            first: series.map_or(asked, |series| series.first),
-            latest: asked,
-            result,
-            found,
-            is_outdated: false,
-        });
+        let mut series = Series { first: asked, latest: asked, result, found: asked, is_outdated: false };
+        if let Some(earlier) = self.0
+            && asked.since(earlier.latest) <= MAX_AGE
+        {
+            series.first = earlier.first;
+            if result == Members::Unknown && asked.since(earlier.found) <= MAX_AGE {
+                series.result = earlier.result;
+                series.found = earlier.found;
+            }
+        }
+        self.0 = Some(series);
     }
 
     /// Keeps an exit from resting on the latest poll. The next one continues the series.
@@ -71,12 +72,13 @@ impl MemberChecks {
 
     /// The next step towards the exit. Only a poll that was sent at or after `since` counts.
     pub fn decide(&self, since: Moment, now: Moment) -> Decision {
-        let Some(series) = self.0.filter(|series| series.latest >= since && now.since(series.latest) <= MAX_AGE) else {
+        let Some(series) = self.0 else { return Decision::CheckMembers };
+        if series.is_outdated || series.latest < since || now.since(series.latest) > MAX_AGE {
             return Decision::CheckMembers;
-        };
+        }
+
         let is_confirmed = series.latest.since(series.first) >= CONFIRMED_AFTER;
         match series.result {
-            _ if series.is_outdated => Decision::CheckMembers,
             Members::Up if series.found >= since => Decision::Exit(Ending::Completed),
             Members::Unreachable if is_confirmed => Decision::Exit(Ending::Completed),
             Members::Down if is_confirmed => Decision::Exit(Ending::NodeNotRunning),

@@ -89,11 +89,18 @@ impl OwnWorker {
     }
 }
 
+/// Why a command wants to exit, and since when.
+#[derive(Clone, Copy)]
+pub(super) struct ExitCause {
+    pub since: Moment,
+    pub reason: Reason,
+}
+
 impl Signals {
     /// Starts to pursue a goal. The worker and an outage carry over from the previous one.
     pub fn restart(&mut self, goal: Goal, now: Moment) {
-        let (worker, outage) = (std::mem::take(&mut self.worker), self.outage);
-        *self = Self { goal, worker, outage, started: now, ..Self::default() };
+        let worker = std::mem::take(&mut self.worker);
+        *self = Self { goal, worker, outage: self.outage, started: now, ..Self::default() };
     }
 
     /// Drops the observations on which an exit could rest.
@@ -116,12 +123,21 @@ impl Signals {
     /// Notes a successful read that was sent at `asked`. `superseded` is the update that must end before this one.
     pub fn note_read(&mut self, update: &Update, superseded: Option<&Update>, asked: Moment) {
         let state = update.state();
-        (self.read_at, self.outage) = (Some(asked), None);
+        self.read_at = Some(asked);
+        self.outage = None;
         self.first_revision = self.first_revision.or(state.last_revision());
         self.was_unpaused |= !is_paused(state);
-        self.halted_since = (is_paused(state) || state.needs_a_person()).then(|| self.halted_since.unwrap_or(asked));
-        let is_busy = |u: &Update| u.node_is_out_of_service() || u.running_hook().is_some_and(|(h, _)| h.attempt == 1);
-        if is_busy(superseded.unwrap_or(update)) {
+
+        let is_halted = is_paused(state) || state.needs_a_person();
+        if !is_halted {
+            self.halted_since = None;
+        } else if self.halted_since.is_none() {
+            self.halted_since = Some(asked);
+        }
+
+        let active = superseded.unwrap_or(update);
+        let is_in_first_hook_attempt = active.running_hook().is_some_and(|(hook, _)| hook.attempt == 1);
+        if active.node_is_out_of_service() || is_in_first_hook_attempt {
             self.busy_at = asked;
         }
     }
@@ -136,8 +152,12 @@ impl Signals {
     }
 
     /// The signal or the timeout that ends the command, and when it came.
-    pub(super) fn interruption(&self, now: Moment) -> Option<(Moment, Reason)> {
-        let timeout = self.deadline.filter(|deadline| *deadline <= now).map(|deadline| (deadline, Reason::TimedOut));
-        self.interrupt.map(|(at, cause)| (at, Reason::Interrupted(cause))).or(timeout)
+    pub(super) fn interruption(&self, now: Moment) -> Option<ExitCause> {
+        if let Some((since, signal)) = self.interrupt {
+            return Some(ExitCause { since, reason: Reason::Interrupted(signal) });
+        }
+
+        let deadline = self.deadline?;
+        (deadline <= now).then_some(ExitCause { since: deadline, reason: Reason::TimedOut })
     }
 }
