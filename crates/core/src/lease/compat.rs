@@ -29,23 +29,32 @@ impl StoreTime {
 
     /// Records the store's timestamp of the heartbeat that was acknowledged at `acknowledged`.
     pub fn written(&mut self, written: Timestamp, acknowledged: Moment) {
-        let steady = |first: &(Timestamp, Moment)| {
-            first.0 <= written && between(first.0, written) <= acknowledged.since(first.1) + STEP_MAX
-        };
-        self.first = self.first.filter(steady).or(Some((written, acknowledged)));
+        let is_steady = self.first.is_some_and(|(first_written, first_acknowledged)| {
+            first_written <= written
+                && between(first_written, written) <= acknowledged.since(first_acknowledged) + STEP_MAX
+        });
+        if !is_steady {
+            self.first = Some((written, acknowledged));
+        }
     }
 
     /// The age of an event that the store wrote at `written`. Unknown until a second heartbeat has confirmed the first.
     pub fn age(&self, written: Timestamp, now: Moment) -> Option<Duration> {
-        let first = self.first.filter(|first| self.last > first.1)?;
-        Some(between(written, first.0) + now.since(first.1))
+        let (first_written, first_acknowledged) = self.first?;
+        if self.last <= first_acknowledged {
+            return None;
+        }
+        Some(between(written, first_written) + now.since(first_acknowledged))
     }
 
     /// The time from another worker's last heartbeat to this process's first heartbeat. Returns `None` until this
     /// process has sent heartbeats for a full interval, in which the other worker would have sent one if it were alive.
     pub fn silent_before(&self, last_beat: Timestamp) -> Option<Duration> {
-        let first = self.first.filter(|first| self.last.since(first.1) >= HEARTBEAT_EVERY)?;
-        Some(between(last_beat, first.0))
+        let (first_written, first_acknowledged) = self.first?;
+        if self.last.since(first_acknowledged) < HEARTBEAT_EVERY {
+            return None;
+        }
+        Some(between(last_beat, first_written))
     }
 }
 

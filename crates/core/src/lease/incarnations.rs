@@ -29,13 +29,17 @@ impl Elders {
         self.0.insert(incarnation, Duration::ZERO);
         while self.0.len() > INCARNATIONS_MAX {
             let longest = self.0.iter().max_by_key(|(_, silent)| **silent).map(|(incarnation, _)| *incarnation);
-            longest.and_then(|incarnation| self.0.remove(&incarnation));
+            if let Some(longest) = longest {
+                self.0.remove(&longest);
+            }
         }
     }
 
     /// Records the time between two consecutive heartbeats, during which the listed incarnations sent no heartbeat.
     pub fn passed(&mut self, between: Duration) {
-        self.0.values_mut().for_each(|silent| *silent += between.min(READS_APART_MAX));
+        for silent in self.0.values_mut() {
+            *silent += between.min(READS_APART_MAX);
+        }
     }
 
     /// The time since the last heartbeat of `incarnation`, if it is in the list.

@@ -67,18 +67,23 @@ impl Silence {
             // Time counted for another incarnation does not apply to this one.
             *self = Silence { watched: Some(watched), ..Silence::default() };
         }
+
         let beat = last.filter(|(incarnation, _)| *incarnation == watched).map(|(_, revision)| revision);
         if beat > self.last_beat {
             self.last_beat = beat;
             self.silent = Duration::ZERO;
             self.uncounted = None;
         }
-        let in_time = self.last_read.replace(now).is_some_and(|at| now.since(at) <= READS_APART_MAX);
-        match self.uncounted.filter(|_| in_time) {
+
+        let is_in_time = self.last_read.is_some_and(|at| now.since(at) <= READS_APART_MAX);
+        self.last_read = Some(now);
+
+        if is_in_time && let Some((since, own_beats_then)) = self.uncounted {
             // The interval stays open until a heartbeat of this process is acknowledged within it.
-            Some((since, beats)) if own_beats > beats => self.silent += now.since(since).min(READS_APART_MAX),
-            Some(_) => return,
-            None => {}
+            if own_beats <= own_beats_then {
+                return;
+            }
+            self.silent += now.since(since).min(READS_APART_MAX);
         }
         self.uncounted = Some((now, own_beats));
     }
