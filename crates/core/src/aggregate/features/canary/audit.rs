@@ -17,14 +17,22 @@ impl Update {
         now: Moment,
     ) -> Result<(), Vec<Violation>> {
         let Decision::Execute(Execution { node, effect: SideEffect::Resign(_), .. }) = decision else { return Ok(()) };
-        let epoch = self.canary_election().filter(|_| self.state.in_hand.is_none()).map(|election| election.epoch);
+
+        let epoch = match self.canary_election() {
+            Some(election) if self.state.in_hand.is_none() => Some(election.epoch),
+            _ => None,
+        };
+
         let members = self.state.plan.iter().flat_map(|plan| &plan.members);
-        let objection = members.filter(|member| member.role != Role::ReadOnlyReplica).find_map(|voter| {
+        for voter in members.filter(|member| member.role != Role::ReadOnlyReplica) {
             let wanted = if voter.node == *node { NodeState::Leader } else { NodeState::Follower };
-            let own = watch.node(&voter.node).and_then(|track| track.own(now));
-            let is_right = own.is_some_and(|own| own.state == wanted && Some(own.epoch) == epoch);
-            (!is_right).then(|| format!("{} is not known to be a {wanted} in the epoch of the intent", voter.node))
-        });
-        objection.map_or(Ok(()), |found| Err(vec![Violation { rule: "S3", found }]))
+            let entry = watch.node(&voter.node).and_then(|track| track.own(now));
+            let is_confirmed = entry.is_some_and(|entry| entry.state == wanted && Some(entry.epoch) == epoch);
+            if !is_confirmed {
+                let found = format!("{} is not known to be a {wanted} in the epoch of the intent", voter.node);
+                return Err(vec![Violation { rule: "S3", found }]);
+            }
+        }
+        Ok(())
     }
 }

@@ -16,6 +16,7 @@ use crate::aggregate::{
 };
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
+use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
 use crate::update::limits::{CANARY_RESIGNATIONS_MAX, LASTING, RESIGNATION_TIMEOUT};
 use crate::update::state::round_ms;
@@ -26,26 +27,39 @@ pub(super) const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 impl DecisionContext<'_> {
     /// The next step towards the leader that `purpose` needs. Nothing may block the leader's resignation.
     pub(super) fn elect(&self, canary: &Canary, purpose: ElectionPurpose) -> Option<Next> {
-        let (leader, own) = self.leader()?;
-        let has_another_type = |node: &&NodeName| self.state.types.get(*node) != Some(&canary.selected.instance_type);
+        let (leader, leader_entry) = self.leader()?;
         let favoured = match purpose {
-            ElectionPurpose::Baseline => self.responding_voters().map(|(voter, _)| &voter.node).find(has_another_type),
+            ElectionPurpose::Baseline => {
+                self.responding_voters().map(|(voter, _)| &voter.node).find(|voter| self.can_be_baseline(voter, canary))
+            }
             ElectionPurpose::Canary | ElectionPurpose::Recovery => Some(&canary.selected.node),
         };
-        let attempt = self.update.canary.resignations(purpose).saturating_add(1);
-        let Some(favoured) = favoured.filter(|_| attempt <= CANARY_RESIGNATIONS_MAX) else {
-            return Some(Next::Other(self.not_elected(canary, favoured)));
+        let Some(favoured) = favoured else {
+            return Some(Next::Other(self.not_elected(canary, None)));
         };
-        let step = self.priority_for_election(favoured, purpose != ElectionPurpose::Recovery).unwrap_or_else(|| {
-            let (node, followers) = (leader.node.clone(), self.followers(&leader.node));
-            let requested = ElectionRequested { node, epoch: own.epoch, purpose, attempt, followers };
-            Decision::Record(self.unrecorded_writes().into_iter().chain([requested.into()]).collect())
-        });
-        Some(Next::Electing(step))
+        let attempt = self.update.canary.resignations(purpose).saturating_add(1);
+        if attempt > CANARY_RESIGNATIONS_MAX {
+            return Some(Next::Other(self.not_elected(canary, Some(favoured))));
+        }
+
+        let is_to_win = purpose != ElectionPurpose::Recovery;
+        if let Some(step) = self.priority_for_election(favoured, is_to_win) {
+            return Some(Next::Electing(step));
+        }
+
+        let requested = ElectionRequested {
+            node: leader.node.clone(),
+            epoch: leader_entry.epoch,
+            purpose,
+            attempt,
+            followers: self.followers(&leader.node),
+        };
+        Some(Next::Electing(self.record_after_writes([requested.into()])))
     }
 
     fn not_elected(&self, canary: &Canary, favoured: Option<&NodeName>) -> Decision {
-        let (id, node) = (self.observed.update, &canary.selected.node);
+        let id = self.observed.update;
+        let node = &canary.selected.node;
         let found = match favoured {
             Some(favoured) => {
                 format!("{favoured} has not become the leader after {CANARY_RESIGNATIONS_MAX} resignations")
@@ -67,59 +81,84 @@ impl DecisionContext<'_> {
 
     /// The priority change or resignation whose intent was just recorded.
     pub(in crate::aggregate) fn due_election_call(&self) -> Option<Execution> {
-        self.due_priority_call().or_else(|| {
-            let Election { intent, requested } = self.update.canary.election.as_ref()?;
-            self.if_due(*intent, &requested.node, || {
-                // The cluster may have changed while the intent was appended.
-                let (lifecycle, leader) = (self.lifecycle()?, &requested.node);
-                let blocked = match requested.purpose {
-                    ElectionPurpose::Recovery => lifecycle.resignation_blocked(leader),
-                    ElectionPurpose::Canary | ElectionPurpose::Baseline => lifecycle.election_blocked(leader),
-                };
-                if blocked.is_some() {
-                    return None;
-                }
-                Some(SideEffect::Resign(self.state.member(leader)?.address.clone()))
-            })
+        if let Some(call) = self.due_priority_call() {
+            return Some(call);
+        }
+
+        let Election { intent, requested } = self.update.canary.election.as_ref()?;
+        let leader = &requested.node;
+        self.if_due(*intent, leader, || {
+            // The cluster may have changed while the intent was appended.
+            let lifecycle = self.lifecycle()?;
+            let blocked = match requested.purpose {
+                ElectionPurpose::Recovery => lifecycle.resignation_blocked(leader),
+                ElectionPurpose::Canary | ElectionPurpose::Baseline => lifecycle.election_blocked(leader),
+            };
+            if blocked.is_some() {
+                return None;
+            }
+            Some(SideEffect::Resign(self.state.member(leader)?.address.clone()))
         })
     }
 
     /// The outcome of the open election, or the wait for it.
     pub(super) fn election_outcome(&self) -> Option<Decision> {
-        let Election { intent, requested } = self.update.canary.election.as_ref()?;
-        let (age, leader) = (self.now.since(intent.seen), self.leader());
-        let end = |node: &NodeName, outcome, seconds, reason: Option<&str>| {
-            let ended = ElectionEnded { node: node.clone(), outcome, seconds, reason: reason.map(str::to_owned) };
-            Decision::Record(self.writes_during_election().into_iter().chain([ended.into()]).collect())
+        let election = self.update.canary.election.as_ref()?;
+        let Some(ended) = self.election_end(election) else {
+            let node = &election.requested.node;
+            return Some(self.wait(Some(node), Code::CANARY, format!("{node} resigns; waiting for the election")));
         };
-        let not_held = |outcome, reason| end(&requested.node, outcome, None, Some(reason));
-        let winner = leader.filter(|(_, own)| own.epoch > requested.epoch);
-        let won_at = winner.and_then(|(_, own)| self.signals.canary.leads_since(own));
+
+        let mut entries = Vec::from_iter(self.writes_during_election());
+        entries.push(ended.into());
+        Some(Decision::Record(entries))
+    }
+
+    /// How the election has ended. `None` while it is open.
+    fn election_end(&self, election: &Election) -> Option<ElectionEnded> {
+        let Election { intent, requested } = election;
+        let age = self.now.since(intent.seen);
         let status = self.effect_status(*intent);
-        Some(match (status, winner.zip(won_at)) {
-            (EffectStatus::Expired, _) => {
-                not_held(Outcome::NotStarted, "the store was too slow, or the cluster changed")
+        let not_held = |outcome, reason: &str| ElectionEnded {
+            node: requested.node.clone(),
+            outcome,
+            seconds: None,
+            reason: Some(reason.to_owned()),
+        };
+
+        if let EffectStatus::Expired = status {
+            return Some(not_held(Outcome::NotStarted, "the store was too slow, or the cluster changed"));
+        }
+        if let EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { message, .. })) = status
+            && age >= SETTLES_WITHIN
+        {
+            return Some(not_held(Outcome::Failed, message));
+        }
+
+        match self.leader_after_epoch(requested.epoch) {
+            Some((winner, won_at)) if self.now.since(won_at) >= SETTLES_WITHIN + self.signals.canary.report_delay => {
+                let seconds = match status {
+                    // Another process does not know when the election ended.
+                    EffectStatus::OtherProcess => None,
+                    _ => Some(round_ms(won_at.since(intent.seen).as_secs_f64())),
+                };
+                Some(ElectionEnded { node: winner.clone(), outcome: Outcome::Succeeded, seconds, reason: None })
             }
-            (EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { message, .. })), _)
-                if age >= SETTLES_WITHIN =>
-            {
-                not_held(Outcome::Failed, message)
+            None if self.leader().is_some() && age > RESIGNATION_TIMEOUT => {
+                Some(not_held(Outcome::Failed, "it did not resign"))
             }
-            (_, Some(((winner, _), at))) if self.now.since(at) >= SETTLES_WITHIN + self.signals.canary.report_delay => {
-                // Another process does not know when the election ended.
-                let is_own = !matches!(status, EffectStatus::OtherProcess);
-                let seconds = is_own.then(|| round_ms(at.since(intent.seen).as_secs_f64()));
-                end(&winner.node, Outcome::Succeeded, seconds, None)
-            }
-            (_, None) if leader.is_some() && age > RESIGNATION_TIMEOUT => {
-                not_held(Outcome::Failed, "it did not resign")
-            }
-            _ if age > LASTING => not_held(Outcome::Unknown, "no voter has stayed the leader"),
-            _ => self.wait(
-                Some(&requested.node),
-                Code::CANARY,
-                format!("{} resigns; waiting for the election", requested.node),
-            ),
-        })
+            _ if age > LASTING => Some(not_held(Outcome::Unknown, "no voter has stayed the leader")),
+            _ => None,
+        }
+    }
+
+    /// The current leader and when it was first observed, if it leads in a later epoch than `epoch`.
+    fn leader_after_epoch(&self, epoch: i32) -> Option<(&NodeName, Moment)> {
+        let (leader, entry) = self.leader()?;
+        if entry.epoch <= epoch {
+            return None;
+        }
+        let since = self.signals.canary.leads_since(entry)?;
+        Some((&leader.node, since))
     }
 }

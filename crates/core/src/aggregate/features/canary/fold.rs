@@ -11,7 +11,7 @@ use crate::aggregate::{
 };
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::Moment;
-use crate::update::event::{Event, NodeResult, PlannedMember, Role};
+use crate::update::event::{Event, NodeResult, PlannedMember, Role, UpdatePlanned};
 use crate::update::limits::CANARY_RESIGNATIONS_MAX;
 use crate::update::state::State;
 
@@ -86,52 +86,50 @@ impl CanaryState {
         }
         // A retry of an update that is on hold clears its failure.
         self.latest.take_if(|canary| canary.failed.is_some() && state.failure.is_none());
+
         self.evolve_election(folded);
-        let (at, seen) = (folded.recorded.at, folded.recorded.seen);
+        self.evolve_canary(folded);
+    }
+
+    fn evolve_canary(&mut self, folded: Folded<'_>) {
+        let at = folded.recorded.at;
+        let seen = folded.recorded.seen;
         if let Some(Extension::CanarySelected(selected)) = folded.extension {
             self.resignations = None;
-            self.latest = Some(Canary {
-                selected: selected.clone(),
-                baseline: None,
-                started: None,
-                interrupted: None,
-                slowest: None,
-                latest: None,
-                measured_seconds: 0.0,
-                is_elected: false,
-                measuring_since: at,
-                has_passed: false,
-                failed: None,
-                replaced: None,
-                measuring_seen: seen,
-                failed_at: at,
-                violation: None,
-            });
+            self.latest = Some(Canary::new(selected.clone(), at, seen));
         }
+
         let Some(canary) = &mut self.latest else { return };
         match (folded.event, folded.extension) {
             (Some(Event::WritesProbed(probed)), _) if canary.started.is_some() => {
-                canary.violation = probed.too_much().or(canary.violation.take());
+                if let Some(violation) = probed.too_much() {
+                    canary.violation = Some(violation);
+                }
             }
             (_, Some(Extension::LeaderMeasured(measured))) if measured.provisional => {
                 canary.latest = Some(measured.clone())
             }
             (_, Some(Extension::LeaderMeasured(measured))) => {
-                (canary.measuring_since, canary.measuring_seen) = (at, seen);
+                canary.start_measurement(at, seen);
                 canary.add(measured);
             }
             (Some(Event::UpdatePaused(_)), _) if canary.is_undecided() && canary.started.is_some() => {
-                (canary.interrupted, canary.is_elected) = (canary.started.take(), true);
+                canary.interrupted = canary.started.take();
+                canary.is_elected = true;
             }
             (_, Some(Extension::CanaryStarted(started))) => {
-                if canary.interrupted.take().as_ref() != Some(started) {
+                let interrupted = canary.interrupted.take();
+                if interrupted.as_ref() != Some(started) {
                     canary.start_over();
                 }
-                (canary.measuring_since, canary.measuring_seen) = (at, seen);
-                (canary.started, self.resignations) = (Some(started.clone()), None);
+                canary.start_measurement(at, seen);
+                canary.started = Some(started.clone());
+                self.resignations = None;
             }
             (_, Some(Extension::ElectionRequested(e))) if e.purpose != ElectionPurpose::Recovery => {
-                canary.baseline.take_if(|_| e.purpose == ElectionPurpose::Baseline);
+                if e.purpose == ElectionPurpose::Baseline {
+                    canary.baseline = None;
+                }
                 canary.start_over();
             }
             (_, Some(Extension::ElectionEnded(ended))) => canary.is_elected = ended.node == canary.selected.node,
@@ -140,7 +138,8 @@ impl CanaryState {
                 self.passed.insert(canary.selected.instance_type.clone());
             }
             (_, Some(Extension::CanaryFailed(failed))) => {
-                (canary.failed, canary.failed_at) = (Some(failed.clone()), at);
+                canary.failed = Some(failed.clone());
+                canary.failed_at = at;
             }
             (_, Some(Extension::CanaryReplaced(replaced))) => canary.replaced = Some(replaced.clone()),
             _ => {}
@@ -151,16 +150,26 @@ impl CanaryState {
         let intent = folded.intent_record();
         match folded.extension {
             Some(Extension::ElectionPriorityRequested(e)) => {
-                let (mut requested, mut restorations) =
-                    self.priority.take().map(|change| (change.requested, change.restorations)).unwrap_or_default();
-                if e.priority == e.original {
-                    restorations = restorations.saturating_add(1);
-                } else {
-                    requested.insert(e.priority);
-                    restorations = 0;
+                let mut change = PriorityChange {
+                    node: e.node.clone(),
+                    original: e.original,
+                    intent,
+                    priority: e.priority,
+                    requested: BTreeSet::new(),
+                    restorations: 0,
+                };
+                if let Some(earlier) = self.priority.take() {
+                    change.requested = earlier.requested;
+                    change.restorations = earlier.restorations;
                 }
-                let (node, original, priority) = (e.node.clone(), e.original, e.priority);
-                self.priority = Some(PriorityChange { node, original, intent, priority, requested, restorations });
+
+                if e.priority == e.original {
+                    change.restorations = change.restorations.saturating_add(1);
+                } else {
+                    change.requested.insert(e.priority);
+                    change.restorations = 0;
+                }
+                self.priority = Some(change);
             }
             Some(Extension::ElectionPriorityRestored(_)) => self.priority = None,
             Some(Extension::ElectionRequested(requested)) => {
@@ -180,15 +189,47 @@ impl CanaryState {
 
     /// How many resignations have been made for this purpose.
     pub fn resignations(&self, purpose: ElectionPurpose) -> u32 {
-        self.resignations.filter(|(of, _)| *of == purpose).map_or(0, |(_, count)| count)
+        match self.resignations {
+            Some((counted_purpose, count)) if counted_purpose == purpose => count,
+            _ => 0,
+        }
     }
 }
 
 impl Canary {
+    fn new(selected: CanarySelected, at: Timestamp, seen: Moment) -> Self {
+        Self {
+            selected,
+            baseline: None,
+            started: None,
+            interrupted: None,
+            slowest: None,
+            latest: None,
+            measured_seconds: 0.0,
+            is_elected: false,
+            measuring_since: at,
+            has_passed: false,
+            failed: None,
+            replaced: None,
+            measuring_seen: seen,
+            failed_at: at,
+            violation: None,
+        }
+    }
+
+    fn start_measurement(&mut self, at: Timestamp, seen: Moment) {
+        self.measuring_since = at;
+        self.measuring_seen = seen;
+    }
+
     /// Discards the measurements of an earlier leadership.
     fn start_over(&mut self) {
-        (self.started, self.interrupted, self.slowest, self.latest) = (None, None, None, None);
-        (self.measured_seconds, self.violation) = (0.0, None);
+        self.started = None;
+        self.interrupted = None;
+        self.slowest = None;
+        self.latest = None;
+        self.measured_seconds = 0.0;
+        self.violation = None;
     }
 
     fn add(&mut self, measured: &LeaderMeasured) {
@@ -196,6 +237,7 @@ impl Canary {
             self.baseline = Some(measured.clone());
             return;
         }
+
         self.latest = Some(measured.clone());
         self.measured_seconds += measured.seconds;
         if self.slowest.as_ref().is_none_or(|slowest| measured.median_seconds >= slowest.median_seconds) {
@@ -226,39 +268,61 @@ impl Update {
     /// That is the first voter with a new type that has not passed, while another voter has a different type. A
     /// fallback type is therefore tried too.
     pub fn due_canary(&self) -> Option<&NodeName> {
-        let (state, plan) = (&self.state, self.state.plan.as_ref()?);
+        let state = &self.state;
+        let plan = state.plan.as_ref()?;
         let is_unwanted = state.failure.is_some() || state.cancelled.is_some() || state.rollback.is_some();
         let is_between_nodes = state.in_hand.is_none() && state.end.is_none() && state.broken.is_none();
         if self.spec.canary.is_none() || is_unwanted || !is_between_nodes {
             return None;
         }
-        if let Some(canary) = self.canary().filter(|canary| canary.is_undecided()) {
+
+        if let Some(canary) = self.canary()
+            && canary.is_undecided()
+        {
             return Some(&canary.selected.node);
         }
-        let is_voter = |member: &&PlannedMember| member.role != Role::ReadOnlyReplica;
-        let voters = || plan.members.iter().filter(is_voter);
-        let is_target = |t: &InstanceType| {
-            voters().any(|member| plan.order.contains(&member.node) && member.new_type == *t && member.old_type != *t)
-        };
-        let is_candidate = |member: &&PlannedMember| {
-            let is_updated = state.results.get(&member.node).is_some_and(|done| done.result == NodeResult::Updated);
-            state.types.get(&member.node).is_some_and(|t| {
-                (is_target(t) || is_updated && *t != member.old_type)
-                    && !self.canary.passed.contains(t)
-                    && voters().any(|other| state.types.get(&other.node) != Some(t))
-            })
-        };
-        let selected = state.order.iter().filter_map(|node| state.member(node)).filter(is_voter);
+
+        let selected = state.order.iter().filter_map(|node| state.member(node)).filter(|member| is_voter(member));
         // A leader would first have to resign, to measure the baseline.
-        let followers = voters().filter(|member| member.role != Role::Leader);
-        selected.chain(followers).chain(voters()).find(is_candidate).map(|member| &member.node)
+        let followers = voters(plan).filter(|member| member.role != Role::Leader);
+        let mut by_preference = selected.chain(followers).chain(voters(plan));
+        let canary = by_preference.find(|voter| self.is_canary_candidate(voter, plan))?;
+        Some(&canary.node)
+    }
+
+    /// Whether the voter has a new type that has not passed, while another voter has a different type.
+    fn is_canary_candidate(&self, voter: &PlannedMember, plan: &UpdatePlanned) -> bool {
+        let state = &self.state;
+        let Some(current_type) = state.types.get(&voter.node) else { return false };
+
+        let is_target_type = voters(plan).any(|member| {
+            plan.order.contains(&member.node) && member.new_type == *current_type && member.old_type != *current_type
+        });
+        let is_updated = state.results.get(&voter.node).is_some_and(|done| done.result == NodeResult::Updated);
+        let is_new_type = is_target_type || (is_updated && *current_type != voter.old_type);
+
+        is_new_type
+            && !self.canary.passed.contains(current_type)
+            && voters(plan).any(|other| state.types.get(&other.node) != Some(current_type))
     }
 
     /// The canary that has failed and must be replaced as the leader. A cancellation changes no leader.
     pub fn failed_canary(&self) -> Option<&Canary> {
-        let has_attempts = self.canary.resignations(ElectionPurpose::Recovery) < CANARY_RESIGNATIONS_MAX;
         let state = &self.state;
-        let is_free = state.cancelled.is_none() && state.broken.is_none() && state.end.is_none();
-        self.canary().filter(|canary| canary.failed.is_some() && canary.replaced.is_none() && has_attempts && is_free)
+        if state.cancelled.is_some() || state.broken.is_some() || state.end.is_some() {
+            return None;
+        }
+        if self.canary.resignations(ElectionPurpose::Recovery) >= CANARY_RESIGNATIONS_MAX {
+            return None;
+        }
+        self.canary().filter(|canary| canary.failed.is_some() && canary.replaced.is_none())
     }
+}
+
+fn is_voter(member: &PlannedMember) -> bool {
+    member.role != Role::ReadOnlyReplica
+}
+
+fn voters(plan: &UpdatePlanned) -> impl Iterator<Item = &PlannedMember> {
+    plan.members.iter().filter(|member| is_voter(member))
 }

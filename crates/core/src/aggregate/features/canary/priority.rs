@@ -6,7 +6,7 @@ use super::fold::PriorityChange;
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::{Decision, ElectionPriorityRequested, ElectionPriorityRestored, Execution, SideEffect};
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
@@ -14,6 +14,17 @@ use crate::update::limits::{PERSON_AFTER, PRIORITY_TIMEOUT, PRIORITY_TRIES_MAX};
 
 /// The backoff between restorations once the update is parked for them.
 const PARKED_BACKOFF: Duration = Duration::from_secs(60);
+
+/// How far the restoration of a priority has come.
+enum Restoration {
+    /// A call, a backoff or the node's response is awaited.
+    Pending,
+    /// This priority is to be requested now.
+    Due(i32),
+    Done,
+    /// The attempts or the time have run out.
+    Failed,
+}
 
 impl DecisionContext<'_> {
     pub(super) fn due_priority_call(&self) -> Option<Execution> {
@@ -34,90 +45,122 @@ impl DecisionContext<'_> {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => None,
             EffectStatus::Finished(at, _) => Some(at),
             EffectStatus::Expired => Some(change.intent.seen),
-            EffectStatus::OtherProcess => (!self.took_over_recently()).then_some(change.intent.seen),
+            EffectStatus::OtherProcess if self.took_over_recently() => None,
+            EffectStatus::OtherProcess => Some(change.intent.seen),
         }
     }
 
     /// The next step towards a priority above every other voter's, or below. Returns `None` if the election can start.
     /// The change is requested once for each election. If it fails, the wanted voter is only less likely to win.
     pub(super) fn priority_for_election(&self, node: &NodeName, is_to_win: bool) -> Option<Decision> {
-        let own = self.own_entry(node)?.priority;
-        let others = self.responding_voters().filter(|(voter, _)| voter.node != *node).map(|(_, own)| own.priority);
+        let current = self.own_entry(node)?.priority;
+        let others = self.responding_voters().filter(|(voter, _)| voter.node != *node).map(|(_, entry)| entry.priority);
         let wanted = if is_to_win { others.max()?.saturating_add(1) } else { others.min()?.saturating_sub(1) };
         let suffices = |priority: i32| if is_to_win { priority >= wanted } else { priority <= wanted };
-        let request = |original| ElectionPriorityRequested { node: node.clone(), priority: wanted, original };
+        let request =
+            |original| Decision::record(ElectionPriorityRequested { node: node.clone(), priority: wanted, original });
+
         let Some(change) = &self.update.canary.priority else {
-            return (!suffices(own)).then(|| Decision::record(request(own)));
+            return if suffices(current) { None } else { Some(request(current)) };
         };
         if change.node != *node || change.restorations > 0 || suffices(change.original) {
             return self.restore_priority();
         }
         if self.priority_call_ended(change).is_none() {
-            return Some(self.wait(
-                Some(node),
-                Code::CANARY,
-                format!("setting the priority of {node} to {}", change.priority),
-            ));
+            let detail = format!("setting the priority of {node} to {}", change.priority);
+            return Some(self.wait(Some(node), Code::CANARY, detail));
         }
-        let is_new = self.update.canary.last_election.is_none_or(|last| last.revision < change.intent.revision);
-        let is_set = change.priority == wanted && (is_new || own == wanted);
-        (!is_set).then(|| Decision::record(request(change.original)))
+
+        let is_for_this_election =
+            self.update.canary.last_election.is_none_or(|last| last.revision < change.intent.revision);
+        let is_set = change.priority == wanted && (is_for_this_election || current == wanted);
+        if is_set { None } else { Some(request(change.original)) }
     }
 
-    /// The next step towards the original priority, or `None` if no priority is changed. A node that stays unresponsive
-    /// blocks neither the end of the update nor a rollback, which may repair it.
+    /// The next step towards the original priority, or `None` if no priority is changed or it blocks nothing.
     pub(super) fn restore_priority(&self) -> Option<Decision> {
-        let change @ PriorityChange { node, original, .. } = self.update.canary.priority.as_ref()?;
-        let restored = || Some(Decision::record(ElectionPriorityRestored { node: node.clone(), priority: *original }));
-        let detail = || format!("restoring the priority of {node} to {original}");
-        let Some(ended) = self.priority_call_ended(change).filter(|_| !self.took_over_recently()) else {
-            return Some(self.wait(Some(node), Code::CANARY, detail()));
+        let change = self.update.canary.priority.as_ref()?;
+        let PriorityChange { node, original, .. } = change;
+        let step = match self.restoration(change)? {
+            Restoration::Pending => {
+                self.wait(Some(node), Code::CANARY, format!("restoring the priority of {node} to {original}"))
+            }
+            Restoration::Due(priority) => {
+                Decision::record(ElectionPriorityRequested { node: node.clone(), priority, original: priority })
+            }
+            Restoration::Done => Decision::record(ElectionPriorityRestored { node: node.clone(), priority: *original }),
+            Restoration::Failed => {
+                let found = format!("the priority of {node} could not be restored to {original}");
+                let remedy = format!(
+                    "check that {node} responds, and that the worker's user is in $ops; or set it as an admin: POST \
+                     /admin/node/priority/{original}; the update then continues automatically"
+                );
+                self.park(None, Code::PRIORITY_NOT_RESTORED, found, remedy)
+            }
         };
-        // A priority is held in memory, so it ends with the process.
-        let described = self.observed.instances.get(&self.state.member(node)?.instance).filter(|seen| seen.at > ended);
-        let is_off = |state| [InstanceState::Stopped, InstanceState::Terminated].contains(&state);
-        let own = self.own_entry(node);
-        if own.is_none() && described.is_some_and(|seen| is_off(seen.instance.state)) {
-            return restored();
+        Some(step)
+    }
+
+    /// The state of the restoration. `None` if the update continues without it.
+    fn restoration(&self, change: &PriorityChange) -> Option<Restoration> {
+        let node = &change.node;
+        let Some(call_ended) = self.priority_call_ended(change) else { return Some(Restoration::Pending) };
+        if self.took_over_recently() {
+            return Some(Restoration::Pending);
         }
+
+        // A priority is held in memory, so it ends with the process.
+        let member = self.state.member(node)?;
+        let reported = self.own_entry(node).map(|entry| entry.priority);
+        if reported.is_none() && self.is_seen_off_after(&member.instance, call_ended) {
+            return Some(Restoration::Done);
+        }
+
+        // A node that stays unresponsive blocks neither the end of the update nor a rollback, which may repair it.
         let is_unwanted = self.is_cancelled_or_rolling_back() || self.state.failure.is_some();
         if is_unwanted && self.lifecycle()?.is_priority_unrestorable(node) {
             return None;
         }
-        // The first refresh after the call may have been made before it.
-        let refreshes = self.observed.watch.node(node).into_iter().flat_map(|track| &track.refreshes);
-        let confirmed = own.filter(|_| refreshes.filter(|refresh| refresh.at > ended).count() >= 2);
-        if change.restorations > 0 && confirmed.is_some_and(|own| own.priority == *original) {
-            return restored();
+
+        let is_confirmed = reported.is_some() && self.has_refreshed_after_call(node, call_ended);
+        if change.restorations > 0 && is_confirmed && reported == Some(change.original) {
+            return Some(Restoration::Done);
         }
+
         let is_parked = self.is_parked(None, Code::PRIORITY_NOT_RESTORED);
         let backoff = if is_parked { PARKED_BACKOFF } else { PRIORITY_TIMEOUT };
-        let is_due = change.restorations == 0 || confirmed.is_some() && self.now.since(ended) >= backoff;
-        if let Some(own) = own
+        let waited = self.now.since(call_ended);
+        let is_due = change.restorations == 0 || (is_confirmed && waited >= backoff);
+        let has_attempts = is_parked || change.restorations < PRIORITY_TRIES_MAX;
+        if let Some(reported) = reported
             && is_due
-            && (is_parked || change.restorations < PRIORITY_TRIES_MAX)
+            && has_attempts
         {
-            // Any other value was set by an operator or by a restart, and is kept.
-            let priority = Some(own.priority).filter(|own| !change.requested.contains(own)).unwrap_or(*original);
-            return Some(Decision::record(ElectionPriorityRequested {
-                node: node.clone(),
-                priority,
-                original: priority,
-            }));
+            // A value that the update did not request was set by an operator or by a restart, and is kept.
+            let priority = if change.requested.contains(&reported) { change.original } else { reported };
+            return Some(Restoration::Due(priority));
         }
-        let is_overdue = is_due && own.is_some() || self.now.since(ended) > PERSON_AFTER;
-        if !is_overdue || is_unwanted && self.lifecycle()?.cluster.verdict(node).is_unresponsive() {
-            return Some(self.wait(Some(node), Code::CANARY, detail()));
+
+        let is_out_of_attempts = reported.is_some() && is_due;
+        if !is_out_of_attempts && waited <= PERSON_AFTER {
+            return Some(Restoration::Pending);
         }
-        let remedy = format!(
-            "check that {node} responds, and that the worker's user is in $ops; or set it as an admin: POST \
-             /admin/node/priority/{original}; the update then continues automatically"
-        );
-        Some(self.park(
-            None,
-            Code::PRIORITY_NOT_RESTORED,
-            format!("the priority of {node} could not be restored to {original}"),
-            remedy,
-        ))
+        if is_unwanted && self.lifecycle()?.cluster.verdict(node).is_unresponsive() {
+            return Some(Restoration::Pending);
+        }
+        Some(Restoration::Failed)
+    }
+
+    /// Whether EC2 has described the instance as stopped or terminated after `moment`.
+    fn is_seen_off_after(&self, instance: &InstanceId, moment: Moment) -> bool {
+        let Some(seen) = self.observed.instances.get(instance) else { return false };
+        seen.at > moment && matches!(seen.instance.state, InstanceState::Stopped | InstanceState::Terminated)
+    }
+
+    /// Whether the node has refreshed its own entry since a call that ended at `call_ended`.
+    fn has_refreshed_after_call(&self, node: &NodeName, call_ended: Moment) -> bool {
+        let Some(track) = self.observed.watch.node(node) else { return false };
+        // The first refresh after the call may have been made before it.
+        track.refreshes.iter().filter(|refresh| refresh.at > call_ended).count() >= 2
     }
 }

@@ -35,7 +35,8 @@ pub struct CanaryWatch {
 impl CanaryWatch {
     /// Notes the current leader.
     pub fn observe_leader(&mut self, watch: &ClusterWatch, now: Moment) {
-        if let Some(term) = watch.samples().leader().filter(|term| self.term.is_none_or(|(known, _)| known != *term)) {
+        let Some(term) = watch.samples().leader() else { return };
+        if self.term.is_none_or(|(known, _)| known != term) {
             self.term = Some((term, now));
         }
     }
@@ -54,7 +55,8 @@ impl CanaryWatch {
 
     /// When this leader was first observed in its epoch.
     pub(super) fn leads_since(&self, leader: &MemberEntry) -> Option<Moment> {
-        self.term.filter(|(term, _)| *term == (leader.process, leader.epoch)).map(|(_, since)| since)
+        let (term, since) = self.term?;
+        (term == (leader.process, leader.epoch)).then_some(since)
     }
 
     /// The writes that were sent after `from`, newest first: the latency of each, and the time that it accounts for.
@@ -63,33 +65,40 @@ impl CanaryWatch {
         let pairs = writes.clone().zip(writes.skip(1)).take_while(move |((sent, _), _)| *sent >= from);
         pairs.map(move |((sent, acknowledged), (_, previous))| {
             let latency = acknowledged.since(*sent);
-            (latency, latency.min(WRITE_COUNTS_MAX) + sent.since(from.max(*previous)).min(PAUSE_MAX))
+            let pause_before = sent.since(from.max(*previous));
+            (latency, latency.min(WRITE_COUNTS_MAX) + pause_before.min(PAUSE_MAX))
         })
     }
 
     /// The time that has been measured since `from`.
     pub(super) fn measured_since(&self, from: Moment) -> Duration {
-        self.since(from).map(|(_, counts)| counts).sum()
+        self.since(from).map(|(_, accounted)| accounted).sum()
     }
 
     /// The median write of the last `period` of measured time. `None` if less has been measured since `from`.
-    ///
-    /// Each write is weighted by its time, because only one is in flight, so that slow periods have few writes. None
-    /// weighs more than a quarter of the period, so that a single outage is not the median.
     pub(super) fn median(&self, from: Moment, period: Duration) -> Option<Duration> {
-        let (mut writes, mut measured) = (Vec::new(), Duration::ZERO);
         let mut newest_first = self.since(from);
+        let mut weighted = Vec::new();
+        let mut measured = Duration::ZERO;
         while measured < period {
-            let (latency, counts) = newest_first.next()?;
-            writes.push((latency, counts.max(latency).min(period / 4)));
-            measured += counts;
+            let (latency, accounted) = newest_first.next()?;
+            // Each write is weighted by its time, because only one is in flight, so that slow periods have few writes.
+            // None weighs more than a quarter of the period, so that a single outage is not the median.
+            let weight = accounted.max(latency).min(period / 4);
+            weighted.push((latency, weight));
+            measured += accounted;
         }
-        writes.sort_unstable();
-        let (total, mut reached) = (writes.iter().map(|(_, weight)| *weight).sum::<Duration>(), Duration::ZERO);
-        writes.into_iter().find_map(|(latency, weight)| {
+
+        weighted.sort_unstable();
+        let total: Duration = weighted.iter().map(|(_, weight)| *weight).sum();
+        let mut reached = Duration::ZERO;
+        for (latency, weight) in weighted {
             reached += weight;
-            (reached * 2 > total).then_some(latency)
-        })
+            if reached * 2 > total {
+                return Some(latency);
+            }
+        }
+        None
     }
 }
 
