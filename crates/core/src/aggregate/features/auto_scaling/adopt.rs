@@ -20,30 +20,46 @@ impl DecisionContext<'_> {
     /// The groups that the plan adopts, and the observations to record after the plan, from which on they are guarded.
     /// `Err`: the step to take while they are unknown.
     pub(in crate::aggregate) fn adoption(&self) -> Result<(Vec<AdoptedGroup>, Vec<NewEntry>), Box<Decision>> {
-        let unread = |error| self.wait(None, Code::STORE_AWAY, format!("cannot read the superseded update: {error}"));
-        let mut groups = self.signals.groups_to_adopt.clone().unwrap_or(Ok(Vec::new())).map_err(unread)?;
-        let (watch, mut observations) = (&self.signals.groups, Vec::new());
+        let mut groups = match &self.signals.groups_to_adopt {
+            None => Vec::new(),
+            Some(Ok(groups)) => groups.clone(),
+            Some(Err(error)) => {
+                let detail = format!("cannot read the superseded update: {error}");
+                return Err(Box::new(self.wait(None, Code::STORE_AWAY, detail)));
+            }
+        };
+
+        let mut observations = Vec::new();
         for AdoptedGroup { group, nodes, processes } in &mut groups {
-            let Some(read) = watch.described_since(group, self.now.before(READ_MAX_AGE)) else {
-                self.read_for_adoption(group).map_or(Ok(()), Err)?;
-                continue;
-            };
-            processes.retain(|process| read.suspended.contains(process));
-            let suspended = read.suspended.iter().cloned().collect();
-            observations.push(GroupObserved { group: group.clone(), nodes: nodes.clone(), suspended }.into());
+            if let Some(read) = self.signals.groups.described_since(group, self.now.before(READ_MAX_AGE)) {
+                processes.retain(|process| read.suspended.contains(process));
+                let suspended = read.suspended.iter().cloned().collect();
+                observations.push(GroupObserved { group: group.clone(), nodes: nodes.clone(), suspended }.into());
+            } else if let Some(step) = self.read_for_adoption(group) {
+                return Err(Box::new(step));
+            }
         }
+
         groups.retain(|group| !group.processes.is_empty());
         Ok((groups, observations))
     }
 
     /// The next step towards a fresh read of a group. `None` once the plan no longer waits for it.
     fn read_for_adoption(&self, name: &str) -> Option<Decision> {
-        match self.signals.groups.get(name).and_then(|reads| reads.failing_since.zip(reads.attempted.as_ref())) {
-            Some((since, (last, _))) if last.since(since) >= UNREADABLE_MAX => None,
-            Some((_, (last, Some(error)))) if self.now.since(*last) < POLL_EVERY => {
-                Some(self.wait(None, Code::SURVEYING, format!("cannot read Auto Scaling group {name}: {error}")))
+        if let Some(reads) = self.signals.groups.get(name)
+            && let Some(failing_since) = reads.failing_since
+            && let Some((attempted_at, error)) = &reads.attempted
+        {
+            if attempted_at.since(failing_since) >= UNREADABLE_MAX {
+                return None;
             }
-            Some(_) | None => Some(Decision::Observe(Query::Group(name.to_owned()))),
+            if let Some(error) = error
+                && self.now.since(*attempted_at) < POLL_EVERY
+            {
+                let detail = format!("cannot read Auto Scaling group {name}: {error}");
+                return Some(self.wait(None, Code::SURVEYING, detail));
+            }
         }
+        Some(Decision::Observe(Query::Group(name.to_owned())))
     }
 }

@@ -19,11 +19,7 @@ impl Update {
                 self.unconfirmed_group(signals)
             }
             Decision::Execute(execution) => match &execution.effect {
-                SideEffect::ResumeGroup { group, processes } => {
-                    let ours = self.groups.by_name.get(group).map(|state| &state.ours);
-                    let foreign = processes.as_slice().iter().find(|p| ours.is_none_or(|ours| !ours.contains(*p)));
-                    foreign.map(|process| format!("this update did not suspend {process} of {group}"))
-                }
+                SideEffect::ResumeGroup { group, processes } => self.foreign_process(group, processes.as_slice()),
                 effect if effect.starts_the_task() && signals.setup.spec.disruption() != Disruption::None => {
                     self.unconfirmed_group(signals)
                 }
@@ -31,7 +27,19 @@ impl Update {
             },
             _ => None,
         };
-        found.map_or(Ok(()), |found| Err(vec![Violation { rule: "S6", found }]))
+
+        match found {
+            Some(found) => Err(vec![Violation { rule: "S6", found }]),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that this update suspended each of the processes. Returns the problem, if any.
+    fn foreign_process(&self, group: &str, processes: &[String]) -> Option<String> {
+        let state = self.groups.by_name.get(group);
+        let is_ours = |process: &String| state.is_some_and(|state| state.ours.contains(process));
+        let process = processes.iter().find(|process| !is_ours(process))?;
+        Some(format!("this update did not suspend {process} of {group}"))
     }
 
     /// Checks that a read made since the open intent shows the current node's group as suspended. Returns the problem,
@@ -39,11 +47,16 @@ impl Update {
     fn unconfirmed_group(&self, signals: &Signals) -> Option<String> {
         let current = self.state.in_hand.as_ref()?;
         let (name, _) = self.groups.by_name.iter().find(|(_, group)| group.nodes.contains(&current.node))?;
-        let group = current.intent.as_ref().and_then(|intent| signals.groups.described_since(name, intent.seen));
-        let is_safe = group.is_some_and(|group| {
+
+        if let Some(intent) = &current.intent
+            && let Some(group) = signals.groups.described_since(name, intent.seen)
+        {
             let has_left = group.members.iter().all(|member| member.instance != current.instance);
-            has_left || group.suspended.contains("HealthCheck") && group.suspended.contains("ReplaceUnhealthy")
-        });
-        (!is_safe).then(|| format!("Auto Scaling group {name} is not confirmed as suspended"))
+            let is_suspended = group.suspended.contains("HealthCheck") && group.suspended.contains("ReplaceUnhealthy");
+            if has_left || is_suspended {
+                return None;
+            }
+        }
+        Some(format!("Auto Scaling group {name} is not confirmed as suspended"))
     }
 }

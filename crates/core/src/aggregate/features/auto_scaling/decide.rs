@@ -15,6 +15,7 @@ use crate::domain::ec2::in_its_words;
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
+use crate::update::event::PlannedMember;
 use crate::update::limits::{EC2_CALL_TIMEOUT, START_RETRY_MAX, TAKE_OVER_QUIET};
 
 /// The polling interval. It bounds how long a lifted suspension goes unnoticed while a node is down.
@@ -37,7 +38,13 @@ impl DecisionContext<'_> {
         if !is_allowed && self.update.groups.by_name.is_empty() {
             return None;
         }
-        self.observed.instances.get(&self.state.member(node)?.instance)?.instance.auto_scaling_group.as_deref()
+        self.reported_group(self.state.member(node)?)
+    }
+
+    /// The group that EC2 reports for a member's instance.
+    pub(super) fn reported_group(&self, member: &PlannedMember) -> Option<&str> {
+        let seen = self.observed.instances.get(&member.instance)?;
+        seen.instance.auto_scaling_group.as_deref()
     }
 
     /// The earliest moment from which a read of the group counts. A read must be recent, and must not be older than the
@@ -53,36 +60,60 @@ impl DecisionContext<'_> {
 
     /// The groups to poll in the background.
     pub(in crate::aggregate) fn group_poll(&self, gates: &Gates<'_>) -> Option<GroupPoll> {
-        let current = self.state.in_hand.as_ref();
-        let next = gates.node.filter(|_| gates.reached(GateName::GroupSuspension));
-        let node = current.map(|current| &current.node).or(next).into_iter();
-        let needed = node.flat_map(|node| self.groups_of_other_voters(node).chain(self.group_of(node)));
-        let recorded = self.update.groups.by_name.keys().map(String::as_str);
-        let groups: BTreeSet<String> = recorded.chain(needed).map(str::to_owned).collect();
-        let is_out = current.is_some_and(|current| current.step.out_of_service())
-            || self.update.outages().iter().any(|outage| outage.until.is_none());
-        let is_changing = self.update.groups.by_name.values().any(|group| group.open.is_some());
-        let is_idle = !is_out && !is_changing && (self.state.parked.is_some() || self.state.stands_still());
-        // A superseded update does not wait for health results that have become too old.
-        let every = if is_idle && self.update.successor.is_none() { IDLE_POLL_EVERY } else { POLL_EVERY };
-        (!groups.is_empty()).then(|| GroupPoll {
+        let node = match &self.state.in_hand {
+            Some(current) => Some(&current.node),
+            None if gates.reached(GateName::GroupSuspension) => gates.node,
+            None => None,
+        };
+
+        let mut groups: BTreeSet<String> = self.update.groups.by_name.keys().cloned().collect();
+        if let Some(node) = node {
+            groups.extend(self.groups_of_other_voters(node).map(str::to_owned));
+            if let Some(name) = self.group_of(node) {
+                groups.insert(name.to_owned());
+            }
+        }
+        if groups.is_empty() {
+            return None;
+        }
+
+        Some(GroupPoll {
             groups,
-            every,
+            every: self.group_poll_interval(),
             with_health: self.ends_the_update(),
             permits: self.suspension_permits(),
         })
+    }
+
+    fn group_poll_interval(&self) -> Duration {
+        let is_node_out = self.state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
+        let has_outage = self.update.outages().iter().any(|outage| outage.until.is_none());
+        let is_changing = self.update.groups.by_name.values().any(|group| group.open.is_some());
+        if is_node_out || has_outage || is_changing {
+            return POLL_EVERY;
+        }
+
+        // A superseded update does not wait for health results that have become too old.
+        if self.update.successor.is_some() {
+            return POLL_EVERY;
+        }
+
+        if self.state.parked.is_some() || self.state.stands_still() { IDLE_POLL_EVERY } else { POLL_EVERY }
     }
 
     /// The call whose intent was just recorded.
     pub(in crate::aggregate) fn due_group_call(&self) -> Option<Execution> {
         self.update.groups.by_name.iter().find_map(|(name, state)| {
             let call = state.open.as_ref()?;
-            self.if_due(call.intent, state.nodes.first()?, || {
-                let (group, processes) = (name.clone(), ProcessNames::new(&call.processes)?);
-                Some(match call.suspends {
-                    true => SideEffect::SuspendGroup { group, processes },
-                    false => SideEffect::ResumeGroup { group, processes },
-                })
+            let node = state.nodes.first()?;
+            self.if_due(call.intent, node, || {
+                let group = name.clone();
+                let processes = ProcessNames::new(&call.processes)?;
+                if call.suspends {
+                    Some(SideEffect::SuspendGroup { group, processes })
+                } else {
+                    Some(SideEffect::ResumeGroup { group, processes })
+                }
             })
         })
     }
@@ -96,23 +127,24 @@ impl DecisionContext<'_> {
         if let Some(record) = self.record_recovery_suspension() {
             return Some(record);
         }
-        let step = self.update.groups.by_name.iter().find_map(|(name, state)| match &state.open {
-            Some(call) => self.call_outcome(name, call).map(Decision::record),
-            None => self.lifted_suspension(name, state),
-        });
-        step.or_else(|| self.suspend_again())
+
+        for (name, state) in &self.update.groups.by_name {
+            let step = match &state.open {
+                Some(call) => self.call_outcome(name, call).map(Decision::record),
+                None => self.lifted_suspension(name, state),
+            };
+            if step.is_some() {
+                return step;
+            }
+        }
+        self.suspend_again()
     }
 
     /// The event that records a call's outcome. The outcome is known once the call is refused, once the group reports
     /// the call's effect, or once the call can no longer take effect.
     fn call_outcome(&self, name: &str, call: &GroupCall) -> Option<NewEntry> {
-        let event = |outcome, processes, reason: Option<&str>| {
-            let (group, reason) = (name.to_owned(), reason.map(str::to_owned));
-            Some(match call.suspends {
-                true => GroupSuspended { group, outcome, processes, reason }.into(),
-                false => GroupResumed { group, outcome, processes, reason }.into(),
-            })
-        };
+        let event =
+            |outcome, processes, reason: Option<&str>| Some(outcome_event(name, call, outcome, processes, reason));
         let (settled, was_accepted) = match self.effect_status(call.intent) {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => return None,
             EffectStatus::Expired => return event(Outcome::NotStarted, vec![], Some("the call was not made in time")),
@@ -123,17 +155,19 @@ impl DecisionContext<'_> {
             EffectStatus::Finished(at, _) => (at.after(EC2_CALL_TIMEOUT), false),
             EffectStatus::OtherProcess => (call.intent.seen.after(TAKE_OVER_QUIET), false),
         };
+
         let group = self.signals.groups.described_since(name, call.intent.seen)?;
         let took_effect = |process: &&String| group.suspended.contains(*process) == call.suspends;
         let changed: Vec<String> = call.processes.iter().filter(took_effect).cloned().collect();
         if changed == call.processes {
             return event(Outcome::Succeeded, changed, None);
         }
+
         // A member that is down cannot wait for a suspension that may already have been lifted again.
         let is_urgent = call.suspends && was_accepted && self.update.node_is_out_of_service();
-        self.signals
-            .groups
-            .described_since(name, settled.after(if is_urgent { Duration::ZERO } else { REPORTED_WITHIN }))?;
+        let reported_by = if is_urgent { settled } else { settled.after(REPORTED_WITHIN) };
+        self.signals.groups.described_since(name, reported_by)?;
+
         // If AWS accepted the call, record all requested processes as suspended by this update, even if the group does
         // not report them yet. Otherwise they could later be mistaken for the owner's suspension, and would never be
         // resumed.
@@ -143,8 +177,24 @@ impl DecisionContext<'_> {
 
     /// Whether the backoff after a failed call has passed.
     pub(super) fn may_call(&self, group: &GroupState) -> bool {
-        let backoff =
-            |failures: u32| FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(failures - 1)).min(START_RETRY_MAX);
-        group.failures.as_ref().is_none_or(|(failures, _)| self.now.since(group.changed_at) >= backoff(*failures))
+        let Some((failures, _)) = &group.failures else { return true };
+        let backoff = FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(failures - 1)).min(START_RETRY_MAX);
+        self.now.since(group.changed_at) >= backoff
+    }
+}
+
+fn outcome_event(
+    name: &str,
+    call: &GroupCall,
+    outcome: Outcome,
+    processes: Vec<String>,
+    reason: Option<&str>,
+) -> NewEntry {
+    let group = name.to_owned();
+    let reason = reason.map(str::to_owned);
+    if call.suspends {
+        GroupSuspended { group, outcome, processes, reason }.into()
+    } else {
+        GroupResumed { group, outcome, processes, reason }.into()
     }
 }

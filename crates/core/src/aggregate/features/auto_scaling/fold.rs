@@ -53,23 +53,26 @@ impl GroupsState {
     pub fn evolve(&mut self, folded: Folded<'_>, retried: Option<GateName>) {
         match (folded.event, retried) {
             (_, Some(GateName::GroupLifted)) => self.lifted = None,
-            (_, Some(GateName::GroupSuspension)) => self.by_name.values_mut().for_each(|group| group.failures = None),
+            (_, Some(GateName::GroupSuspension)) => {
+                for group in self.by_name.values_mut() {
+                    group.failures = None;
+                }
+            }
             (Some(Event::StepDelayed(e)), _) if e.reason == reason::GROUP_NOT_RESUMED => {
                 self.resume_delayed_at.get_or_insert(folded.recorded.seen);
             }
             (Some(Event::NodeSelected(_)), _) => self.resume_delayed_at = None,
             _ => {}
         }
-        if let Some(Extension::Planned(planned)) = folded.extension {
+
+        let Some(extension) = folded.extension else { return };
+        if let Extension::Planned(planned) = extension {
             for adopted in &planned.adopted_groups {
-                let group = self.by_name.entry(adopted.group.clone()).or_default();
-                (group.nodes, group.changed_at) = (adopted.nodes.clone(), folded.recorded.seen);
-                group.ours.extend(adopted.processes.iter().cloned());
-                // A `GroupObserved` follows, unless the group was unreadable or an older worker made the plan.
-                group.is_protected = protects_members(&group.ours);
+                self.adopt(adopted, folded.recorded.seen);
             }
         }
-        let Some((name, extension)) = folded.extension.and_then(|e| Some((e.group()?, e))) else { return };
+
+        let Some(name) = extension.group() else { return };
         if let Extension::GroupObserved(_) = extension {
             self.by_name.entry(name.to_owned()).or_default();
         }
@@ -79,16 +82,27 @@ impl GroupsState {
             self.lifted = Some((e.group.clone(), e.processes.clone()));
         }
     }
+
+    fn adopt(&mut self, adopted: &AdoptedGroup, seen: Moment) {
+        let group = self.by_name.entry(adopted.group.clone()).or_default();
+        group.nodes = adopted.nodes.clone();
+        group.changed_at = seen;
+        group.ours.extend(adopted.processes.iter().cloned());
+        // A `GroupObserved` follows, unless the group was unreadable or an older worker made the plan.
+        group.is_protected = protects_members(&group.ours);
+    }
 }
 
 impl GroupState {
     fn evolve(&mut self, extension: &Extension, record: IntentRecord) {
         self.changed_at = record.seen;
+
         let call =
             |suspends, processes: &[String]| GroupCall { intent: record, suspends, processes: processes.to_vec() };
         match extension {
             Extension::GroupObserved(e) => {
-                (self.nodes, self.failures) = (e.nodes.clone(), None);
+                self.nodes = e.nodes.clone();
+                self.failures = None;
                 self.is_protected = protects_members(&e.suspended.iter().cloned().collect());
                 self.ours.retain(|process| e.suspended.contains(process));
             }
@@ -103,7 +117,8 @@ impl GroupState {
                 self.is_protected = false;
             }
             Extension::GroupResumeRequested(e) => {
-                (self.open, self.is_protected) = (Some(call(false, &e.processes)), false);
+                self.open = Some(call(false, &e.processes));
+                self.is_protected = false;
             }
             Extension::GroupResumed(e) => {
                 self.ours.retain(|process| !e.processes.contains(process));
@@ -114,7 +129,9 @@ impl GroupState {
                 self.restored_at = Some(e.called_at);
             }
             Extension::GroupLeftSuspended(e) => {
-                (self.ours, self.open, self.is_protected) = Default::default();
+                self.ours.clear();
+                self.open = None;
+                self.is_protected = false;
                 self.left_to = e.successor.map(|successor| (successor, e.processes.clone()));
             }
             _ => {}
@@ -122,9 +139,13 @@ impl GroupState {
     }
 
     fn close(&mut self, outcome: Outcome, reason: Option<&str>) {
-        let count = self.failures.as_ref().map_or(1, |(count, _)| count.saturating_add(1));
-        self.failures = (outcome != Outcome::Succeeded).then(|| (count, reason.unwrap_or_default().to_owned()));
         self.open = None;
+        if outcome == Outcome::Succeeded {
+            self.failures = None;
+        } else {
+            let count = self.failures.as_ref().map_or(1, |(count, _)| count.saturating_add(1));
+            self.failures = Some((count, reason.unwrap_or_default().to_owned()));
+        }
     }
 
     /// The processes that this update has suspended, or may have.
@@ -137,10 +158,18 @@ impl Update {
     /// The groups that this update left for `successor` to resume.
     #[doc(hidden)]
     pub fn groups_left_to(&self, successor: UpdateId) -> Vec<AdoptedGroup> {
-        let left = self.groups.by_name.iter().filter_map(|(name, group)| {
-            let (_, processes) = group.left_to.clone().filter(|(update, _)| *update == successor)?;
-            Some(AdoptedGroup { group: name.clone(), nodes: group.nodes.clone(), processes })
-        });
-        left.collect()
+        let mut left = Vec::new();
+        for (name, group) in &self.groups.by_name {
+            if let Some((update, processes)) = &group.left_to
+                && *update == successor
+            {
+                left.push(AdoptedGroup {
+                    group: name.clone(),
+                    nodes: group.nodes.clone(),
+                    processes: processes.clone(),
+                });
+            }
+        }
+        left
     }
 }

@@ -22,12 +22,10 @@ impl DecisionContext<'_> {
         if !self.takes_nodes_down() || !self.state.member(node).is_some_and(is_voter) {
             return Vec::new();
         }
+
         let members = self.state.plan.iter().flat_map(|plan| &plan.members);
         let others = members.filter(|member| member.node != *node && is_voter(member));
-        let group = |member: &PlannedMember| {
-            self.observed.instances.get(&member.instance)?.instance.auto_scaling_group.as_deref()
-        };
-        others.filter_map(|member| Some((member, group(member)?))).collect()
+        others.filter_map(|member| Some((member, self.reported_group(member)?))).collect()
     }
 
     /// Whether the last read of a voter's group failed, and the update may do without it. That is so if the check for
@@ -45,26 +43,22 @@ impl DecisionContext<'_> {
 
     /// The groups to poll for [`Self::leaving_voter_blocks`].
     pub(super) fn groups_of_other_voters(&self, node: &NodeName) -> impl Iterator<Item = &str> {
-        let is_due = |name: &str| {
-            let attempted = self.signals.groups.get(name).and_then(|reads| reads.attempted.as_ref());
-            attempted.is_none_or(|(at, _)| self.now.since(*at) >= OPTIONAL_POLL_EVERY)
-        };
-        let voters = self.other_voters_in_groups(node).into_iter();
-        let polled =
-            voters.filter(move |(voter, name)| !self.is_unreadable_and_optional(&voter.node, name) || is_due(name));
-        polled.map(|(_, name)| name)
+        let mut voters = self.other_voters_in_groups(node);
+        voters.retain(|(voter, name)| {
+            !self.is_unreadable_and_optional(&voter.node, name) || self.is_optional_poll_due(name)
+        });
+        voters.into_iter().map(|(_, name)| name)
+    }
+
+    fn is_optional_poll_due(&self, name: &str) -> bool {
+        self.signals.groups.attempted_at(name).is_none_or(|at| self.now.since(at) >= OPTIONAL_POLL_EVERY)
     }
 
     /// The step to take instead of taking `node` down, unless every other voter is known to stay in its group.
     pub(super) fn leaving_voter_blocks(&self, node: &NodeName) -> Option<Decision> {
-        self.voters_to_confirm(node).into_iter().find_map(|(voter, name)| {
-            match (self.current_description(name), self.signals.groups.error(name)) {
-                (Some(group), _) => self.await_voter(node, voter, group),
-                (None, Some(error)) => Some(self.unreadable(node, name, error)),
-                (None, None) => {
-                    Some(self.wait(Some(node), Code::GROUP_NOT_SUSPENDED, format!("reading Auto Scaling group {name}")))
-                }
-            }
+        self.voters_to_confirm(node).into_iter().find_map(|(voter, name)| match self.current_description(name) {
+            Some(group) => self.await_voter(node, voter, group),
+            None => Some(self.await_group_read(node, name)),
         })
     }
 
@@ -72,19 +66,15 @@ impl DecisionContext<'_> {
     fn await_voter(&self, node: &NodeName, voter: &PlannedMember, group: &Group) -> Option<Decision> {
         let departure = group.departure(&voter.instance)?;
         let found = format!("{node} is not taken down, because {} of {} {departure}", voter.instance, voter.node);
+
         let gate = Some(GateName::GroupSuspension);
-        Some(
-            match self.is_parked(gate, Code::AUTO_SCALING_LEAVING)
-                || self.delayed_for(Code::AUTO_SCALING_LEAVING, PERSON_AFTER)
-            {
-                true => {
-                    let cancel = format!("esdb-rollout cancel {}", self.observed.update);
-                    let remedy =
-                        format!("{LEAVING_REMEDY}; this update cannot continue with a replacement: `{cancel}`");
-                    self.park(gate, Code::AUTO_SCALING_LEAVING, found, remedy)
-                }
-                false => self.delay(Some(node), Code::AUTO_SCALING_LEAVING, found),
-            },
-        )
+        let code = Code::AUTO_SCALING_LEAVING;
+        if !self.is_parked(gate, code) && !self.delayed_for(code, PERSON_AFTER) {
+            return Some(self.delay(Some(node), code, found));
+        }
+
+        let cancel = format!("esdb-rollout cancel {}", self.observed.update);
+        let remedy = format!("{LEAVING_REMEDY}; this update cannot continue with a replacement: `{cancel}`");
+        Some(self.park(gate, code, found, remedy))
     }
 }

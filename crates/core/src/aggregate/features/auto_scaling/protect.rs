@@ -15,6 +15,7 @@ use crate::domain::auto_scaling::{
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::HOLD_TAG;
 use crate::domain::reason::{self, Code};
+use crate::domain::time::Moment;
 use crate::update::event::{Event, ForeignChangeSeen, UpdateParked};
 use crate::update::lifecycle::answer_pending_command;
 use crate::update::limits::PERSON_AFTER;
@@ -33,11 +34,28 @@ pub(in crate::aggregate) fn without_hold_tag(
     update: &Update,
     observed: &Observed<'_>,
 ) -> Option<BTreeMap<InstanceId, InstanceSeen>> {
-    let current = update.state.in_hand.as_ref().filter(|_| update.groups.lifted.is_some())?;
-    observed.instances.get(&current.instance).filter(|seen| seen.instance.is_held())?;
+    let current = update.state.in_hand.as_ref()?;
+    let seen = observed.instances.get(&current.instance)?;
+    if update.groups.lifted.is_none() || !seen.instance.is_held() {
+        return None;
+    }
+
     let mut instances = observed.instances.clone();
     instances.get_mut(&current.instance)?.instance.details.tags.remove(HOLD_TAG);
     Some(instances)
+}
+
+/// The event that closes a stop intent which had no effect.
+fn aborted_stop(current: &InHand) -> NewEntry {
+    let aborted = ForeignChangeSeen {
+        node: current.node.clone(),
+        attempt: current.attempt,
+        what: reason::STOP_NOT_DONE.into(),
+        found: reason::TURNED_BACK.into(),
+        expected: "a stopping instance".into(),
+        observed: vec![],
+    };
+    NewEntry::extended(aborted, Extension::Refused(Refusal::new(reason::TURNED_BACK, "")))
 }
 
 impl DecisionContext<'_> {
@@ -52,15 +70,20 @@ impl DecisionContext<'_> {
 
     /// The gate before a node is selected.
     pub(in crate::aggregate) fn group_gate(&self, node: &NodeName) -> Option<Decision> {
-        let unprotected =
-            self.lifted_suspension_gate().or_else(|| self.takes_nodes_down().then(|| self.protect(node))?);
-        unprotected.or_else(|| self.leaving_voter_blocks(node))
+        if let Some(parked) = self.lifted_suspension_gate() {
+            return Some(parked);
+        }
+        if self.takes_nodes_down()
+            && let Some(step) = self.protect(node)
+        {
+            return Some(step);
+        }
+        self.leaving_voter_blocks(node)
     }
 
     /// Whether taking the current node down could cost the quorum a vote. Recovering a silent node does not.
     fn may_be_voting(&self, current: &InHand) -> bool {
-        let own = self.observed.watch.node(&current.node).and_then(|track| track.own(self.now));
-        current.started_type.is_none() || own.is_some()
+        current.started_type.is_none() || self.own_entry(&current.node).is_some()
     }
 
     /// Returns the step to take instead of recording `event`, if that event would take the current node down while the
@@ -70,37 +93,33 @@ impl DecisionContext<'_> {
         let is_first = current.started_type.is_none();
         let blocked = match event {
             // The instance is already stopped, and this intent only lists another type.
-            Event::InstanceStopRequested(_) if current.step == Step::StartFailed => None,
+            Event::InstanceStopRequested(_) if current.step == Step::StartFailed => return None,
             Event::InstanceStopRequested(_) if is_first => match self.blocked_before_the_stop() {
                 Some((_, (_, query @ Decision::Observe(_)))) => return Some(query),
-                Some((_, (_, unmet))) => Some(unmet),
-                None => self.group_gate(&current.node),
+                Some((_, (_, unmet))) => unmet,
+                None => self.group_gate(&current.node)?,
             },
-            Event::InstanceStopRequested(_) | Event::InstanceRebootRequested(_) => self
-                .protect(&current.node)
-                .or_else(|| self.may_be_voting(current).then(|| self.leaving_voter_blocks(&current.node))?),
-            _ => None,
-        }?;
+            Event::InstanceStopRequested(_) | Event::InstanceRebootRequested(_) => match self.protect(&current.node) {
+                Some(step) => step,
+                None if self.may_be_voting(current) => self.leaving_voter_blocks(&current.node)?,
+                None => return None,
+            },
+            _ => return None,
+        };
+
+        // The previous stop intent had no effect. Record that, so that the node counts as in service while the stop is
+        // blocked.
         if is_first && current.step == Step::Stopping {
-            // The previous stop intent had no effect. Record that, so that the node counts as in service while the stop
-            // is blocked.
-            let aborted = ForeignChangeSeen {
-                node: current.node.clone(),
-                attempt: current.attempt,
-                what: reason::STOP_NOT_DONE.into(),
-                found: reason::TURNED_BACK.into(),
-                expected: "a stopping instance".into(),
-                observed: vec![],
-            };
-            return Some(Decision::record(NewEntry::extended(
-                aborted,
-                Extension::Refused(Refusal::new(reason::TURNED_BACK, "")),
-            )));
+            return Some(Decision::record(aborted_stop(current)));
         }
+
         // The lifecycle does not process operators' commands while it has an event to record for a node that is down.
-        let command =
-            answer_pending_command(self.state, &self.observed.update).filter(|_| matches!(blocked, Decision::Wait(_)));
-        Some(command.map_or(blocked, Decision::record_event))
+        if matches!(blocked, Decision::Wait(_))
+            && let Some(answer) = answer_pending_command(self.state, &self.observed.update)
+        {
+            return Some(Decision::record_event(answer));
+        }
+        Some(blocked)
     }
 
     /// Confirms, before a call takes the current node down, that its group is still suspended and that no other voter is
@@ -108,50 +127,64 @@ impl DecisionContext<'_> {
     /// made.
     pub(in crate::aggregate) fn confirm_suspension(&self) -> Option<Decision> {
         let current = self.state.in_hand.as_ref()?;
-        let recorded = current.intent.as_ref()?.seen;
-        let confirm = |name: &str, is_safe: &dyn Fn(&Group) -> bool, code, subject: &str| {
-            let attempted = self.signals.groups.get(name).and_then(|reads| reads.attempted.as_ref());
-            match self.signals.groups.described_since(name, recorded) {
-                Some(group) if is_safe(group) => return None,
-                None if attempted.is_none_or(|(at, _)| *at < recorded || self.now.since(*at) >= READ_RETRY_AFTER) => {
-                    return Some(Decision::Observe(Query::Group(name.to_owned())));
-                }
-                Some(_) | None => {}
+        let intent_seen = current.intent.as_ref()?.seen;
+        let unconfirmed = |name: &str, code, subject: &str| {
+            if self.is_group_read_due(name, intent_seen) {
+                return Decision::Observe(Query::Group(name.to_owned()));
             }
             let detail =
                 format!("{} stays up, because {subject} Auto Scaling group {name} is unconfirmed", current.node);
-            Some(self.wait(None, code, detail))
+            self.wait(None, code, detail)
         };
-        let is_allowed = self.update.groups.lifted.is_none() || current.started_type.is_some();
-        let is_protected = |group: &Group| is_allowed && protects_members(&group.suspended);
-        let unprotected = self.group_of(&current.node).and_then(|name| {
-            self.group_step().or_else(|| confirm(name, &is_protected, Code::GROUP_NOT_SUSPENDED, "the suspension of"))
-        });
-        let voters = self.voters_to_confirm(&current.node);
-        unprotected.or_else(|| {
-            voters.iter().filter(|_| self.may_be_voting(current)).find_map(|(voter, name)| {
-                let stays = |group: &Group| group.departure(&voter.instance).is_none();
-                confirm(name, &stays, Code::AUTO_SCALING_LEAVING, &format!("the state of {} in", voter.node))
-            })
-        })
+
+        if let Some(name) = self.group_of(&current.node) {
+            if let Some(step) = self.group_step() {
+                return Some(step);
+            }
+            let is_allowed = self.update.groups.lifted.is_none() || current.started_type.is_some();
+            let group = self.signals.groups.described_since(name, intent_seen);
+            let is_protected = group.is_some_and(|group| protects_members(&group.suspended));
+            if !is_allowed || !is_protected {
+                return Some(unconfirmed(name, Code::GROUP_NOT_SUSPENDED, "the suspension of"));
+            }
+        }
+
+        if !self.may_be_voting(current) {
+            return None;
+        }
+        for (voter, name) in self.voters_to_confirm(&current.node) {
+            let group = self.signals.groups.described_since(name, intent_seen);
+            let stays = group.is_some_and(|group| group.departure(&voter.instance).is_none());
+            if !stays {
+                return Some(unconfirmed(name, Code::AUTO_SCALING_LEAVING, &format!("the state of {} in", voter.node)));
+            }
+        }
+        None
+    }
+
+    /// Whether the group has not been read since the intent, and no attempt since then has failed recently.
+    fn is_group_read_due(&self, name: &str, intent_seen: Moment) -> bool {
+        let watch = &self.signals.groups;
+        if watch.described_since(name, intent_seen).is_some() {
+            return false;
+        }
+        watch.attempted_at(name).is_none_or(|at| at < intent_seen || self.now.since(at) >= READ_RETRY_AFTER)
     }
 
     /// The next step towards protecting a node from its group. `None` if the node is protected or in no group.
     fn protect(&self, node: &NodeName) -> Option<Decision> {
         let name = self.group_of(node)?;
-        let state = self.update.groups.by_name.get(name);
-        let waits = |detail| Some(self.wait(Some(node), Code::GROUP_NOT_SUSPENDED, detail));
         let Some(group) = self.current_description(name) else {
-            return match self.signals.groups.error(name) {
-                Some(error) => Some(self.unreadable(node, name, error)),
-                None => waits(format!("reading Auto Scaling group {name}")),
-            };
+            return Some(self.await_group_read(node, name));
         };
-        let is_protected = protects_members(&group.suspended);
-        match state {
-            Some(state) if state.open.is_some() => waits(format!("waiting for Auto Scaling group {name} to change")),
+
+        match self.update.groups.by_name.get(name) {
+            Some(state) if state.open.is_some() => {
+                let detail = format!("waiting for Auto Scaling group {name} to change");
+                Some(self.wait(Some(node), Code::GROUP_NOT_SUSPENDED, detail))
+            }
             Some(state) if state.is_protected => self.lifted_suspension(name, state),
-            Some(state) if !is_protected => Some(self.suspend(node, group, state)),
+            Some(state) if !protects_members(&group.suspended) => Some(self.suspend(node, group, state)),
             Some(_) | None => {
                 let members = self.state.plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node);
                 let nodes = members.filter(|node| self.group_of(node) == Some(name)).cloned().collect();
@@ -161,11 +194,17 @@ impl DecisionContext<'_> {
         }
     }
 
-    pub(super) fn unreadable(&self, node: &NodeName, name: &str, error: &str) -> Decision {
+    /// Waits for a current description of a group. Parks the update if the reads keep failing.
+    pub(super) fn await_group_read(&self, node: &NodeName, name: &str) -> Decision {
+        let Some(error) = self.signals.groups.error(name) else {
+            return self.wait(Some(node), Code::GROUP_NOT_SUSPENDED, format!("reading Auto Scaling group {name}"));
+        };
+
         let found = format!("{node} is not taken down, because Auto Scaling group {name} cannot be read: {error}");
         if !self.delayed_for(Code::GROUP_NOT_SUSPENDED, PERSON_AFTER) {
             return self.delay(Some(node), Code::GROUP_NOT_SUSPENDED, found);
         }
+
         let remedy = "check that the worker can reach Auto Scaling and has autoscaling:DescribeAutoScalingGroups; the \
                       update then continues automatically";
         self.park(Some(GateName::GroupSuspension), Code::GROUP_NOT_SUSPENDED, found, remedy.into())
@@ -174,20 +213,24 @@ impl DecisionContext<'_> {
     /// Suspends a group that is not protected. Parks the update if this worker is not allowed to suspend the group, or
     /// keeps failing to.
     fn suspend(&self, node: &NodeName, group: &Group, state: &GroupState) -> Decision {
-        if let Some(request) = self.suspension_request(group).filter(|_| self.may_call(state)) {
+        if self.may_call(state)
+            && let Some(request) = self.suspension_request(group)
+        {
             return Decision::record(request);
         }
-        let found = format!("{node} is not taken down, because Auto Scaling group {} would replace it", group.name);
-        let (found, fix) = match state.failures.as_ref().filter(|_| self.may_suspend()) {
-            None => (found, "set auto_scaling_groups = \"suspend\" for the cluster and restart the worker"),
-            Some((failures, reason)) => {
-                let found = format!("{found}; it could not be suspended: {reason}");
+
+        let mut found = format!("{node} is not taken down, because Auto Scaling group {} would replace it", group.name);
+        let fix = match &state.failures {
+            Some((failures, reason)) if self.may_suspend() => {
+                found = format!("{found}; it could not be suspended: {reason}");
                 if *failures < ATTEMPTS_BEFORE_PARKING {
                     return self.delay(Some(node), Code::GROUP_NOT_SUSPENDED, found);
                 }
-                (found, "allow the worker's role autoscaling:SuspendProcesses and autoscaling:ResumeProcesses")
+                "allow the worker's role autoscaling:SuspendProcesses and autoscaling:ResumeProcesses"
             }
+            _ => "set auto_scaling_groups = \"suspend\" for the cluster and restart the worker",
         };
+
         let command = processes_command("suspend", &group.name, REQUIRED_PROCESSES);
         let remedy =
             format!("the update continues automatically once the group is suspended; {fix}, or run: `{command}`");
@@ -198,31 +241,51 @@ impl DecisionContext<'_> {
     fn suspension_request(&self, group: &Group) -> Option<NewEntry> {
         let active = REPLACING_PROCESSES.into_iter().filter(|process| !group.suspended.contains(*process));
         let processes: Vec<String> = active.map(str::to_owned).collect();
-        let is_possible = self.may_suspend() && !processes.is_empty();
-        is_possible.then(|| GroupSuspendRequested { group: group.name.clone(), processes }.into())
+        if !self.may_suspend() || processes.is_empty() {
+            return None;
+        }
+        Some(GroupSuspendRequested { group: group.name.clone(), processes }.into())
     }
 
     /// Suspends a group again, if its suspension was lifted and the first attempt to restore it has failed or was lifted
     /// too. Once an operator has acknowledged the lift, this applies only while the current node is down.
     pub(super) fn suspend_again(&self) -> Option<Decision> {
-        let down = self.state.in_hand.as_ref().filter(|_| self.update.node_is_out_of_service());
-        let lifted = self.update.groups.lifted.as_ref().filter(|_| !self.ends_the_update());
-        let names = [down.and_then(|current| self.group_of(&current.node)), lifted.map(|(name, _)| name.as_str())];
-        names.into_iter().flatten().find_map(|name| {
-            let state =
-                self.update.groups.by_name.get(name).filter(|state| state.open.is_none() && self.may_call(state))?;
-            // A recovery suspension leaves some processes active.
-            let is_partial = state.restored_at.is_some() && !state.is_protected;
-            let group =
-                self.current_description(name).filter(|group| is_partial || !protects_members(&group.suspended))?;
-            self.suspension_request(group).map(Decision::record)
-        })
+        if let Some(current) = &self.state.in_hand
+            && self.update.node_is_out_of_service()
+            && let Some(name) = self.group_of(&current.node)
+            && let Some(request) = self.repeated_suspension_request(name)
+        {
+            return Some(Decision::record(request));
+        }
+
+        let (lifted, _) = self.update.groups.lifted.as_ref()?;
+        if self.ends_the_update() {
+            return None;
+        }
+        self.repeated_suspension_request(lifted).map(Decision::record)
+    }
+
+    /// The intent to suspend a group again, if it needs that and a call may be made now.
+    fn repeated_suspension_request(&self, name: &str) -> Option<NewEntry> {
+        let state = self.update.groups.by_name.get(name)?;
+        if state.open.is_some() || !self.may_call(state) {
+            return None;
+        }
+
+        let group = self.current_description(name)?;
+        // A recovery suspension leaves some processes active.
+        let is_partial = state.restored_at.is_some() && !state.is_protected;
+        if protects_members(&group.suspended) && !is_partial {
+            return None;
+        }
+        self.suspension_request(group)
     }
 
     /// Records a lifted suspension. The alert and the intent to suspend again are in the same append, because a member
     /// that is down may be seconds from its termination.
     pub(super) fn lifted_suspension(&self, name: &str, state: &GroupState) -> Option<Decision> {
-        self.lift_entries(name, state, self.current_description(name)?, None).map(Decision::Record)
+        let group = self.current_description(name)?;
+        self.lift_entries(name, state, group, None).map(Decision::Record)
     }
 
     /// The events for a lift, if `group` shows one. `restored` is the recovery suspension that followed that read.
@@ -239,12 +302,21 @@ impl DecisionContext<'_> {
         if processes.is_empty() || !state.is_protected {
             return None;
         }
-        let alert = parked_at(Some(GateName::GroupLifted), self.lift_alert(name, &processes));
-        let alert = Some(alert).filter(|_| !self.must_restore_priority());
+
+        let mut entries = vec![GroupSuspensionLifted { group: name.to_owned(), processes: processes.clone() }.into()];
+        if let Some(restored) = restored {
+            entries.push(restored.clone().into());
+        }
         // An operator who was alerted that the worker cannot resume the group may resume it manually.
-        let again = self.suspension_request(group).filter(|_| self.update.parked_gate() != Some(GateName::GroupResume));
-        let lifted = GroupSuspensionLifted { group: name.to_owned(), processes }.into();
-        Some([lifted].into_iter().chain(restored.cloned().map(NewEntry::from)).chain(again).chain(alert).collect())
+        if self.update.parked_gate() != Some(GateName::GroupResume)
+            && let Some(request) = self.suspension_request(group)
+        {
+            entries.push(request);
+        }
+        if !self.must_restore_priority() {
+            entries.push(parked_at(Some(GateName::GroupLifted), self.lift_alert(name, &processes)));
+        }
+        Some(entries)
     }
 
     /// Parks the update after a suspension was lifted, until an operator acknowledges the change.
@@ -273,16 +345,19 @@ impl DecisionContext<'_> {
             "Auto Scaling group {name} was resumed outside this update ({}), so no further node is taken down",
             processes.join(", ")
         );
-        let suspend = match self.may_suspend() {
-            true => String::new(),
-            false => {
-                format!("suspend it again at once: `{}`; ", processes_command("suspend", name, REQUIRED_PROCESSES))
-            }
-        };
+
         let members = self.current_description(name).into_iter().flat_map(|group| &group.members);
-        let marked: Vec<&str> = members.filter(|m| !m.is_healthy).map(|m| m.instance.as_str()).collect();
-        let first = marked.first().copied().unwrap_or("ID");
-        let marked = if marked.is_empty() { String::new() } else { format!("; marked now: {}", marked.join(", ")) };
+        let unhealthy: Vec<&str> =
+            members.filter(|member| !member.is_healthy).map(|member| member.instance.as_str()).collect();
+        let first = unhealthy.first().copied().unwrap_or("ID");
+        let marked =
+            if unhealthy.is_empty() { String::new() } else { format!("; marked now: {}", unhealthy.join(", ")) };
+
+        let suspend = if self.may_suspend() {
+            String::new()
+        } else {
+            format!("suspend it again at once: `{}`; ", processes_command("suspend", name, REQUIRED_PROCESSES))
+        };
         let then = match self.state.cancelled {
             None => format!("; then continue: `esdb-rollout retry {}`", self.observed.update),
             Some(_) => String::new(),

@@ -12,10 +12,14 @@ const DECIDES_WITHIN: Duration = Duration::from_secs(1);
 impl DecisionContext<'_> {
     /// The permits, for each group that the update relies on while its node is out of service.
     pub(super) fn suspension_permits(&self) -> BTreeMap<String, SuspensionPermit> {
-        let is_allowed = self.may_suspend() && self.update.node_is_out_of_service();
-        let Some(current) = self.state.in_hand.as_ref().filter(|_| is_allowed) else { return BTreeMap::new() };
+        let Some(current) = &self.state.in_hand else { return BTreeMap::new() };
+        if !self.may_suspend() || !self.update.node_is_out_of_service() {
+            return BTreeMap::new();
+        }
+
         let from = self.observed.store.away_since.unwrap_or(self.now.after(DECIDES_WITHIN));
         let permit = SuspensionPermit { update: self.observed.update, instance: current.instance.clone(), from };
+
         let groups = &self.update.groups;
         let relied_on = groups.by_name.iter().filter(|(name, state)| {
             state.is_protected
@@ -28,12 +32,20 @@ impl DecisionContext<'_> {
 
     /// Records a recovery suspension with the lift that caused it, unless the stream has newer events of that group.
     pub(super) fn record_recovery_suspension(&self) -> Option<Decision> {
-        self.update.groups.by_name.iter().find_map(|(name, state)| {
-            let unrecorded = self.signals.groups.unrecorded(name).filter(|call| !call.is_in_flight)?;
-            let ((read_at, group), restored) = (&unrecorded.found, &unrecorded.event);
-            let with_lift =
-                self.lift_entries(name, state, group, Some(restored)).filter(|_| *read_at >= state.changed_at);
-            Some(with_lift.map_or_else(|| Decision::record(restored.clone()), Decision::Record))
-        })
+        for (name, state) in &self.update.groups.by_name {
+            let Some(unrecorded) = self.signals.groups.unrecorded(name) else { continue };
+            if unrecorded.is_in_flight {
+                continue;
+            }
+
+            let (read_at, group) = &unrecorded.found;
+            if *read_at >= state.changed_at
+                && let Some(with_lift) = self.lift_entries(name, state, group, Some(&unrecorded.event))
+            {
+                return Some(Decision::Record(with_lift));
+            }
+            return Some(Decision::record(unrecorded.event.clone()));
+        }
+        None
     }
 }

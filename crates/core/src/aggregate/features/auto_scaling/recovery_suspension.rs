@@ -32,24 +32,35 @@ pub struct SuspensionPermit {
 impl SuspensionPermit {
     /// The processes to suspend in a group that was read at `read_at`. `None` if it is protected, or the read is too old.
     pub fn processes(&self, group: &Group, read_at: Moment, now: Moment) -> Option<ProcessNames> {
-        let is_due = now.since(read_at) <= ACT_WINDOW && !protects_members(&group.suspended);
-        ProcessNames::new(PROCESSES.into_iter().filter(|process| is_due && !group.suspended.contains(*process)))
+        if now.since(read_at) > ACT_WINDOW || protects_members(&group.suspended) {
+            return None;
+        }
+        ProcessNames::new(PROCESSES.into_iter().filter(|process| !group.suspended.contains(*process)))
     }
 
-    /// Whether the event store counts as having no leader, if `answered` of its `voters` respond. `instances` has the
-    /// current node's instance, if EC2 has just described it.
-    ///
-    /// A leader without a majority is still reported for seconds, which a member that is down does not have. But a worker
-    /// that reaches no majority may just be cut off, and another may have ended the update and resumed the group. EC2
-    /// must then show that the update has not finished with its node.
-    pub fn has_no_leader(&self, (answered, voters): (u32, u32), leader_reported: bool, instances: &[Instance]) -> bool {
-        answered > 0 && !leader_reported || answered <= voters / 2 && instances.iter().any(|i| self.is_still_out(i))
+    /// Whether the event store counts as having no leader. `responses` is how many of its voters respond, and how many
+    /// it has. `instances` has the current node's instance, if EC2 has just described it.
+    pub fn has_no_leader(&self, responses: (u32, u32), leader_reported: bool, instances: &[Instance]) -> bool {
+        let (answered, voters) = responses;
+        if answered > 0 && !leader_reported {
+            return true;
+        }
+
+        // A leader without a majority is still reported for seconds, and a member that is down cannot wait that long.
+        // But a worker that reaches no majority may just be cut off, and another may have ended the update and resumed
+        // the group. EC2 must then show that the update has not finished with its node.
+        let reaches_majority = answered > voters / 2;
+        !reaches_majority && instances.iter().any(|instance| self.is_still_out(instance))
     }
 
     fn is_still_out(&self, instance: &Instance) -> bool {
-        let is_down =
-            matches!(instance.state, InstanceState::Stopping | InstanceState::Stopped | InstanceState::Pending);
-        instance.id == self.instance && instance.fence().map_or(is_down, |tag| is_fence_of(tag, self.update))
+        if instance.id != self.instance {
+            return false;
+        }
+        match instance.fence() {
+            Some(tag) => is_fence_of(tag, self.update),
+            None => matches!(instance.state, InstanceState::Stopping | InstanceState::Stopped | InstanceState::Pending),
+        }
     }
 }
 
@@ -76,7 +87,11 @@ pub(super) struct UnrecordedSuspension {
 impl UnrecordedSuspension {
     /// Adds a call to the `earlier` ones.
     pub fn after(earlier: Option<Self>, call: RecoverySuspension) -> Self {
-        let (found, mut processes) = earlier.map_or((call.found, Vec::new()), |e| (e.found, e.event.processes));
+        let (found, mut processes) = match earlier {
+            Some(earlier) => (earlier.found, earlier.event.processes),
+            None => (call.found, Vec::new()),
+        };
+
         let is_in_flight = call.outcome.is_none();
         let (outcome, reason) = match call.outcome {
             None => (Outcome::Unknown, None),
@@ -89,8 +104,16 @@ impl UnrecordedSuspension {
             processes.sort();
             processes.dedup();
         }
-        let (group, called_at) = (found.1.name.clone(), call.called_at);
-        Self { found, event: GroupSuspensionRestored { group, called_at, outcome, processes, reason }, is_in_flight }
+
+        let (_, group) = &found;
+        let event = GroupSuspensionRestored {
+            group: group.name.clone(),
+            called_at: call.called_at,
+            outcome,
+            processes,
+            reason,
+        };
+        Self { found, event, is_in_flight }
     }
 }
 

@@ -44,12 +44,14 @@ impl DecisionContext<'_> {
         if self.update.groups.by_name.is_empty() || !self.ends_the_update() {
             return None;
         }
+
         let completes = self.proposed().iter().any(|event| matches!(event, Event::UpdateCompleted(_)));
         // A lifted suspension may have damaged a member, so an operator must look before the update reports success.
-        if let Some(parked) = self.lifted_suspension_gate().filter(|_| completes) {
+        if completes && let Some(parked) = self.lifted_suspension_gate() {
             return Some(parked);
         }
-        let mut blocked = None;
+
+        let mut first_blocked = None;
         for (name, state) in &self.update.groups.by_name {
             match self.resumption(name, state) {
                 Resumption::Done => {}
@@ -58,10 +60,14 @@ impl DecisionContext<'_> {
                 }
                 Resumption::Pending => return Some(self.await_resume(name)),
                 Resumption::BlockedByReplicas(reason) => return Some(self.leave_suspended(name, state, reason)),
-                Resumption::Blocked(reason) => blocked = blocked.or(Some((name, state, reason))),
+                Resumption::Blocked(reason) => {
+                    first_blocked.get_or_insert((name, state, reason));
+                }
             }
         }
-        blocked.map(|(name, state, reason)| self.not_resumed(name, state, reason, completes))
+
+        let (name, state, reason) = first_blocked?;
+        Some(self.not_resumed(name, state, reason, completes))
     }
 
     fn resumption(&self, name: &str, state: &GroupState) -> Resumption {
@@ -71,10 +77,12 @@ impl DecisionContext<'_> {
         if state.ours.is_empty() && state.open.is_none() {
             return Resumption::Done;
         }
+
         let Some(group) = self.current_description(name) else {
-            let error = self.signals.groups.error(name);
-            return error
-                .map_or(Resumption::Pending, |error| Resumption::Blocked(format!("it cannot be read: {error}")));
+            return match self.signals.groups.error(name) {
+                Some(error) => Resumption::Blocked(format!("it cannot be read: {error}")),
+                None => Resumption::Pending,
+            };
         };
         if state.open.is_some() {
             return Resumption::Pending;
@@ -83,23 +91,34 @@ impl DecisionContext<'_> {
         if processes.is_empty() {
             return Resumption::Done;
         }
-        let health = self.signals.groups.get(name).and_then(|reads| reads.health.as_ref());
-        match (health.filter(|(at, _)| *at >= self.read_horizon(name)), &state.failures) {
-            (Some((_, problems)), _) if !problems.is_empty() => {
-                let reason = Vec::from_iter(problems.iter().map(|problem| &*problem.text)).join("; ");
-                let is_left_out =
-                    |problem: &HealthProblem| problem.member.as_ref().is_some_and(|id| self.ends_without(id));
-                match problems.iter().all(is_left_out) {
-                    true => Resumption::BlockedByReplicas(reason),
-                    false => Resumption::Blocked(reason),
-                }
+
+        let latest_health = self.signals.groups.get(name).and_then(|reads| reads.health.as_ref());
+        let health = latest_health.filter(|(read_at, _)| *read_at >= self.read_horizon(name));
+        if let Some((read_at, problems)) = health {
+            if !problems.is_empty() {
+                return self.blocked_by_health(problems);
             }
-            (Some((at, _)), _) if self.now.since(*at) <= HEALTH_MAX_AGE && self.may_call(state) => {
-                Resumption::Ready(processes)
+            if self.now.since(*read_at) <= HEALTH_MAX_AGE && self.may_call(state) {
+                return Resumption::Ready(processes);
             }
-            (_, Some((_, reason))) => Resumption::Blocked(format!("the last call failed: {reason}")),
-            (Some(_), None) => Resumption::Blocked("the health of its members is being read again".into()),
-            (None, None) => Resumption::Pending,
+        }
+
+        if let Some((_, reason)) = &state.failures {
+            Resumption::Blocked(format!("the last call failed: {reason}"))
+        } else if health.is_some() {
+            Resumption::Blocked("the health of its members is being read again".into())
+        } else {
+            Resumption::Pending
+        }
+    }
+
+    fn blocked_by_health(&self, problems: &[HealthProblem]) -> Resumption {
+        let reason = Vec::from_iter(problems.iter().map(|problem| &*problem.text)).join("; ");
+        let is_left_out = |problem: &HealthProblem| problem.member.as_ref().is_some_and(|id| self.ends_without(id));
+        if problems.iter().all(is_left_out) {
+            Resumption::BlockedByReplicas(reason)
+        } else {
+            Resumption::Blocked(reason)
         }
     }
 
@@ -108,59 +127,67 @@ impl DecisionContext<'_> {
         let Some(plan) = &self.state.plan else { return false };
         let replica = plan.members.iter().find(|m| m.instance == *instance && m.role == Role::ReadOnlyReplica);
         let Some(node) = replica.map(|replica| &replica.node) else { return false };
+
         let is_left_out = !plan.order.contains(node)
             || self.update.warnings.iter().any(|warning| warning.code == REPLICA_LEFT_OUT && warning.node == *node);
-        is_left_out
-            && self.proposed().iter().any(|event| match event {
-                Event::UpdateCompleted(end) => end.not_running.contains(node),
-                Event::UpdateCancelled(end) => end.not_running.contains(node),
-                Event::UpdateFailed(end) => end.not_running.contains(node),
-                _ => false,
-            })
+        let is_not_running = self.proposed().iter().any(|event| match event {
+            Event::UpdateCompleted(end) => end.not_running.contains(node),
+            Event::UpdateCancelled(end) => end.not_running.contains(node),
+            Event::UpdateFailed(end) => end.not_running.contains(node),
+            _ => false,
+        });
+        is_left_out && is_not_running
     }
 
     fn leave_suspended(&self, name: &str, state: &GroupState, reason: String) -> Decision {
-        let (node, successor) = (state.nodes.first().cloned().unwrap_or_default(), self.update.successor);
-        let processes = state.to_resume().into_iter().cloned().collect();
-        Decision::record(GroupLeftSuspended { group: name.to_owned(), node, processes, reason, successor })
+        Decision::record(GroupLeftSuspended {
+            group: name.to_owned(),
+            node: state.nodes.first().cloned().unwrap_or_default(),
+            processes: state.to_resume().into_iter().cloned().collect(),
+            reason,
+            successor: self.update.successor,
+        })
     }
 
     fn await_resume(&self, name: &str) -> Decision {
         self.wait(None, Code::GROUP_NOT_RESUMED, format!("resuming Auto Scaling group {name}"))
     }
 
-    /// Waits for a group that cannot be resumed, then sends an alert, and finally leaves the group suspended. A superseded
-    /// update does not wait, because its successor may be the repair of the unhealthy member. Its end sends the alert.
+    /// Waits for a group that cannot be resumed, then sends an alert, and finally leaves the group suspended.
     fn not_resumed(&self, name: &str, state: &GroupState, reason: String, completes: bool) -> Decision {
-        let found = format!("Auto Scaling group {name} is still suspended; last recorded cause: {reason}");
+        // A superseded update waits only for a call in flight, because its successor may be the repair of the unhealthy
+        // member. Its end sends the alert.
+        if self.update.successor.is_some() {
+            let is_in_flight =
+                state.open.as_ref().is_some_and(|call| self.now.since(call.intent.seen) < TAKE_OVER_QUIET);
+            return if is_in_flight { self.await_resume(name) } else { self.leave_suspended(name, state, reason) };
+        }
+
         let waited = self.update.groups.resume_delayed_at.map_or(Duration::ZERO, |since| self.now.since(since));
         let gate = Some(GateName::GroupResume);
         let is_parked = self.is_parked(gate, Code::GROUP_NOT_RESUMED);
         // A cancelled or failed update must free its cluster, so it ends once the alert has had time to be sent.
         let gives_up = !completes && is_parked && waited > PARKS_AFTER + PERSON_AFTER;
-        let successor = self.update.successor;
-        let is_in_flight = state.open.as_ref().is_some_and(|call| self.now.since(call.intent.seen) < TAKE_OVER_QUIET);
-        if successor.is_some() && is_in_flight {
-            return self.await_resume(name);
-        }
-        if successor.is_some() || gives_up || self.is_overridden(GateName::GroupResume) {
+        if gives_up || self.is_overridden(GateName::GroupResume) {
             return self.leave_suspended(name, state, reason);
         }
+
+        let found = format!("Auto Scaling group {name} is still suspended; last recorded cause: {reason}");
         if waited < PARKS_AFTER && !is_parked {
             let minutes = PARKS_AFTER.as_secs() / 60;
             let detail = format!("{found}; the worker alerts after waiting for {minutes} minutes");
             return self.delay(None, Code::GROUP_NOT_RESUMED, detail);
         }
-        let resume = processes_command("resume", name, state.to_resume());
-        let remedy = match completes {
-            true => format!(
+
+        let remedy = if completes {
+            format!(
                 "fix the cause, and the worker resumes the group; to end the update and leave the group suspended: \
                  `esdb-rollout retry {}`",
                 self.observed.update
-            ),
-            false => {
-                format!("the update ends without resuming the group; once every member is healthy, run: `{resume}`")
-            }
+            )
+        } else {
+            let resume = processes_command("resume", name, state.to_resume());
+            format!("the update ends without resuming the group; once every member is healthy, run: `{resume}`")
         };
         self.park(gate, Code::GROUP_NOT_RESUMED, found, remedy)
     }

@@ -32,8 +32,13 @@ impl GroupWatch {
         let reads = self.0.entry(name.to_owned()).or_default();
         if reads.attempted.as_ref().is_none_or(|(at, _)| *at <= sent) {
             reads.attempted = Some((sent, result.as_ref().err().cloned()));
-            reads.failing_since = result.is_err().then(|| reads.failing_since.unwrap_or(sent));
+            if result.is_ok() {
+                reads.failing_since = None;
+            } else {
+                reads.failing_since.get_or_insert(sent);
+            }
         }
+
         if let Ok(group) = result
             && reads.described.as_ref().is_none_or(|(at, _)| *at <= sent)
         {
@@ -98,11 +103,19 @@ impl GroupWatch {
 
     /// The group's description, if it was requested at `since` or later.
     pub(super) fn described_since(&self, name: &str, since: Moment) -> Option<&Group> {
-        self.get(name)?.described.as_ref().filter(|(at, _)| *at >= since).map(|(_, group)| group)
+        let (sent, group) = self.get(name)?.described.as_ref()?;
+        (*sent >= since).then_some(group)
+    }
+
+    /// When the latest read was sent, whether or not it succeeded.
+    pub(super) fn attempted_at(&self, name: &str) -> Option<Moment> {
+        let (sent, _) = self.get(name)?.attempted.as_ref()?;
+        Some(*sent)
     }
 
     /// The error of the latest read.
     pub(super) fn error(&self, name: &str) -> Option<&str> {
-        self.get(name)?.attempted.as_ref()?.1.as_deref()
+        let (_, error) = self.get(name)?.attempted.as_ref()?;
+        error.as_deref()
     }
 }
