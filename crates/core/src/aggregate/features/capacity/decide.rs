@@ -96,10 +96,14 @@ impl DecisionContext<'_> {
 
     /// The time since a reservation was requested, if it is pending.
     fn pending_for(&self, reservation: &Reservation) -> Option<Duration> {
-        let request = self.update.capacity.requests.iter().find(|request| self.tag(request) == reservation.tag);
-        // If a pending reservation has no open request, its age is unknown and it counts as overdue.
-        let age = request.map_or(Duration::MAX, |request| self.now.since(request.announced.seen));
-        (reservation.state == ReservationState::Pending).then_some(age)
+        if reservation.state != ReservationState::Pending {
+            return None;
+        }
+        match self.update.capacity.requests.iter().find(|request| self.tag(request) == reservation.tag) {
+            Some(request) => Some(self.now.since(request.announced.seen)),
+            // If a pending reservation has no open request, its age is unknown and it counts as overdue.
+            None => Some(Duration::MAX),
+        }
     }
 
     /// Whether a reservation is pending and not overdue.
@@ -112,7 +116,8 @@ impl DecisionContext<'_> {
     }
 
     fn poll_error(&self) -> Option<&str> {
-        self.signals.reservations.polled.as_ref()?.1.as_deref()
+        let (_, error) = self.signals.reservations.polled.as_ref()?;
+        error.as_deref()
     }
 
     fn poll_reservations(&self) -> Option<Decision> {
@@ -121,8 +126,9 @@ impl DecisionContext<'_> {
     }
 
     fn listed_evidence(&self, what: String) -> Vec<Evidence> {
-        let age = self.signals.reservations.listed.as_ref().map(|(at, _)| self.now.since(*at).as_secs_f64());
-        age.map(|age| Evidence { what, by: "ec2".into(), age_seconds: round_ms(age) }).into_iter().collect()
+        let Some((listed_at, _)) = &self.signals.reservations.listed else { return Vec::new() };
+        let age_seconds = round_ms(self.now.since(*listed_at).as_secs_f64());
+        vec![Evidence { what, by: "ec2".into(), age_seconds }]
     }
 
     /// The listed reservations that still have to be cancelled. EC2 cannot cancel a pending reservation, so a pending
@@ -135,57 +141,68 @@ impl DecisionContext<'_> {
     pub(in crate::aggregate) fn due_reservation(&self) -> Option<Execution> {
         let request = self.update.capacity.requests.last().filter(|request| request.result.is_none())?;
         let CapacityRequested { node, instance, instance_type, until, .. } = &request.event;
-        let place = || WantedPlace::new(instance.clone(), instance_type.clone(), *until, self.tag(request));
-        self.if_due(request.announced, node, || Some(SideEffect::Reserve(place())))
+        self.if_due(request.announced, node, || {
+            let wanted = WantedPlace::new(instance.clone(), instance_type.clone(), *until, self.tag(request));
+            Some(SideEffect::Reserve(wanted))
+        })
     }
 
     pub(in crate::aggregate) fn due_release(&self) -> Option<Execution> {
-        let capacity = &self.update.capacity;
-        self.if_due(capacity.release?.0, capacity.node.as_ref()?, || Some(SideEffect::Release(self.uncancelled())))
+        let (announced, _) = self.update.capacity.release?;
+        let node = self.update.capacity.node.as_ref()?;
+        self.if_due(announced, node, || Some(SideEffect::Release(self.uncancelled())))
+    }
+
+    /// The outcome of the first open request that has one.
+    pub(in crate::aggregate) fn reservation_outcome(&self) -> Option<NewEntry> {
+        let mut open = self.update.capacity.requests.iter().filter(|request| request.result.is_none());
+        open.find_map(|request| self.outcome_of_reservation(request)).map(NewEntry::from)
     }
 
     /// The outcome of a request. It is known once EC2 has refused the request, has listed the reservation as active or
     /// failed, or has had enough time to do so.
-    pub(in crate::aggregate) fn reservation_outcome(&self) -> Option<NewEntry> {
-        self.update.capacity.requests.iter().filter(|request| request.result.is_none()).find_map(|request| {
-            let mut result = CapacityReserved {
-                node: request.event.node.clone(),
-                request: request.announced.revision,
-                instance_type: request.event.instance_type.clone(),
-                outcome: Outcome::Unknown,
-                reservation_id: None,
-                reason: None,
-                transient: false,
-            };
-            let listed_by = match self.effect_status(request.announced) {
-                EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => return None,
-                EffectStatus::Expired => {
-                    return Some(CapacityReserved { outcome: Outcome::NotStarted, ..result }.into());
-                }
-                EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { code, message, again })) => {
-                    let (reason, transient) = (Some(in_its_words(code, message)), *again == Again::Soon);
-                    return Some(CapacityReserved { outcome: Outcome::Failed, reason, transient, ..result }.into());
-                }
-                EffectStatus::Finished(at, EffectReport::Call(CallOutcome::Accepted { .. })) => at.after(SETTLE_AFTER),
-                EffectStatus::Finished(at, _) => at.after(EC2_CALL_TIMEOUT + LISTED_WITHIN),
-                EffectStatus::OtherProcess => request.announced.seen.after(TAKE_OVER_QUIET + LISTED_WITHIN),
-            };
-            let ((asked, listed), tag) = (self.signals.reservations.listed.as_ref()?, self.tag(request));
-            match listed.iter().find(|reservation| reservation.tag == tag) {
-                Some(found) if self.is_awaited(found) => return None,
-                Some(found) => {
-                    result.reservation_id = Some(found.id.clone());
-                    (result.outcome, result.reason) = match found.state {
-                        ReservationState::Active => (Outcome::Succeeded, None),
-                        ReservationState::Pending => (Outcome::Unknown, Some(overdue())),
-                        ReservationState::Failed => (Outcome::Failed, Some(FAILED.to_owned())),
-                    };
-                }
-                None if *asked >= listed_by => {}
-                None => return None,
+    fn outcome_of_reservation(&self, request: &ReservationRequest) -> Option<CapacityReserved> {
+        let unknown = CapacityReserved {
+            node: request.event.node.clone(),
+            request: request.announced.revision,
+            instance_type: request.event.instance_type.clone(),
+            outcome: Outcome::Unknown,
+            reservation_id: None,
+            reason: None,
+            transient: false,
+        };
+
+        let listed_by = match self.effect_status(request.announced) {
+            EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => return None,
+            EffectStatus::Expired => return Some(CapacityReserved { outcome: Outcome::NotStarted, ..unknown }),
+            EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { code, message, again })) => {
+                return Some(CapacityReserved {
+                    outcome: Outcome::Failed,
+                    reason: Some(in_its_words(code, message)),
+                    transient: *again == Again::Soon,
+                    ..unknown
+                });
             }
-            Some(result.into())
-        })
+            EffectStatus::Finished(at, EffectReport::Call(CallOutcome::Accepted { .. })) => at.after(SETTLE_AFTER),
+            EffectStatus::Finished(at, _) => at.after(EC2_CALL_TIMEOUT + LISTED_WITHIN),
+            EffectStatus::OtherProcess => request.announced.seen.after(TAKE_OVER_QUIET + LISTED_WITHIN),
+        };
+
+        let (listed_at, listed) = self.signals.reservations.listed.as_ref()?;
+        let tag = self.tag(request);
+        let Some(reservation) = listed.iter().find(|reservation| reservation.tag == tag) else {
+            return if *listed_at >= listed_by { Some(unknown) } else { None };
+        };
+        if self.is_awaited(reservation) {
+            return None;
+        }
+
+        let (outcome, reason) = match reservation.state {
+            ReservationState::Active => (Outcome::Succeeded, None),
+            ReservationState::Pending => (Outcome::Unknown, Some(overdue())),
+            ReservationState::Failed => (Outcome::Failed, Some(FAILED.to_owned())),
+        };
+        Some(CapacityReserved { outcome, reservation_id: Some(reservation.id.clone()), reason, ..unknown })
     }
 
     /// The capacity gate. Nothing is reserved while `before_node` fails, because that may last for days.
@@ -206,7 +223,7 @@ impl DecisionContext<'_> {
     ) -> Result<InstanceStopRequested, Box<Decision>> {
         if self.update.spec.hold_capacity {
             let held = self.hold_capacity(&stop.node, &stop.return_types)?;
-            stop.return_types.sort_by_key(|t| *t != held);
+            stop.return_types.sort_by_key(|instance_type| *instance_type != held);
         }
         Ok(stop)
     }
@@ -216,175 +233,258 @@ impl DecisionContext<'_> {
         if let Some(poll) = self.poll_reservations() {
             return Err(Box::new(poll));
         }
-        let waits =
-            |detail, delay| Box::new(Decision::Wait(self.waiting(Some(node), Code::CAPACITY_NOT_HELD, detail, delay)));
         if !self.list_is_fresh() {
-            let why = self.poll_error().map(|why| format!(": {why}")).unwrap_or_default();
-            return Err(waits(
-                format!("waiting for EC2 to list the capacity reservations for {node}{why}"),
-                !why.is_empty(),
-            ));
+            let error = self.poll_error();
+            let why = error.map(|why| format!(": {why}")).unwrap_or_default();
+            let detail = format!("waiting for EC2 to list the capacity reservations for {node}{why}");
+            let waiting = self.waiting(Some(node), Code::CAPACITY_NOT_HELD, detail, error.is_some());
+            return Err(Box::new(Decision::Wait(waiting)));
         }
-        let Some((present, new)) = types.split_last() else {
-            return Err(waits(format!("EC2 has not described the instance of {node} yet"), false));
+        let Some((current_type, new_types)) = types.split_last() else {
+            let detail = format!("EC2 has not described the instance of {node} yet");
+            return Err(Box::new(self.wait(Some(node), Code::CAPACITY_NOT_HELD, detail)));
         };
+
         // Reserve the current type first: if the node could not return to it, no other reservation is useful.
-        let back = self.first_held(node, std::slice::from_ref(present))?;
-        if new.is_empty() { Ok(back) } else { self.first_held(node, new) }
+        let return_type = self.first_held(node, std::slice::from_ref(current_type))?;
+        if new_types.is_empty() { Ok(return_type) } else { self.first_held(node, new_types) }
     }
 
     /// The first of these types that has a reservation. If EC2 refuses a type, the next one is tried.
     fn first_held(&self, node: &NodeName, types: &[InstanceType]) -> Result<InstanceType, Box<Decision>> {
-        let mut all: Vec<_> = types.iter().enumerate().map(|(n, t)| (t, self.availability(t, &types[n..]))).collect();
+        let mut candidates: Vec<_> = types
+            .iter()
+            .enumerate()
+            .map(|(index, wanted)| (wanted, self.availability(wanted, &types[index..])))
+            .collect();
         // Prefer a type that is already reserved. Otherwise, wait for any open request before requesting another type.
-        all.sort_by_key(|(_, availability)| match availability {
+        candidates.sort_by_key(|(_, availability)| match availability {
             Availability::Held => 0,
             Availability::Pending | Availability::Provisioning(_) => 1,
             Availability::NotRequested | Availability::Unavailable(_) => 2,
         });
+
         let mut refusals = Vec::new();
-        for (t, availability) in all {
+        for (wanted, availability) in candidates {
             let pending =
-                || self.wait(Some(node), Code::CAPACITY_NOT_HELD, format!("reserving {t} capacity for {node}"));
-            match availability {
-                Availability::Held => return Ok(t.clone()),
-                Availability::Pending => return Err(Box::new(pending())),
+                || self.wait(Some(node), Code::CAPACITY_NOT_HELD, format!("reserving {wanted} capacity for {node}"));
+            let step = match availability {
+                Availability::Held => return Ok(wanted.clone()),
+                Availability::Unavailable(why) => {
+                    refusals.push(format!("cannot reserve {wanted}: {why}"));
+                    continue;
+                }
+                Availability::Pending => pending(),
                 Availability::Provisioning(age) => {
-                    let detail = format!("the {t} reservation for {node} is pending, which can take five minutes");
+                    let detail = format!("the {wanted} reservation for {node} is pending, which can take five minutes");
                     let is_recorded = age > LASTING && self.state.parked.is_none();
-                    let waiting = self.waiting(Some(node), Code::CAPACITY_NOT_HELD, detail, is_recorded);
-                    return Err(Box::new(Decision::Wait(waiting)));
+                    Decision::Wait(self.waiting(Some(node), Code::CAPACITY_NOT_HELD, detail, is_recorded))
                 }
-                Availability::NotRequested => {
-                    return Err(Box::new(self.request_capacity(node, t).unwrap_or_else(pending)));
-                }
-                Availability::Unavailable(why) => refusals.push(format!("cannot reserve {t}: {why}")),
-            }
+                Availability::NotRequested => self.request_capacity(node, wanted).unwrap_or_else(pending),
+            };
+            return Err(Box::new(step));
         }
+        Err(Box::new(self.await_capacity(node, &refusals)))
+    }
+
+    /// Waits while no type can be reserved, and then parks.
+    fn await_capacity(&self, node: &NodeName, refusals: &[String]) -> Decision {
         let found =
             format!("{node} is not stopped, because EC2 has no capacity reserved for it; {}", refusals.join("; "));
         if !self.delayed_for(Code::CAPACITY_NOT_HELD, DELAY_CALLS_AFTER) {
-            return Err(Box::new(self.delay(Some(node), Code::CAPACITY_NOT_HELD, found)));
+            return self.delay(Some(node), Code::CAPACITY_NOT_HELD, found);
         }
+
         let remedy = format!(
             "all nodes are in service, and the update continues automatically when capacity is available; to request \
              another instance type or no reservation instead, cancel it first: `esdb-rollout cancel {}`",
             self.observed.update
         );
-        Err(Box::new(self.park(Some(GateName::Capacity), Code::CAPACITY_NOT_HELD, found, remedy)))
+        self.park(Some(GateName::Capacity), Code::CAPACITY_NOT_HELD, found, remedy)
     }
 
-    fn reservations_of(&self, t: &InstanceType) -> u32 {
-        u32::try_from(self.live().filter(|r| r.instance_type == *t).count()).unwrap_or(u32::MAX)
+    fn reservations_of(&self, wanted: &InstanceType) -> u32 {
+        let count = self.live().filter(|reservation| reservation.instance_type == *wanted).count();
+        u32::try_from(count).unwrap_or(u32::MAX)
     }
 
-    /// The availability of `t`. `remaining` is `t` and the types that are tried after it.
-    fn availability(&self, t: &InstanceType, remaining: &[InstanceType]) -> Availability {
-        if let Some(since) = self.signals.reservations.free_since.get(t) {
+    /// The availability of `wanted`. `remaining` is that type and those that are tried after it.
+    fn availability(&self, wanted: &InstanceType, remaining: &[InstanceType]) -> Availability {
+        if let Some(since) = self.signals.reservations.free_since.get(wanted) {
             return if self.now.since(*since) >= FREE_FOR { Availability::Held } else { Availability::Pending };
         }
+
         // While one reservation is pending, no other is requested for its type.
-        match self.live().filter(|r| r.instance_type == *t).filter_map(|r| self.pending_for(r)).min() {
+        let reservations = self.live().filter(|reservation| reservation.instance_type == *wanted);
+        match reservations.filter_map(|reservation| self.pending_for(reservation)).min() {
             Some(age) if age <= PENDING_MAX => return Availability::Provisioning(age),
             Some(_) => return Availability::Unavailable(overdue()),
             None => {}
         }
-        let requests = || self.update.capacity.requests.iter().filter(|request| request.event.instance_type == *t);
+        let requests = || self.update.capacity.requests.iter().filter(|request| request.event.instance_type == *wanted);
         if requests().any(|request| request.result.is_none()) {
             return Availability::Pending;
         }
-        let last = requests().next_back().and_then(|request| request.result.as_ref());
-        // Count the backoff from the latest outcome for any remaining type. A refused type is then requested again only
-        // after the later types have been tried, which can take minutes.
-        let of_remaining = self.update.capacity.requests.iter().filter(|r| remaining.contains(&r.event.instance_type));
-        let latest_outcome = of_remaining.filter_map(|request| Some(request.result.as_ref()?.0)).max();
-        let is_backing_off = latest_outcome.is_some_and(|at| self.now.since(at) < REFUSAL_BACKOFF);
-        let max = self.signals.setup.max_reservations;
-        match last.filter(|(_, result)| result.outcome == Outcome::Failed) {
-            Some((at, refusal)) if refusal.transient && self.now.since(*at) < TRANSIENT_BACKOFF => {
-                Availability::Pending
+
+        if let Some(last) = requests().next_back()
+            && let Some((seen, result)) = &last.result
+            && result.outcome == Outcome::Failed
+        {
+            if result.transient && self.now.since(*seen) < TRANSIENT_BACKOFF {
+                return Availability::Pending;
             }
-            Some((_, refusal)) if !refusal.transient && is_backing_off => {
-                Availability::Unavailable(refusal.reason.clone().unwrap_or_default())
+            if !result.transient && self.is_in_refusal_backoff(remaining) {
+                return Availability::Unavailable(result.reason.clone().unwrap_or_default());
             }
-            _ if self.reservations_of(t) >= max => {
-                Availability::Unavailable(format!("running instances consume all {max} reservations that are allowed"))
-            }
-            _ => Availability::NotRequested,
         }
+
+        let max = self.signals.setup.max_reservations;
+        if self.reservations_of(wanted) >= max {
+            return Availability::Unavailable(format!(
+                "running instances consume all {max} reservations that are allowed"
+            ));
+        }
+        Availability::NotRequested
     }
 
-    fn request_capacity(&self, node: &NodeName, t: &InstanceType) -> Option<Decision> {
-        let (existing, request) = (self.reservations_of(t), self.state.request.as_ref()?);
+    /// The backoff counts from the latest outcome for any remaining type. A refused type is then requested again only
+    /// after the later types have been tried, which can take minutes.
+    fn is_in_refusal_backoff(&self, remaining: &[InstanceType]) -> bool {
+        let requests = self.update.capacity.requests.iter();
+        let of_remaining = requests.filter(|request| remaining.contains(&request.event.instance_type));
+        let latest_outcome = of_remaining.filter_map(|request| request.result.as_ref()).map(|(seen, _)| *seen).max();
+        latest_outcome.is_some_and(|seen| self.now.since(seen) < REFUSAL_BACKOFF)
+    }
+
+    fn request_capacity(&self, node: &NodeName, wanted: &InstanceType) -> Option<Decision> {
+        let request = self.state.request.as_ref()?;
         let limit = request.node_timeout_seconds.map_or(NODE_TIMEOUT, duration).min(TIME_LIMIT_MAX);
+        let member = self.state.member(node)?;
+        let existing = self.reservations_of(wanted);
+
         Some(Decision::record_event(CapacityRequested {
             node: node.clone(),
             attempt: existing + 1,
-            instance: self.state.member(node)?.instance.clone(),
-            instance_type: t.clone(),
+            instance: member.instance.clone(),
+            instance_type: wanted.clone(),
             places: existing + 1,
             until: self.observed.wall + limit + EXPIRES_AFTER,
-            observed: self.listed_evidence(format!("{existing} reservations exist for {t}, and none is free")),
+            observed: self.listed_evidence(format!("{existing} reservations exist for {wanted}, and none is free")),
         }))
     }
 
-    /// Whether all reservations are gone and no more can appear. One empty list is not proof, because EC2 may omit a
-    /// reservation that it listed a moment ago.
+    /// Whether all reservations are gone and no more can appear.
     fn is_released(&self) -> bool {
+        self.list_is_fresh()
+            && self.live().next().is_none()
+            && self.update.capacity.requests.iter().all(|request| self.is_reservation_gone(request))
+    }
+
+    /// Whether the reservation of a request, which EC2 does not list as live now, cannot appear again.
+    fn is_reservation_gone(&self, request: &ReservationRequest) -> bool {
+        let Some((recorded_at, result)) = &request.result else { return false };
         let watch = &self.signals.reservations;
-        let is_gone = |request: &ReservationRequest| {
-            let (tag, Some((recorded, result))) = (self.tag(request), &request.result) else { return false };
-            let listed = watch.last_listed.get(&tag).or((result.outcome == Outcome::Succeeded).then_some(recorded));
-            let has_failed = self.listed().iter().any(|r| r.tag == tag && r.state == ReservationState::Failed);
-            has_failed || watch.cancelled.contains(&tag) || listed.is_none_or(|at| self.now.since(*at) >= LISTED_WITHIN)
+        let tag = self.tag(request);
+
+        let has_failed =
+            self.listed().iter().any(|listed| listed.tag == tag && listed.state == ReservationState::Failed);
+        if has_failed || watch.cancelled.contains(&tag) {
+            return true;
+        }
+
+        // One empty list is not proof, because EC2 may omit a reservation that it listed a moment ago.
+        let last_seen = match watch.last_listed.get(&tag) {
+            Some(listed_at) => listed_at,
+            None if result.outcome == Outcome::Succeeded => recorded_at,
+            None => return true,
         };
-        self.list_is_fresh() && self.live().next().is_none() && self.update.capacity.requests.iter().all(is_gone)
+        self.now.since(*last_seen) >= LISTED_WITHIN
+    }
+
+    /// Whether the reservations for `node` are no longer needed.
+    fn is_capacity_unneeded(&self, node: &NodeName, gates: &Gates<'_>) -> bool {
+        if self.ends_the_update() || self.waits_with_a_serving_node() {
+            return true;
+        }
+
+        let is_before_gates = self.state.in_hand.is_none() || self.update.current.is_unprepared;
+        if !is_before_gates {
+            return false;
+        }
+
+        let capacity = &self.update.capacity;
+        let is_over = capacity.node_finished || capacity.release.is_some();
+        is_over || self.before_node_fails(node) || self.is_abandoned(node, gates)
     }
 
     /// The cleanup that releases reservations. `None` if nothing is reserved, or the reservations are still needed.
     pub(in crate::aggregate) fn release_capacity(&self, gates: &Gates<'_>) -> Option<Decision> {
         let capacity = &self.update.capacity;
         let node = capacity.node.as_ref()?;
-        let is_over = capacity.node_finished || capacity.release.is_some();
-        let is_unneeded = is_over || self.before_node_fails(node) || self.is_abandoned(node, gates);
-        let is_before_gates = self.state.in_hand.is_none() || self.update.current.is_unprepared;
-        if !(self.ends_the_update() || self.waits_with_a_serving_node() || is_before_gates && is_unneeded) {
+        if !self.is_capacity_unneeded(node, gates) {
             return None;
         }
-        let waits =
-            |detail, delay| Some(Decision::Wait(self.waiting(Some(node), Code::CAPACITY_NOT_RELEASED, detail, delay)));
+
         if self.took_over_recently() {
-            return waits("waiting for any call by the previous worker to take effect".into(), false);
+            let detail = "waiting for any call by the previous worker to take effect";
+            return Some(self.wait(Some(node), Code::CAPACITY_NOT_RELEASED, detail.into()));
         }
         if let Some(poll) = self.poll_reservations() {
             return Some(poll);
         }
-        let attempt = capacity.release.map_or(0, |(_, attempt)| attempt);
+
+        let attempts = capacity.release.map_or(0, |(_, attempt)| attempt);
         if self.is_released() {
-            let (node, observed) = (node.clone(), self.listed_evidence("nothing is reserved".into()));
-            return Some(Decision::record_event(CapacityReleased { node, attempt: attempt.max(1), observed }));
+            let observed = self.listed_evidence("nothing is reserved".into());
+            return Some(Decision::record_event(CapacityReleased {
+                node: node.clone(),
+                attempt: attempts.max(1),
+                observed,
+            }));
         }
-        let left = self.uncancelled();
+
+        let uncancelled = self.uncancelled();
         let waited = capacity.release.map(|(announced, _)| self.now.since(announced.seen));
-        if !left.is_empty() && waited.is_none_or(|waited| waited >= RELEASE_BACKOFF * attempt.min(30)) {
-            return Some(self.request_release(node, attempt, &left));
+        let backoff = RELEASE_BACKOFF * attempts.min(30);
+        if !uncancelled.is_empty() && waited.is_none_or(|waited| waited >= backoff) {
+            return Some(self.request_release(node, attempts, &uncancelled));
         }
-        if let Some(pending) = self.live().find(|r| self.is_awaited(r)).filter(|_| left.is_empty()) {
-            return waits(format!("{} for {node} is pending, and cannot be cancelled yet", pending.id), true);
+
+        if uncancelled.is_empty()
+            && let Some(pending) = self.live().find(|reservation| self.is_awaited(reservation))
+        {
+            let detail = format!("{} for {node} is pending, and cannot be cancelled yet", pending.id);
+            return Some(self.delay(Some(node), Code::CAPACITY_NOT_RELEASED, detail));
         }
-        let refusal = capacity.release.and_then(|(announced, _)| match self.effect_status(announced) {
+        Some(self.await_release(node, waited))
+    }
+
+    /// The wait for a release that was requested `waited` ago. It is recorded after an error, or if it lasts.
+    fn await_release(&self, node: &NodeName, waited: Option<Duration>) -> Decision {
+        let error = self.release_error().or(self.poll_error());
+        let is_recorded = error.is_some() || waited.is_some_and(|waited| waited > LASTING);
+
+        let why = error.map(|why| format!(": {why}")).unwrap_or_default();
+        let detail = format!("cancelling the capacity reservations for {node}{why}");
+        Decision::Wait(self.waiting(Some(node), Code::CAPACITY_NOT_RELEASED, detail, is_recorded))
+    }
+
+    /// The error of the latest release, if this process made the call.
+    fn release_error(&self) -> Option<&str> {
+        let (announced, _) = self.update.capacity.release?;
+        match self.effect_status(announced) {
             EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { message, .. }))
             | EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Unknown { message })) => Some(message.as_str()),
             _ => None,
-        });
-        let why = refusal.or(self.poll_error()).map(|why| format!(": {why}")).unwrap_or_default();
-        let lasts = !why.is_empty() || waited.is_some_and(|waited| waited > LASTING);
-        waits(format!("cancelling the capacity reservations for {node}{why}"), lasts)
+        }
     }
 
-    fn request_release(&self, node: &NodeName, attempts: u32, left: &[Reservation]) -> Decision {
-        let ids = left.iter().map(|reservation| reservation.id.as_str()).collect::<Vec<_>>().join(", ");
-        if let Some(first) = left.first().filter(|_| attempts >= RELEASE_ATTEMPTS && self.state.parked.is_none()) {
+    fn request_release(&self, node: &NodeName, attempts: u32, uncancelled: &[Reservation]) -> Decision {
+        let ids = uncancelled.iter().map(|reservation| reservation.id.as_str()).collect::<Vec<_>>().join(", ");
+        if attempts >= RELEASE_ATTEMPTS
+            && self.state.parked.is_none()
+            && let Some(first) = uncancelled.first()
+        {
             let found =
                 format!("the capacity reservations for {node} could not be cancelled and are still billed: {ids}");
             let remedy = format!(
@@ -394,7 +494,11 @@ impl DecisionContext<'_> {
             );
             return self.park(Some(GateName::Capacity), Code::CAPACITY_NOT_RELEASED, found, remedy);
         }
-        let (node, observed) = (node.clone(), self.listed_evidence(format!("reserved: {ids}")));
-        Decision::record_event(CapacityReleaseRequested { node, attempt: attempts.saturating_add(1), observed })
+
+        Decision::record_event(CapacityReleaseRequested {
+            node: node.clone(),
+            attempt: attempts.saturating_add(1),
+            observed: self.listed_evidence(format!("reserved: {ids}")),
+        })
     }
 }

@@ -29,7 +29,8 @@ impl CapacityState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         match (folded.event, folded.extension) {
             (Some(Event::CapacityRequested(e)), _) => {
-                (self.node, self.node_finished) = (Some(e.node.clone()), false);
+                self.node = Some(e.node.clone());
+                self.node_finished = false;
                 self.requests.push(ReservationRequest {
                     announced: folded.intent_record(),
                     event: e.clone(),

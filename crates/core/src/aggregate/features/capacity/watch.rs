@@ -25,18 +25,21 @@ impl ReservationWatch {
     pub fn observe(&mut self, asked: Moment, returned: Moment, answer: Result<Vec<Reservation>, String>) {
         self.polled = Some((returned, answer.as_ref().err().cloned()));
         let Ok(listed) = answer else { return };
-        self.last_listed.extend(listed.iter().map(|reservation| (reservation.tag.clone(), asked)));
-        let free = || listed.iter().filter(|reservation| reservation.is_free).map(|r| &r.instance_type);
-        self.free_since.retain(|t, _| free().any(|free| free == t));
-        for t in free() {
-            self.free_since.entry(t.clone()).or_insert(asked);
+
+        let free_types = || listed.iter().filter(|reservation| reservation.is_free).map(|free| &free.instance_type);
+        self.free_since.retain(|known, _| free_types().any(|free| free == known));
+        for instance_type in free_types() {
+            self.free_since.entry(instance_type.clone()).or_insert(asked);
         }
+
+        self.last_listed.extend(listed.iter().map(|reservation| (reservation.tag.clone(), asked)));
         self.listed = Some((asked, listed));
     }
 
     /// Notes that EC2 accepted a cancellation, which makes earlier lists outdated.
     pub fn note_cancelled(&mut self, reservation: &Reservation) {
-        (self.listed, self.polled) = (None, None);
+        self.listed = None;
+        self.polled = None;
         self.cancelled.insert(reservation.tag.clone());
     }
 }
