@@ -42,6 +42,14 @@ fn backoff(hook: Hook, failures: u32) -> Duration {
     }
 }
 
+/// What follows a failed attempt of `after_node`.
+enum AfterFailure {
+    Skip,
+    Park,
+    BackOff,
+    Retry,
+}
+
 impl HookAttempts {
     /// When the last attempt failed, and the failure message.
     fn failure(&self) -> Option<(Moment, String)> {
@@ -72,13 +80,18 @@ impl DecisionContext<'_> {
 
     /// Whether the plan names the hook, or this worker has it.
     fn has_hook(&self, hook: Hook) -> bool {
-        self.update.hooks.required.get(hook).is_some() || self.signals.setup.hooks.contains_key(&hook)
+        self.update.hooks.required.get(hook).is_some() || self.can_run_hook(hook)
+    }
+
+    /// Whether this worker's configuration has the hook.
+    fn can_run_hook(&self, hook: Hook) -> bool {
+        self.signals.setup.hooks.contains_key(&hook)
     }
 
     /// The hooks that the plan names and this worker lacks.
     fn missing_hooks(&self) -> impl Iterator<Item = Hook> {
         let hooks = [Hook::BeforeNode, Hook::AfterNode, Hook::WhileOut].into_iter();
-        hooks.filter(|hook| self.has_hook(*hook) && !self.signals.setup.hooks.contains_key(hook))
+        hooks.filter(|hook| self.has_hook(*hook) && !self.can_run_hook(*hook))
     }
 
     /// The run id of a hook. It is the same in every attempt, and differs in the node's next cycle.
@@ -97,33 +110,47 @@ impl DecisionContext<'_> {
 
     /// The outcome of the open attempt, once it has one.
     pub(in crate::aggregate) fn hook_outcome(&self) -> Option<NewEntry> {
-        let (announced, HookStarted { node, hook, command, run, timeout_seconds, .. }) =
-            self.update.hooks.open_attempt()?;
-        let unknown = |why: &str| (Outcome::Unknown, None, Some(why.to_owned()), vec![]);
-        let (outcome, exit_code, reason, output) = match self.effect_status(*announced) {
+        let (announced, started) = self.update.hooks.open_attempt()?;
+        let ended = |outcome, reason: Option<&str>| HookEnded {
+            node: started.node.clone(),
+            hook: started.hook,
+            command: started.command.clone(),
+            run: started.run,
+            outcome,
+            exit_code: None,
+            reason: reason.map(str::to_owned),
+            output: vec![],
+        };
+
+        let event = match self.effect_status(*announced) {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => return None,
-            EffectStatus::Expired => (Outcome::NotStarted, None, Some("the store was too slow".to_owned()), vec![]),
+            EffectStatus::Expired => ended(Outcome::NotStarted, Some("the store was too slow")),
             EffectStatus::Finished(_, EffectReport::Command(report)) => {
                 let outcome = if report.failure.is_some() { Outcome::Failed } else { Outcome::Succeeded };
-                (outcome, report.exit_code, report.failure.clone(), report.output.clone())
+                HookEnded {
+                    exit_code: report.exit_code,
+                    output: report.output.clone(),
+                    ..ended(outcome, report.failure.as_deref())
+                }
             }
-            EffectStatus::Finished(..) => {
-                (Outcome::Failed, None, Some("the worker could not wait for its exit".to_owned()), vec![])
-            }
+            EffectStatus::Finished(..) => ended(Outcome::Failed, Some("the worker could not wait for its exit")),
             // Wait for the orphaned run to exit. Otherwise a drain could finish after the hook that undoes it.
             EffectStatus::OtherProcess => {
-                self.orphaned_command_exited(*announced, duration(*timeout_seconds)).ok()?;
-                unknown("the worker that started it has exited")
+                match self.orphaned_command_exited(*announced, duration(started.timeout_seconds)) {
+                    Ok(_) => ended(Outcome::Unknown, Some("the worker that started it has exited")),
+                    Err(_) => return None,
+                }
             }
         };
-        let (node, hook, command, run) = (node.clone(), *hook, command.clone(), *run);
-        Some(HookEnded { node, hook, command, run, outcome, exit_code, reason, output }.into())
+        Some(event.into())
     }
 
     /// The wait for the open attempt.
     fn hook_is_running(&self) -> Option<Decision> {
         let (announced, started) = self.update.hooks.open_attempt()?;
-        let (key, command, node) = (started.hook.key(), &started.command, &started.node);
+        let HookStarted { node, command, .. } = started;
+        let key = started.hook.key();
+
         if let EffectStatus::OtherProcess = self.effect_status(*announced)
             && let Err(until) = self.orphaned_command_exited(*announced, duration(started.timeout_seconds))
         {
@@ -151,8 +178,10 @@ impl DecisionContext<'_> {
     /// The gate that blocks if the plan names a hook that this worker lacks.
     pub(in crate::aggregate) fn hooks_are_configured(&self, node: &NodeName) -> Option<Decision> {
         let missing: Vec<&str> = self.missing_hooks().map(Hook::key).collect();
-        let blocks = !missing.is_empty() && !self.is_overridden(GateName::HooksMissing);
-        blocks.then(|| self.hooks_are_missing(node, &missing.join(", ")))
+        if missing.is_empty() || self.is_overridden(GateName::HooksMissing) {
+            return None;
+        }
+        Some(self.hooks_are_missing(node, &missing.join(", ")))
     }
 
     fn hooks_are_missing(&self, node: &NodeName, keys: &str) -> Decision {
@@ -161,6 +190,7 @@ impl DecisionContext<'_> {
         if !self.delayed_for(Code::HOOKS_MISSING, PERSON_AFTER) || self.is_parked(gate, Code::HOOKS_MISSING) {
             return self.offer_lease(node, Code::HOOKS_MISSING, found);
         }
+
         let remedy = format!(
             "add them to the cluster's [hooks] and restart the worker, or start a worker that has them; to skip them for {node}: `esdb-rollout retry {}`",
             self.observed.update
@@ -190,24 +220,22 @@ impl DecisionContext<'_> {
         if let Some(waits) = self.hook_is_running() {
             return Some(waits);
         }
-        if self.is_overridden(GateName::BeforeNode) || !self.signals.setup.hooks.contains_key(&Hook::BeforeNode) {
+        if self.is_overridden(GateName::BeforeNode) || !self.can_run_hook(Hook::BeforeNode) {
             return None;
         }
+
         let Some(HookCycle { number, before, .. }) = self.cycle_before(node) else {
-            return self.start_hook(
-                Hook::BeforeNode,
-                node,
-                self.update.hooks.cycles.get(node).copied().unwrap_or(0),
-                0,
-            );
+            let number = self.update.hooks.cycles.get(node).copied().unwrap_or(0);
+            return self.start_hook(Hook::BeforeNode, node, number, 0);
         };
+
         // The effect of `before_node`, such as a drain, lasts until `after_node` undoes it. If there is no
         // `after_node`, then `before_node` is only a check, and its result becomes stale.
         let is_valid = |at| self.has_hook(Hook::AfterNode) || self.now.since(at) <= PREPARED_FOR;
         if before.succeeded_at().is_some_and(is_valid) {
             return None;
         }
-        let gate = Some(GateName::BeforeNode);
+
         if let Some((at, found)) = before.failure()
             && self.backs_off(Hook::BeforeNode, at, before)
         {
@@ -215,7 +243,7 @@ impl DecisionContext<'_> {
                 "fix the cause, and the update continues automatically; to select {node} without before_node: `esdb-rollout retry {}`",
                 self.observed.update
             );
-            return Some(self.park(gate, Code::HOOK_FAILED, found, remedy));
+            return Some(self.park(Some(GateName::BeforeNode), Code::HOOK_FAILED, found, remedy));
         }
         self.start_hook(Hook::BeforeNode, node, *number, before.started)
     }
@@ -223,13 +251,22 @@ impl DecisionContext<'_> {
     /// The hooks that an operator has overridden for the node that is being selected.
     pub(in crate::aggregate) fn skipped_hooks(&self) -> Vec<NewEntry> {
         let Some(node) = self.selected_node().or(self.resumed_node()) else { return Vec::new() };
-        let succeeded = self.cycle_before(node).is_some_and(|cycle| cycle.before.succeeded_at().is_some());
-        let failed = [(Hook::BeforeNode, GateName::BeforeNode), (Hook::WhileOut, GateName::WhileOut)];
-        let failed = failed.into_iter().filter(|(_, gate)| self.is_overridden(*gate));
-        let failed = failed.map(|(hook, _)| (hook, "it failed, and an operator continued with `retry`"));
-        let missing = self.missing_hooks().filter(|hook| *hook != Hook::AfterNode).map(|hook| (hook, NOT_CONFIGURED));
-        let skipped = failed.chain(missing).filter(|(hook, _)| !(*hook == Hook::BeforeNode && succeeded));
-        skipped.map(|(hook, reason)| HookSkipped { node: node.clone(), hook, reason: reason.into() }.into()).collect()
+        let skip = |hook, reason: &str| HookSkipped { node: node.clone(), hook, reason: reason.into() };
+
+        let mut skipped = Vec::new();
+        for (hook, gate) in [(Hook::BeforeNode, GateName::BeforeNode), (Hook::WhileOut, GateName::WhileOut)] {
+            if self.is_overridden(gate) {
+                skipped.push(skip(hook, "it failed, and an operator continued with `retry`"));
+            }
+        }
+        for hook in self.missing_hooks().filter(|hook| *hook != Hook::AfterNode) {
+            skipped.push(skip(hook, NOT_CONFIGURED));
+        }
+
+        if self.cycle_before(node).is_some_and(|cycle| cycle.before.succeeded_at().is_some()) {
+            skipped.retain(|skipped| skipped.hook != Hook::BeforeNode);
+        }
+        skipped.into_iter().map(NewEntry::from).collect()
     }
 
     /// Whether the cycle is over: its node's update has ended or is waiting, or the node will not be selected after all.
@@ -242,19 +279,19 @@ impl DecisionContext<'_> {
                 || self.update.current.is_unprepared
                 || self.waits_with_a_serving_node();
         }
+
         let is_stale = cycle.before.succeeded_at().is_some_and(|at| self.now.since(at) > PREPARED_FOR);
-        is_stale && !gates.are_open() || self.is_abandoned(&cycle.node, gates)
+        (is_stale && !gates.are_open()) || self.is_abandoned(&cycle.node, gates)
     }
 
     /// The node whose `after_node` is due while the update waits, if this worker lacks the hook.
     pub(in crate::aggregate) fn node_left_drained(&self, gates: &Gates<'_>) -> Option<&NodeName> {
-        let is_lacking = self.state.stands_still() && self.missing_hooks().any(|hook| hook == Hook::AfterNode);
-        self.update
-            .hooks
-            .cycle
-            .as_ref()
-            .filter(|cycle| is_lacking && self.is_over(cycle, gates))
-            .map(|cycle| &cycle.node)
+        let cycle = self.update.hooks.cycle.as_ref()?;
+        let lacks_hook = self.missing_hooks().any(|hook| hook == Hook::AfterNode);
+        if !self.state.stands_still() || !lacks_hook || !self.is_over(cycle, gates) {
+            return None;
+        }
+        Some(&cycle.node)
     }
 
     /// Reports a node that stays drained during a pause. Outside the window, the recorded delay must remain that one.
@@ -265,53 +302,90 @@ impl DecisionContext<'_> {
 
     /// The cleanup that runs `after_node`. Returns `None` if the hook is not due or has already run.
     pub(in crate::aggregate) fn after_node(&self, gates: &Gates<'_>) -> Option<Decision> {
-        let HookCycle { node, number, after, .. } =
-            self.update.hooks.cycle.as_ref().filter(|c| self.is_over(c, gates))?;
+        let cycle = self.update.hooks.cycle.as_ref()?;
+        if !self.is_over(cycle, gates) {
+            return None;
+        }
+
+        let HookCycle { node, number, after, .. } = cycle;
         if let Some(waits) = self.hook_is_running() {
             return Some(waits);
         }
         if !self.has_hook(Hook::AfterNode) && after.started == 0 {
             return None;
         }
-        let skip =
-            |reason: String| Some(Decision::record(HookSkipped { node: node.clone(), hook: Hook::AfterNode, reason }));
-        // A cancelled or failed update may end without the hook. Completing without it needs an operator's decision.
-        let completes = self.proposed().iter().any(|event| matches!(event, Event::UpdateCompleted(_)));
-        let gives_up = self.ends_the_update() && !completes;
-        if !self.signals.setup.hooks.contains_key(&Hook::AfterNode) {
-            if self.is_overridden(GateName::HooksMissing)
-                || gives_up && self.delayed_for(Code::HOOKS_MISSING, PERSON_AFTER)
-            {
-                return skip(NOT_CONFIGURED.into());
-            }
-            return self.needs_cleanups(gates).then(|| self.hooks_are_missing(node, Hook::AfterNode.key()));
+        if !self.can_run_hook(Hook::AfterNode) {
+            return self.after_node_is_missing(node, gates);
         }
-        if let Some((at, found)) = after.failure() {
-            // The operator may have repaired the hook before cancelling.
-            let has_a_last_attempt = self.state.cancelled.is_some() && !after.has_run_since_cancel;
-            let is_exhausted = after.failures >= QUICK_ATTEMPTS && !has_a_last_attempt;
-            // Without `before_node` there is nothing to undo.
-            if !self.has_hook(Hook::BeforeNode) || self.is_overridden(GateName::AfterNode) || gives_up && is_exhausted {
-                return skip(found);
-            }
-            let gate = Some(GateName::AfterNode);
-            // If the node lifecycle has its own reason to park, that takes precedence.
-            let may_park = self.state.parked.is_none() || self.proposal.waiting().is_none();
-            let backs_off = !has_a_last_attempt && self.backs_off(Hook::AfterNode, at, after);
-            if backs_off && is_exhausted && may_park && !self.is_parked(gate, Code::HOOK_FAILED) {
-                let remedy = format!(
-                    "{node} may still be drained; fix the cause, and the update continues automatically; to continue without after_node: `esdb-rollout retry {}`",
-                    self.observed.update
-                );
-                return Some(self.park(gate, Code::HOOK_FAILED, found, remedy));
-            }
-            if backs_off {
-                return Some(self.wait(Some(node), Code::HOOK_FAILED, found));
+
+        if let Some((failed_at, found)) = after.failure() {
+            match self.judge_after_node_failure(after, failed_at) {
+                AfterFailure::Skip => return Some(skip_after_node(node, found)),
+                AfterFailure::Park => return Some(self.park_for_after_node(node, found)),
+                AfterFailure::BackOff => return Some(self.wait(Some(node), Code::HOOK_FAILED, found)),
+                AfterFailure::Retry => {}
             }
         }
+
         if self.took_over_recently() {
             return Some(self.wait(Some(node), Code::HOOK_RUNS, format!("after_node is about to run for {node}")));
         }
         self.start_hook(Hook::AfterNode, node, *number, after.started)
     }
+
+    /// A cancelled or failed update may end without the hook. Completing without it needs an operator's decision.
+    fn may_end_without_after_node(&self) -> bool {
+        let completes = self.proposed().iter().any(|event| matches!(event, Event::UpdateCompleted(_)));
+        self.ends_the_update() && !completes
+    }
+
+    /// The step if `after_node` is due, and this worker lacks it.
+    fn after_node_is_missing(&self, node: &NodeName, gates: &Gates<'_>) -> Option<Decision> {
+        let gives_up = self.may_end_without_after_node() && self.delayed_for(Code::HOOKS_MISSING, PERSON_AFTER);
+        if gives_up || self.is_overridden(GateName::HooksMissing) {
+            return Some(skip_after_node(node, NOT_CONFIGURED.into()));
+        }
+        if !self.needs_cleanups(gates) {
+            return None;
+        }
+        Some(self.hooks_are_missing(node, Hook::AfterNode.key()))
+    }
+
+    fn judge_after_node_failure(&self, attempts: &HookAttempts, failed_at: Moment) -> AfterFailure {
+        // Without `before_node` there is nothing to undo.
+        if !self.has_hook(Hook::BeforeNode) || self.is_overridden(GateName::AfterNode) {
+            return AfterFailure::Skip;
+        }
+        // The operator may have repaired the hook before cancelling.
+        if self.state.cancelled.is_some() && !attempts.has_run_since_cancel {
+            return AfterFailure::Retry;
+        }
+
+        let is_exhausted = attempts.failures >= QUICK_ATTEMPTS;
+        if is_exhausted && self.may_end_without_after_node() {
+            return AfterFailure::Skip;
+        }
+        if !self.backs_off(Hook::AfterNode, failed_at, attempts) {
+            return AfterFailure::Retry;
+        }
+
+        // If the node lifecycle has its own reason to park, that takes precedence.
+        let may_park = self.state.parked.is_none() || self.proposal.waiting().is_none();
+        if is_exhausted && may_park && !self.is_parked(Some(GateName::AfterNode), Code::HOOK_FAILED) {
+            return AfterFailure::Park;
+        }
+        AfterFailure::BackOff
+    }
+
+    fn park_for_after_node(&self, node: &NodeName, found: String) -> Decision {
+        let remedy = format!(
+            "{node} may still be drained; fix the cause, and the update continues automatically; to continue without after_node: `esdb-rollout retry {}`",
+            self.observed.update
+        );
+        self.park(Some(GateName::AfterNode), Code::HOOK_FAILED, found, remedy)
+    }
+}
+
+fn skip_after_node(node: &NodeName, reason: String) -> Decision {
+    Decision::record(HookSkipped { node: node.clone(), hook: Hook::AfterNode, reason })
 }

@@ -86,8 +86,11 @@ impl HookState {
             }
             (_, Some(Extension::HookEnded(e))) => {
                 let Some(attempts) = self.cycle.as_mut().map(|cycle| cycle.attempts(e.hook)) else { return };
-                attempts.failures = attempts.failures.saturating_add(u32::from(e.outcome == Outcome::Failed));
-                (attempts.open, attempts.last) = (None, Some((folded.recorded.seen, e.clone())));
+                if e.outcome == Outcome::Failed {
+                    attempts.failures = attempts.failures.saturating_add(1);
+                }
+                attempts.open = None;
+                attempts.last = Some((folded.recorded.seen, e.clone()));
             }
             (_, Some(Extension::HookSkipped(e))) if e.hook == Hook::AfterNode => self.cycle = None,
             (_, Some(Extension::HealthChanged(e))) => self.healthy = Some(e.healthy),
@@ -106,9 +109,15 @@ impl HookState {
         self.cycle.take_if(|cycle| !cycle.precedes(node));
         self.cycle.get_or_insert_with(|| {
             let cycles = self.cycles.entry(node.clone()).or_default();
-            let number = std::mem::replace(cycles, cycles.saturating_add(1));
-            let (before, after) = Default::default();
-            HookCycle { node: node.clone(), number, selected: false, before, after }
+            let number = *cycles;
+            *cycles = number.saturating_add(1);
+            HookCycle {
+                node: node.clone(),
+                number,
+                selected: false,
+                before: HookAttempts::default(),
+                after: HookAttempts::default(),
+            }
         })
     }
 }

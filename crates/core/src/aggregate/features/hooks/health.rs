@@ -18,18 +18,39 @@ const PARKS_AFTER: Duration = Duration::from_secs(5 * 60);
 impl DecisionContext<'_> {
     pub(in crate::aggregate) fn health_poll(&self, gates: &Gates<'_>) -> Option<CommandJob> {
         let (run, _) = self.signals.setup.hooks.get(&Hook::WhileOut)?;
-        let out =
-            self.state.in_hand.as_ref().filter(|current| current.step.out_of_service()).map(|current| &current.node);
-        let canary = || self.update.due_canary().filter(|_| !self.state.stands_still() || self.canary_leads());
-        let node = out.or(gates.node.filter(|_| gates.reached(GateName::WhileOut))).or_else(canary)?;
+        let node = self.node_for_health_check(gates)?;
         Some(CommandJob { id: self.hook_run_id(Hook::WhileOut, node, 0), run: run.clone(), node: node.clone() })
+    }
+
+    /// The node that is out of service, or else the next node once it has reached this gate, or else the canary.
+    fn node_for_health_check<'a>(&'a self, gates: &Gates<'a>) -> Option<&'a NodeName> {
+        if let Some(current) = &self.state.in_hand
+            && current.step.out_of_service()
+        {
+            return Some(&current.node);
+        }
+        if let Some(next) = gates.node
+            && gates.reached(GateName::WhileOut)
+        {
+            return Some(next);
+        }
+
+        let canary = self.update.due_canary()?;
+        if self.state.stands_still() && !self.canary_leads() {
+            return None;
+        }
+        Some(canary)
     }
 
     pub(in crate::aggregate) fn health_change(&self) -> Option<NewEntry> {
         let answer = self.signals.health.fresh(self.now)?;
-        let (healthy, command) = (answer.reason.is_none(), self.hook_name(Hook::WhileOut)?);
-        let changed = HealthChanged { node: answer.node.clone(), command, healthy, reason: answer.reason.clone() };
-        (self.update.hooks.healthy != Some(healthy)).then(|| changed.into())
+        let healthy = answer.reason.is_none();
+        if self.update.hooks.healthy == Some(healthy) {
+            return None;
+        }
+
+        let command = self.hook_name(Hook::WhileOut)?;
+        Some(HealthChanged { node: answer.node.clone(), command, healthy, reason: answer.reason.clone() }.into())
     }
 
     /// The health gate. It does not block a rollback.
@@ -38,14 +59,16 @@ impl DecisionContext<'_> {
         if self.state.goes_back() || self.is_overridden(GateName::WhileOut) {
             return None;
         }
+
         let Some(answer) = self.signals.health.fresh(self.now) else {
-            return Some(self.wait(
-                Some(node),
-                Code::HOOK_RUNS,
-                format!("while_out `{name}` is polled before {node} is selected"),
-            ));
+            let detail = format!("while_out `{name}` is polled before {node} is selected");
+            return Some(self.wait(Some(node), Code::HOOK_RUNS, detail));
         };
-        let reason = answer.reason.as_ref().filter(|_| answer.failures >= HEALTH_FAILURES_MAX)?;
+        if answer.failures < HEALTH_FAILURES_MAX {
+            return None;
+        }
+
+        let reason = answer.reason.as_ref()?;
         let found = format!("while_out `{name}` is failing and blocks {node} ({reason})");
         if !self.delayed_for(Code::HOOK_FAILED, PARKS_AFTER) {
             return Some(self.delay(Some(node), Code::HOOK_FAILED, found));

@@ -36,8 +36,12 @@ impl HealthWatch {
     /// Records the result of one health check for this node.
     pub fn observe(&mut self, at: Moment, node: NodeName, report: &CommandReport) {
         let reason = report.failure.as_ref().map(|failure| with_last_line(failure, &report.output));
-        // Without a recent result, assume that the check has been failing while it was not polled.
-        let failures = self.fresh(at).map_or(HEALTH_FAILURES_MAX, |previous| previous.failures.saturating_add(1));
-        self.0 = Some(HealthAnswer { at, node, failures: if reason.is_some() { failures } else { 0 }, reason });
+        let failures = match (&reason, self.fresh(at)) {
+            (None, _) => 0,
+            (Some(_), Some(previous)) => previous.failures.saturating_add(1),
+            // Without a recent result, assume that the check has been failing while it was not polled.
+            (Some(_), None) => HEALTH_FAILURES_MAX,
+        };
+        self.0 = Some(HealthAnswer { at, node, failures, reason });
     }
 }
