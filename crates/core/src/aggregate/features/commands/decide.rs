@@ -7,7 +7,7 @@ use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::decide::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::aggregate::fold::{TaskRun, duration};
-use crate::aggregate::{CommandReport, CommandTerms, Decision, EffectReport, RestartKind};
+use crate::aggregate::{CommandReport, CommandTerms, Decision, DeclaredRestart, EffectReport, RestartKind};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
@@ -21,12 +21,15 @@ const OWN_STOP_MAX: Duration = Duration::from_secs(60);
 impl DecisionContext<'_> {
     /// The timeout and the declared restart of the requested command, according to this worker's configuration.
     pub(in crate::aggregate) fn configured_terms(&self) -> Option<CommandTerms> {
-        self.signals.setup.command.as_ref()?.as_ref().ok().copied()
+        match &self.signals.setup.command {
+            Some(Ok(terms)) => Some(*terms),
+            Some(Err(_)) | None => None,
+        }
     }
 
     /// Blocks while this worker's configuration lacks the request's command.
     pub(in crate::aggregate) fn command_is_configured(&self, node: &NodeName) -> Option<Decision> {
-        let reason = self.signals.setup.command.as_ref()?.as_ref().err()?;
+        let Some(Err(reason)) = &self.signals.setup.command else { return None };
         Some(self.offer_lease(node, Code::COMMAND_UNKNOWN, format!("{}; {}", reason.found, reason.remedy)))
     }
 
@@ -36,46 +39,50 @@ impl DecisionContext<'_> {
 
     /// Returns the moment by which the run's command had exited, or `Err` with a wait if it may still be running.
     pub(super) fn command_exited(&self, name: &str, node: &NodeName, run: &TaskRun) -> Result<Moment, Box<Decision>> {
-        let still_runs = |detail| self.during_task(self.waiting(None, Code::TASK_RUNS, detail, true));
-        let waits = match (self.effect_status(run.announced), self.terms(run)) {
-            (EffectStatus::Finished(at, _), _) => return Ok(at),
-            (EffectStatus::Expired, _) => return Ok(run.announced.seen),
-            (EffectStatus::OtherProcess, Some(terms)) => {
-                match self.orphaned_command_exited(run.announced, duration(terms.timeout_seconds)) {
+        let wait = match self.effect_status(run.announced) {
+            EffectStatus::Finished(at, _) => return Ok(at),
+            EffectStatus::Expired => return Ok(run.announced.seen),
+            EffectStatus::OtherProcess => match self.terms(run) {
+                Some(terms) => match self.orphaned_command_exited(run.announced, duration(terms.timeout_seconds)) {
                     Ok(at) => return Ok(at),
-                    Err(until) => {
-                        let until = until.strftime("%H:%M:%S");
-                        let again = run.ended.is_none() && !self.is_cancelled_or_rolling_back();
-                        let again = if again { "; it is then run again with the same id" } else { "" };
-                        let detail = format!(
-                            "a previous worker may have started {name} on {node}, and it may run until {until} UTC{again}"
-                        );
-                        still_runs(detail)
-                    }
-                }
+                    Err(until) => self.await_orphaned_command(name, node, run, until),
+                },
+                None => self.await_command_terms(name, node),
+            },
+            EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => {
+                self.await_command_exit(format!("{name} is still running for {node}"))
             }
-            (EffectStatus::OtherProcess, None) => {
-                let unknown =
-                    || self.delay(None, Code::COMMAND_UNKNOWN, format!("the time limit of {name} is unknown"));
-                self.command_is_configured(node).unwrap_or_else(unknown)
-            }
-            _ => still_runs(format!("{name} is still running for {node}")),
         };
-        Err(Box::new(waits))
+        Err(Box::new(wait))
+    }
+
+    fn await_command_exit(&self, detail: String) -> Decision {
+        self.during_task(self.waiting(None, Code::TASK_RUNS, detail, true))
+    }
+
+    fn await_orphaned_command(&self, name: &str, node: &NodeName, run: &TaskRun, until: jiff::Timestamp) -> Decision {
+        let until = until.strftime("%H:%M:%S");
+        let runs_again = run.ended.is_none() && !self.is_cancelled_or_rolling_back();
+        let again = if runs_again { "; it is then run again with the same id" } else { "" };
+        self.await_command_exit(format!(
+            "a previous worker may have started {name} on {node}, and it may run until {until} UTC{again}"
+        ))
+    }
+
+    fn await_command_terms(&self, name: &str, node: &NodeName) -> Decision {
+        if let Some(not_configured) = self.command_is_configured(node) {
+            return not_configured;
+        }
+        self.delay(None, Code::COMMAND_UNKNOWN, format!("the time limit of {name} is unknown"))
     }
 
     pub(in crate::aggregate) fn command_step(&self, task: OpenTask<'_>, stopped: Option<&InstanceSeen>) -> Decision {
-        let restart = self.terms(task.run).and_then(|terms| terms.restart);
         let mut end = match (self.effect_status(task.run.announced), stopped) {
             (EffectStatus::Finished(at, EffectReport::Command(report)), _) => {
                 return self.command_ended(task, at, report);
             }
             (EffectStatus::Running, None) => return self.task_waits(task, "is running"),
-            (EffectStatus::Running, Some(seen))
-                if restart.is_some_and(|restart| restart.kind == RestartKind::Machine)
-                    && (seen.instance.state == InstanceState::Stopping
-                        || self.now.since(seen.state_since) < OWN_STOP_MAX) =>
-            {
+            (EffectStatus::Running, Some(seen)) if self.may_be_stopped_by_command(task.run, seen) => {
                 let detail = format!(
                     "the instance of {} is {} while {} runs; it is started once it has been stopped for {} s",
                     task.current.node,
@@ -94,8 +101,27 @@ impl DecisionContext<'_> {
                 Err(waits) => return *waits,
             },
         };
-        end.result.restart_pending = restart.filter(|r| self.is_restart_pending(task.current, r));
+
+        end.result.restart_pending = self.pending_declared_restart(task);
         self.end_task(task, end)
+    }
+
+    /// Whether the command may have stopped the instance to restart the machine, and still has time to start it.
+    fn may_be_stopped_by_command(&self, run: &TaskRun, seen: &InstanceSeen) -> bool {
+        let restarts_machine =
+            self.restart_declared_by(run).is_some_and(|restart| restart.kind == RestartKind::Machine);
+        let has_time =
+            seen.instance.state == InstanceState::Stopping || self.now.since(seen.state_since) < OWN_STOP_MAX;
+        restarts_machine && has_time
+    }
+
+    fn restart_declared_by(&self, run: &TaskRun) -> Option<DeclaredRestart> {
+        self.terms(run)?.restart
+    }
+
+    /// The restart that the command declares, if it is still pending as the command ends.
+    fn pending_declared_restart(&self, task: OpenTask<'_>) -> Option<DeclaredRestart> {
+        self.restart_declared_by(task.run).filter(|restart| self.is_restart_pending(task.current, restart))
     }
 
     fn command_ended(&self, task: OpenTask<'_>, exited: Moment, report: &CommandReport) -> Decision {
@@ -105,18 +131,27 @@ impl DecisionContext<'_> {
         if self.own_entry(node).is_some() && self.own_entry_since(node, exited).is_none() {
             return self.task_waits(task, "has exited");
         }
-        let end = report.failure.clone().map_or_else(RunEnd::succeeded, RunEnd::failed);
-        let mut end = end.with_output(report.output.clone());
+
         // An attempt that had no effect says nothing about the restart that an earlier one may have scheduled.
         let is_untouched = report.had_no_effect && report.failure.is_some() && !task.run.is_rerun;
         let may_restart = !report.no_restart_pending && !is_untouched;
-        let declared = if may_restart { self.terms(task.run).and_then(|terms| terms.restart) } else { None };
-        let pending = declared.filter(|r| self.is_restart_pending(task.current, r));
-        (end.result.exit_code, end.result.restart_pending) = (report.exit_code, pending);
+        let pending = if may_restart { self.pending_declared_restart(task) } else { None };
+
+        let end = match &report.failure {
+            Some(failure) => RunEnd::failed(failure.clone()),
+            None => RunEnd::succeeded(),
+        };
+        let mut end = end.with_output(report.output.clone());
+        end.result.exit_code = report.exit_code;
+        end.result.restart_pending = pending;
+
+        let mut entries = vec![self.task_ended(task, end)];
         // Record the serving process in the same append, because the machine may go down within a second.
-        let serving = pending
-            .filter(|r| self.needs_later_restart(task.current, r))
-            .and_then(|_| self.serving_since(node, exited));
-        Decision::Record([self.task_ended(task, end)].into_iter().chain(serving.map(Into::into)).collect())
+        if pending.is_some_and(|restart| self.needs_later_restart(task.current, &restart))
+            && let Some(serving) = self.serving_since(node, exited)
+        {
+            entries.push(serving.into());
+        }
+        Decision::Record(entries)
     }
 }

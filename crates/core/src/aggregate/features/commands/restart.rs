@@ -7,7 +7,7 @@
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::fold::{PendingRestart, duration, ends_a_node_update};
 use crate::aggregate::{
-    Decision, DeclaredRestart, GateName, OnRestartTimeout, Operation, Outcome, RestartAwaited, RestartKind,
+    Decision, DeclaredRestart, GateName, NewEntry, OnRestartTimeout, Operation, Outcome, RestartAwaited, RestartKind,
     RestartNotSeen, RestartSeen,
 };
 use crate::domain::cluster::NodeState;
@@ -30,24 +30,28 @@ impl DecisionContext<'_> {
     /// The step that replaces the proposal while the node's command may still be running or may still restart it.
     pub(in crate::aggregate) fn outstanding_restart(&self) -> Option<Decision> {
         let Operation::Run(command) = &self.update.spec.operation else { return None };
-        if let Some(decision) =
-            self.restart_before_rerun(&command.command).or_else(|| self.command_outlives_instance(&command.command))
-        {
-            return Some(decision);
+        let task = &command.command;
+        if let Some(step) = self.restart_before_rerun(task) {
+            return Some(step);
+        }
+        if let Some(step) = self.command_outlives_instance(task) {
+            return Some(step);
         }
         if !self.proposed().iter().any(releases_the_node) {
             return None;
         }
+
         let current = self.state.in_hand.as_ref()?;
-        let mut exited = Moment::default();
-        if let Some(run) = self.update.task.run.as_ref().filter(|run| run.ended == Some(Outcome::Unknown)) {
-            match self.command_exited(&command.command, &current.node, run) {
-                Ok(at) => exited = at,
-                Err(waits) => return Some(*waits),
-            }
-        }
+        let exited = match &self.update.task.run {
+            Some(run) if run.ended == Some(Outcome::Unknown) => match self.command_exited(task, &current.node, run) {
+                Ok(at) => at,
+                Err(wait) => return Some(*wait),
+            },
+            _ => Moment::default(),
+        };
+
         let pending = self.update.task.restart.as_ref()?;
-        Some(self.await_restart(&command.command, current, pending, exited.max(pending.since)))
+        Some(self.await_restart(task, current, pending, exited.max(pending.since)))
     }
 
     /// Holds back the failure of a terminated node until its command has exited. The command runs on the worker's machine,
@@ -58,6 +62,7 @@ impl DecisionContext<'_> {
         if failed.code != reason::INSTANCE_TERMINATED || self.command_exited(task, &failed.node, run).is_ok() {
             return None;
         }
+
         let found = format!("the instance of {} was terminated; the update fails once {task} has exited", failed.node);
         // Two reasons for a park would keep replacing each other.
         Some(match self.state.parked {
@@ -74,16 +79,21 @@ impl DecisionContext<'_> {
         if self.proposal.waiting()?.for_another {
             return None;
         }
+
         if self.own_entry(&current.node).is_none() {
             // The wait does not time out while the node is down.
             let detail = format!("waiting for {} to restart after {task}", current.node);
             return Some(self.restart_wait(current, detail));
         }
+
         let decision = self.await_restart(task, current, pending, pending.since);
         // Do not park an update that is already parked: the two reasons would keep replacing each other.
         let parks =
             matches!(&decision, Decision::Record(entries) if entries.iter().any(|entry| entry.event().is_some()));
-        (!parks || self.state.parked.is_none()).then_some(decision)
+        if parks && self.state.parked.is_some() {
+            return None;
+        }
+        Some(decision)
     }
 
     fn restart_wait(&self, current: &InHand, detail: String) -> Decision {
@@ -111,25 +121,33 @@ impl DecisionContext<'_> {
     /// The process that serves after `moment`. A process that is still starting does not count: it may exit by itself
     /// to truncate its log, which is not the declared restart.
     pub(super) fn serving_since(&self, node: &NodeName, moment: Moment) -> Option<RestartAwaited> {
-        let own = self.own_entry_since(node, moment)?;
-        let serves = matches!(own.state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
-        serves.then(|| RestartAwaited { node: node.clone(), process: own.process })
+        let entry = self.own_entry_since(node, moment)?;
+        let serves = matches!(entry.state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
+        serves.then(|| RestartAwaited { node: node.clone(), process: entry.process })
+    }
+
+    /// The event that shows the restart, or the process that it must replace.
+    fn restart_progress(&self, current: &InHand, pending: &PendingRestart, since: Moment) -> Option<NewEntry> {
+        let node = &current.node;
+        let needs_later_restart = self.needs_later_restart(current, &pending.declared);
+        if needs_later_restart && pending.serving.is_none() {
+            return self.serving_since(node, since).map(NewEntry::from);
+        }
+
+        let process = self.own_entry(node)?.process;
+        let has_restarted =
+            if needs_later_restart { pending.serving != Some(process) } else { self.has_restarted(current) };
+        has_restarted.then(|| RestartSeen { node: node.clone(), process }.into())
     }
 
     fn await_restart(&self, task: &str, current: &InHand, pending: &PendingRestart, since: Moment) -> Decision {
-        let (node, own) = (&current.node, self.own_entry(&current.node));
-        let restarted = match (self.needs_later_restart(current, &pending.declared), pending.serving) {
-            (false, _) => own.filter(|_| self.has_restarted(current)),
-            (true, Some(before)) => own.filter(|own| own.process != before),
-            (true, None) => match self.serving_since(node, since) {
-                Some(serving) => return Decision::record(serving),
-                None => None,
-            },
-        };
-        if let Some(own) = restarted {
-            return Decision::record(RestartSeen { node: node.clone(), process: own.process });
+        if let Some(progress) = self.restart_progress(current, pending, since) {
+            return Decision::record(progress);
         }
-        let (waited, limit) = (self.now.since(since), duration(pending.declared.wait_seconds));
+
+        let node = &current.node;
+        let waited = self.now.since(since);
+        let limit = duration(pending.declared.wait_seconds);
         let what = pending.declared.kind.name();
         if waited < limit {
             let early = self.update.early_restart().map(|early| format!("; {early}")).unwrap_or_default();
@@ -139,6 +157,7 @@ impl DecisionContext<'_> {
             );
             return self.restart_wait(current, detail);
         }
+
         // A cancellation counts as an override, because a cancelled update refuses `retry` and will not touch another
         // node.
         let is_overridden = self.is_overridden(GateName::Restart) || self.state.cancelled.is_some();
@@ -146,6 +165,7 @@ impl DecisionContext<'_> {
             let waited_seconds = round_ms(waited.as_secs_f64());
             return Decision::record(RestartNotSeen { node: node.clone(), task: task.to_owned(), waited_seconds });
         }
+
         let found = match self.update.early_restart() {
             Some(early) => format!("{node}: {early}; no other restart followed"),
             None => format!("the {what} of {node} has not restarted"),
