@@ -50,61 +50,75 @@ impl DecisionContext<'_> {
 
     /// Requests the node's next run, once the node is idle and knows the latest scavenge point.
     fn next_run(&self, task: OpenTask<'_>) -> Step {
-        let (node, scavenge) = (&task.current.node, &self.update.task.scavenge);
-        let idle_since = scavenge.progress.last.map_or(Moment::default(), |(at, _)| at).max(task.run.announced.seen);
-        let polled = self.poll_since(task, idle_since);
-        let end = if is_put_off(self.state, self.observed) {
-            Some(RunEnd::suspended())
-        } else {
-            self.is_out_of_time(task).then(|| self.out_of_time())
-        };
-        if let Some(end) = end {
-            let mut end = with_bytes_freed(end, scavenge.bytes_freed);
-            // Nothing has to be stopped, so an unresponsive node does not delay the end.
-            end.result.left_running = match polled {
-                Ok((_, running)) => running.map(str::to_owned),
-                Err(poll) if matches!(*poll, Decision::Observe(_)) => return Err(poll),
-                Err(_) => None,
-            };
-            return Ok(self.end_task(task, end));
+        let node = &task.current.node;
+        let scavenge = &self.update.task.scavenge;
+        let task_started = task.run.announced.seen;
+        let idle_since = scavenge.progress.last.map_or(task_started, |(ended, _)| ended.max(task_started));
+
+        if is_put_off(self.state, self.observed) {
+            return self.end_between_runs(task, RunEnd::suspended(), idle_since);
         }
-        if let (_, Some(other)) = polled? {
+        if self.is_out_of_time(task) {
+            return self.end_between_runs(task, self.out_of_time(), idle_since);
+        }
+
+        let (_, running) = self.poll_since(task, idle_since)?;
+        if let Some(other) = running {
             let detail =
                 format!("waiting for scavenge {other} on {node}, which this update is not known to have started");
             return Ok(self.delay(None, Code::SCAVENGE_RUNNING, detail));
         }
+        let idle_for = self.now.since(idle_since);
         let repeats = scavenge.progress.last.is_some_and(|(_, outcome)| outcome != Outcome::Succeeded);
-        if repeats && self.now.since(idle_since) < REPEAT_BACKOFF {
+        if repeats && idle_for < REPEAT_BACKOFF {
             return Ok(self.task_waits(task, "is about to run again"));
         }
-        let Some(own) = self.own_entry(node).filter(|own| self.has_log_since(node, own, task.run.announced.seen))
-        else {
-            let detail = format!("waiting for {node} to catch up, so that it knows the latest scavenge point");
-            if self.now.since(idle_since) > DELAY_CALLS_AFTER {
-                let remedy = "check the node's log, its disk and its connection to the leader; the update then continues automatically";
-                return Ok(self.park(None, Code::CATCH_UP_STALLED, detail, remedy.into()));
-            }
-            return Ok(Decision::Wait(self.waiting(
-                None,
-                Code::TASK_RUNS,
-                detail,
-                self.now.since(idle_since) > LASTING,
-            )));
+        let Some(entry) = self.own_entry(node).filter(|entry| self.has_log_since(node, entry, task_started)) else {
+            return Ok(self.await_scavenge_point(node, idle_for));
         };
-        // A new process starts the sequence again, because the node may have lost its scavenge state with its data.
-        let succeeded = scavenge.progress.succeeded.filter(|(_, process)| *process == own.process);
-        let step = succeeded.and_then(|(step, _)| scavenge.step_after(step)).unwrap_or(ScavengeStep::FinishStopped);
-        Ok(Decision::record(ScavengeRequested { node: node.clone(), step, process: own.process }))
+
+        let next_step = match scavenge.progress.succeeded {
+            Some((step, process)) if process == entry.process => scavenge.step_after(step),
+            // A new process starts the sequence again, because the node may have lost its scavenge state with its data.
+            _ => None,
+        };
+        let step = next_step.unwrap_or(ScavengeStep::FinishStopped);
+        Ok(Decision::record(ScavengeRequested { node: node.clone(), step, process: entry.process }))
+    }
+
+    /// Ends the task while it has no run, and reports any other scavenge that is running on the node.
+    fn end_between_runs(&self, task: OpenTask<'_>, end: RunEnd, idle_since: Moment) -> Step {
+        let mut end = with_bytes_freed(end, self.update.task.scavenge.bytes_freed);
+        end.result.left_running = match self.poll_since(task, idle_since) {
+            Ok((_, running)) => running.map(str::to_owned),
+            Err(poll) if matches!(*poll, Decision::Observe(_)) => return Err(poll),
+            // Nothing has to be stopped, so an unresponsive node does not delay the end.
+            Err(_) => None,
+        };
+        Ok(self.end_task(task, end))
+    }
+
+    /// Waits for a node that lags, and then parks.
+    fn await_scavenge_point(&self, node: &NodeName, waited: Duration) -> Decision {
+        let detail = format!("waiting for {node} to catch up, so that it knows the latest scavenge point");
+        if waited > DELAY_CALLS_AFTER {
+            let remedy = "check the node's log, its disk and its connection to the leader; the update then continues automatically";
+            return self.park(None, Code::CATCH_UP_STALLED, detail, remedy.into());
+        }
+        Decision::Wait(self.waiting(None, Code::TASK_RUNS, detail, waited > LASTING))
     }
 
     /// Whether the node has indexed everything that the leader had at `moment`. A node that has not received the latest
     /// scavenge point would report success without reaching that point.
-    fn has_log_since(&self, node: &NodeName, own: &MemberEntry, moment: Moment) -> bool {
+    fn has_log_since(&self, node: &NodeName, entry: &MemberEntry, moment: Moment) -> bool {
+        if entry.state == NodeState::Leader {
+            return true;
+        }
+
         let latest = self.observed.watch.node(node).and_then(|track| track.refreshes.back());
-        let has_log = latest.filter(|refresh| refresh.own.process == own.process).is_some_and(|refresh| {
-            matches!(refresh.delay.map(|delay| delay.index), Some(Behind::By(lag)) if lag < refresh.at.since(moment))
-        });
-        has_log || own.state == NodeState::Leader
+        let Some(refresh) = latest.filter(|refresh| refresh.own.process == entry.process) else { return false };
+        let index_lag = refresh.delay.map(|delay| delay.index);
+        matches!(index_lag, Some(Behind::By(lag)) if lag < refresh.at.since(moment))
     }
 
     /// Returns a fresh poll that was sent at or after `since`, and the id of the scavenge that it found running. Until
@@ -114,26 +128,36 @@ impl DecisionContext<'_> {
         task: OpenTask<'_>,
         since: Moment,
     ) -> Result<(&ScavengePoll, Option<&str>), Box<Decision>> {
-        let (node, run) = (&task.current.node, self.update.task.scavenge.run.as_ref());
+        // The node may be unreachable from this worker and still be scavenging.
+        if self.own_entry(&task.current.node).is_none() {
+            return Err(Box::new(self.unresponsive(task)));
+        }
+        if self.now < since {
+            return Err(Box::new(self.task_waits(task, "may be starting")));
+        }
+
         let every = if self.now.since(since) < POLL_EVERY { POLL_NEW_RUN_EVERY } else { POLL_EVERY };
         let is_fresh = |poll: &&ScavengePoll| poll.asked >= since && self.now.since(poll.returned) < every;
-        let poll = self.signals.scavenge.as_ref().filter(is_fresh).map(|poll| (poll, &poll.running));
-        Err(Box::new(match (poll, self.state.member(node)) {
-            // The node may be unreachable from this worker and still be scavenging.
-            _ if self.own_entry(node).is_none() => self.unresponsive(task),
-            _ if self.now < since => self.task_waits(task, "may be starting"),
-            (None, None) => self.task_waits(task, "cannot be polled"),
-            (None, Some(member)) => {
-                let id = run.and_then(|run| run.id()).map(str::to_owned);
-                Decision::Observe(Query::Scavenge { node: member.address.clone(), id })
-            }
-            (Some((poll, Ok(running))), _) => return Ok((poll, running.as_deref())),
-            (Some((poll, Err(why))), _) if poll.asked.since(poll.since) > DELAY_CALLS_AFTER => {
+        let Some(poll) = self.signals.scavenge.as_ref().filter(is_fresh) else {
+            return Err(Box::new(self.request_scavenge_poll(task)));
+        };
+
+        match &poll.running {
+            Ok(running) => Ok((poll, running.as_deref())),
+            Err(why) if poll.asked.since(poll.since) > DELAY_CALLS_AFTER => {
                 let why = format!("its status cannot be read, and it may still be running: {why}");
-                self.abandon_scavenge(task, RunEnd::unknown(&why), &why)
+                Err(Box::new(self.abandon_scavenge(task, RunEnd::unknown(&why), &why)))
             }
-            (Some((_, Err(why))), _) => self.task_waits(task, &format!("cannot be polled ({why})")),
-        }))
+            Err(why) => Err(Box::new(self.task_waits(task, &format!("cannot be polled ({why})")))),
+        }
+    }
+
+    fn request_scavenge_poll(&self, task: OpenTask<'_>) -> Decision {
+        let Some(member) = self.state.member(&task.current.node) else {
+            return self.task_waits(task, "cannot be polled");
+        };
+        let id = self.update.task.scavenge.run.as_ref().and_then(|run| run.id()).map(str::to_owned);
+        Decision::Observe(Query::Scavenge { node: member.address.clone(), id })
     }
 
     fn unresponsive(&self, task: OpenTask<'_>) -> Decision {
@@ -163,33 +187,35 @@ impl DecisionContext<'_> {
     /// The failure that replaces `UpdateCompleted` if a selected node was left out, or if a worker of an earlier
     /// release scavenged some of the nodes.
     pub(in crate::aggregate) fn incomplete_scavenge_end(&self, event: &Event) -> Option<Event> {
-        let Event::UpdateCompleted(UpdateCompleted { seconds, nodes, elections, not_running }) = event.clone() else {
-            return None;
+        let Event::UpdateCompleted(completed) = event else { return None };
+        let id = self.observed.update;
+        let fail = |code: &str, remedy| {
+            let UpdateCompleted { seconds, nodes, elections, not_running } = completed.clone();
+            UpdateFailed { code: code.into(), remedy, seconds, nodes, elections, not_running }.into()
         };
+
         let left_out =
-            nodes.iter().filter(|outcome| matches!(outcome.result, NodeResult::Pending | NodeResult::Failed));
+            completed.nodes.iter().filter(|outcome| matches!(outcome.result, NodeResult::Pending | NodeResult::Failed));
         let left_out: Vec<&str> = left_out.map(|outcome| outcome.node.as_str()).collect();
         if matches!(self.update.spec.operation, Operation::Scavenge(_)) && !left_out.is_empty() {
-            let (left_out, id) = (left_out.join(", "), self.observed.update);
+            let left_out = left_out.join(", ");
             let remedy = format!(
                 "deleted data stays on {left_out}, which the scavenge left out; repair it, then scavenge again: \
                  `esdb-rollout retry {id}`"
             );
-            return Some(
-                UpdateFailed { code: reason::REPLICA_LEFT_OUT.into(), remedy, seconds, nodes, elections, not_running }
-                    .into(),
-            );
+            return Some(fail(reason::REPLICA_LEFT_OUT, remedy));
         }
+
         let unverified: Vec<&str> = self.update.unverified_scavenges().map(NodeName::as_str).collect();
-        let remedy = format!(
-            "an earlier release scavenged {}, and may have left deleted data there; to scavenge again: `esdb-rollout \
-             retry {}`",
-            unverified.join(", "),
-            self.observed.update
-        );
-        let failed =
-            UpdateFailed { code: reason::SCAVENGE_UNVERIFIED.into(), remedy, seconds, nodes, elections, not_running };
-        (!unverified.is_empty()).then(|| failed.into())
+        if !unverified.is_empty() {
+            let remedy = format!(
+                "an earlier release scavenged {}, and may have left deleted data there; to scavenge again: `esdb-rollout \
+                 retry {id}`",
+                unverified.join(", ")
+            );
+            return Some(fail(reason::SCAVENGE_UNVERIFIED, remedy));
+        }
+        None
     }
 }
 

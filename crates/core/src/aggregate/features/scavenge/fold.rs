@@ -59,8 +59,14 @@ impl ScavengeState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         let seen = folded.recorded.seen;
         match (folded.event, folded.extension, &mut self.run) {
-            (Some(Event::NodeSelected(_)), ..) => (self.run, self.progress) = Default::default(),
-            (Some(Event::TaskStarted(_) | Event::TaskEnded(_)), ..) => (self.run, self.bytes_freed) = (None, Some(0)),
+            (Some(Event::NodeSelected(_)), ..) => {
+                self.run = None;
+                self.progress = ScavengeProgress::default();
+            }
+            (Some(Event::TaskStarted(_) | Event::TaskEnded(_)), ..) => {
+                self.run = None;
+                self.bytes_freed = Some(0);
+            }
             (_, Some(Extension::ScavengeRequested(e)), _) => {
                 let announced = folded.intent_record();
                 self.run = Some(ScavengeRun { announced, step: e.step, process: e.process, started: None, stop: None });
@@ -94,7 +100,12 @@ impl ScavengeState {
     /// The bytes reclaimed by the task, including this run.
     pub fn bytes_freed_with(&self, ended: &ScavengeEnded) -> Option<i64> {
         let never_ran = ended.scavenge_id.is_none() && ended.outcome != Outcome::Unknown;
-        Some(self.bytes_freed?.saturating_add(ended.bytes_freed.or(never_ran.then_some(0))?))
+        let by_this_run = match ended.bytes_freed {
+            Some(bytes) => bytes,
+            None if never_ran => 0,
+            None => return None,
+        };
+        self.bytes_freed.map(|earlier| earlier.saturating_add(by_this_run))
     }
 
     /// The step that follows the success of `step`, or `None` if that completes the node's sequence.
@@ -102,7 +113,8 @@ impl ScavengeState {
         match step {
             ScavengeStep::FinishStopped => Some(ScavengeStep::ReachLatestPoint),
             // Once one node has created a new point, reaching the latest point is enough for the others.
-            ScavengeStep::ReachLatestPoint => self.verified.is_empty().then_some(ScavengeStep::CreatePoint),
+            ScavengeStep::ReachLatestPoint if !self.verified.is_empty() => None,
+            ScavengeStep::ReachLatestPoint => Some(ScavengeStep::CreatePoint),
             ScavengeStep::CreatePoint => None,
         }
     }
@@ -112,10 +124,10 @@ impl Update {
     /// The nodes that count as scavenged, but are not known to have reached a scavenge point newer than the request.
     /// Only a worker of an earlier release leaves such nodes.
     pub fn unverified_scavenges(&self) -> impl Iterator<Item = &NodeName> {
-        let (scavenge, is_scavenge) = (&self.task.scavenge, matches!(self.spec.operation, Operation::Scavenge(_)));
+        let is_scavenge = matches!(self.spec.operation, Operation::Scavenge(_));
         let unverified = self.state.results.iter().filter(move |(node, outcome)| {
             let is_done = matches!(outcome.result, NodeResult::Updated | NodeResult::Skipped);
-            is_scavenge && is_done && !scavenge.verified.contains(*node)
+            is_scavenge && is_done && !self.task.scavenge.verified.contains(*node)
         });
         unverified.map(|(node, _)| node)
     }

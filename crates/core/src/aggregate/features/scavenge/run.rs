@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::decide::{Step, with_bytes_freed};
-use super::fold::ScavengeRun;
+use super::fold::{ScavengeRun, ScavengeStop};
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::decide::task::{OpenTask, RunEnd};
@@ -42,12 +42,15 @@ impl DecisionContext<'_> {
     /// The start or stop of a run whose intent was just recorded.
     pub(in crate::aggregate) fn due_scavenge_call(&self) -> Option<Execution> {
         let Operation::Scavenge(options) = self.update.spec.operation else { return None };
-        let (name, run) = (&self.open_task()?.current.node, self.update.task.scavenge.run.as_ref()?);
+        let name = &self.open_task()?.current.node;
+        let run = self.update.task.scavenge.run.as_ref()?;
         let node = self.state.member(name)?.address.clone();
+
         match run.stop {
-            Some(stop) => {
-                self.if_due(stop.announced, name, || Some(SideEffect::StopScavenge { node, id: run.id()?.to_owned() }))
-            }
+            Some(stop) => self.if_due(stop.announced, name, || {
+                let id = run.id()?.to_owned();
+                Some(SideEffect::StopScavenge { node, id })
+            }),
             None if is_put_off(self.state, self.observed) => None,
             None => {
                 let sync_only = run.step != ScavengeStep::CreatePoint;
@@ -62,50 +65,56 @@ impl DecisionContext<'_> {
         if running == Some(id.as_str()) {
             return Ok(self.stop_run(task, run, id).unwrap_or_else(|| self.task_waits(task, "is running")));
         }
-        let Some(ended) = self.result(task, run, poll, poll.since.max(*started)) else {
+
+        let Some(mut ended) = self.result(task, run, poll, poll.since.max(*started)) else {
             return Ok(self.task_waits(task, "has ended, and its result is being read"));
         };
-        let result = poll.result.as_ref().map(|result| &result.result).or(poll.last_result.as_ref());
-        let (outcome, task_end) = match run.stop.map(|stop| stop.reason) {
-            _ if ended.outcome == Outcome::Succeeded => {
-                let is_last = self.update.task.scavenge.step_after(run.step).is_none();
-                (ended.outcome, is_last.then(RunEnd::succeeded))
+        if ended.outcome == Outcome::Succeeded {
+            let is_last = self.update.task.scavenge.step_after(run.step).is_none();
+            return Ok(self.end_run(task, ended, is_last.then(RunEnd::succeeded)));
+        }
+
+        let reported = poll.result.as_ref().map(|result| &result.result).or(poll.last_result.as_ref());
+        let task_end = match run.stop.map(|stop| stop.reason) {
+            Some(StopReason::Suspended) => {
+                ended.outcome = Outcome::Suspended;
+                Some(RunEnd::suspended())
             }
-            Some(StopReason::Suspended) => (Outcome::Suspended, Some(RunEnd::suspended())),
-            Some(StopReason::TimeLimit) => (ended.outcome, Some(self.out_of_time())),
+            Some(StopReason::TimeLimit) => Some(self.out_of_time()),
             // An operator who stops a run does not want it restarted.
-            None if result.is_some_and(|result| result == "Stopped") => {
-                (ended.outcome, Some(RunEnd::failed("it was stopped externally")))
+            None if reported.is_some_and(|result| result == "Stopped") => {
+                Some(RunEnd::failed("it was stopped externally"))
             }
-            None => (ended.outcome, None),
+            None => None,
         };
-        Ok(self.end_run(task, ScavengeEnded { outcome, ..ended }, task_end))
+        Ok(self.end_run(task, ended, task_end))
     }
 
     /// Records the id that the node returned, or the end of a run whose id is not known.
     fn await_start(&self, task: OpenTask<'_>, run: &ScavengeRun) -> Step {
-        let (outcome, reason, task_end) = match self.effect_status(run.announced) {
+        let end =
+            |outcome, reason: &str, task_end| self.end_run(task, ended(task, run, outcome, Some(reason)), task_end);
+        let step = match self.effect_status(run.announced) {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => {
-                return Ok(self.task_waits(task, "is starting"));
+                self.task_waits(task, "is starting")
             }
             EffectStatus::Finished(_, EffectReport::Scavenge(id)) => {
-                return Ok(Decision::record(ScavengeStarted {
-                    node: task.current.node.clone(),
-                    scavenge_id: id.clone(),
-                }));
+                Decision::record(ScavengeStarted { node: task.current.node.clone(), scavenge_id: id.clone() })
             }
-            EffectStatus::Expired => (Outcome::NotStarted, "the update was paused, or the store was too slow", None),
+            EffectStatus::Expired => end(Outcome::NotStarted, "the update was paused, or the store was too slow", None),
             EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { code, message, .. })) => {
-                let refused = || RunEnd::failed("it was refused").with_output(vec![message.clone()]);
-                (Outcome::Failed, message.as_str(), PERMANENT_REFUSALS.contains(&code.as_str()).then(refused))
+                let is_permanent = PERMANENT_REFUSALS.contains(&code.as_str());
+                let task_end =
+                    is_permanent.then(|| RunEnd::failed("it was refused").with_output(vec![message.clone()]));
+                end(Outcome::Failed, message, task_end)
             }
             EffectStatus::Finished(..) | EffectStatus::OtherProcess => {
                 // Let a call that is still in flight arrive, so that the next poll sees its run.
                 self.poll_since(task, run.announced.seen.after(TAKE_OVER_QUIET))?;
-                (Outcome::Unknown, "the response to the start was lost", None)
+                end(Outcome::Unknown, "the response to the start was lost", None)
             }
         };
-        Ok(self.end_run(task, ended(task, run, outcome, Some(reason)), task_end))
+        Ok(step)
     }
 
     /// The result of a run that has been over since `over_since`. Returns `None` while it may still become readable.
@@ -121,8 +130,9 @@ impl DecisionContext<'_> {
             _ => ended(task, run, Outcome::Failed, Some(error.unwrap_or(result))),
         };
         let unknown = |reason| Some(ended(task, run, Outcome::Unknown, Some(reason)));
+
         let waited = poll.asked.since(over_since);
-        let has_restarted = self.own_entry(&task.current.node).is_some_and(|own| own.process != run.process);
+        let has_restarted = self.own_entry(&task.current.node).is_some_and(|entry| entry.process != run.process);
         match (&poll.result, &poll.last_result) {
             (Some(end), _) => Some(ScavengeEnded {
                 bytes_freed: Some(end.space_saved),
@@ -147,15 +157,11 @@ impl DecisionContext<'_> {
         } else {
             return None;
         };
-        let may_be_stopping = run.stop.is_some_and(|stop| match self.effect_status(stop.announced) {
-            EffectStatus::Expired => false,
-            EffectStatus::Finished(at, _) => self.now.since(at) < STOPS_WITHIN,
-            // The call may have been made, but repeating it does no harm.
-            _ => self.now.since(stop.announced.seen) < TAKE_OVER_QUIET,
-        });
-        if may_be_stopping || self.took_over_recently() {
+
+        if run.stop.is_some_and(|stop| self.may_still_stop_run(stop)) || self.took_over_recently() {
             return Some(self.task_waits(task, "is being stopped"));
         }
+
         let attempt = run.stop.map_or(1, |stop| stop.attempt.saturating_add(1));
         // Give up only after a stop call was actually sent and had no effect.
         let was_called =
@@ -164,8 +170,23 @@ impl DecisionContext<'_> {
             let reason = format!("it could not be stopped, and is still running; stop it: DELETE /admin/scavenge/{id}");
             return Some(self.abandon_scavenge(task, RunEnd::failed(&reason), &reason));
         }
-        let (node, scavenge_id) = (task.current.node.clone(), id.to_owned());
-        Some(Decision::record(TaskStopRequested { node, attempt, scavenge_id, reason }))
+
+        Some(Decision::record(TaskStopRequested {
+            node: task.current.node.clone(),
+            attempt,
+            scavenge_id: id.to_owned(),
+            reason,
+        }))
+    }
+
+    /// Whether an earlier stop may still take effect.
+    fn may_still_stop_run(&self, stop: ScavengeStop) -> bool {
+        match self.effect_status(stop.announced) {
+            EffectStatus::Expired => false,
+            EffectStatus::Finished(at, _) => self.now.since(at) < STOPS_WITHIN,
+            // The call may have been made, but repeating it does no harm.
+            _ => self.now.since(stop.announced.seen) < TAKE_OVER_QUIET,
+        }
     }
 
     /// Ends the task. If a run is open, its outcome is recorded as unknown, with `reason` as the explanation.
@@ -178,25 +199,32 @@ impl DecisionContext<'_> {
 
     /// Records the end of a run. The task ends in the same append if `task_end` is given or too many runs have failed.
     fn end_run(&self, task: OpenTask<'_>, ended: ScavengeEnded, task_end: Option<RunEnd>) -> Decision {
-        let scavenge = &self.update.task.scavenge;
-        let give_up = || {
-            let reason = ended.reason.as_deref().unwrap_or("no reason recorded");
-            let reason = format!("{FAILURES_MAX} runs did not succeed; the last: {reason}");
-            match ended.outcome {
-                Outcome::Failed => Some(RunEnd::failed(reason)),
-                Outcome::Unknown => Some(RunEnd::unknown(reason)),
-                Outcome::Succeeded | Outcome::Suspended | Outcome::NotStarted => None,
-            }
+        let Some(end) = task_end.or_else(|| self.end_after_failed_runs(&ended)) else {
+            return Decision::record(ended);
         };
-        let task_end = task_end.or_else(|| give_up().filter(|_| scavenge.progress.failures >= FAILURES_MAX - 1));
-        let task_ended = task_end.map(|end| {
-            let mut end = with_bytes_freed(end, scavenge.bytes_freed_with(&ended));
-            end.result.scavenge_id.clone_from(&ended.scavenge_id);
-            let running = self.signals.scavenge.as_ref().and_then(|poll| poll.running.clone().ok()?);
-            end.result.left_running = running.filter(|id| Some(id) != ended.scavenge_id.as_ref());
-            self.task_ended(task, end)
-        });
-        Decision::Record([NewEntry::from(ended)].into_iter().chain(task_ended).collect())
+
+        let mut end = with_bytes_freed(end, self.update.task.scavenge.bytes_freed_with(&ended));
+        end.result.scavenge_id.clone_from(&ended.scavenge_id);
+        end.result.left_running = match self.signals.scavenge.as_ref().map(|poll| &poll.running) {
+            Some(Ok(running)) if *running != ended.scavenge_id => running.clone(),
+            _ => None,
+        };
+        Decision::Record(vec![NewEntry::from(ended), self.task_ended(task, end)])
+    }
+
+    /// The end of the task, if this run brings its failures to [`FAILURES_MAX`].
+    fn end_after_failed_runs(&self, ended: &ScavengeEnded) -> Option<RunEnd> {
+        if self.update.task.scavenge.progress.failures < FAILURES_MAX - 1 {
+            return None;
+        }
+
+        let reason = ended.reason.as_deref().unwrap_or("no reason recorded");
+        let reason = format!("{FAILURES_MAX} runs did not succeed; the last: {reason}");
+        match ended.outcome {
+            Outcome::Failed => Some(RunEnd::failed(reason)),
+            Outcome::Unknown => Some(RunEnd::unknown(reason)),
+            Outcome::Succeeded | Outcome::Suspended | Outcome::NotStarted => None,
+        }
     }
 }
 

@@ -27,17 +27,18 @@ impl ScavengePoll {
     /// Creates the poll result that follows `previous`.
     pub fn after(
         previous: Option<&Self>,
-        (asked, returned): (Moment, Moment),
+        asked_and_returned: (Moment, Moment),
         running: Result<Option<String>, String>,
         result: Option<Scavenged>,
     ) -> Self {
-        // Polling pauses while the node is unresponsive. Reset `since` after such a pause, so that the time without
-        // polls does not count as observed.
-        let same = |previous: &&Self| {
-            previous.running.as_ref().ok() == running.as_ref().ok()
-                && asked.since(previous.returned) <= SCAVENGE_POLL_GAP
+        let (asked, returned) = asked_and_returned;
+        let since = match previous {
+            // Polling pauses while the node is unresponsive. Reset `since` after such a pause, so that the time without
+            // polls does not count as observed.
+            Some(previous) if asked.since(previous.returned) > SCAVENGE_POLL_GAP => asked,
+            Some(previous) if previous.running.as_ref().ok() == running.as_ref().ok() => previous.since,
+            _ => asked,
         };
-        let since = previous.filter(same).map_or(asked, |previous| previous.since);
         Self { asked, returned, since, running, result, last_result: None }
     }
 
