@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+use super::fold::Outage;
 use super::watch::Observations;
 use crate::aggregate::{Decision, Inputs, MemberDown, MemberUp, NewEntry, QuorumLost, QuorumRestored, Update};
 use crate::domain::ids::NodeName;
@@ -46,17 +47,22 @@ impl Update {
         if !is_due || self.state.plan.is_none() || self.state.end.is_some() {
             return decision;
         }
+
         let is_ending = matches!(decision, Decision::Record(_));
+        let is_stable = |up_since| is_ending || now.since(up_since) >= STABLE_AFTER;
         let wall = |moment: Moment| in_milliseconds(inputs.observed.wall - now.since(moment));
-        let unrecorded = inputs.signals.outages.subjects().filter_map(|(node, observed)| {
-            self.outage_end(node, observed, |up_since| is_ending || now.since(up_since) >= STABLE_AFTER)
-                .map(|until| match node {
+
+        let mut unrecorded: Vec<NewEntry> = Vec::new();
+        for (node, observed) in inputs.signals.outages.subjects() {
+            if let Some(until) = self.outage_end(node, observed, is_stable) {
+                unrecorded.push(match node {
                     Some(node) => MemberUp { node: node.clone(), until: wall(until) }.into(),
                     None => QuorumRestored { until: wall(until) }.into(),
-                })
-                .or_else(|| self.outage_start(node, observed, wall))
-        });
-        let unrecorded: Vec<NewEntry> = unrecorded.collect();
+                });
+            } else if let Some(start) = self.outage_start(node, observed, wall) {
+                unrecorded.push(start);
+            }
+        }
         if unrecorded.is_empty() { decision } else { Decision::Record(unrecorded) }
     }
 
@@ -70,8 +76,11 @@ impl Update {
         if self.open_outage(node)?.is_flapping {
             return observed.up_since.filter(|since| is_stable(*since));
         }
-        // Without a period, another worker saw the start.
-        observed.periods.front().map_or(observed.up_since, |period| period.until)
+        match observed.periods.front() {
+            Some(period) => period.until,
+            // Another worker saw the start.
+            None => observed.up_since,
+        }
     }
 
     /// The start of the oldest observed outage, unless it is recorded with all that is known about it.
@@ -87,11 +96,10 @@ impl Update {
             Some(_) => return None,
             None => {
                 let since = wall(period.since);
-                let ends = self.outages().iter().filter(|outage| outage.node.as_ref() == node).filter_map(|o| o.until);
-                let recent = ends.filter(|until| since.duration_since(*until).unsigned_abs() < FLAPS_WITHIN);
-                (since, recent.count() >= FLAPS || self.was_flapping(node, since))
+                (since, self.is_flapping_at(node, since))
             }
         };
+
         Some(match node {
             Some(node) => {
                 MemberDown { node: node.clone(), since, instance_state: period.instance_state, flapping }.into()
@@ -100,9 +108,14 @@ impl Update {
         })
     }
 
-    fn was_flapping(&self, node: Option<&NodeName>, at: Timestamp) -> bool {
-        let last = self.outages().iter().rfind(|outage| outage.node.as_ref() == node).filter(|last| last.is_flapping);
-        last.and_then(|last| last.until).is_some_and(|until| at.duration_since(until).unsigned_abs() < FLAPS_WITHIN)
+    /// Whether an outage that starts at `since` counts as flapping.
+    fn is_flapping_at(&self, node: Option<&NodeName>, since: Timestamp) -> bool {
+        let ended_recently = |outage: &Outage| {
+            outage.until.is_some_and(|until| since.duration_since(until).unsigned_abs() < FLAPS_WITHIN)
+        };
+        let recent = self.outages().iter().filter(|outage| outage.node.as_ref() == node && ended_recently(outage));
+        let was_flapping = self.latest_outage(node).is_some_and(|last| last.is_flapping && ended_recently(last));
+        recent.count() >= FLAPS || was_flapping
     }
 }
 

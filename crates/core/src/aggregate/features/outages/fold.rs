@@ -38,21 +38,34 @@ impl Update {
 
     /// The outage of a member, or of the quorum, that has no recorded end.
     pub fn open_outage(&self, node: Option<&NodeName>) -> Option<&Outage> {
-        self.outages().iter().rfind(|outage| outage.node.as_ref() == node).filter(|outage| outage.until.is_none())
+        self.latest_outage(node).filter(|outage| outage.until.is_none())
+    }
+
+    /// The last recorded outage of a member, or of the quorum.
+    pub(super) fn latest_outage(&self, node: Option<&NodeName>) -> Option<&Outage> {
+        self.outages().iter().rfind(|outage| outage.node.as_ref() == node)
     }
 
     /// Whether the stream shows that a member's instance was terminated.
     pub fn is_terminated(&self, node: &NodeName) -> bool {
         let instance = self.open_outage(Some(node)).and_then(|outage| outage.instance_state);
-        matches!(instance, Some(InstanceState::ShuttingDown | InstanceState::Terminated))
-            || matches!(&self.state.end, Some(End::Failed(end))
-                if [reason::INSTANCE_TERMINATED, reason::OTHER_INSTANCE_TERMINATED].contains(&&*end.code) && end.not_running == [node.clone()])
+        if matches!(instance, Some(InstanceState::ShuttingDown | InstanceState::Terminated)) {
+            return true;
+        }
+
+        let Some(End::Failed(end)) = &self.state.end else { return false };
+        let is_termination = end.code == reason::INSTANCE_TERMINATED || end.code == reason::OTHER_INSTANCE_TERMINATED;
+        is_termination && end.not_running == [node.clone()]
     }
 }
 
 impl Outages {
     pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
-        match folded.extension.filter(|_| state.end.is_none()) {
+        if state.end.is_some() {
+            return;
+        }
+
+        match folded.extension {
             Some(Extension::MemberDown(e)) if state.member(&e.node).is_some() => {
                 self.start(Some(&e.node), e.since, e.instance_state, e.flapping);
             }
@@ -72,6 +85,7 @@ impl Outages {
             open.instance_state = instance;
             return;
         }
+
         if self.0.len() >= OUTAGES_MAX
             && let Some(oldest) = self.0.iter().position(|outage| outage.until.is_some())
         {

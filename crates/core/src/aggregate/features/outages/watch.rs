@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use super::fold::Outage;
 use crate::aggregate::{Extension, NewEntry, Update};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
@@ -76,6 +77,16 @@ enum Finding {
     Unknown,
 }
 
+/// The voters whose state is known.
+#[derive(Default)]
+struct VoterCount<'a> {
+    running: usize,
+    /// Each voter that is down, and since when.
+    down: Vec<(Moment, &'a NodeName)>,
+    /// Whether one of those is not being restarted by the update.
+    has_unplanned_outage: bool,
+}
+
 fn finding(
     node: &NodeName,
     address: &Address,
@@ -87,13 +98,23 @@ fn finding(
     let Some(since) = track.silent_since else {
         return if track.own(now).is_some() { Finding::Running } else { Finding::Unknown };
     };
-    let by_peers = watch.peers_report_alive(address, now);
-    let by_peers = by_peers.filter(|is_alive| *is_alive || watch.silent_for(node, now) >= POLLED_AGAIN_WITHIN);
-    let instance_state = instance.filter(|seen| seen.at >= since).map(|seen| seen.instance.state);
-    let instance_state = instance_state.filter(|state| *state != InstanceState::Unrecognized);
-    match MemberVerdict::of_silent(by_peers, instance_state) {
-        // One lost request proves nothing.
-        _ if now.since(since) < NODE_CALL_TIMEOUT => Finding::Unknown,
+    // One lost request proves nothing.
+    if now.since(since) < NODE_CALL_TIMEOUT {
+        return Finding::Unknown;
+    }
+
+    let alive_by_peers = match watch.peers_report_alive(address, now) {
+        Some(false) if watch.silent_for(node, now) < POLLED_AGAIN_WITHIN => None,
+        report => report,
+    };
+    let instance_state = match instance {
+        Some(seen) if seen.at >= since && seen.instance.state != InstanceState::Unrecognized => {
+            Some(seen.instance.state)
+        }
+        _ => None,
+    };
+
+    match MemberVerdict::of_silent(alive_by_peers, instance_state) {
         MemberVerdict::Down | MemberVerdict::Gone => Finding::Down { since, instance_state },
         MemberVerdict::Unreachable => Finding::ListedAlive,
         _ => Finding::Unknown,
@@ -117,11 +138,13 @@ impl OutageWatch {
         instances: &BTreeMap<InstanceId, InstanceSeen>,
         now: Moment,
     ) {
-        let sent_plan = self.sent_plan.take().filter(|_| update.state.plan.is_none());
-        if let Some(plan) = update.state.plan.as_ref().or(sent_plan.as_ref()) {
+        if let Some(plan) = &update.state.plan {
+            self.sent_plan = None;
             self.observe_members(plan, update, watch, instances, now);
+        } else if let Some(plan) = self.sent_plan.take() {
+            self.observe_members(&plan, update, watch, instances, now);
+            self.sent_plan = Some(plan);
         }
-        self.sent_plan = sent_plan;
     }
 
     /// Keeps the plan among these entries, which are about to be appended, and forgets the members that it lacks.
@@ -143,47 +166,67 @@ impl OutageWatch {
         instances: &BTreeMap<InstanceId, InstanceSeen>,
         now: Moment,
     ) {
-        let expected = update.current_node().filter(|current| current.is_restart_expected).map(|current| current.node);
-        let (mut down, mut running) = (Vec::new(), 0);
+        let restarting =
+            update.current_node().filter(|current| current.is_restart_expected).map(|current| current.node);
+        let mut voters = VoterCount::default();
+
         for member in &plan.members {
-            let (node, is_voter) = (&member.node, member.role != Role::ReadOnlyReplica);
+            let node = &member.node;
+            let is_voter = member.role != Role::ReadOnlyReplica;
+            let is_restarting = restarting == Some(node);
             let instance = instances.get(&member.instance);
-            let found = finding(node, &member.address, instance, watch, now);
-            let Observations { listed_since, periods, was_off, .. } = self.of(Some(node));
-            *was_off |=
-                expected != Some(node) && instance.is_some_and(|seen| seen.instance.state != InstanceState::Running);
-            let is_down = periods.back().is_some_and(|period| period.is_confirmed && period.until.is_none());
-            let trusted_after =
-                if is_down || update.open_outage(Some(node)).is_some() { LISTED_FOR } else { SILENT_FOR };
-            *listed_since = listed_since.or(Some(now)).filter(|_| matches!(found, Finding::ListedAlive));
-            match found {
-                Finding::ListedAlive if listed_since.is_some_and(|since| now.since(since) < trusted_after) => {}
+            let finding = finding(node, &member.address, instance, watch, now);
+
+            let observations = self.of(Some(node));
+            if !is_restarting && instance.is_some_and(|seen| seen.instance.state != InstanceState::Running) {
+                observations.was_off = true;
+            }
+            if matches!(finding, Finding::ListedAlive) {
+                observations.listed_since.get_or_insert(now);
+            } else {
+                observations.listed_since = None;
+            }
+
+            match finding {
+                Finding::Unknown => {}
+                Finding::ListedAlive if !observations.trusts_listing(update.open_outage(Some(node)), now) => {}
                 Finding::Running | Finding::ListedAlive => {
-                    running += usize::from(is_voter);
-                    self.of(Some(node)).up(now);
+                    observations.up(now);
+                    if is_voter {
+                        voters.running += 1;
+                    }
                 }
                 Finding::Down { since, instance_state } => {
-                    down.extend(is_voter.then_some((since, node)));
-                    let observations = self.of(Some(node));
-                    observations.up_since = observations.up_since.filter(|_| expected == Some(node));
-                    if expected != Some(node) {
+                    if !is_restarting {
                         let period = observations.down(since, SILENT_FOR, now);
                         period.instance_state = instance_state.or(period.instance_state);
                     }
+                    if is_voter {
+                        voters.down.push((since, node));
+                        voters.has_unplanned_outage |= !is_restarting;
+                    }
                 }
-                Finding::Unknown => {}
             }
         }
-        down.sort();
+
+        self.observe_quorum(plan, voters, watch, now);
+    }
+
+    fn observe_quorum(&mut self, plan: &UpdatePlanned, mut voters: VoterCount<'_>, watch: &ClusterWatch, now: Moment) {
+        voters.down.sort();
         let spare = plan.voters.0.saturating_sub(plan.voters.majority()) as usize;
         // A cluster of one or two voters loses its quorum by plan, which the operator has accepted.
-        let is_unplanned = down.iter().any(|(_, node)| expected != Some(node));
+        if voters.has_unplanned_outage
+            && let Some((lost_at, _)) = voters.down.get(spare)
+        {
+            let period = self.of(None).down(*lost_at, Duration::ZERO, now);
+            period.nodes = voters.down.iter().map(|(_, node)| (*node).clone()).collect();
+            return;
+        }
+
         let has_leader =
-            watch.nodes().any(|(_, track)| track.own(now).is_some_and(|own| own.state == NodeState::Leader));
-        if let Some((since, _)) = down.get(spare).filter(|_| is_unplanned) {
-            self.of(None).down(*since, Duration::ZERO, now).nodes =
-                down.iter().map(|(_, node)| (*node).clone()).collect();
-        } else if has_leader && plan.voters.is_majority(running) {
+            watch.nodes().any(|(_, track)| track.own(now).is_some_and(|entry| entry.state == NodeState::Leader));
+        if has_leader && plan.voters.is_majority(voters.running) {
             self.of(None).up(now);
         }
     }
@@ -200,7 +243,8 @@ impl OutageWatch {
             _ => return,
         };
         let Some(Observations { periods, .. }) = self.by_subject.get_mut(&node.cloned()) else { return };
-        if update.outages().iter().rfind(|outage| outage.node.as_ref() == node).is_some_and(|last| last.is_flapping) {
+
+        if update.latest_outage(node).is_some_and(|last| last.is_flapping) {
             periods.retain(|period| period.until.is_none());
         } else if periods.front().is_some_and(|period| period.until.is_some()) {
             periods.pop_front();
@@ -209,31 +253,42 @@ impl OutageWatch {
 }
 
 impl Observations {
+    /// Whether peers have listed the silent member as alive for long enough that it counts as up.
+    fn trusts_listing(&self, recorded: Option<&Outage>, now: Moment) -> bool {
+        let is_down = self.periods.back().is_some_and(|period| period.is_confirmed && period.until.is_none());
+        let trusted_after = if is_down || recorded.is_some() { LISTED_FOR } else { SILENT_FOR };
+        self.listed_since.is_some_and(|since| now.since(since) >= trusted_after)
+    }
+
     fn up(&mut self, now: Moment) {
         self.up_since.get_or_insert(now);
         self.up_until = now;
         match self.periods.back_mut().filter(|period| period.until.is_none()) {
             Some(period) if period.is_confirmed => period.until = Some(now),
-            Some(_) => drop(self.periods.pop_back()),
+            Some(_) => {
+                self.periods.pop_back();
+            }
             None => {}
         }
     }
 
     fn down(&mut self, since: Moment, confirmed_after: Duration, now: Moment) -> &mut Period {
         self.up_since = None;
-        let ended = self.periods.back().map(|last| last.until);
-        if ended != Some(None) && self.periods.len() < PERIODS_MAX {
+
+        let is_open = self.periods.back().is_some_and(|last| last.until.is_none());
+        if !is_open && self.periods.len() < PERIODS_MAX {
             // Peers report a member alive for seconds after its end. If they did so for longer, it was only unreachable.
             let since = if self.up_until.since(since) > SILENT_FOR { self.up_until } else { since };
-            let since = since.max(ended.flatten().unwrap_or_default());
+            let previous_end = self.periods.back().and_then(|last| last.until).unwrap_or_default();
             self.periods.push_back(Period {
-                since,
+                since: since.max(previous_end),
                 until: None,
                 is_confirmed: false,
                 instance_state: None,
                 nodes: vec![],
             });
         }
+
         let last = self.periods.len() - 1;
         let period = &mut self.periods[last];
         period.until = None;
