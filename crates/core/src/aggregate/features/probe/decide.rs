@@ -25,27 +25,41 @@ const RECORD_EVERY: Duration = Duration::from_secs(1);
 impl DecisionContext<'_> {
     pub(in crate::aggregate) fn probe_rate(&self, gates: &Gates<'_>) -> Option<ProbeRate> {
         self.update.spec.probe?;
-        if self.update.due_canary().is_some() && self.state.paused.is_none() || self.update.failed_canary().is_some() {
+
+        let is_canary_running = self.update.due_canary().is_some() && self.state.paused.is_none();
+        if is_canary_running || self.update.failed_canary().is_some() {
             let is_delayed = self.state.delayed.as_ref().is_some_and(|delay| delay.reason != reason::CANARY);
             let waits = self.state.parked.is_some() || self.state.awaited.is_some() || is_delayed;
             return Some(if waits { ProbeRate::Reduced } else { ProbeRate::Normal });
         }
-        let is_recent = self.state.turn_ended.is_some_and(|at| self.now.since(at) < IDLE_AFTER);
-        let is_active = self.state.in_hand.is_some() || is_recent || gates.node.is_some() && !gates.is_frozen();
-        let is_parked = self.state.in_hand.is_none() && self.state.parked.is_some();
-        is_active.then_some(if is_parked { ProbeRate::Reduced } else { ProbeRate::Normal })
+        if self.state.in_hand.is_some() {
+            return Some(ProbeRate::Normal);
+        }
+
+        let follows_a_node = self.state.turn_ended.is_some_and(|at| self.now.since(at) < IDLE_AFTER);
+        let precedes_a_node = gates.node.is_some() && !gates.is_frozen();
+        if !follows_a_node && !precedes_a_node {
+            return None;
+        }
+        Some(if self.state.parked.is_some() { ProbeRate::Reduced } else { ProbeRate::Normal })
     }
 
     pub(in crate::aggregate) fn unrecorded_writes(&self) -> Option<NewEntry> {
-        let probe = &self.signals.probe;
-        Some(NewEntry::Released(Box::new(probe.unrecorded.clone()?.into()), probe.interval.map(Extension::Probed)))
+        let probed = self.signals.probe.unrecorded.clone()?;
+        Some(self.with_probe_interval(probed))
     }
 
     /// The measurement of a canary's election. It is reported, but the write gap limit does not apply to it.
     pub(in crate::aggregate) fn writes_during_election(&self) -> Option<NewEntry> {
-        let (mut probed, interval) = (self.signals.probe.unrecorded.clone()?, self.signals.probe.interval);
-        probed.limit_seconds.take_if(|_| probed.writes.harm().is_none());
-        Some(NewEntry::Released(Box::new(probed.into()), interval.map(Extension::Probed)))
+        let mut probed = self.signals.probe.unrecorded.clone()?;
+        if probed.writes.harm().is_none() {
+            probed.limit_seconds = None;
+        }
+        Some(self.with_probe_interval(probed))
+    }
+
+    fn with_probe_interval(&self, probed: WritesProbed) -> NewEntry {
+        NewEntry::Released(Box::new(probed.into()), self.signals.probe.interval.map(Extension::Probed))
     }
 
     /// Whether the unrecorded measurement is worse than all recorded ones.
@@ -56,12 +70,16 @@ impl DecisionContext<'_> {
 
     /// A violation is recorded as soon as the store accepts it, so that a crash cannot lose it.
     pub(in crate::aggregate) fn write_gap_violation(&self) -> Option<NewEntry> {
-        let probed = self.signals.probe.unrecorded.as_ref().filter(|_| self.update.canary.election.is_none());
-        let probed = probed.filter(|probed| probed.too_much().is_some())?;
+        let probed = self.signals.probe.unrecorded.as_ref()?;
+        if self.update.canary.election.is_some() || probed.too_much().is_none() {
+            return None;
+        }
+
         let recorded = &self.update.probe;
+        let is_first = recorded.violation.is_none();
         let interval = RECORD_EVERY.max(duration(recorded.result.writes.longest_gap_seconds / 4.0));
         let is_due = recorded.recorded_at.is_none_or(|at| self.now.since(at) >= interval);
-        (recorded.violation.is_none() || is_due && self.is_worse(probed)).then(|| self.unrecorded_writes())?
+        if is_first || (is_due && self.is_worse(probed)) { self.unrecorded_writes() } else { None }
     }
 
     /// The measurement to record together with the proposal. One is due when a node's update ends, and when the whole
@@ -71,12 +89,16 @@ impl DecisionContext<'_> {
         let ends = self.ends_the_update() && (self.state.in_hand.is_some() || self.is_worse(probed));
         // Record an overridden violation before the selection, so that it does not also block the following node.
         let is_overridden = self.selected_node().is_some() && self.is_overridden(GateName::WriteGap);
-        (ends || self.ends_the_node_update() || is_overridden).then(|| self.unrecorded_writes())?
+        if ends || self.ends_the_node_update() || is_overridden { self.unrecorded_writes() } else { None }
     }
 
     /// Parks a canary whose probe has stopped writing.
     pub(in crate::aggregate) fn probe_failure(&self) -> Option<Decision> {
-        (self.now.since(self.signals.canary.waiting_since?) > PERSON_AFTER).then(|| self.park_unmeasured_canary())
+        let waiting_since = self.signals.canary.waiting_since?;
+        if self.now.since(waiting_since) <= PERSON_AFTER {
+            return None;
+        }
+        Some(self.park_unmeasured_canary())
     }
 
     /// No `retry` overrides this park, because a canary cannot pass without the probe.
@@ -97,7 +119,10 @@ impl DecisionContext<'_> {
 
     /// No node is resized for a canary that could not be measured. Once it is selected, its own measurements wait.
     fn first_write(&self) -> Option<Decision> {
-        self.update.spec.canary.filter(|_| self.update.canary().is_none() && !self.update.is_rollback())?;
+        if self.update.spec.canary.is_none() || self.update.canary().is_some() || self.update.is_rollback() {
+            return None;
+        }
+
         match &self.signals.probe.status {
             ProbeStatus::Writing | ProbeStatus::Unresponsive { .. } => None,
             ProbeStatus::Starting { since, .. } if self.now.since(*since) >= FIRST_WRITE_WITHIN => {
@@ -115,31 +140,39 @@ impl DecisionContext<'_> {
     }
 
     fn write_gap_limit(&self) -> Option<Decision> {
-        self.update.spec.probe?.max_write_gap_seconds?;
-        if self.state.goes_back() || self.is_overridden(GateName::WriteGap) {
+        let has_limit = self.update.spec.probe.is_some_and(|probe| probe.max_write_gap_seconds.is_some());
+        if !has_limit || self.state.goes_back() || self.is_overridden(GateName::WriteGap) {
             return None;
         }
+
         let unrecorded = self.signals.probe.unrecorded.as_ref().and_then(WritesProbed::too_much);
-        let found = match (self.update.probe.violation.clone().or(unrecorded), &self.signals.probe.status) {
-            (Some(violation), _) => violation,
-            (None, ProbeStatus::Writing) => return None,
-            (None, ProbeStatus::Off) => return Some(self.wait(None, Code::WRITE_GAP, "the probe is starting".into())),
-            (None, ProbeStatus::Starting { name, since, error }) => {
+        if let Some(violation) = self.update.probe.violation.clone().or(unrecorded) {
+            return Some(self.park_for_write_gap(violation));
+        }
+
+        match &self.signals.probe.status {
+            ProbeStatus::Writing => None,
+            ProbeStatus::Off => Some(self.wait(None, Code::WRITE_GAP, "the probe is starting".into())),
+            ProbeStatus::Starting { name, since, error } => {
                 let error = error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
                 let found = format!("no write of probe {name} was acknowledged yet{error}");
                 if self.now.since(*since) < FIRST_WRITE_WITHIN {
                     return Some(self.wait(None, Code::WRITE_GAP, found));
                 }
-                found
+                Some(self.park_for_write_gap(found))
             }
-            (None, ProbeStatus::Unresponsive { name, duration }) => {
-                format!("probe {name} has reported nothing for {}", lasting(*duration))
+            ProbeStatus::Unresponsive { name, duration } => {
+                let found = format!("probe {name} has reported nothing for {}", lasting(*duration));
+                Some(self.park_for_write_gap(found))
             }
-        };
+        }
+    }
+
+    fn park_for_write_gap(&self, found: String) -> Decision {
         let id = self.observed.update;
         let remedy = format!(
             "find out why, then continue with the next node: `esdb-rollout retry {id}`; or end the update: `esdb-rollout cancel {id}`"
         );
-        Some(self.park(Some(GateName::WriteGap), Code::WRITE_GAP, found, remedy))
+        self.park(Some(GateName::WriteGap), Code::WRITE_GAP, found, remedy)
     }
 }

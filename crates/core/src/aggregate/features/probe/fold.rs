@@ -26,19 +26,29 @@ impl ProbeState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         let at = folded.recorded.at;
         // A violation that has failed the canary does not also block its retry.
-        self.violation.take_if(|_| matches!(folded.extension, Some(Extension::CanaryFailed(_))));
+        if let Some(Extension::CanaryFailed(_)) = folded.extension {
+            self.violation = None;
+        }
+
         match folded.event {
-            Some(Event::NodeSelected(_)) => (self.violation, self.covered_until) = (None, Some(at)),
+            Some(Event::NodeSelected(_)) => {
+                self.violation = None;
+                self.covered_until = Some(at);
+            }
             Some(Event::WritesProbed(probed)) => {
                 self.recorded_at = Some(folded.recorded.seen);
                 self.result.writes.add(&probed.writes);
-                self.violation = probed.too_much().or(self.violation.take());
-                let mut until = at;
-                // Older workers recorded no interval.
-                if let Some(Extension::Probed(interval)) = folded.extension {
-                    self.unmeasured_until(interval.measured_from);
-                    until = interval.measured_until;
+                if let Some(violation) = probed.too_much() {
+                    self.violation = Some(violation);
                 }
+
+                let until = if let Some(Extension::Probed(interval)) = folded.extension {
+                    self.unmeasured_until(interval.measured_from);
+                    interval.measured_until
+                } else {
+                    // Older workers recorded no interval.
+                    at
+                };
                 self.covered_until = self.covered_until.map(|covered| covered.max(until));
             }
             Some(event) if ends_a_node_update(event) || event.ends_the_update() => {
