@@ -51,6 +51,20 @@ impl DecisionContext<'_> {
         if is_over || !self.completes() {
             return None;
         }
+
+        let awaited = self.awaited_workloads();
+        if awaited.is_empty() {
+            return None;
+        }
+
+        let awaited = awaited.join(" and ");
+        let limit = RETURN_WITHIN.as_secs();
+        let detail = format!("waiting up to {limit} s for {awaited} to continue on the new leader");
+        Some(self.delay(None, Code::WORKLOADS_AWAITED, detail))
+    }
+
+    /// A phrase for each kind of workload that is missing and has not been judged yet.
+    fn awaited_workloads(&self) -> Vec<String> {
         let mut awaited = Vec::new();
         if let Some(workloads) = self.workloads(true) {
             for kind in WorkloadKind::ALL {
@@ -60,30 +74,31 @@ impl DecisionContext<'_> {
                 }
             }
         }
+
         if awaited.is_empty() && self.ignored_for(WorkloadKind::Projections).is_some_and(|time| time < RETURN_WITHIN) {
             awaited.push("the projections".to_owned());
         }
-        (!awaited.is_empty()).then(|| {
-            let (awaited, limit) = (awaited.join(" and "), RETURN_WITHIN.as_secs());
-            let detail = format!("waiting up to {limit} s for {awaited} to continue on the new leader");
-            self.delay(None, Code::WORKLOADS_AWAITED, detail)
-        })
+        awaited
     }
 
     /// Whether a resignation is near, or a workload has yet to return from one.
     pub(in crate::aggregate) fn needs_fresh_workloads(&self) -> bool {
-        let resigns = self.update.canary.priority.is_some()
-            || self
-                .state
-                .in_hand
-                .as_ref()
-                .is_some_and(|c| (Step::LoweringPriority..=Step::Resigning).contains(&c.step));
-        let is_open = |recorded: &Workloads| {
-            recorded.projections.unverified.is_some()
-                || WorkloadKind::ALL.iter().any(|kind| !recorded.of(*kind).names.is_empty())
-        };
+        if self.state.stands_still() {
+            return false;
+        }
+
+        let resignation_steps = Step::LoweringPriority..=Step::Resigning;
+        let is_node_resigning =
+            self.state.in_hand.as_ref().is_some_and(|current| resignation_steps.contains(&current.step));
+        if is_node_resigning || self.update.canary.priority.is_some() {
+            return true;
+        }
+
+        let Some(recorded) = self.update.workloads() else { return false };
+        let is_open = recorded.projections.unverified.is_some()
+            || WorkloadKind::ALL.iter().any(|kind| !recorded.of(*kind).names.is_empty());
         let is_judged_soon = self.now <= self.workloads_due() || self.state.remaining().nth(1).is_none();
-        !self.state.stands_still() && (resigns || self.update.workloads().is_some_and(is_open) && is_judged_soon)
+        is_open && is_judged_soon
     }
 
     fn workloads_due(&self) -> Moment {
@@ -99,7 +114,8 @@ impl DecisionContext<'_> {
     /// For how long a leader that followed this update's last resignation has ignored the requests for these workloads.
     fn ignored_for(&self, kind: WorkloadKind) -> Option<Duration> {
         let first = self.signals.workloads.of(kind).ignored.as_ref()?;
-        (first.epoch > self.update.workloads.resigned_epoch?).then(|| self.now.since(first.sent))
+        let resigned_epoch = self.update.workloads.resigned_epoch?;
+        (first.epoch > resigned_epoch).then(|| self.now.since(first.sent))
     }
 
     fn is_stuck(&self, kind: WorkloadKind) -> bool {
@@ -111,9 +127,12 @@ impl DecisionContext<'_> {
         if !self.is_stuck(WorkloadKind::Projections) {
             return None;
         }
+
+        let epoch = self.update.workloads.resigned_epoch?;
+        let (leader, _) = self.leader()?;
         Some(Workloads {
-            epoch: self.update.workloads.resigned_epoch?,
-            leader: self.leader()?.0.node.clone(),
+            epoch,
+            leader: leader.node.clone(),
             projections: InterruptedWorkloads::default(),
             subscriptions: InterruptedWorkloads::default(),
         })
@@ -121,52 +140,77 @@ impl DecisionContext<'_> {
 
     /// The recorded workloads, updated with this process's reads.
     fn workloads(&self, is_final: bool) -> Option<Workloads> {
-        let recorded = self.update.workloads().cloned().or_else(|| self.empty_record())?;
-        let leader = self.leader();
-        let never_resigned = is_final && leader.is_some_and(|(_, own)| own.epoch == recorded.epoch);
-        let [projections, subscriptions] = WorkloadKind::ALL.map(|kind| {
-            let (reads, mut open) = (self.signals.workloads.of(kind), recorded.of(kind).clone());
-            let has_returned = |name: &String| {
-                reads.active_in.get(name).is_some_and(|epoch| *epoch > recorded.epoch)
-                    || never_resigned && reads.listed.as_ref().is_some_and(|read| read.found.active.contains(name))
-            };
-            open.names.retain(|name, _| !has_returned(name));
-            if let Some(read) = reads.listed.as_ref().filter(|read| read.epoch > recorded.epoch) {
-                open.stuck = None;
-                // It no longer matters what the old leader failed to list.
-                open.unverified.take_if(|_| read.found.all_run);
-            }
-            if self.is_stuck(kind) {
-                open.stuck = Some(true);
-                for state in open.names.values_mut() {
-                    *state = WorkloadState::Missing;
-                }
-            } else if let Some(list) = self.final_list(kind, recorded.epoch) {
-                for (name, state) in &mut open.names {
-                    *state = if list.stopped.contains(name) { WorkloadState::Stopped } else { WorkloadState::Missing };
-                }
-            } else if is_final && !open.names.is_empty() {
-                open.unverified = open.unverified.or_else(|| reads.error.clone());
-            }
-            open
+        let recorded = match self.update.workloads() {
+            Some(recorded) => recorded.clone(),
+            None => self.empty_record()?,
+        };
+        let leader = match self.leader() {
+            Some((member, _)) => &member.node,
+            None => &recorded.leader,
+        };
+
+        Some(Workloads {
+            epoch: recorded.epoch,
+            leader: leader.clone(),
+            projections: self.still_interrupted(&recorded, WorkloadKind::Projections, is_final),
+            subscriptions: self.still_interrupted(&recorded, WorkloadKind::Subscriptions, is_final),
+        })
+    }
+
+    /// The recorded workloads of one kind that have not returned, each with its current state.
+    fn still_interrupted(&self, recorded: &Workloads, kind: WorkloadKind, is_final: bool) -> InterruptedWorkloads {
+        let reads = self.signals.workloads.of(kind);
+        let mut open = recorded.of(kind).clone();
+
+        let never_resigned = is_final && self.leader().is_some_and(|(_, entry)| entry.epoch == recorded.epoch);
+        open.names.retain(|name, _| {
+            let has_returned = reads.active_in.get(name).is_some_and(|epoch| *epoch > recorded.epoch);
+            let never_stopped =
+                never_resigned && reads.listed.as_ref().is_some_and(|read| read.found.active.contains(name));
+            !has_returned && !never_stopped
         });
-        let leader = leader.map_or(&recorded.leader, |(member, _)| &member.node).clone();
-        Some(Workloads { epoch: recorded.epoch, leader, projections, subscriptions })
+
+        if let Some(read) = &reads.listed
+            && read.epoch > recorded.epoch
+        {
+            open.stuck = None;
+            if read.found.all_run {
+                // It no longer matters what the old leader failed to list.
+                open.unverified = None;
+            }
+        }
+
+        if self.is_stuck(kind) {
+            open.stuck = Some(true);
+            for state in open.names.values_mut() {
+                *state = WorkloadState::Missing;
+            }
+        } else if let Some(list) = self.final_list(kind, recorded.epoch) {
+            for (name, state) in &mut open.names {
+                *state = if list.stopped.contains(name) { WorkloadState::Stopped } else { WorkloadState::Missing };
+            }
+        } else if is_final && !open.names.is_empty() && open.unverified.is_none() {
+            open.unverified = reads.error.clone();
+        }
+        open
     }
 
     /// What is active now, and what has not returned from an earlier leader change. `None` if there never was any.
     fn workloads_at_resignation(&self, leader: &NodeName, epoch: i32) -> Option<Workloads> {
         let earlier = self.workloads(false);
-        let lists = WorkloadKind::ALL.map(|kind| {
+        let [projections, subscriptions] = WorkloadKind::ALL.map(|kind| {
             let mut open = earlier.as_ref().map(|earlier| earlier.of(kind).clone()).unwrap_or_default();
             if let Err(why) = add_active(&mut open, self.signals.workloads.of(kind), self.now) {
                 open.unverified = Some(why);
             }
             open
         });
-        let is_needed = earlier.is_some() || lists != <[InterruptedWorkloads; 2]>::default();
-        let [projections, subscriptions] = lists;
-        is_needed.then(|| Workloads { epoch, leader: leader.clone(), projections, subscriptions })
+
+        let nothing = InterruptedWorkloads::default();
+        if earlier.is_none() && projections == nothing && subscriptions == nothing {
+            return None;
+        }
+        Some(Workloads { epoch, leader: leader.clone(), projections, subscriptions })
     }
 }
 
@@ -175,10 +219,13 @@ fn add_active(open: &mut InterruptedWorkloads, reads: &WorkloadReads, now: Momen
     let Some(read) = reads.listed.as_ref().filter(|read| now.since(read.sent) <= BASELINE_MAX_AGE) else {
         return Err(reads.error.clone().unwrap_or_else(|| "the leader resigned before it had listed them".to_owned()));
     };
+
     let size = |name: &String| serde_json::json!({ name: WorkloadState::Awaited }).to_string().len();
     let mut bytes: usize = open.names.keys().map(size).sum();
     for name in &read.found.active {
-        bytes += if open.names.contains_key(name) { 0 } else { size(name) };
+        if !open.names.contains_key(name) {
+            bytes += size(name);
+        }
         if bytes > NAMES_BYTES_MAX {
             return Err(format!("{} were active, and only {} were checked", read.found.active.len(), open.names.len()));
         }

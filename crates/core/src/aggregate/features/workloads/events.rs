@@ -69,8 +69,11 @@ impl WorkloadFields {
 
     /// Decodes the record from a stored event's data, if the event has one.
     pub(crate) fn read(type_name: &str, data: &serde_json::Value) -> serde_json::Result<Option<Workloads>> {
-        let is_present = data.get("workloads").is_some() && Self::EVENTS.contains(&type_name);
-        is_present.then(|| serde::Deserialize::deserialize(data).map(|fields: Self| fields.workloads)).transpose()
+        if data.get("workloads").is_none() || !Self::EVENTS.contains(&type_name) {
+            return Ok(None);
+        }
+        let fields: Self = serde::Deserialize::deserialize(data)?;
+        Ok(Some(fields.workloads))
     }
 }
 

@@ -19,9 +19,14 @@ pub struct WorkloadList {
 impl WorkloadList {
     /// From the server's status of each projection.
     pub fn of_projections(status: &BTreeMap<String, String>) -> Self {
-        let with = |is: fn(&str) -> bool| status.iter().filter(|(_, s)| is(s)).map(|(name, _)| name.clone()).collect();
-        let all_run = !status.is_empty() && status.values().all(|status| is_projection_running(status));
-        Self { active: with(is_projection_running), stopped: with(is_projection_stopped), all_run }
+        let names_with = |has_status: fn(&str) -> bool| {
+            status.iter().filter(|(_, status)| has_status(status)).map(|(name, _)| name.clone()).collect()
+        };
+        Self {
+            active: names_with(is_projection_running),
+            stopped: names_with(is_projection_stopped),
+            all_run: !status.is_empty() && status.values().all(|status| is_projection_running(status)),
+        }
     }
 
     /// From the number of connections of each group.
@@ -70,16 +75,29 @@ impl WorkloadWatch {
         kind: WorkloadKind,
         read: WorkloadRead<Result<WorkloadList, WorkloadError>>,
     ) {
-        let (reads, WorkloadRead { sent, epoch, found }) = (&mut self.0[kind as usize], read);
-        reads.error = found.as_ref().err().map(|error| error.message.clone());
-        let first = reads.ignored.take().filter(|first| first.epoch == epoch);
-        if found.as_ref().is_err_and(|error| error.is_ignored) {
-            reads.ignored = first.or(Some(WorkloadRead { sent, epoch, found: () }));
+        let reads = &mut self.0[kind as usize];
+        let WorkloadRead { sent, epoch, found } = read;
+        let list = match found {
+            Ok(list) => list,
+            Err(error) => {
+                if !error.is_ignored {
+                    reads.ignored = None;
+                } else if reads.ignored.as_ref().is_none_or(|first| first.epoch != epoch) {
+                    reads.ignored = Some(WorkloadRead { sent, epoch, found: () });
+                }
+                reads.error = Some(error.message);
+                return;
+            }
+        };
+
+        if let Some(recorded) = update.workloads() {
+            for name in recorded.of(kind).names.keys().filter(|name| list.active.contains(*name)) {
+                reads.active_in.insert(name.clone(), epoch);
+            }
         }
-        let Ok(found) = found else { return };
-        let recorded = update.workloads().into_iter().flat_map(|workloads| workloads.of(kind).names.keys());
-        reads.active_in.extend(recorded.filter(|name| found.active.contains(*name)).map(|name| (name.clone(), epoch)));
-        reads.listed = Some(WorkloadRead { sent, epoch, found });
+        reads.listed = Some(WorkloadRead { sent, epoch, found: list });
+        reads.error = None;
+        reads.ignored = None;
     }
 
     pub(in crate::aggregate) fn forget_lists(&mut self) {
