@@ -15,7 +15,26 @@ pub(super) struct SizeReading {
     pub first_at: Moment,
     pub at: Moment,
     /// `None` until a query succeeds. `Some(None)` if the node does not report its options.
-    pub size: Option<Option<u32>>,
+    size: Option<Option<u32>>,
+}
+
+/// What the queries of a process have shown.
+pub(super) enum ReportedSize {
+    /// Every query has failed.
+    Unread,
+    /// The node does not report its options.
+    NotReported,
+    Known(u32),
+}
+
+impl SizeReading {
+    pub fn size(&self) -> ReportedSize {
+        match self.size {
+            None => ReportedSize::Unread,
+            Some(None) => ReportedSize::NotReported,
+            Some(Some(size)) => ReportedSize::Known(size),
+        }
+    }
 }
 
 impl ClusterSizes {

@@ -101,7 +101,8 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Drops the observations that a decision takes for the present state.
+    /// Drops the observations that a decision takes for the present state. The monotonic clock stands still during a
+    /// machine suspend, so afterwards they look recent however old they are.
     #[doc(hidden)]
     pub fn forget_observations(&mut self) {
         self.health = HealthWatch::default();
@@ -115,8 +116,12 @@ impl Signals {
         self.next_node_ready_at = None;
     }
 
-    /// Adds a step of the wall clock to the age of the responses that count for only a few seconds. Errors keep their
-    /// age, because a call that hangs until the next step would otherwise be repeated for ever.
+    /// Ages the responses that count for only a few seconds, after the wall clock has gained `by` on the monotonic
+    /// clock. The cause may be a short machine suspend, during which the monotonic clock stands still, so the responses
+    /// may be that much older than they look.
+    ///
+    /// The cause may also be a clock adjustment, which some virtual machines make every few seconds. Errors therefore
+    /// keep their age: a call that hangs until the next adjustment would otherwise be repeated for ever.
     #[doc(hidden)]
     pub fn age_polls(&mut self, by: Duration) {
         if let Some((asked, _)) = &mut self.reservations.listed {
@@ -193,7 +198,11 @@ impl Attempts {
         }
     }
 
-    /// Ends the time for every effect that has not started.
+    /// Expires every intent whose effect has not started, after a jump of the wall clock.
+    ///
+    /// An effect may start only shortly after its intent was sent, because the worker may be replaced later. That time
+    /// is measured on the monotonic clock, which stands still during a machine suspend, so an old intent would still
+    /// look due.
     #[doc(hidden)]
     pub fn expire(&mut self) {
         for attempt in self.0.values_mut().filter(|attempt| !attempt.executed) {

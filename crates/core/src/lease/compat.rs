@@ -8,7 +8,7 @@ use super::{HEARTBEAT_EVERY, Silence};
 use crate::domain::time::Moment;
 
 /// The most by which the event store's clock may outrun the local clock between two heartbeats. This allows for
-/// response latency. A larger difference indicates a clock step or a new leader.
+/// response latency. A larger difference indicates a clock adjustment or a new leader.
 const STEP_MAX: Duration = Duration::from_secs(3);
 
 /// Estimates the event store's clock from a process's own heartbeats, to date events that were written before the

@@ -236,7 +236,8 @@ impl AuditInput<'_> {
 
     /// Whether the cluster has too few voters to keep a quorum without one, and the request accepts downtime.
     fn may_lose_its_quorum(&self) -> bool {
-        self.plan.voters.0 < 3 && self.state.request.as_ref().is_some_and(|r| r.accept_downtime == Some(true))
+        let accepts_downtime = self.state.request.as_ref().is_some_and(|request| request.accept_downtime == Some(true));
+        self.plan.voters.0 < 3 && accepts_downtime
     }
 
     fn seen(&self) -> Option<&InstanceSeen> {

@@ -193,7 +193,7 @@ impl Observed<'_> {
     /// The verdict on a planned member, from the nodes' responses alone.
     pub(crate) fn verdict(&self, member: &PlannedMember, now: Moment) -> MemberVerdict {
         let max_delay = self.policy.max_replication_delay;
-        self.watch.verdict((&member.node, &member.address), None, Threshold::Lasting, max_delay, now)
+        self.watch.verdict(&member.node, &member.address, None, Threshold::Lasting, max_delay, now)
     }
 
     /// Whether the member's planned instance is terminated, or EC2 no longer knows it.

@@ -133,7 +133,7 @@ impl PlannedMember {
             return None;
         }
         let other_voters = members.iter().filter(|other| other.node != self.node && other.is_voter(watch)).count();
-        watch.absent_replica((&self.node, &self.address), other_voters, voters.0 as usize, now)
+        watch.absent_replica(&self.node, &self.address, other_voters, voters.0 as usize, now)
     }
 }
 
@@ -189,7 +189,7 @@ impl<'a> Scene<'a> {
 
     pub(crate) fn verdict_after(&self, threshold: Threshold, node: &NodeName) -> MemberVerdict {
         match self.state.member(node) {
-            Some(member) => self.watch.verdict((node, &member.address), None, threshold, self.max_delay, self.now),
+            Some(member) => self.watch.verdict(node, &member.address, None, threshold, self.max_delay, self.now),
             None => MemberVerdict::Unknown(Uncertainty::TooEarly),
         }
     }

@@ -54,7 +54,7 @@ impl DecisionContext<'_> {
             return None;
         }
 
-        let found = self.observed.watch.describe_unreachable((node, &replica.address), self.now);
+        let found = self.observed.watch.describe_unreachable(node, &replica.address, self.now);
         let repair = format!("{RESTORE_ROUTE}, and the update continues automatically");
         Some(self.park_for_replicas(Code::NODE_NOT_REACHED, found, &repair, true))
     }
@@ -150,7 +150,8 @@ impl DecisionContext<'_> {
     /// if it were stopped now.
     pub(super) fn starting_voter(&self, node: &NodeName) -> Option<Decision> {
         let member = self.state.member(node)?;
-        if member.role == Role::ReadOnlyReplica || self.update.is_rollback() || self.state.in_hand.is_some() {
+        let is_node_selected = self.state.in_hand.is_some();
+        if member.role == Role::ReadOnlyReplica || self.update.is_rollback() || is_node_selected {
             return None;
         }
         let cluster = self.lifecycle()?.cluster;
@@ -160,7 +161,8 @@ impl DecisionContext<'_> {
 
         let waited = match self.update.down_members.start_awaited.get(node) {
             Some(first_wait) => {
-                // Only the wall clock spans a takeover.
+                // After a takeover, the monotonic clock counts only from when this process read the event. The wall
+                // clock also covers the time that the previous worker waited.
                 let by_wall_clock = Duration::try_from(self.observed.wall.duration_since(first_wait.at));
                 self.now.since(first_wait.seen).max(by_wall_clock.unwrap_or_default())
             }

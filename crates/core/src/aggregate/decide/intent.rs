@@ -156,7 +156,9 @@ impl DecisionContext<'_> {
         let lifetime = ACT_WINDOW + limit + KILLED_WITHIN;
         let exits = intent.seen.after(lifetime);
 
-        // The wall clock can step in either direction, or differ from that of the other process.
+        // The monotonic clock counts only from when this process first saw the intent, so the wall clock may show
+        // sooner that the command has exited. It needs a margin, because it can be adjusted in either direction, or
+        // differ from that of the other process.
         let age = Duration::try_from(self.observed.wall.duration_since(intent.at)).unwrap_or_default();
         match age.checked_sub(lifetime + CLOCK_ERROR_MAX) {
             Some(overdue) => Ok(self.now.before(overdue).min(exits)),

@@ -34,7 +34,7 @@ use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
 use crate::update::lifecycle::{AddedFacts, Halt, Proposal, UpdateContext, Waiting, propose, waiting_for};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::observed::Observed;
-use crate::update::state::{State, Step};
+use crate::update::state::{RefusedHolder, State, Step};
 
 impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
@@ -55,7 +55,7 @@ impl Update {
         let needs_another_worker = match &decision {
             Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
             // The offer stands between the retries too.
-            _ if self.state.is_holder_refused() == Some(true) => {
+            _ if self.state.refused_holder() == Some(RefusedHolder::Present) => {
                 self.state.in_hand.as_ref().map(|current| current.node.clone())
             }
             _ => needs_another_worker,

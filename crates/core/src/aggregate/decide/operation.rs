@@ -169,7 +169,7 @@ impl DecisionContext<'_> {
         Ok(match (event, self.update.spec.operation.task_name()) {
             // Only the first stop becomes the task. A second stop is part of recovering the node.
             (Event::InstanceStopRequested(stop), Some(task)) if current.started_type.is_none() => {
-                if let Some(blocked) = self.command_is_configured(&current.node) {
+                if let Some(blocked) = self.blocked_by_missing_command(&current.node) {
                     return Err(Box::new(blocked));
                 }
                 self.task_started(task, current, stop)

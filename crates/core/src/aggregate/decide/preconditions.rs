@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::DecisionContext;
+use crate::aggregate::cluster_sizes::ReportedSize;
 use crate::aggregate::{Decision, GateName, Query};
 use crate::domain::environment::{CredentialsState, Environment, SET_THE_CLOCK};
 use crate::domain::ids::NodeName;
@@ -19,7 +20,7 @@ use crate::update::plan::{expected_node_seconds, is_scheduled};
 use crate::update::state::Step;
 
 /// An unmet precondition blocks at once, and parks after this time. That allows for another renewal of the credentials,
-/// for another `Date` header after this machine has slept, and for a handover.
+/// for another `Date` header after a machine suspend, and for a handover.
 pub(super) const PARKS_AFTER: Duration = Duration::from_secs(20);
 
 /// How long after their expiry a source has to replace cached credentials.
@@ -61,11 +62,8 @@ impl DecisionContext<'_> {
 
         let is_waived =
             self.state.waivers.iter().any(|waiver| waiver.covers(reason::CLOCK_DIFFERS, None, self.true_time()));
-        if is_waived || self.update.is_rollback() {
-            return None;
-        }
-        let request = self.state.request.as_ref()?;
-        if !is_scheduled(request) {
+        let has_requested_times = self.state.request.as_ref().is_some_and(is_scheduled);
+        if is_waived || self.update.is_rollback() || !has_requested_times {
             return None;
         }
 
@@ -132,16 +130,19 @@ impl DecisionContext<'_> {
     /// The park for credentials that were not replaced, while no node is out. Without EC2's responses the lifecycle
     /// proposes no step, so the gate is not asked.
     pub(super) fn expired_credentials(&self) -> Option<Decision> {
-        let failing_for = self.now.since(self.observed.fleet_trouble?.since);
-        let waiting = self.proposal.waiting()?;
-        if !waiting.delay || waiting.code != reason::DESCRIBING_INSTANCES {
-            return None;
-        }
-        if self.state.in_hand.as_ref().is_some_and(|current| current.step >= Step::Stopping) {
+        let ec2_failure = self.observed.fleet_trouble?;
+        let is_delayed_by_ec2 = self
+            .proposal
+            .waiting()
+            .is_some_and(|waiting| waiting.delay && waiting.code == reason::DESCRIBING_INSTANCES);
+        let has_stop_begun = self.state.in_hand.as_ref().is_some_and(|current| current.step >= Step::Stopping);
+        if !is_delayed_by_ec2 || has_stop_begun {
             return None;
         }
 
-        let (found, remedy) = match &self.environment()?.credentials {
+        let environment = self.environment()?;
+        let failing_for = self.now.since(ec2_failure.since);
+        let (found, remedy) = match &environment.credentials {
             CredentialsState::Cached { at, remedy } if self.is_replacement_overdue(*at) => {
                 (format!("the AWS credentials expired at {} UTC", at.strftime("%Y-%m-%d %H:%M:%S")), remedy)
             }
@@ -156,7 +157,8 @@ impl DecisionContext<'_> {
 
     /// The park for credentials that EC2 keeps rejecting, although nothing announced their end.
     fn rejected_credentials(&self) -> Option<Decision> {
-        let rejected_for = self.now.since(self.inputs.credentials_rejected_since?);
+        let rejected_since = self.inputs.credentials_rejected_since?;
+        let rejected_for = self.now.since(rejected_since);
         if rejected_for < PERSON_AFTER {
             return None;
         }
@@ -191,10 +193,12 @@ impl DecisionContext<'_> {
                 due.push((voter.node.clone(), voter.address.clone(), entry.process));
                 continue;
             };
-            match reading.size {
-                None if reading.at.since(reading.first_at) < SIZE_UNREADABLE_AFTER => unread.push(voter.node.as_str()),
-                Some(Some(size)) if size != planned => differing.push((voter.node.as_str(), size)),
-                _ => {}
+            match reading.size() {
+                ReportedSize::Unread if reading.at.since(reading.first_at) < SIZE_UNREADABLE_AFTER => {
+                    unread.push(voter.node.as_str());
+                }
+                ReportedSize::Known(size) if size != planned => differing.push((voter.node.as_str(), size)),
+                ReportedSize::Unread | ReportedSize::NotReported | ReportedSize::Known(_) => {}
             }
         }
 

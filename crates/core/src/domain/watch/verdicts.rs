@@ -54,14 +54,15 @@ impl ClusterWatch {
     /// The verdict on a member. `instance` is the state of its instance, if the caller knows it.
     pub(crate) fn verdict(
         &self,
-        (node, address): (&NodeName, &Address),
+        node: &NodeName,
+        address: &Address,
         instance: Option<InstanceState>,
         threshold: Threshold,
         max_delay: Duration,
         now: Moment,
     ) -> MemberVerdict {
         let Some(track) = self.node(node).filter(|track| track.own(now).is_some()) else {
-            return self.verdict_on_silence((node, address), instance, threshold, now);
+            return self.verdict_on_silence(node, address, instance, threshold, now);
         };
         match level(track, &self.samples, max_delay, now) {
             Ok(()) => MemberVerdict::Serving,
@@ -72,7 +73,8 @@ impl ClusterWatch {
     /// The same for a caller that does not measure the lag. It has no verdict on a member that responds.
     pub(crate) fn verdict_on_silence(
         &self,
-        (node, address): (&NodeName, &Address),
+        node: &NodeName,
+        address: &Address,
         instance: Option<InstanceState>,
         threshold: Threshold,
         now: Moment,
@@ -87,7 +89,8 @@ impl ClusterWatch {
             Threshold::Lasting | Threshold::LastingBesidePeers => self.polls_failed_for(node, now) >= DOWN_AFTER,
         };
         // If EC2 and the peers agree, there is no need to wait for a response.
-        let is_confirmed_down = is_off && by_peers == Some(false);
+        let peers_report_dead = by_peers == Some(false);
+        let is_confirmed_down = is_off && peers_report_dead;
         if !has_lasted && !is_confirmed_down {
             return MemberVerdict::Unknown(Uncertainty::TooEarly);
         }
@@ -117,12 +120,13 @@ impl ClusterWatch {
     /// gossip lists it as one, and the `other_voters`, dead or alive, are all of the cluster's `voters`.
     pub(crate) fn absent_replica(
         &self,
-        (node, address): (&NodeName, &Address),
+        node: &NodeName,
+        address: &Address,
         other_voters: usize,
         voters: usize,
         now: Moment,
     ) -> Option<MemberVerdict> {
-        let verdict = self.verdict_on_silence((node, address), None, Threshold::Lasting, now);
+        let verdict = self.verdict_on_silence(node, address, None, Threshold::Lasting, now);
         if matches!(verdict, MemberVerdict::Unknown(_)) {
             return None;
         }
@@ -155,7 +159,7 @@ impl ClusterWatch {
     }
 
     /// Describes a member that is unreachable, with the route that fails.
-    pub(crate) fn describe_unreachable(&self, (node, address): (&NodeName, &Address), now: Moment) -> String {
+    pub(crate) fn describe_unreachable(&self, node: &NodeName, address: &Address, now: Moment) -> String {
         let tls_error = self.node(node).and_then(|track| track.tls_error());
         let cause = match (tls_error, self.fresh_views(now).find_map(|view| view.member(address))) {
             (Some(error), _) => format!("this machine cannot verify it: {error}"),
@@ -168,7 +172,8 @@ impl ClusterWatch {
     /// Notes the live members of a view that is about to be stored.
     pub(super) fn note_listed(&mut self, view: &View, at: Moment) {
         let mut listed = std::mem::take(&mut self.listed);
-        listed.retain(|address, _| self.peers_report_alive(address, at) != Some(false));
+        let peers_report_dead = |address: &Address| self.peers_report_alive(address, at) == Some(false);
+        listed.retain(|address, _| !peers_report_dead(address));
 
         for entry in view.members.iter().filter(|entry| entry.is_alive) {
             let Some(member) = listed.get_mut(&entry.address) else {

@@ -72,7 +72,8 @@ impl NodeContext<'_> {
         let process = rejoined.instance_id_of_process;
 
         // Ignore the entry of a process that started without its volume, if the volume has been mounted since.
-        if self.volume_missing().is_none() && self.track().is_some_and(|track| track.missed_its_volume(process)) {
+        let is_volume_missing = self.describe_missing_volume().is_some();
+        if !is_volume_missing && self.track().is_some_and(|track| track.missed_its_volume(process)) {
             return None;
         }
 
@@ -88,7 +89,7 @@ impl NodeContext<'_> {
     }
 
     /// A message if the database is on a different disk than before the stop, which means that its volume is missing.
-    pub(super) fn volume_missing(&self) -> Option<String> {
+    pub(super) fn describe_missing_volume(&self) -> Option<String> {
         let track = self.track()?;
         let before = track.disk_before()?;
         let now = track.last_disk()?;
@@ -193,7 +194,7 @@ impl NodeContext<'_> {
 
     fn catch_up_problem(&self, track: &NodeTrack, why: &NotCaughtUp, since: Duration) -> Option<CatchUpProblem> {
         if since > LASTING
-            && let Some(found) = self.volume_missing()
+            && let Some(found) = self.describe_missing_volume()
         {
             // The node is replicating the whole database, onto a disk that may be too small.
             let remedy = "mount it (findmnt, /etc/fstab) and restart the node's process; the update continues once the \
@@ -295,7 +296,7 @@ impl NodeContext<'_> {
         let leader_writer = self.observed.watch.samples().writer();
         let by_log = judge_data(self.current.baseline.as_ref(), first.as_ref(), track.sent.as_ref(), leader_writer);
 
-        if let Some(how) = self.volume_missing() {
+        if let Some(how) = self.describe_missing_volume() {
             let may_be_moved = self.operation.may_move_the_database() && by_log.kept != DataKept::No;
             let kept = if may_be_moved { DataKept::Unknown } else { DataKept::No };
             return DataJudgement { kept, how };

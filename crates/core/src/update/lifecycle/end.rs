@@ -119,7 +119,12 @@ pub(crate) fn unwanted_end(state: &State, observed: &Observed<'_>, now: Moment) 
 
 /// Handles an update with an invalid history: it stays parked until an operator cancels it. The final event lists the
 /// nodes that are not running, because an event that could not be applied may have stopped one.
-pub(super) fn after_illegal_history(state: &State, observed: &Observed<'_>, why: &str, now: Moment) -> Proposal {
+pub(super) fn park_or_cancel_illegal_history(
+    state: &State,
+    observed: &Observed<'_>,
+    why: &str,
+    now: Moment,
+) -> Proposal {
     match &state.cancelled {
         Some(cancel) => record(cancelled(state, observed, cancel, now)),
         None => parked(state, Code::HISTORY_ILLEGAL, why.to_owned(), HISTORY_ILLEGAL_REMEDY),

@@ -42,16 +42,25 @@ impl NodeContext<'_> {
                 Err(next) => next,
             },
             IntentStatus::Called if self.intent_age() < step.visible_within => (step.awaited)(self),
-            IntentStatus::Refused { code, message, again, at } => self.after_refusal(step, code, message, again, at),
+            IntentStatus::Refused { code, message, again, at } => {
+                self.retry_or_fail_refused_call(step, code, message, again, at)
+            }
             IntentStatus::Unresolved { settled: false } if !self.may_have_called() => {
                 self.wait(Code::STORE_AWAITED, "waiting for the event store to acknowledge the next step", vec![])
             }
-            IntentStatus::Called | IntentStatus::Unresolved { .. } => self.after_unknown_outcome(step),
+            IntentStatus::Called | IntentStatus::Unresolved { .. } => self.resolve_unknown_outcome(step),
         }
     }
 
     /// Retries a transient error after a backoff. Any other error fails the step.
-    fn after_refusal(&self, step: &CallStep, code: &str, message: &str, again: Again, at: Moment) -> Proposal {
+    fn retry_or_fail_refused_call(
+        &self,
+        step: &CallStep,
+        code: &str,
+        message: &str,
+        again: Again,
+        at: Moment,
+    ) -> Proposal {
         let tries = self.current.attempt;
         let may_pass =
             classify(code) == CallClass::Unauthenticated || matches!(again, Again::Soon | Again::WithCapacity);
@@ -73,7 +82,7 @@ impl NodeContext<'_> {
     }
 
     /// Handles a call that has had no visible effect, and whose outcome is unknown.
-    fn after_unknown_outcome(&self, step: &CallStep) -> Proposal {
+    fn resolve_unknown_outcome(&self, step: &CallStep) -> Proposal {
         let never_called = self.never_called();
         if !never_called && let Some(waits) = (step.outcome_unknown)(self) {
             return waits;

@@ -56,7 +56,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use context::NodeContext;
-use end::{after_illegal_history, await_descriptions_before_end};
+use end::{await_descriptions_before_end, park_or_cancel_illegal_history};
 use parking::park_if_delayed_too_long;
 use request::before_plan;
 
@@ -169,7 +169,7 @@ fn next_step(
     if let Some(why) = &state.broken
         && !is_out_of_service
     {
-        return after_illegal_history(state, observed, why, now);
+        return park_or_cancel_illegal_history(state, observed, why, now);
     }
     let Some(update) = update else {
         return before_plan(state, spec, observed, now);

@@ -89,7 +89,7 @@ impl NodeContext<'_> {
 
     fn data_loss_failure(&self, running_type: &InstanceType, lost: &DataJudgement) -> Event {
         let refilled = format!("running as {running_type}, with its data replicated again");
-        let (remedy, left_in) = match self.volume_missing() {
+        let (remedy, left_in) = match self.describe_missing_volume() {
             Some(found) => (
                 format!("{found} Mount it (findmnt, /etc/fstab) and restart the node before you stop another one"),
                 refilled,

@@ -229,7 +229,7 @@ impl<'a> UpdateContext<'a> {
         let mut voters = self.cluster.plan.members.iter().filter(|member| member.is_voter(self.observed.watch));
         let PlannedMember { node, address, .. } =
             voters.find(|voter| self.cluster.verdict(&voter.node) == MemberVerdict::Unreachable)?;
-        let found = self.observed.watch.describe_unreachable((node, address), self.now);
+        let found = self.observed.watch.describe_unreachable(node, address, self.now);
         Some(self.delayed_by_node(node, Code::VOTER_NOT_READY, format!("{what}: {found}; {RESTORE_ROUTE}"), vec![]))
     }
 

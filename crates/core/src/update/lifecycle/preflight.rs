@@ -61,7 +61,7 @@ pub(crate) fn held_by_checks_for(
     };
     let planned = state.plan.as_ref()?;
 
-    let (request, survey) = plan::without_down_replicas((request, survey), planned, observed.watch, now);
+    let (request, survey) = plan::without_down_replicas(request, survey, planned, observed.watch, now);
     let (reasons, unanswered) = plan::check_again_for(spec, &request, &survey, &state.waivers, observed, now);
     if let Some(next) = blocked_by_failed_check(state, observed, &reasons, now) {
         return Some(next);

@@ -9,7 +9,7 @@ use super::super::limits::{
 };
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
-use super::super::state::{FailedStart, Step};
+use super::super::state::{FailedStart, RefusedHolder, Step};
 use super::backoff::next_start_after;
 use super::context::is_state_confirmed;
 use super::external_changes::cloudtrail_hint;
@@ -249,7 +249,7 @@ impl NodeContext<'_> {
             return None;
         }
         // A new lease holder may have the permissions that its predecessor lacked.
-        if self.state.is_holder_refused() == Some(false) {
+        if self.state.refused_holder() == Some(RefusedHolder::Earlier) {
             return None;
         }
 
@@ -361,21 +361,21 @@ impl NodeContext<'_> {
     }
 
     /// Records `InstanceStarted`, preceded by any external change of type or external start.
-    fn record_started(&self, seen: &InstanceSeen, return_ticket: bool) -> Proposal {
+    fn record_started(&self, seen: &InstanceSeen, is_recovery_start: bool) -> Proposal {
         let started = InstanceStarted {
             node: self.node(),
             attempt: self.starts_so_far() + 1,
             instance: self.instance_id(),
             instance_type: seen.instance.instance_type.clone(),
             ec2: self.ec2(seen),
-            return_ticket,
+            return_ticket: is_recovery_start,
             observed: self.ec2_evidence(seen),
         };
 
         if let Some(foreign) = self.foreign_type(seen) {
             return record_all([foreign, started.into()]);
         }
-        if return_ticket && let Some(foreign) = self.foreign_start(seen) {
+        if is_recovery_start && let Some(foreign) = self.foreign_start(seen) {
             return record_all([foreign, started.into()]);
         }
         record(started)
@@ -402,7 +402,7 @@ impl NodeContext<'_> {
     /// The recovery start: starts the instance unchanged when no event can be appended, possibly because the event
     /// store needs this very node.
     pub(super) fn recovery_start(&self, seen: &InstanceSeen) -> Option<Proposal> {
-        let ticket = self.current.ticket?;
+        let stop_intent = self.current.ticket?;
         if seen.instance.state != InstanceState::Stopped || !self.is_store_unavailable() {
             return None;
         }
@@ -427,7 +427,7 @@ impl NodeContext<'_> {
         }
 
         let call = Call::StartInstance { instance: self.instance_id() };
-        Some(Proposal::Act(Action { node: self.node(), call, warrant: Warrant::ReturnTicket(ticket) }))
+        Some(Proposal::Act(Action { node: self.node(), call, warrant: Warrant::ReturnTicket(stop_intent) }))
     }
 
     /// Whether the event store has had no leader for 10 s, or has acknowledged nothing in time for a minute.

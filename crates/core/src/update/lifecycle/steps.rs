@@ -83,7 +83,7 @@ pub(super) const CALL_STEPS: [CallStep; 9] = [
                 vec![],
             )
         },
-        outcome_unknown: |node| node.may_have_stopped(),
+        outcome_unknown: |node| node.await_unresolved_stop(),
         max_attempts: CALL_TRIES_MAX,
         retry: |node| node.stop_again(),
         refused: |node, code, message| node.not_stopped(code, message),

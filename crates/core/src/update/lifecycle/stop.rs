@@ -124,7 +124,7 @@ impl NodeContext<'_> {
 
     /// Waits after a stop request that got no response, or that EC2 accepted without ever reporting a stop. Either the
     /// request had no effect, or the instance was stopped and started between two polls.
-    pub(super) fn may_have_stopped(&self) -> Option<Proposal> {
+    pub(super) fn await_unresolved_stop(&self) -> Option<Proposal> {
         let seen = self.description()?;
         let may_be_in_flight = matches!(self.intent(), IntentStatus::Unresolved { settled: false });
         let responds = self.own_entry().is_some();

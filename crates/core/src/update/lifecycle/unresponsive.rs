@@ -43,7 +43,7 @@ fn reported_in_service_by<'a>(state: &State, watch: &'a ClusterWatch, now: Momen
         return None;
     }
     let address = &state.member(&current.node)?.address;
-    if !watch.verdict_on_silence((&current.node, address), None, Threshold::OnePoll, now).is_unresponsive() {
+    if !watch.verdict_on_silence(&current.node, address, None, Threshold::OnePoll, now).is_unresponsive() {
         return None;
     }
 

@@ -297,7 +297,7 @@ fn members(
         let entry = gossip_entry(node, member, observed, now);
         // A member that is down is described by its peers, or else it is the voter that they have dropped.
         let is_described = entry.is_some() || dropped_voter == Some(address);
-        let verdict = observed.watch.verdict((node, address), Some(instance.state), Threshold::Lasting, max_delay, now);
+        let verdict = observed.watch.verdict(node, address, Some(instance.state), Threshold::Lasting, max_delay, now);
         if !is_described || matches!(verdict, MemberVerdict::Unknown(_)) {
             missing.push(format!("{node} has not responded"));
             continue;

@@ -205,7 +205,9 @@ fn database_survives(input: &CheckInput<'_>, node: &NodeInput<'_>, volumes: &[At
     match disk {
         Some(disk) => Finding::failed(format!("{found}, with the database on {disk}")),
         // The node may not have been polled for its disk yet.
-        None => input.after_grace_period(format!("{found}, and its database disk is unknown"), Finding::failed),
+        None => {
+            input.pending_during_grace_period(format!("{found}, and its database disk is unknown"), Finding::failed)
+        }
     }
 }
 

@@ -244,7 +244,7 @@ impl CheckInput<'_> {
     }
 
     /// Returns a pending finding during the grace period, and `finding(found)` afterwards.
-    pub fn after_grace_period(&self, found: String, finding: fn(String) -> Finding) -> Finding {
+    pub fn pending_during_grace_period(&self, found: String, finding: fn(String) -> Finding) -> Finding {
         if self.in_grace_period() { Finding::pending(found) } else { finding(found) }
     }
 
@@ -278,16 +278,22 @@ impl CheckInput<'_> {
         })
     }
 
-    /// EC2's response about the instance's current type, if it was queried. `Ok(None)` means that the type is no longer
-    /// offered.
-    pub fn current_type_response(&self, instance: &Instance) -> Option<Result<Option<&TypeInfo>, &Unanswered>> {
-        if let Some(response) = self.survey.present_types.get(&instance.instance_type) {
-            return Some(response.as_ref().map(Option::as_ref));
-        }
+    /// EC2's response about the instance's current type.
+    pub fn current_type_response(&self, instance: &Instance) -> TypeResponse<'_> {
+        let description = match self.survey.present_types.get(&instance.instance_type) {
+            Some(Ok(description)) => description,
+            Some(Err(error)) => return TypeResponse::Failed(error),
+            // `present_types` omits a type that is also requested.
+            None => match self.survey.types.get(&instance.instance_type) {
+                Some(description) => description,
+                None => return TypeResponse::NotQueried,
+            },
+        };
 
-        // `present_types` omits a type that is also requested.
-        let requested = self.survey.types.get(&instance.instance_type)?;
-        Some(Ok(requested.as_ref()))
+        match description {
+            Some(description) => TypeResponse::Described(description),
+            None => TypeResponse::NoLongerOffered,
+        }
     }
 
     /// The description of a target or fallback type, if EC2 knows it.
@@ -297,8 +303,19 @@ impl CheckInput<'_> {
 
     /// The description of the instance's current type, if it is known.
     pub fn current_type(&self, instance: &Instance) -> Option<&TypeInfo> {
-        self.current_type_response(instance)?.ok().flatten()
+        match self.current_type_response(instance) {
+            TypeResponse::Described(description) => Some(description),
+            TypeResponse::NotQueried | TypeResponse::Failed(_) | TypeResponse::NoLongerOffered => None,
+        }
     }
+}
+
+/// What the survey has learned about an instance type.
+pub(super) enum TypeResponse<'a> {
+    NotQueried,
+    Failed(&'a Unanswered),
+    NoLongerOffered,
+    Described(&'a TypeInfo),
 }
 
 /// One member, as the input of a per-node check.

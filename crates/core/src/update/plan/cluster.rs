@@ -30,7 +30,7 @@ pub(super) fn verdict(survey: &Survey, observed: &Observed<'_>, node: &NodeName,
     let instance_state = Some(member.instance.state);
     let max_delay = observed.policy.max_replication_delay;
     let verdict_after =
-        |threshold| observed.watch.verdict((node, &member.address), instance_state, threshold, max_delay, now);
+        |threshold| observed.watch.verdict(node, &member.address, instance_state, threshold, max_delay, now);
 
     // Polling has only just begun, so it takes more to call a member down.
     let mut verdict = verdict_after(Threshold::Lasting);
@@ -54,7 +54,7 @@ pub(super) fn describe(input: &CheckInput<'_>, node: &NodeName) -> String {
     match input.verdict(node) {
         MemberVerdict::Serving => format!("{node} is in service"),
         MemberVerdict::Lagging(why) => format!("{node} {why}"),
-        MemberVerdict::Unreachable => watch.describe_unreachable((node, &member.address), input.now),
+        MemberVerdict::Unreachable => watch.describe_unreachable(node, &member.address, input.now),
         MemberVerdict::Unknown(_) => format!("{node} has not responded"),
         MemberVerdict::Down | MemberVerdict::Gone if member.instance.state.is_off() => {
             format!("{node} is down: its instance {} is {}", member.instance.id, member.instance.state)
@@ -81,9 +81,10 @@ pub(super) fn not_caught_up(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Fin
     match input.verdict(node.name) {
         MemberVerdict::Serving => Finding::passed("in sync with the leader".into()),
         MemberVerdict::Unknown(_) | MemberVerdict::Lagging(NotCaughtUp::Confirming { .. }) => {
-            input.after_grace_period(found, |_| Finding::unknown("the replication lag could not be measured".into()))
+            let unmeasured = |_| Finding::unknown("the replication lag could not be measured".into());
+            input.pending_during_grace_period(found, unmeasured)
         }
-        MemberVerdict::Lagging(_) => input.after_grace_period(found, Finding::failed),
+        MemberVerdict::Lagging(_) => input.pending_during_grace_period(found, Finding::failed),
         MemberVerdict::Unreachable | MemberVerdict::Down | MemberVerdict::Gone => Finding::NOT_APPLICABLE,
     }
 }
@@ -153,7 +154,7 @@ pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> Finding {
             let doubts: Vec<String> = doubts.iter().map(ToString::to_string).collect();
             // The excluded nodes may have been the only voters.
             let found = if doubts.is_empty() { "there is no leader".to_owned() } else { doubts.join(", ") };
-            input.after_grace_period(found, Finding::failed)
+            input.pending_during_grace_period(found, Finding::failed)
         }
     }
 }

@@ -9,7 +9,8 @@ pub enum CheckVerdict {
     Passed(String),
     /// The result could not be determined.
     Unknown(String),
-    /// The requirement is not met. Reported with at least the severity `Warn`.
+    /// The requirement is not met. Reported with the check's severity, but at most as `Warn`, so it never refuses
+    /// the update.
     Warned(String),
     /// The requirement is not met.
     Failed(String),

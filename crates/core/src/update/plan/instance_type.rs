@@ -1,6 +1,6 @@
 //! Preflight checks of the target types: whether each instance will start with them and perform as well as before.
 
-use super::check::{CheckInput, NodeInput};
+use super::check::{CheckInput, NodeInput, TypeResponse};
 use super::finding::{Finding, not_reported};
 use crate::domain::ids::InstanceType;
 use crate::domain::inspection::Volume;
@@ -44,11 +44,13 @@ pub(super) fn not_offered(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findi
 pub(super) fn current_not_offered(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let present = &node.instance.instance_type;
     match input.current_type_response(node.instance) {
-        None => Finding::unknown(format!("{present} was not queried")),
-        Some(Err(error)) => input.unanswered(error),
-        Some(Ok(None)) => Finding::failed(format!("EC2 no longer offers {present}, which {} uses", node.name))
-            .digested_as(format!("EC2 offers no {present} any more, which {} has", node.name)),
-        Some(Ok(Some(t))) => offered(node, t),
+        TypeResponse::NotQueried => Finding::unknown(format!("{present} was not queried")),
+        TypeResponse::Failed(error) => input.unanswered(error),
+        TypeResponse::NoLongerOffered => {
+            Finding::failed(format!("EC2 no longer offers {present}, which {} uses", node.name))
+                .digested_as(format!("EC2 offers no {present} any more, which {} has", node.name))
+        }
+        TypeResponse::Described(t) => offered(node, t),
     }
 }
 

@@ -36,7 +36,7 @@ impl Standing {
         let restart = watch.node(&member.node).and_then(|track| recent_external_restart(track, now));
         Self {
             role,
-            verdict: watch.verdict((&member.node, &member.address), None, Threshold::Lasting, max_delay, now),
+            verdict: watch.verdict(&member.node, &member.address, None, Threshold::Lasting, max_delay, now),
             // The leader does not move up in the order after a restart, because updating it still costs an election.
             restarted: role != Role::Leader && restart.is_some(),
         }

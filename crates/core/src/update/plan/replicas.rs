@@ -34,7 +34,8 @@ pub(super) fn seems_absent(input: &CheckInput<'_>, node: &NodeName) -> bool {
 
 /// The request and survey for the checks that are repeated during an update, without the absent replicas.
 pub(crate) fn without_down_replicas<'a>(
-    (mut request, survey): (UpdateRequested, &'a Survey),
+    mut request: UpdateRequested,
+    survey: &'a Survey,
     plan: &UpdatePlanned,
     watch: &ClusterWatch,
     now: Moment,

@@ -46,7 +46,7 @@ fn without_a_disk(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     }
     if !input.responds(node.name) {
         let pending = format!("{} has not reported its database disk", node.name);
-        return input.after_grace_period(pending, |_| Finding::unknown(DISK_NOT_REPORTED.into()));
+        return input.pending_during_grace_period(pending, |_| Finding::unknown(DISK_NOT_REPORTED.into()));
     }
     disk_not_reported(input, node)
 }

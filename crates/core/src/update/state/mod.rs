@@ -23,6 +23,7 @@ use crate::domain::time::Moment;
 
 pub use codes::*;
 pub use current_node::*;
+pub(crate) use queries::RefusedHolder;
 pub use recorded::*;
 pub use step::Step;
 

@@ -9,6 +9,13 @@ use crate::domain::instance::FenceValue;
 use crate::domain::reason;
 use crate::domain::time::Moment;
 
+/// The lease holder whose start of the current node EC2 refused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RefusedHolder {
+    Present,
+    Earlier,
+}
+
 impl State {
     /// The expected revision of the next append.
     pub fn last_revision(&self) -> Option<Revision> {
@@ -83,12 +90,11 @@ impl State {
         self.in_hand.as_ref().filter(|current| current.caught_up.is_none()).map(|current| &current.node)
     }
 
-    /// Whether the last start was refused for the permissions or credentials of the present lease holder. `Some(false)`
-    /// means those of an earlier one.
-    pub(crate) fn is_holder_refused(&self) -> Option<bool> {
+    /// The lease holder for whose permissions or credentials the last start was refused, if it was refused for those.
+    pub(crate) fn refused_holder(&self) -> Option<RefusedHolder> {
         let refusal = self.in_hand.as_ref()?.refused_caller()?;
         let holder = self.holder.as_ref()?;
-        Some(refusal.seen > holder.seen)
+        Some(if refusal.seen > holder.seen { RefusedHolder::Present } else { RefusedHolder::Earlier })
     }
 
     /// Whether the update has failed and is on hold until an operator decides.
@@ -260,8 +266,8 @@ impl State {
 
     /// The nodes that have not been selected yet.
     pub fn remaining(&self) -> impl Iterator<Item = &NodeName> {
-        let in_hand = self.in_hand.as_ref().map(|h| &h.node);
-        let is_left = move |n: &&NodeName| !self.results.contains_key(*n) && in_hand != Some(*n);
+        let current_node = self.in_hand.as_ref().map(|current| &current.node);
+        let is_left = move |n: &&NodeName| !self.results.contains_key(*n) && current_node != Some(*n);
         // A forged plan could list a node that is not a member.
         self.plan.iter().flat_map(|p| &p.order).filter(is_left).filter(|n| self.member(n).is_some())
     }

@@ -86,7 +86,7 @@ pub(super) struct UnrecordedSuspension {
 
 impl UnrecordedSuspension {
     /// Adds a call to the `earlier` ones.
-    pub fn after(earlier: Option<Self>, call: RecoverySuspension) -> Self {
+    pub fn merged(earlier: Option<Self>, call: RecoverySuspension) -> Self {
         let (found, mut processes) = match earlier {
             Some(earlier) => (earlier.found, earlier.event.processes),
             None => (call.found, Vec::new()),

@@ -61,7 +61,7 @@ impl GroupWatch {
     #[doc(hidden)]
     pub fn observe_recovery(&mut self, name: &str, call: RecoverySuspension) {
         let reads = self.0.entry(name.to_owned()).or_default();
-        reads.unrecorded = Some(UnrecordedSuspension::after(reads.unrecorded.take(), call));
+        reads.unrecorded = Some(UnrecordedSuspension::merged(reads.unrecorded.take(), call));
     }
 
     pub(in crate::aggregate) fn forget_reads(&mut self) {

@@ -153,7 +153,7 @@ impl DecisionContext<'_> {
     }
 
     /// The gate that needs a cluster that can fail over, an open window, and every approval.
-    pub(in crate::aggregate) fn elections_are_allowed(&self, canary: &NodeName) -> Option<Decision> {
+    pub(in crate::aggregate) fn election_gate(&self, canary: &NodeName) -> Option<Decision> {
         if let Some((found, check)) = self.update.cannot_fail_over() {
             return Some(self.park_elections(found, &check));
         }

@@ -3,7 +3,7 @@
 //!
 //! `decide.rs` has the sequence, and `verdict.rs` decides whether the canary passes or fails.
 //!
-//! - Stages: `canary_step`, `select_canary` and `due_election_call`. Gate: `elections_are_allowed`.
+//! - Stages: `canary_step`, `select_canary` and `due_election_call`. Gate: `election_gate`.
 //! - Elsewhere: its options in `update/canary.rs`, the lifecycle's wait in `update/lifecycle/canary.rs`, and `canary.rs` in
 //!   `views`. The feature `probe` makes the writes.
 

@@ -24,6 +24,8 @@ enum Restoration {
     Done,
     /// The attempts or the time have run out.
     Failed,
+    /// The update continues without it.
+    Skipped,
 }
 
 impl DecisionContext<'_> {
@@ -81,7 +83,8 @@ impl DecisionContext<'_> {
     pub(super) fn restore_priority(&self) -> Option<Decision> {
         let change = self.update.canary.priority.as_ref()?;
         let PriorityChange { node, original, .. } = change;
-        let step = match self.restoration(change)? {
+        let step = match self.restoration(change) {
+            Restoration::Skipped => return None,
             Restoration::Pending => {
                 self.wait(Some(node), Code::CANARY, format!("restoring the priority of {node} to {original}"))
             }
@@ -101,30 +104,29 @@ impl DecisionContext<'_> {
         Some(step)
     }
 
-    /// The state of the restoration. `None` if the update continues without it.
-    fn restoration(&self, change: &PriorityChange) -> Option<Restoration> {
+    fn restoration(&self, change: &PriorityChange) -> Restoration {
         let node = &change.node;
-        let Some(call_ended) = self.priority_call_ended(change) else { return Some(Restoration::Pending) };
+        let Some(call_ended) = self.priority_call_ended(change) else { return Restoration::Pending };
         if self.took_over_recently() {
-            return Some(Restoration::Pending);
+            return Restoration::Pending;
         }
 
         // A priority is held in memory, so it ends with the process.
-        let member = self.state.member(node)?;
+        let Some(member) = self.state.member(node) else { return Restoration::Skipped };
         let reported = self.own_entry(node).map(|entry| entry.priority);
         if reported.is_none() && self.is_seen_off_after(&member.instance, call_ended) {
-            return Some(Restoration::Done);
+            return Restoration::Done;
         }
 
         // A node that stays unresponsive blocks neither the end of the update nor a rollback, which may repair it.
         let is_unwanted = self.is_cancelled_or_rolling_back() || self.state.failure.is_some();
-        if is_unwanted && self.lifecycle()?.is_priority_unrestorable(node) {
-            return None;
+        if is_unwanted && self.lifecycle().is_none_or(|lifecycle| lifecycle.is_priority_unrestorable(node)) {
+            return Restoration::Skipped;
         }
 
         let is_confirmed = reported.is_some() && self.has_refreshed_after_call(node, call_ended);
         if change.restorations > 0 && is_confirmed && reported == Some(change.original) {
-            return Some(Restoration::Done);
+            return Restoration::Done;
         }
 
         let is_parked = self.is_parked(None, Code::PRIORITY_NOT_RESTORED);
@@ -138,17 +140,17 @@ impl DecisionContext<'_> {
         {
             // A value that the update did not request was set by an operator or by a restart, and is kept.
             let priority = if change.requested.contains(&reported) { change.original } else { reported };
-            return Some(Restoration::Due(priority));
+            return Restoration::Due(priority);
         }
 
         let is_out_of_attempts = reported.is_some() && is_due;
         if !is_out_of_attempts && waited <= PERSON_AFTER {
-            return Some(Restoration::Pending);
+            return Restoration::Pending;
         }
-        if is_unwanted && self.lifecycle()?.cluster.verdict(node).is_unresponsive() {
-            return Some(Restoration::Pending);
+        if is_unwanted && self.lifecycle().is_some_and(|lifecycle| lifecycle.cluster.verdict(node).is_unresponsive()) {
+            return Restoration::Pending;
         }
-        Some(Restoration::Failed)
+        Restoration::Failed
     }
 
     /// Whether EC2 has described the instance as stopped or terminated after `moment`.

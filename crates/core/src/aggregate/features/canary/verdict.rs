@@ -37,6 +37,14 @@ const PROVISIONAL_OVER: Duration = Duration::from_secs(3);
 
 const USAGE_MAX_AGE: Duration = Duration::from_secs(10);
 
+/// The current leader's measurement, or why there is none.
+enum LeaderMeasurement {
+    NoLeader,
+    /// This query must read the leader's load and memory first.
+    NeedsUsage(Query),
+    Taken(LeaderMeasured),
+}
+
 /// Why a canary fails.
 enum Failure<'a> {
     Restarted,
@@ -127,15 +135,15 @@ impl DecisionContext<'_> {
         self.wait(Some(&canary.selected.node), Code::CANARY, format!("measuring the writes of {whose}"))
     }
 
-    /// The current leader's measurement, which is provisional if it adds no time. `Err`: the read that it needs first.
-    fn measurement(&self, measured: Duration, median: Duration) -> Option<Result<LeaderMeasured, Query>> {
-        let (leader, _) = self.leader()?;
+    /// The current leader's measurement, which is provisional if it adds no time.
+    fn leader_measurement(&self, measured: Duration, median: Duration) -> LeaderMeasurement {
+        let Some((leader, _)) = self.leader() else { return LeaderMeasurement::NoLeader };
         let usage = match &self.signals.canary.usage {
             Some((node, at, usage)) if *node == leader.node && self.now.since(*at) <= USAGE_MAX_AGE => usage,
-            _ => return Some(Err(Query::Usage(leader.node.clone(), leader.address.clone()))),
+            _ => return LeaderMeasurement::NeedsUsage(Query::Usage(leader.node.clone(), leader.address.clone())),
         };
 
-        Some(Ok(LeaderMeasured {
+        LeaderMeasurement::Taken(LeaderMeasured {
             node: leader.node.clone(),
             machine: self.signals.setup.machine.clone(),
             seconds: round_ms(measured.as_secs_f64()),
@@ -143,14 +151,15 @@ impl DecisionContext<'_> {
             load: usage.recent_load,
             memory_bytes: usage.process_memory,
             provisional: measured.is_zero(),
-        }))
+        })
     }
 
     /// Records a measurement that is not judged, after the read that it needs.
     fn record_leader_measured(&self, measured: Duration, median: Duration) -> Option<Decision> {
-        match self.measurement(measured, median)? {
-            Ok(measurement) => Some(Decision::record(measurement)),
-            Err(query) => Some(Decision::Observe(query)),
+        match self.leader_measurement(measured, median) {
+            LeaderMeasurement::NoLeader => None,
+            LeaderMeasurement::NeedsUsage(query) => Some(Decision::Observe(query)),
+            LeaderMeasurement::Taken(measurement) => Some(Decision::record(measurement)),
         }
     }
 
@@ -260,7 +269,8 @@ impl DecisionContext<'_> {
         let spec = self.update.spec.canary?;
         let node = &canary.selected.node;
         let Some((_, entry)) = self.leader().filter(|(leader, _)| leader.node == *node) else {
-            return match self.lifecycle()?.election_blocked(node) {
+            let lifecycle = self.lifecycle()?;
+            return match lifecycle.election_blocked(node) {
                 Some(blocked) => Some(blocked.into()),
                 None => Some(self.measuring(canary)),
             };
@@ -269,7 +279,7 @@ impl DecisionContext<'_> {
             let started = CanaryStarted { node: node.clone(), process: entry.process, epoch: entry.epoch };
             return Some(Decision::record(started));
         }
-        if let Some(missing) = self.hooks_are_configured(node) {
+        if let Some(missing) = self.blocked_by_missing_hooks(node) {
             return Some(missing);
         }
 
@@ -305,9 +315,10 @@ impl DecisionContext<'_> {
         measured: Duration,
         median: Duration,
     ) -> Option<Decision> {
-        let measurement = match self.measurement(measured, median)? {
-            Ok(measurement) => measurement,
-            Err(query) => return Some(Decision::Observe(query)),
+        let measurement = match self.leader_measurement(measured, median) {
+            LeaderMeasurement::NoLeader => return None,
+            LeaderMeasurement::NeedsUsage(query) => return Some(Decision::Observe(query)),
+            LeaderMeasurement::Taken(measurement) => measurement,
         };
 
         let rounded_median = duration(measurement.median_seconds);

@@ -229,6 +229,7 @@ impl DecisionContext<'_> {
     }
 
     /// Returns the reserved type to start the node with. The last entry of `types` is the node's current type.
+    /// `Err`: the step to take until a type is reserved.
     fn hold_capacity(&self, node: &NodeName, types: &[InstanceType]) -> Result<InstanceType, Box<Decision>> {
         if let Some(poll) = self.poll_reservations() {
             return Err(Box::new(poll));
@@ -250,7 +251,8 @@ impl DecisionContext<'_> {
         if new_types.is_empty() { Ok(return_type) } else { self.first_held(node, new_types) }
     }
 
-    /// The first of these types that has a reservation. If EC2 refuses a type, the next one is tried.
+    /// The first of these types that has a reservation. If EC2 refuses a type, the next one is tried. `Err`: the step
+    /// to take while none has one.
     fn first_held(&self, node: &NodeName, types: &[InstanceType]) -> Result<InstanceType, Box<Decision>> {
         let mut candidates: Vec<_> = types
             .iter()

@@ -28,7 +28,7 @@ impl DecisionContext<'_> {
     }
 
     /// Blocks while this worker's configuration lacks the request's command.
-    pub(in crate::aggregate) fn command_is_configured(&self, node: &NodeName) -> Option<Decision> {
+    pub(in crate::aggregate) fn blocked_by_missing_command(&self, node: &NodeName) -> Option<Decision> {
         let Some(Err(reason)) = &self.signals.setup.command else { return None };
         Some(self.offer_lease(node, Code::COMMAND_UNKNOWN, format!("{}; {}", reason.found, reason.remedy)))
     }
@@ -70,7 +70,7 @@ impl DecisionContext<'_> {
     }
 
     fn await_command_terms(&self, name: &str, node: &NodeName) -> Decision {
-        if let Some(not_configured) = self.command_is_configured(node) {
+        if let Some(not_configured) = self.blocked_by_missing_command(node) {
             return not_configured;
         }
         self.delay(None, Code::COMMAND_UNKNOWN, format!("the time limit of {name} is unknown"))

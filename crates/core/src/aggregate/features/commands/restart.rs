@@ -17,6 +17,17 @@ use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, TagRequested};
 use crate::update::state::{InHand, Step, round_ms};
 
+/// How far the wait for a declared restart has come.
+enum RestartStatus {
+    /// This event shows the restart, or the process that it must replace.
+    Progressed(Box<NewEntry>),
+    Awaited,
+    /// The time limit has passed, and the update continues without the restart.
+    GivenUp,
+    /// The time limit has passed, and the update must park.
+    Overdue,
+}
+
 /// Whether the event marks the node as back in service, or ends its update.
 fn releases_the_node(event: &Event) -> bool {
     match event {
@@ -42,24 +53,36 @@ impl DecisionContext<'_> {
         }
 
         let current = self.state.in_hand.as_ref()?;
-        let exited = match &self.update.task.run {
-            Some(run) if run.ended == Some(Outcome::Unknown) => match self.command_exited(task, &current.node, run) {
-                Ok(at) => at,
+
+        // A command with an unknown outcome may still be running. The wait for its restart begins once it has exited.
+        let mut exited = None;
+        if let Some(run) = &self.update.task.run
+            && run.ended == Some(Outcome::Unknown)
+        {
+            match self.command_exited(task, &current.node, run) {
+                Ok(at) => exited = Some(at),
                 Err(wait) => return Some(*wait),
-            },
-            _ => Moment::default(),
-        };
+            }
+        }
 
         let pending = self.update.task.restart.as_ref()?;
-        Some(self.await_restart(task, current, pending, exited.max(pending.since)))
+        let since = exited.map_or(pending.since, |exited| exited.max(pending.since));
+        let status = self.restart_status(current, pending, since);
+        Some(self.step_for_restart(status, task, current, pending, since))
     }
 
     /// Holds back the failure of a terminated node until its command has exited. The command runs on the worker's machine,
     /// where it would overlap with `after_node` or the next update. The park sends the alert meanwhile.
     fn command_outlives_instance(&self, task: &str) -> Option<Decision> {
         let [Event::NodeFailed(failed)] = self.proposed() else { return None };
-        let run = self.update.task.run.as_ref().filter(|run| matches!(run.ended, None | Some(Outcome::Unknown)))?;
-        if failed.code != reason::INSTANCE_TERMINATED || self.command_exited(task, &failed.node, run).is_ok() {
+        if failed.code != reason::INSTANCE_TERMINATED {
+            return None;
+        }
+
+        let run = self.update.task.run.as_ref()?;
+        let has_no_known_outcome = matches!(run.ended, None | Some(Outcome::Unknown));
+        let may_be_running = has_no_known_outcome && self.command_exited(task, &failed.node, run).is_err();
+        if !may_be_running {
             return None;
         }
 
@@ -74,9 +97,15 @@ impl DecisionContext<'_> {
     /// Tracks the restart that an interrupted command may have scheduled. This applies while the command cannot be run
     /// again, for example during a pause.
     fn restart_before_rerun(&self, task: &str) -> Option<Decision> {
-        let current = self.state.in_hand.as_ref().filter(|current| !current.step.out_of_service())?;
+        let current = self.state.in_hand.as_ref()?;
         let pending = self.update.task.restart.as_ref()?;
-        if self.proposal.waiting()?.for_another {
+        if current.step.out_of_service() {
+            return None;
+        }
+
+        // Only a wait is replaced, and not one that offers the update to another worker.
+        let waits_on_this_worker = self.proposal.waiting().is_some_and(|waiting| !waiting.for_another);
+        if !waits_on_this_worker {
             return None;
         }
 
@@ -86,14 +115,13 @@ impl DecisionContext<'_> {
             return Some(self.restart_wait(current, detail));
         }
 
-        let decision = self.await_restart(task, current, pending, pending.since);
-        // Do not park an update that is already parked: the two reasons would keep replacing each other.
-        let parks =
-            matches!(&decision, Decision::Record(entries) if entries.iter().any(|entry| entry.event().is_some()));
-        if parks && self.state.parked.is_some() {
-            return None;
+        let is_parked_for_another_reason =
+            self.state.parked.is_some() && !self.is_parked(Some(GateName::Restart), Code::RESTART_NOT_SEEN);
+        match self.restart_status(current, pending, pending.since) {
+            // The two reasons would keep replacing each other.
+            RestartStatus::Overdue if is_parked_for_another_reason => None,
+            status => Some(self.step_for_restart(status, task, current, pending, pending.since)),
         }
-        Some(decision)
     }
 
     fn restart_wait(&self, current: &InHand, detail: String) -> Decision {
@@ -140,32 +168,57 @@ impl DecisionContext<'_> {
         has_restarted.then(|| RestartSeen { node: node.clone(), process }.into())
     }
 
-    fn await_restart(&self, task: &str, current: &InHand, pending: &PendingRestart, since: Moment) -> Decision {
+    /// Judges the wait that began at `since`.
+    fn restart_status(&self, current: &InHand, pending: &PendingRestart, since: Moment) -> RestartStatus {
         if let Some(progress) = self.restart_progress(current, pending, since) {
-            return Decision::record(progress);
+            return RestartStatus::Progressed(Box::new(progress));
         }
-
-        let node = &current.node;
-        let waited = self.now.since(since);
-        let limit = duration(pending.declared.wait_seconds);
-        let what = pending.declared.kind.name();
-        if waited < limit {
-            let early = self.update.early_restart().map(|early| format!("; {early}")).unwrap_or_default();
-            let detail = format!(
-                "{task} has ended; waiting up to {} for the {what} of {node} to restart{early}",
-                lasting(limit)
-            );
-            return self.restart_wait(current, detail);
+        if self.now.since(since) < duration(pending.declared.wait_seconds) {
+            return RestartStatus::Awaited;
         }
 
         // A cancellation counts as an override, because a cancelled update refuses `retry` and will not touch another
         // node.
         let is_overridden = self.is_overridden(GateName::Restart) || self.state.cancelled.is_some();
         if pending.declared.on_timeout == OnRestartTimeout::Continue || is_overridden {
-            let waited_seconds = round_ms(waited.as_secs_f64());
-            return Decision::record(RestartNotSeen { node: node.clone(), task: task.to_owned(), waited_seconds });
+            RestartStatus::GivenUp
+        } else {
+            RestartStatus::Overdue
         }
+    }
 
+    fn step_for_restart(
+        &self,
+        status: RestartStatus,
+        task: &str,
+        current: &InHand,
+        pending: &PendingRestart,
+        since: Moment,
+    ) -> Decision {
+        let node = &current.node;
+        match status {
+            RestartStatus::Progressed(progress) => Decision::record(*progress),
+            RestartStatus::Awaited => {
+                let limit = duration(pending.declared.wait_seconds);
+                let what = pending.declared.kind.name();
+                let early = self.update.early_restart().map(|early| format!("; {early}")).unwrap_or_default();
+                let detail = format!(
+                    "{task} has ended; waiting up to {} for the {what} of {node} to restart{early}",
+                    lasting(limit)
+                );
+                self.restart_wait(current, detail)
+            }
+            RestartStatus::GivenUp => {
+                let waited_seconds = round_ms(self.now.since(since).as_secs_f64());
+                Decision::record(RestartNotSeen { node: node.clone(), task: task.to_owned(), waited_seconds })
+            }
+            RestartStatus::Overdue => self.park_for_missing_restart(task, node, &pending.declared),
+        }
+    }
+
+    fn park_for_missing_restart(&self, task: &str, node: &NodeName, declared: &DeclaredRestart) -> Decision {
+        let limit = duration(declared.wait_seconds);
+        let what = declared.kind.name();
         let found = match self.update.early_restart() {
             Some(early) => format!("{node}: {early}; no other restart followed"),
             None => format!("the {what} of {node} has not restarted"),

@@ -146,7 +146,7 @@ impl DecisionContext<'_> {
     }
 
     /// The wait for the open attempt.
-    fn hook_is_running(&self) -> Option<Decision> {
+    fn await_running_hook(&self) -> Option<Decision> {
         let (announced, started) = self.update.hooks.open_attempt()?;
         let HookStarted { node, command, .. } = started;
         let key = started.hook.key();
@@ -176,15 +176,15 @@ impl DecisionContext<'_> {
     }
 
     /// The gate that blocks if the plan names a hook that this worker lacks.
-    pub(in crate::aggregate) fn hooks_are_configured(&self, node: &NodeName) -> Option<Decision> {
+    pub(in crate::aggregate) fn blocked_by_missing_hooks(&self, node: &NodeName) -> Option<Decision> {
         let missing: Vec<&str> = self.missing_hooks().map(Hook::key).collect();
         if missing.is_empty() || self.is_overridden(GateName::HooksMissing) {
             return None;
         }
-        Some(self.hooks_are_missing(node, &missing.join(", ")))
+        Some(self.step_for_missing_hooks(node, &missing.join(", ")))
     }
 
-    fn hooks_are_missing(&self, node: &NodeName, keys: &str) -> Decision {
+    fn step_for_missing_hooks(&self, node: &NodeName, keys: &str) -> Decision {
         let found = format!("the update was planned with hooks that this worker's configuration lacks: {keys}");
         let gate = Some(GateName::HooksMissing);
         if !self.delayed_for(Code::HOOKS_MISSING, PERSON_AFTER) || self.is_parked(gate, Code::HOOKS_MISSING) {
@@ -217,7 +217,7 @@ impl DecisionContext<'_> {
 
     /// The gate that runs `before_node`.
     pub(in crate::aggregate) fn before_node(&self, node: &NodeName) -> Option<Decision> {
-        if let Some(waits) = self.hook_is_running() {
+        if let Some(waits) = self.await_running_hook() {
             return Some(waits);
         }
         if self.is_overridden(GateName::BeforeNode) || !self.can_run_hook(Hook::BeforeNode) {
@@ -297,7 +297,7 @@ impl DecisionContext<'_> {
     /// Reports a node that stays drained during a pause. Outside the window, the recorded delay must remain that one.
     pub(in crate::aggregate) fn drained_during_pause(&self, gates: &Gates<'_>) -> Option<Decision> {
         let node = self.node_left_drained(gates)?;
-        if self.state.paused.is_some() { Some(self.hooks_are_missing(node, Hook::AfterNode.key())) } else { None }
+        if self.state.paused.is_some() { Some(self.step_for_missing_hooks(node, Hook::AfterNode.key())) } else { None }
     }
 
     /// The cleanup that runs `after_node`. Returns `None` if the hook is not due or has already run.
@@ -308,14 +308,15 @@ impl DecisionContext<'_> {
         }
 
         let HookCycle { node, number, after, .. } = cycle;
-        if let Some(waits) = self.hook_is_running() {
+        if let Some(waits) = self.await_running_hook() {
             return Some(waits);
         }
-        if !self.has_hook(Hook::AfterNode) && after.started == 0 {
+        let is_expected = self.has_hook(Hook::AfterNode) || after.started > 0;
+        if !is_expected {
             return None;
         }
         if !self.can_run_hook(Hook::AfterNode) {
-            return self.after_node_is_missing(node, gates);
+            return self.step_for_missing_after_node(node, gates);
         }
 
         if let Some((failed_at, found)) = after.failure() {
@@ -340,7 +341,7 @@ impl DecisionContext<'_> {
     }
 
     /// The step if `after_node` is due, and this worker lacks it.
-    fn after_node_is_missing(&self, node: &NodeName, gates: &Gates<'_>) -> Option<Decision> {
+    fn step_for_missing_after_node(&self, node: &NodeName, gates: &Gates<'_>) -> Option<Decision> {
         let gives_up = self.may_end_without_after_node() && self.delayed_for(Code::HOOKS_MISSING, PERSON_AFTER);
         if gives_up || self.is_overridden(GateName::HooksMissing) {
             return Some(skip_after_node(node, NOT_CONFIGURED.into()));
@@ -348,7 +349,7 @@ impl DecisionContext<'_> {
         if !self.needs_cleanups(gates) {
             return None;
         }
-        Some(self.hooks_are_missing(node, Hook::AfterNode.key()))
+        Some(self.step_for_missing_hooks(node, Hook::AfterNode.key()))
     }
 
     fn judge_after_node_failure(&self, attempts: &HookAttempts, failed_at: Moment) -> AfterFailure {

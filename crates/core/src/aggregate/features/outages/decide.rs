@@ -73,7 +73,8 @@ impl Update {
         observed: &Observations,
         is_stable: impl Fn(Moment) -> bool,
     ) -> Option<Moment> {
-        if self.open_outage(node)?.is_flapping {
+        let outage = self.open_outage(node)?;
+        if outage.is_flapping {
             return observed.up_since.filter(|since| is_stable(*since));
         }
         match observed.periods.front() {
