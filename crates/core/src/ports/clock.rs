@@ -6,8 +6,14 @@ use crate::domain::time::Moment;
 pub trait Clock: Send + Sync {
     /// The monotonic clock of this process.
     fn now(&self) -> Moment;
-    /// The wall clock, for display and event timestamps. It affects decisions only for times that operators specify
-    /// (maintenance windows, `notBefore`, waiver expiry), and for whether to poll the cluster again after a long delay.
+    /// The wall clock, for display and event timestamps. It also affects decisions where the monotonic clock cannot
+    /// serve:
+    ///
+    /// - times that operators specify, such as maintenance windows, `notBefore`, freezes and waiver expiry;
+    /// - times exchanged with AWS, such as scheduled events and the expiry of credentials and reservations;
+    /// - the age of what another process may have recorded, such as a heartbeat, a command's intent or a canary's
+    ///   baseline;
+    /// - detecting a machine suspend, or a clock that differs from those of AWS and the nodes.
     fn wall(&self) -> jiff::Timestamp;
 }
 
