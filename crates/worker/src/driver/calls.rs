@@ -17,6 +17,7 @@ impl Driver {
         if self.reset_after_clock_jump().await.is_some() {
             return NextIteration::Again;
         }
+
         match (decision, audited) {
             (Decision::Call(action), Ok(())) => self.call(action, now).await,
             (Decision::Execute(execution), Ok(())) => self.execute(execution).await,
@@ -42,6 +43,7 @@ impl Driver {
             }
             Warrant::ReturnTicket(ticket) => self.signals.recovery_start.of(ticket).called = Some(now),
         }
+
         self.observations.before_call(&action.call);
         let outcome = perform(&action.call, &*self.handle.admin, &*self.handle.fleet).await;
         match &outcome {
@@ -51,6 +53,7 @@ impl Driver {
             }
             CallOutcome::Unknown { message } => tracing::warn!(action = %action.call, message, "call outcome unknown"),
         }
+
         let answered = self.now();
         if let Warrant::Intent(intent) = action.warrant {
             self.intent.note_outcome(intent, answered, outcome);
@@ -60,9 +63,10 @@ impl Driver {
 
     /// Handles a decision that the audit rejected.
     async fn handle_violations(&mut self, action: String, violations: &[Violation], now: Moment) -> NextIteration {
-        let found = violations.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-        tracing::warn!(action, violations = found, "call blocked: it would violate a safety rule");
-        if let Decision::Record(entries) = self.aggregate.after_failed_audit(&action, &found, &self.inputs(), now)
+        let violations = violations.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+        tracing::warn!(action, violations, "call blocked: it would violate a safety rule");
+
+        if let Decision::Record(entries) = self.aggregate.after_failed_audit(&action, &violations, &self.inputs(), now)
             && let NextIteration::Again = self.record_entries(entries).await
         {
             return NextIteration::Again;

@@ -46,18 +46,35 @@ struct GroupRecovery {
 impl Driver {
     /// Replaces all permits.
     pub(super) fn permit_suspensions(&mut self, permits: Option<&BTreeMap<String, SuspensionPermit>>) {
-        for name in permits.into_iter().flat_map(BTreeMap::keys) {
-            self.group_recoveries.0.entry(name.clone()).or_insert_with(|| {
-                let ((permit, permitted), (reports, calls)) = (watch::channel(None), mpsc::unbounded_channel());
-                let (name, worker, fleet) = (name.clone(), self.worker.clone(), self.handle.fleet.clone());
-                let mut task = JoinSet::new();
-                task.spawn(GroupRecovery { name, worker, fleet, permit: permitted, calls: reports }.run());
-                RecoveryHandle { permit, calls, task }
-            });
+        let no_permits = BTreeMap::new();
+        let permits = permits.unwrap_or(&no_permits);
+
+        for name in permits.keys() {
+            if !self.group_recoveries.0.contains_key(name) {
+                let handle = self.spawn_group_recovery(name);
+                self.group_recoveries.0.insert(name.clone(), handle);
+            }
         }
+
         for (name, handle) in &self.group_recoveries.0 {
-            handle.permit.send_replace(permits.and_then(|permits| permits.get(name)).cloned());
+            handle.permit.send_replace(permits.get(name).cloned());
         }
+    }
+
+    fn spawn_group_recovery(&self, name: &str) -> RecoveryHandle {
+        let (permit_sender, permit_receiver) = watch::channel(None);
+        let (call_sender, call_receiver) = mpsc::unbounded_channel();
+        let recovery = GroupRecovery {
+            name: name.to_owned(),
+            worker: self.worker.clone(),
+            fleet: self.handle.fleet.clone(),
+            permit: permit_receiver,
+            calls: call_sender,
+        };
+
+        let mut task = JoinSet::new();
+        task.spawn(recovery.run());
+        RecoveryHandle { permit: permit_sender, calls: call_receiver, task }
     }
 
     /// Reports the recovery suspensions to the aggregate.
@@ -81,36 +98,48 @@ impl GroupRecovery {
                 sleep(early_by).await;
                 continue;
             }
+
             let interval = sleep(CHECK_INTERVAL);
             let started = ClockReading::of(&*self.worker.clock);
             // A check that takes longer is too old to act on.
-            if let Ok(Some(mut call)) = timeout(ACT_WINDOW, self.due_call(&permit)).await
+            if let Ok(Some(call)) = timeout(ACT_WINDOW, self.due_call(&permit)).await
                 && !started.has_jumped(&*self.worker.clock)
             {
-                // A send fails only if the driver has ended, which aborts this task.
-                _ = self.calls.send(call.clone());
-                let (group, processes) = (&self.name, &call.processes);
-                tracing::warn!(group, %processes, "suspending the Auto Scaling group again without the event store");
-                let outcome = ec2(self.fleet.suspend_processes(group, processes)).await;
-                tracing::warn!(group, ?outcome, "the suspension is recorded when the event store is available");
-                call.outcome = Some(outcome);
-                _ = self.calls.send(call);
+                self.suspend(call).await;
             }
             interval.await;
         }
     }
 
+    /// Makes the call, and reports it to the driver both before and after.
+    async fn suspend(&self, mut call: RecoverySuspension) {
+        // A send fails only if the driver has ended, which aborts this task.
+        _ = self.calls.send(call.clone());
+
+        let group = &self.name;
+        let processes = &call.processes;
+        tracing::warn!(group, %processes, "suspending the Auto Scaling group again without the event store");
+        let outcome = ec2(self.fleet.suspend_processes(group, processes)).await;
+        tracing::warn!(group, ?outcome, "the suspension is recorded when the event store is available");
+
+        call.outcome = Some(outcome);
+        _ = self.calls.send(call);
+    }
+
     async fn due_call(&self, permit: &SuspensionPermit) -> Option<RecoverySuspension> {
-        let (clock, read_at) = (&self.worker.clock, self.worker.clock.now());
+        let clock = &self.worker.clock;
+        let read_at = clock.now();
         // The driver's own polls report a group or an instance that cannot be read.
         let group = describe(&*self.fleet, &self.name).await.ok()?;
         permit.processes(&group, read_at, clock.now())?;
+
         let instances = timeout(DESCRIBE_TIMEOUT, self.fleet.describe(std::slice::from_ref(&permit.instance)));
         let (store, instances) = tokio::join!(self.worker.log.probe(), instances);
         let instances = instances.ok().and_then(Result::ok).unwrap_or_default();
         if !permit.has_no_leader((store.answered, store.voters), store.leader_reported, &instances) {
             return None;
         }
+
         // The permit may have been withdrawn meanwhile.
         let processes = self.permit.borrow().as_ref()?.processes(&group, read_at, clock.now())?;
         Some(RecoverySuspension { found: (read_at, group), processes, called_at: clock.wall(), outcome: None })

@@ -12,6 +12,7 @@ use crate::aggregate::GroupPoll;
 use crate::auto_scaling::{describe, health_problems};
 use crate::domain::auto_scaling::{Group, HealthProblem};
 use crate::domain::time::Moment;
+use crate::ports::Fleet;
 
 /// The timeout of a read between an intent and its call. It leaves time for the call within the act window.
 const READ_BACK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,10 +25,23 @@ pub(super) struct GroupPollers(BTreeMap<String, GroupPoller>);
 struct GroupPoller {
     /// At most one poll. The set aborts it when the driver ends.
     running: JoinSet<PolledGroup>,
-    /// When the last poll started, and whether it included the health of the members.
-    last: Option<(Moment, bool)>,
-    /// Whether the wall clock has stepped since that poll started. Only its failure is then reported.
+    last: Option<LastPoll>,
+    /// Whether the wall clock has stepped since the last poll started. Only its failure is then reported.
     is_outdated: bool,
+}
+
+struct LastPoll {
+    sent: Moment,
+    /// Whether it included the health of the members.
+    with_health: bool,
+}
+
+impl GroupPoller {
+    fn is_due(&self, poll: &GroupPoll, now: Moment) -> bool {
+        let Some(last) = &self.last else { return true };
+        let lacks_health = poll.with_health && !last.with_health;
+        now.since(last.sent) >= poll.every || lacks_health
+    }
 }
 
 impl GroupPollers {
@@ -49,25 +63,24 @@ struct PolledGroup {
 impl Driver {
     /// Starts the polls that are due.
     pub(super) fn poll_groups(&mut self, poll: &GroupPoll) {
-        let (sent, with_health) = (self.now(), poll.with_health);
+        let sent = self.now();
+        let with_health = poll.with_health;
         for name in &poll.groups {
             let poller = self.groups.0.entry(name.clone()).or_default();
-            let is_due =
-                poller.last.is_none_or(|(at, had_health)| sent.since(at) >= poll.every || with_health && !had_health);
-            if !is_due || !poller.running.is_empty() {
+            if !poller.is_due(poll, sent) || !poller.running.is_empty() {
                 continue;
             }
-            poller.last = Some((sent, with_health));
+
+            poller.last = Some(LastPoll { sent, with_health });
             poller.is_outdated = false;
-            let (fleet, name) = (self.handle.fleet.clone(), name.clone());
+
+            let fleet = self.handle.fleet.clone();
+            let name = name.clone();
             poller.running.spawn(async move {
                 let group = describe(&*fleet, &name).await.map_err(|error| error.why);
-                let health_problems = match group.as_ref().ok().filter(|_| with_health) {
-                    Some(group) => Some(health_problems(&*fleet, group).await.unwrap_or_else(|error| {
-                        let text = format!("the health of its members cannot be read: {}", error.why);
-                        vec![HealthProblem::of_the_group(text)]
-                    })),
-                    None => None,
+                let health_problems = match &group {
+                    Ok(group) if with_health => Some(read_member_health(&*fleet, group).await),
+                    Ok(_) | Err(_) => None,
                 };
                 PolledGroup { sent, group, health_problems }
             });
@@ -84,6 +97,7 @@ impl Driver {
             } else if poller.is_outdated {
                 continue;
             }
+
             self.signals.groups.observe(name, polled.sent, polled.group);
             if let Some(problems) = polled.health_problems {
                 self.signals.groups.observe_member_health(name, polled.sent, problems);
@@ -100,4 +114,12 @@ impl Driver {
         };
         self.signals.groups.observe(name, sent, group);
     }
+}
+
+/// The health problems of a group's members. A failed read counts as a problem of the group.
+async fn read_member_health(fleet: &dyn Fleet, group: &Group) -> Vec<HealthProblem> {
+    health_problems(fleet, group).await.unwrap_or_else(|error| {
+        let text = format!("the health of its members cannot be read: {}", error.why);
+        vec![HealthProblem::of_the_group(text)]
+    })
 }

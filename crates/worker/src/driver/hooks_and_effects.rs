@@ -29,9 +29,12 @@ impl RunningCommand {
     /// Returns the command's exit time and result, or `Err` if the task that ran it panicked.
     pub async fn report(self) -> Result<(Moment, CommandReport), String> {
         let (at, result) = self.0.await.map_err(|panic| panic.to_string())?;
+
         let mut report = CommandReport::default();
-        (report.failure, report.output) = (result.failed, result.said);
-        (report.exit_code, report.no_restart_pending) = (result.exit_code, result.no_restart_pending);
+        report.failure = result.failed;
+        report.output = result.said;
+        report.exit_code = result.exit_code;
+        report.no_restart_pending = result.no_restart_pending;
         report.had_no_effect = result.had_no_effect;
         Ok((at, report))
     }
@@ -46,6 +49,7 @@ impl Driver {
         if let Operation::Run(run) = &self.aggregate.spec().operation {
             setup.command = Some(commands.terms(&self.cluster, run).map(|terms| terms.recorded()));
         }
+
         for (hook, when) in [
             (Hook::BeforeNode, AroundNode::BeforeNode),
             (Hook::AfterNode, AroundNode::AfterNode),
@@ -55,6 +59,7 @@ impl Driver {
             let limit = commands.terms(&self.cluster, &run).map_or(ADDRESS_TIMEOUT, |terms| terms.limit);
             setup.hooks.insert(hook, (run, limit));
         }
+
         setup.machine = commands.machine().unwrap_or_else(|| self.worker.writer.worker.to_string());
         setup.max_reservations = commands.reserved_places(&self.cluster);
         setup
@@ -68,17 +73,25 @@ impl Driver {
         if effect.starts_the_task() {
             self.intent.note_call(self.now());
         }
-        let (admin, fleet) = (self.handle.admin.clone(), self.handle.fleet.clone());
+
+        let admin = self.handle.admin.clone();
+        let fleet = self.handle.fleet.clone();
         let not_executed = |why: &str| EffectReport::Call(CallOutcome::Unknown { message: why.to_owned() });
         let report = match &effect {
             SideEffect::RunTask(job) | SideEffect::RunHook(job) => match self.spawn_command(job) {
-                Some(running) => return self.commands.push((intent, running)),
+                Some(running) => {
+                    // `collect_commands` reports the result.
+                    self.commands.push((intent, running));
+                    return;
+                }
                 None => not_executed("the node is not in the plan"),
             },
             SideEffect::Reboot(instance) => EffectReport::Call(ec2(fleet.reboot(instance)).await),
             SideEffect::StartScavenge { node, options, sync_only } => {
-                let id = node_call(admin.start_scavenge(node, options, *sync_only)).await;
-                id.map_or_else(EffectReport::Call, EffectReport::Scavenge)
+                match node_call(admin.start_scavenge(node, options, *sync_only)).await {
+                    Ok(id) => EffectReport::Scavenge(id),
+                    Err(outcome) => EffectReport::Call(outcome),
+                }
             }
             SideEffect::StopScavenge { node, id } => {
                 EffectReport::Call(perform::node(admin.stop_scavenge(node, id)).await)
@@ -87,7 +100,7 @@ impl Driver {
                 EffectReport::Call(perform::node(admin.set_priority(node, *priority)).await)
             }
             SideEffect::Resign(node) => EffectReport::Call(perform::node(admin.resign(node)).await),
-            SideEffect::Reserve(place) => EffectReport::Call(ec2(fleet.reserve(place)).await),
+            SideEffect::Reserve(request) => EffectReport::Call(ec2(fleet.reserve(request)).await),
             SideEffect::SuspendGroup { group, processes } => {
                 EffectReport::Call(ec2(fleet.suspend_processes(group, processes)).await)
             }
@@ -97,6 +110,7 @@ impl Driver {
             SideEffect::Release(reservations) => EffectReport::Call(self.release(reservations, deadline).await),
             _ => not_executed("this worker does not support the action"),
         };
+
         if let EffectReport::Call(CallOutcome::Refused { message, .. } | CallOutcome::Unknown { message }) = &report {
             tracing::warn!(action = %effect, message, "call refused or outcome unknown");
         }
@@ -131,7 +145,9 @@ impl Driver {
             instance: member.instance.clone(),
             role: self.aggregate.state().roles.get(&member.node).copied().unwrap_or(member.role),
         };
-        let (commands, clock) = (self.shared.commands.clone(), self.worker.clock.clone());
+
+        let commands = self.shared.commands.clone();
+        let clock = self.worker.clock.clone();
         Some(RunningCommand(tokio::spawn(async move {
             let result = commands.run(job).await;
             (clock.now(), result)

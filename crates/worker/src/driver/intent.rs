@@ -35,16 +35,23 @@ impl Intent {
     /// Notes that these events are being sent, possibly as a retry. Returns the earliest of their first send times.
     pub fn send(&mut self, ids: &[Uuid], now: Moment) -> Moment {
         self.sent.retain(|_, first| now.since(*first) < REMEMBERED_FOR);
-        ids.iter().map(|id| *self.sent.entry(*id).or_insert(now)).min().unwrap_or(now)
+        for id in ids {
+            self.sent.entry(*id).or_insert(now);
+        }
+        ids.iter().map(|id| self.sent[id]).min().unwrap_or(now)
     }
 
     /// Notes a folded event, and forgets an intent that is no longer open. If this process sent the event, returns its
     /// first send time.
     pub fn folded(&mut self, recorded: &Recorded, state: &State) -> Option<Moment> {
-        let open = state.in_hand.as_ref().and_then(|current| current.intent.as_ref()).map(|intent| intent.revision);
-        self.own = self.own.take().filter(|own| Some(own.revision) == open);
+        let open_intent = state.in_hand.as_ref().and_then(|current| current.intent.as_ref());
+        let open_revision = open_intent.map(|intent| intent.revision);
+        if self.own.as_ref().is_some_and(|intent| Some(intent.revision) != open_revision) {
+            self.own = None;
+        }
+
         let first_sent = self.sent.remove(&recorded.id)?;
-        if open == Some(recorded.revision) {
+        if open_revision == Some(recorded.revision) {
             self.own = Some(IntentInHand { revision: recorded.revision, first_sent, acknowledged: None, called: None });
         }
         Some(first_sent)
@@ -54,7 +61,9 @@ impl Intent {
     /// earlier has either been read by now or will never be stored.
     pub fn acknowledged(&mut self, first: Revision, at: Moment) {
         self.sent.clear();
-        if let Some(intent) = self.own.as_mut().filter(|i| i.revision >= first) {
+        if let Some(intent) = &mut self.own
+            && intent.revision >= first
+        {
             intent.acknowledged = Some(at);
         }
     }
@@ -64,7 +73,9 @@ impl Intent {
         for first_sent in self.sent.values_mut() {
             *first_sent = backdated(*first_sent);
         }
-        if let Some(intent) = self.own.as_mut().filter(|intent| intent.called.is_none()) {
+        if let Some(intent) = &mut self.own
+            && intent.called.is_none()
+        {
             intent.first_sent = backdated(intent.first_sent);
             intent.acknowledged = intent.acknowledged.map(backdated);
         }
@@ -79,7 +90,9 @@ impl Intent {
 
     /// Notes the outcome of the call for the intent at `revision`.
     pub fn note_outcome(&mut self, revision: Revision, at: Moment, outcome: CallOutcome) {
-        if let Some(intent) = self.own.as_mut().filter(|i| i.revision == revision) {
+        if let Some(intent) = &mut self.own
+            && intent.revision == revision
+        {
             intent.called = Some((at, Some(outcome)));
         }
     }

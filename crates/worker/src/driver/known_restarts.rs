@@ -24,6 +24,7 @@ const MAX_READ: usize = 64;
 /// clock is used: the time of the last admission event counts as the present.
 fn recent_updates(admissions: &[StoredEvent]) -> Vec<UpdateId> {
     let Some(last) = admissions.last() else { return Vec::new() };
+
     let mut updates = Vec::new();
     for stored in admissions.iter().rev() {
         let Some(AdmissionEvent::UpdateAdmitted(event) | AdmissionEvent::UpdateReleased(event)) =
@@ -31,9 +32,10 @@ fn recent_updates(admissions: &[StoredEvent]) -> Vec<UpdateId> {
         else {
             continue;
         };
+
         let is_old =
             Duration::try_from(last.created.duration_since(stored.created)).is_ok_and(|age| age > RESTART_REST);
-        if updates.len() >= MAX_READ || is_old && updates.len() >= ALWAYS_READ {
+        if updates.len() >= MAX_READ || (is_old && updates.len() >= ALWAYS_READ) {
             break;
         }
         if !updates.contains(&event.update) {
@@ -48,16 +50,18 @@ async fn recently_started_processes(
     log: &dyn EventLog,
 ) -> Result<BTreeSet<ProcessId>, ReadError> {
     let admissions = read_recent_admissions(log, cluster, MAX_READ).await?;
-    let mut found = BTreeSet::new();
     let reads = read_each(recent_updates(&admissions), |update| read_history(log, update, Moment::default()));
+
+    let mut processes = BTreeSet::new();
     for (_, history) in reads.await {
         match history {
+            Ok(history) => processes.extend(history.update().started_processes()),
             // Its stream was deleted.
             Err(ReadError::Refused { .. }) => {}
-            history => found.extend(history?.update().started_processes()),
+            Err(error) => return Err(error),
         }
     }
-    Ok(found)
+    Ok(processes)
 }
 
 impl Observations {
@@ -67,9 +71,9 @@ impl Observations {
             return;
         }
         match recently_started_processes(cluster, log).await {
-            Ok(found) => {
-                self.watch.mark_started_by_an_update(&found);
-                self.earlier_processes = Some(found);
+            Ok(processes) => {
+                self.watch.mark_started_by_an_update(&processes);
+                self.earlier_processes = Some(processes);
             }
             Err(error) => tracing::debug!(%error, "cannot read which voters earlier updates restarted"),
         }
@@ -85,6 +89,7 @@ impl Driver {
         if is_out || state.end.is_some() || self.store_health.seen.away_since.is_some() {
             return;
         }
+
         self.observations.load_known_restarts(&self.cluster, &*self.worker.log).await;
         if state.plan.is_some() {
             // Try only once. If the read failed, the update merely waits longer after a voter was restarted by an

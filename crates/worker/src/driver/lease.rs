@@ -16,7 +16,7 @@ use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::heartbeat::{beat_of, heartbeat_of};
 use crate::lease::{Silence, expires_early};
-use crate::ports::ReadError;
+use crate::ports::{ReadError, StoredEvent};
 use crate::queue::WhyQueued;
 use crate::update::event::{AssignedBecause, NodeOutcome, WorkerAssigned};
 use crate::update::state::{Holder, State};
@@ -55,15 +55,17 @@ impl LeaseState {
 
     /// Detects a takeover by this worker, whether its append was acknowledged or only found by a later read.
     fn note_take_over(&mut self, state: &State, me: Incarnation) {
-        let taken = |h: &&Holder| h.incarnation == me && h.reason != AssignedBecause::Admitted;
-        self.took_over = match (state.holder.as_ref().filter(taken), self.took_over) {
-            (Some(holder), Some((revision, at))) if holder.revision == revision => Some((revision, at)),
-            (Some(holder), _) => {
-                tracing::info!("took over the update");
-                Some((holder.revision, self.take_over_sent.unwrap_or(holder.seen)))
-            }
-            (None, _) => None,
+        let is_own_takeover = |holder: &&Holder| holder.incarnation == me && holder.reason != AssignedBecause::Admitted;
+        let Some(holder) = state.holder.as_ref().filter(is_own_takeover) else {
+            self.took_over = None;
+            return;
         };
+
+        let is_noted = self.took_over.is_some_and(|(revision, _)| revision == holder.revision);
+        if !is_noted {
+            tracing::info!("took over the update");
+            self.took_over = Some((holder.revision, self.take_over_sent.unwrap_or(holder.seen)));
+        }
     }
 }
 
@@ -90,6 +92,7 @@ impl Driver {
         if *self.stop.borrow() != Stop::No || self.aggregate.state().end.is_some() {
             return self.acquire_lease(AssignedBecause::Admitted).await;
         }
+
         let mut limits = self.worker.limits;
         if self.aggregate.is_exempt_from_limits() {
             limits.fleet = usize::MAX;
@@ -99,6 +102,7 @@ impl Driver {
             self.wait_log.log_once(reason::NO_FREE_HAND, "this worker is running its maximum number of updates");
             return NextIteration::Sleep(SLOT_POLL_INTERVAL);
         }
+
         let reads_before = self.shared.reads.load(Ordering::SeqCst);
         let crate::Worker { log, clock, clusters, .. } = &self.worker;
         let permission = self
@@ -108,6 +112,7 @@ impl Driver {
             .await
             .may_begin(&**log, &**clock, clusters.keys(), limits, self.update, reads_before)
             .await;
+
         let why = match permission {
             Ok(Ok(())) => {
                 let after = self.acquire_lease(AssignedBecause::Admitted).await;
@@ -121,6 +126,7 @@ impl Driver {
             Ok(Err(waits @ WhyQueued::Failures { .. })) => waits.to_string(),
             Err(error) => error.to_string(),
         };
+
         self.shared.slots.free(self.update);
         self.wait_log.log_once(reason::NOT_BEGUN, &why);
         NextIteration::Sleep(admission_poll_interval(&self.worker))
@@ -134,6 +140,7 @@ impl Driver {
         if self.aggregate.state().end.is_some() {
             return self.finish().await;
         }
+
         let assigned = WorkerAssigned {
             worker: self.worker.writer.worker.clone(),
             incarnation: self.worker.writer.incarnation,
@@ -161,25 +168,20 @@ impl Driver {
             return NextIteration::Sleep(READ_INTERVAL - elapsed);
         }
         self.lease.read_at = Some(now);
+
         let HeartbeatStatus { beats, predecessors, first_written, .. } = self.shared.beats.borrow().clone();
         match self.worker.log.read_last(&holder.worker.stream()).await {
-            Ok(last)
-                if !self.lease.needs_another_worker(self.aggregate.state())
-                    && self.handle.fleet.account().mismatch().is_none()
-                    && heartbeat_of(last.as_ref()).is_some_and(|beat| {
-                        beat.handed_over.iter().any(|h| h.update == self.update && h.incarnation == holder.incarnation)
-                    }) =>
-            {
+            Ok(last) if self.accepts_handover(&holder, last.as_ref()) => {
                 return self.acquire_lease(AssignedBecause::HandedOver).await;
             }
             Ok(last) => {
                 self.lease.silence.read(holder.incarnation, beat_of(last.as_ref()), beats, self.worker.clock.now());
+
                 // Each process takes over early only once, because the holder may still be alive.
-                let is_first = self.lease.take_over_sent.is_none();
-                let silent = last.zip(first_written).map(|(last, first)| first.duration_since(last.created));
-                let silent = silent.and_then(|silent| Duration::try_from(silent).ok());
+                let is_first_attempt = self.lease.take_over_sent.is_none();
                 let as_predecessor = predecessors.silent_for(holder.incarnation);
-                if is_first && expires_early(self.current_node_is_down(), as_predecessor, silent) {
+                let before_start = silence_before_start(last.as_ref(), first_written);
+                if is_first_attempt && expires_early(self.current_node_is_down(), as_predecessor, before_start) {
                     return self.acquire_lease(AssignedBecause::Silent).await;
                 }
             }
@@ -193,11 +195,30 @@ impl Driver {
                 return NextIteration::Sleep(READ_INTERVAL);
             }
         }
+
         if self.lease.silence.expired() {
             return self.acquire_lease(AssignedBecause::Silent).await;
         }
-        self.wait_log
-            .log_once(reason::HELD_BY_ANOTHER, &format!("lease held by {} ({})", holder.worker, holder.incarnation));
+        let detail = format!("lease held by {} ({})", holder.worker, holder.incarnation);
+        self.wait_log.log_once(reason::HELD_BY_ANOTHER, &detail);
         NextIteration::Sleep(READ_INTERVAL)
     }
+
+    /// Whether this worker can continue the update, and the holder offers it in its `last` heartbeat.
+    fn accepts_handover(&self, holder: &Holder, last: Option<&StoredEvent>) -> bool {
+        if self.lease.needs_another_worker(self.aggregate.state()) || self.handle.fleet.account().mismatch().is_some() {
+            return false;
+        }
+
+        let Some(heartbeat) = heartbeat_of(last) else { return false };
+        heartbeat.handed_over.iter().any(|offer| offer.update == self.update && offer.incarnation == holder.incarnation)
+    }
+}
+
+/// The time from the holder's `last` heartbeat to this process's first, by the event store's clock. `None` if either
+/// is unknown, or the holder's is the later one.
+fn silence_before_start(last: Option<&StoredEvent>, first_written: Option<jiff::Timestamp>) -> Option<Duration> {
+    let last = last?;
+    let first_written = first_written?;
+    Duration::try_from(first_written.duration_since(last.created)).ok()
 }

@@ -23,7 +23,9 @@ fn log_recorded(entry: &NewEntry) {
         (None, Some(added)) => (added.type_name(), added.node(), level_of_extension(added)),
         (None, None) => return,
     };
-    let (node, what) = (node.map(NodeName::as_str), extended_essence(entry.event(), entry.extension()));
+    let node = node.map(NodeName::as_str);
+    let what = extended_essence(entry.event(), entry.extension());
+
     match level {
         Level::ERROR => tracing::error!(fact, node, what, "recorded"),
         Level::WARN => tracing::warn!(fact, node, what, "recorded"),
@@ -56,7 +58,8 @@ fn level_of_extension(added: &Extension) -> Level {
         Extension::GroupResumed(e) => e.outcome != Outcome::Succeeded,
         Extension::GroupSuspensionLifted(_) | Extension::GroupLeftSuspended(_) => true,
         Extension::HealthChanged(changed) => !changed.healthy,
-        _ => matches!(added, Extension::HookSkipped(_) | Extension::RestartNotSeen(_)),
+        Extension::HookSkipped(_) | Extension::RestartNotSeen(_) => true,
+        _ => false,
     };
     if is_warning { Level::WARN } else { Level::INFO }
 }
@@ -75,14 +78,18 @@ pub(super) struct WaitLog {
 impl WaitLog {
     /// Logs the update's current wait once per code. A wait for an operator is logged immediately.
     pub fn log_waiting(&mut self, state: &State, waiting: &Waiting, now: Moment) {
-        let since = self.waits.filter(|(code, _)| *code == waiting.code).map_or(now, |(_, since)| since);
+        let since = match self.waits {
+            Some((code, since)) if code == waiting.code => since,
+            Some(_) | None => now,
+        };
         self.waits = Some((waiting.code, since));
-        if !(state.needs_a_person() || state.held()) {
-            if now.since(since) >= LOG_WAIT_AFTER {
-                self.log_once(waiting.code, &waiting.detail);
+
+        if state.needs_a_person() || state.held() {
+            if !self.operator_logged && self.is_new_code(waiting.code) {
+                tracing::warn!(code = waiting.code, detail = waiting.detail, "waiting for an operator");
             }
-        } else if !self.operator_logged && self.is_new_code(waiting.code) {
-            tracing::warn!(code = waiting.code, detail = waiting.detail, "waiting for an operator");
+        } else if now.since(since) >= LOG_WAIT_AFTER {
+            self.log_once(waiting.code, &waiting.detail);
         }
     }
 
@@ -100,11 +107,15 @@ impl WaitLog {
 
     /// Logs newly recorded events, and resets the state so that the next wait is logged again.
     pub fn log_recorded_events(&mut self, facts: &[NewEntry]) {
-        facts.iter().for_each(log_recorded);
-        (self.last_logged, self.waits) = (None, None);
+        for fact in facts {
+            log_recorded(fact);
+        }
+
+        self.last_logged = None;
+        self.waits = None;
         self.operator_logged = facts
             .iter()
             .filter_map(NewEntry::event)
-            .any(|f| matches!(f, Event::UpdateParked(_) | Event::ApprovalAwaited(_)));
+            .any(|event| matches!(event, Event::UpdateParked(_) | Event::ApprovalAwaited(_)));
     }
 }

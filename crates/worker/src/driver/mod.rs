@@ -71,7 +71,7 @@ pub(super) struct Driver {
     groups: groups::GroupPollers,
     group_recoveries: group_recovery::GroupRecoveries,
     probes: probing::Probes,
-    superseding: superseding::SupersedingRequest,
+    superseding: Option<superseding::SupersedingRequest>,
 }
 
 /// What the loop does after an iteration.
@@ -118,7 +118,7 @@ impl Driver {
             groups: Default::default(),
             group_recoveries: Default::default(),
             probes: Default::default(),
-            superseding: Default::default(),
+            superseding: None,
         }
     }
 
@@ -131,17 +131,18 @@ impl Driver {
         let _sampler = self.sleep_watch.spawn_sampler(self.worker.clock.clone());
         loop {
             self.drain_observations();
-            let after = self.run_iteration().await;
-            match after {
+            match self.run_iteration().await {
                 // Release the cluster of a finished update even when stopping, because no other worker may be running.
                 NextIteration::Again if self.aggregate.state().end.is_some() => continue,
                 NextIteration::Again => {}
                 NextIteration::Exit => return Ok(()),
                 NextIteration::Sleep(delay) => self.sleep(delay).await,
             }
+
             if let Some(ClockJump::Sleep(_)) = self.reset_after_clock_jump().await {
                 continue;
             }
+
             let failure = self.failure();
             let is_stopping = *self.stop.borrow() == Stop::AtSafePoint || failure.is_some();
             if is_stopping && self.may_stop() {
@@ -149,7 +150,10 @@ impl Driver {
                     tracing::info!("handed over at a safe point: no node is out of service");
                     self.shared.slots.offer(self.update, self.worker.writer.incarnation, true);
                 }
-                return failure.map_or(Ok(()), Err);
+                return match failure {
+                    Some(error) => Err(error),
+                    None => Ok(()),
+                };
             }
         }
     }
@@ -162,7 +166,10 @@ impl Driver {
     /// The error that ends a worker for this one update. A standing worker has others, and keeps retrying.
     fn failure(&self) -> Option<WorkerError> {
         let cause = self.store_health.lasting_refusal(self.now())?;
-        matches!(self.shared.scope, Scope::Update { .. }).then(|| WorkerError::Store(cause.to_owned()))
+        if !matches!(self.shared.scope, Scope::Update { .. }) {
+            return None;
+        }
+        Some(WorkerError::Store(cause.to_owned()))
     }
 
     /// Waits for an observation, a wake-up or a stop request, for at most `delay`.
@@ -187,21 +194,20 @@ impl Driver {
 
     fn absorb(&mut self, result: PollResult) {
         if let PollResult::Workloads(kind, read) = result {
-            return self.signals.workloads.observe(&self.aggregate, kind, read);
+            self.signals.workloads.observe(&self.aggregate, kind, read);
+            return;
         }
-        let at = result.observed_at();
+
+        let observed_at = result.observed_at();
         self.observations.absorb(result, &self.aggregate, &*self.handle.fleet);
-        if let Some(at) = at {
-            let Observations { watch, instances, .. } = &self.observations;
+
+        let Observations { watch, instances, .. } = &self.observations;
+        if let Some(at) = observed_at {
             self.signals.outages.observe(&self.aggregate, watch, instances, at);
         }
-        let current_instance = self
-            .aggregate
-            .state()
-            .in_hand
-            .as_ref()
-            .and_then(|current| self.observations.instances.get(&current.instance));
-        if let Some(seen) = current_instance {
+        if let Some(current) = &self.aggregate.state().in_hand
+            && let Some(seen) = instances.get(&current.instance)
+        {
             self.signals.recovery_start.note_return(self.aggregate.state(), seen);
         }
     }
@@ -212,59 +218,33 @@ impl Driver {
         if let Some(after) = self.read_new_events().await {
             return after;
         }
-        match &self.aggregate.state().holder {
-            None => return self.acquire_new_lease().await,
-            Some(holder) if holder.incarnation != self.worker.writer.incarnation => {
-                self.observations.forget();
-                self.signals.outages = Default::default();
-                self.run_probe(None);
-                self.permit_suspensions(None);
-                if self.aggregate.state().end.is_some() {
-                    return self.finish().await;
-                }
-                return self.watch_holder().await;
-            }
-            Some(_) => {}
+
+        if self.aggregate.state().holder.is_none() {
+            return self.acquire_new_lease().await;
         }
-        if self.aggregate.state().plan.is_none() && self.aggregate.state().end.is_none() {
-            // Do not survey before the scheduled start, because the results would be stale by then.
-            if self.time_until_start().is_none() {
-                self.load_groups_to_adopt().await;
-                self.load_known_restarts().await;
-                load_data_losses(&mut self.signals.setup.spec, &self.cluster, &*self.worker.log).await;
-                let (request, spec) = (self.aggregate.state().request.as_ref(), self.aggregate.spec());
-                let survey_request = request.map(|request| (request, spec, &*self.worker.log));
-                let other_clusters = neighbours(&self.worker.clusters, &self.cluster);
-                self.observations
-                    .survey_unplanned(
-                        &self.handle,
-                        &other_clusters,
-                        &self.worker.clock,
-                        survey_request,
-                        &self.signals.setup.spec,
-                    )
-                    .await;
-            }
-        } else if !self.observations.is_observing()
-            && let Some(plan) = &self.aggregate.state().plan
-        {
-            let nodes = plan.members.iter().map(|m| (m.node.clone(), m.address.clone())).collect();
-            let instances = plan.members.iter().map(|m| m.instance.clone()).collect();
-            self.observations.start_observers(nodes, instances, &self.worker.clock, &self.handle);
+        if !self.holds_lease() {
+            return self.stand_by().await;
         }
+
         if self.aggregate.state().plan.is_some() {
+            self.observe_planned_members();
             self.load_known_restarts().await;
+        } else if self.aggregate.state().end.is_none() && self.time_until_start().is_none() {
+            // A survey from before the scheduled start would be stale by then.
+            self.survey_before_planning().await;
         }
         self.load_superseding_request().await;
         // A failing read can outlast the time between two steps of the clock, so a step must not repeat it.
         if let Some(ClockJump::Sleep(_)) = self.reset_after_clock_jump().await {
             return NextIteration::Again;
         }
+
         let decision = self.decide().await;
         // The decision may rest on observations from before a sleep, which still look recent.
         if self.reset_after_clock_jump().await.is_some() {
             return NextIteration::Again;
         }
+
         match decision {
             Decision::Record(entries) => self.record_entries(entries).await,
             decision @ (Decision::Call(_) | Decision::Execute(_)) => self.audit_and_execute(decision).await,
@@ -274,11 +254,52 @@ impl Driver {
         }
     }
 
+    /// Stops observing the cluster, because another worker holds the lease, and monitors that worker instead.
+    async fn stand_by(&mut self) -> NextIteration {
+        self.observations.forget();
+        self.signals.outages = Default::default();
+        self.run_probe(None);
+        self.permit_suspensions(None);
+
+        if self.aggregate.state().end.is_some() {
+            return self.finish().await;
+        }
+        self.watch_holder().await
+    }
+
+    /// Starts to poll the plan's nodes and instances, unless an observer is already running.
+    fn observe_planned_members(&mut self) {
+        if self.observations.is_observing() {
+            return;
+        }
+        let Some(plan) = &self.aggregate.state().plan else { return };
+
+        let nodes = plan.members.iter().map(|member| (member.node.clone(), member.address.clone())).collect();
+        let instances = plan.members.iter().map(|member| member.instance.clone()).collect();
+        self.observations.start_observers(nodes, instances, &self.worker.clock, &self.handle);
+    }
+
+    /// Reads what planning needs from earlier updates, and surveys the cluster.
+    async fn survey_before_planning(&mut self) {
+        self.load_groups_to_adopt().await;
+        self.load_known_restarts().await;
+        load_data_losses(&mut self.signals.setup.spec, &self.cluster, &*self.worker.log).await;
+
+        let request = self.aggregate.state().request.as_ref();
+        let survey_request = request.map(|request| (request, self.aggregate.spec(), &*self.worker.log));
+        let other_clusters = neighbours(&self.worker.clusters, &self.cluster);
+        let spec = &self.signals.setup.spec;
+        self.observations
+            .survey_unplanned(&self.handle, &other_clusters, &self.worker.clock, survey_request, spec)
+            .await;
+    }
+
     /// Gets the aggregate's next decision, running the queries that it requests first.
     async fn decide(&mut self) -> Decision {
         self.collect_commands().await;
         self.collect_health().await;
         self.signals.freeze = None;
+
         let mut queries = 0;
         loop {
             // A query can take seconds, and decisions that bring a node back need fresh observations.
@@ -289,6 +310,7 @@ impl Driver {
             self.collect_groups();
             self.collect_recovery_suspensions();
             self.collect_writes();
+
             let directive = self.aggregate.decide(&self.inputs(), self.now());
             match directive.decision {
                 Decision::Observe(query) if queries < MAX_QUERIES => self.query(query).await,
@@ -315,12 +337,13 @@ impl Driver {
 
     /// Since when this worker's heartbeats have been failing or late, or this update's calls have been refused.
     fn writes_fail_since(&self) -> Option<Moment> {
-        let heartbeats = self.shared.beats.borrow().failing_since;
-        heartbeats.into_iter().chain(self.store_health.refused_since(self.now())).min()
+        let heartbeats_fail_since = self.shared.beats.borrow().failing_since;
+        let refused_since = self.store_health.refused_since(self.now());
+        [heartbeats_fail_since, refused_since].into_iter().flatten().min()
     }
 
     fn observed(&self) -> Observed<'_> {
-        let ticket = self.signals.recovery_start.for_current_node(self.aggregate.state());
+        let recovery_start = self.signals.recovery_start.for_current_node(self.aggregate.state());
         Observed {
             me: self.worker.writer.incarnation,
             update: self.update,
@@ -328,7 +351,7 @@ impl Driver {
             instances: &self.observations.instances,
             fleet_trouble: self.observations.fleet_trouble.as_ref(),
             intent: self.intent.own(),
-            ticket_called: ticket.and_then(|t| t.called),
+            ticket_called: recovery_start.and_then(|start| start.called),
             ticket_type: self.superseding_type(),
             store: &self.store_health.seen,
             appends_fail_since: self.writes_fail_since().map(|since| since.max(self.store_health.served_at)),
@@ -336,7 +359,7 @@ impl Driver {
             policy: &self.handle.policy,
             own_instance: self.observations.own_instance.as_ref(),
             took_over_at: self.lease.took_over_at(),
-            ticket_spent: ticket.is_some_and(|t| t.spent),
+            ticket_spent: recovery_start.is_some_and(|start| start.spent),
             ticket_in_vain: false,
             wall: self.worker.clock.wall(),
         }
@@ -345,15 +368,24 @@ impl Driver {
     fn wait(&mut self, waiting: &Waiting) -> NextIteration {
         let now = self.now();
         self.wait_log.log_waiting(self.aggregate.state(), waiting, now);
-        NextIteration::Sleep(self.time_until_start().map_or(READ_INTERVAL, |left| left.min(SCHEDULED_READ_INTERVAL)))
+
+        match self.time_until_start() {
+            Some(time_left) => NextIteration::Sleep(time_left.min(SCHEDULED_READ_INTERVAL)),
+            None => NextIteration::Sleep(READ_INTERVAL),
+        }
     }
 
     /// The time until the request's `not_before`, if that is in the future and the update has no plan yet.
     fn time_until_start(&self) -> Option<Duration> {
-        let at =
-            self.aggregate.state().request.as_ref()?.not_before.filter(|_| self.aggregate.state().plan.is_none())?;
+        let state = self.aggregate.state();
+        if state.plan.is_some() {
+            return None;
+        }
+
+        let request = state.request.as_ref()?;
+        let not_before = request.not_before?;
         let wall = self.worker.clock.wall();
-        (at > wall).then(|| at.duration_since(wall).unsigned_abs())
+        (not_before > wall).then(|| not_before.duration_since(wall).unsigned_abs())
     }
 
     fn current_node_is_down(&self) -> bool {

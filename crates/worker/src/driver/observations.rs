@@ -1,6 +1,5 @@
 //! Accumulates a driver's observations of the cluster's nodes and EC2 instances.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use crate::aggregate::{ResolvedSpec, Update};
 use crate::auto_scaling::survey_groups;
 use crate::concurrent::read_each;
 use crate::domain::auto_scaling::{GroupInspection, GroupSurvey};
-use crate::domain::cluster::NodeState;
+use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::{Instance, InstanceState};
@@ -73,7 +72,10 @@ impl Observations {
         let details = self.watch.survey_details().clone();
         self.watch = ClusterWatch::new(nodes.keys().cloned());
         self.watch.set_survey_details(details);
-        self.disk_before.iter().for_each(|(node, disk)| self.watch.set_disk_before(node, Some(disk.clone())));
+        if let Some((node, disk)) = &self.disk_before {
+            self.watch.set_disk_before(node, Some(disk.clone()));
+        }
+
         self.observer = Some(Observer::new(nodes, instances, handle, clock));
     }
 
@@ -90,7 +92,9 @@ impl Observations {
         self.described_at = None;
         self.fleet_trouble = None;
         self.credentials_rejected_since = None;
-        (self.survey, self.unanswered_since, self.running_survey) = Default::default();
+        self.survey = None;
+        self.unanswered_since = None;
+        self.running_survey = JoinSet::new();
     }
 
     /// Notes a step of the wall clock, and polls EC2 again. The nodes are polled often enough anyway.
@@ -101,9 +105,14 @@ impl Observations {
 
     /// Whether a node or EC2 counts as responding only because of a request from before that step.
     pub fn has_outdated_polls(&self) -> bool {
-        let responding = self.watch.nodes().filter(|(_, track)| track.silent_since.is_none());
-        let views = responding.filter_map(|(_, track)| Some(track.last_view.as_ref()?.0));
-        views.chain(self.described_at).any(|at| Some(at) <= self.stepped_at)
+        let mut responding = self.watch.nodes().filter(|(_, track)| track.silent_since.is_none());
+        let has_outdated_view =
+            responding.any(|(_, track)| track.last_view.as_ref().is_some_and(|(at, _)| self.precedes_clock_step(*at)));
+        has_outdated_view || self.described_at.is_some_and(|at| self.precedes_clock_step(at))
+    }
+
+    fn precedes_clock_step(&self, at: Moment) -> bool {
+        self.stepped_at.is_some_and(|stepped_at| at <= stepped_at)
     }
 
     /// The time of a response. If its request preceded a step of the wall clock, it may have been written before a sleep.
@@ -140,7 +149,6 @@ impl Observations {
 
     /// Applies one observation.
     pub fn absorb(&mut self, result: PollResult, update: &Update, fleet: &dyn Fleet) {
-        let state = update.state();
         match result {
             PollResult::Node { node, sent, at, answer } => {
                 let at = if matches!(answer, Answer::View { .. }) { self.response_time(sent, at) } else { at };
@@ -153,34 +161,12 @@ impl Observations {
             PollResult::Workloads(..) => {}
             PollResult::Disk(node, process, disk) => self.watch.absorb_disk(&node, process, disk),
             PollResult::Age(node, process, at, ran_for) => {
-                let is_restarted = update.current_node().is_some_and(|c| *c.node == node && c.is_restart_expected);
-                let is_ours = is_restarted && state.in_hand.as_ref().is_some_and(|c| c.process_before != Some(process))
-                    || update.started_processes().contains(&process)
-                    || self.earlier_processes.as_ref().is_some_and(|earlier| earlier.contains(&process));
+                let is_ours = self.is_started_by_an_update(&node, process, update);
                 self.watch.absorb_age(&node, process, at, ran_for, is_ours);
             }
-            PollResult::Instances { sent, at, found: Ok(found) } => {
+            PollResult::Instances { sent, at, found: Ok(described) } => {
                 let at = self.response_time(sent, at);
-                if Some(at) <= self.stepped_at {
-                    self.poll_instances_now();
-                }
-                self.described_at = Some(at);
-                self.credentials_rejected_since = None;
-                self.note_omissions(at, &found, update);
-                // An instance that EC2 has only begun to omit may still exist, so it counts as unobserved.
-                let needed = state.plan.iter().flat_map(|plan| plan.members.iter().map(move |member| (plan, member)));
-                let needed = needed.filter(|(plan, member)| {
-                    update.current_node().is_some_and(|current| *current.node == member.node)
-                        || !plan.has_unresponsive_replica(member, &self.watch, at) && !self.is_forgotten(member)
-                });
-                let planned = needed.map(|(_, member)| &member.instance).filter(|id| id.is_known());
-                // EC2 stops listing a terminated instance within an hour.
-                let gone = |id: &&InstanceId| self.instances.get(*id).is_some_and(InstanceSeen::is_gone);
-                let missing = planned.filter(|id| !found.iter().any(|i| i.id == **id) && !gone(id));
-                let missing: Vec<&str> = missing.map(|id| id.as_str()).collect();
-                let error = (!missing.is_empty()).then(|| format!("EC2 did not return {}", missing.join(", ")));
-                self.set_describe_error(at, error);
-                found.into_iter().for_each(|instance| self.absorb_instance(at, instance, fleet));
+                self.absorb_described(at, described, update, fleet);
             }
             PollResult::Instances { at, found: Err((class, why)), .. } => {
                 self.described_at = None;
@@ -192,14 +178,71 @@ impl Observations {
         }
     }
 
+    /// Whether this update or an earlier one started a node's process.
+    fn is_started_by_an_update(&self, node: &NodeName, process: ProcessId, update: &Update) -> bool {
+        let is_restart_expected =
+            update.current_node().is_some_and(|current| current.node == node && current.is_restart_expected);
+        let is_new_process =
+            update.state().in_hand.as_ref().is_some_and(|current| current.process_before != Some(process));
+        if is_restart_expected && is_new_process {
+            return true;
+        }
+
+        update.started_processes().contains(&process)
+            || self.earlier_processes.as_ref().is_some_and(|earlier| earlier.contains(&process))
+    }
+
+    /// Applies a successful response from EC2.
+    fn absorb_described(&mut self, at: Moment, described: Vec<Instance>, update: &Update, fleet: &dyn Fleet) {
+        if self.precedes_clock_step(at) {
+            self.poll_instances_now();
+        }
+        self.described_at = Some(at);
+        self.credentials_rejected_since = None;
+
+        self.note_omissions(at, &described, update);
+        let unobserved = self.unobserved_instances(at, &described, update);
+        let error = (!unobserved.is_empty()).then(|| format!("EC2 did not return {}", unobserved.join(", ")));
+        self.set_describe_error(at, error);
+
+        for instance in described {
+            self.absorb_instance(at, instance, fleet);
+        }
+    }
+
+    /// The ids of the instances that the update needs, and that a response lacks.
+    fn unobserved_instances<'a>(&self, at: Moment, described: &[Instance], update: &'a Update) -> Vec<&'a str> {
+        let Some(plan) = &update.state().plan else { return Vec::new() };
+
+        let mut unobserved = Vec::new();
+        for member in &plan.members {
+            // An instance that EC2 has only begun to omit may still exist, so it counts as unobserved.
+            let is_current = update.current_node().is_some_and(|current| *current.node == member.node);
+            if !is_current && (plan.has_unresponsive_replica(member, &self.watch, at) || self.is_forgotten(member)) {
+                continue;
+            }
+
+            let id = &member.instance;
+            let is_described = described.iter().any(|instance| instance.id == *id);
+            // EC2 stops listing a terminated instance within an hour.
+            let is_gone = self.instances.get(id).is_some_and(InstanceSeen::is_gone);
+            if id.is_known() && !is_described && !is_gone {
+                unobserved.push(id.as_str());
+            }
+        }
+        unobserved
+    }
+
     /// Notes which planned instances a response lacks, and drops the outdated description of one that EC2 has forgotten.
-    fn note_omissions(&mut self, at: Moment, found: &[Instance], update: &Update) {
-        let members = update.state().plan.as_ref().map_or(&[][..], |plan| &plan.members);
+    fn note_omissions(&mut self, at: Moment, described: &[Instance], update: &Update) {
+        let Some(plan) = &update.state().plan else { return };
+
         // A worker in another region finds no instance, and a failed call is repeated for the current node alone.
-        let current = update.current_node().map(|current| current.instance);
-        let is_conclusive = found.iter().any(|instance| Some(&instance.id) != current);
-        for member in members.iter().filter(|member| member.instance.is_known()) {
-            let is_included = found.iter().any(|instance| instance.id == member.instance);
+        let current_instance = update.current_node().map(|current| current.instance);
+        let is_conclusive = described.iter().any(|instance| Some(&instance.id) != current_instance);
+
+        for member in plan.members.iter().filter(|member| member.instance.is_known()) {
+            let is_included = described.iter().any(|instance| instance.id == member.instance);
             if is_included || is_conclusive {
                 self.watch.absorb_description(&member.node, at, is_included);
             }
@@ -220,29 +263,34 @@ impl Observations {
 
     fn absorb_instance(&mut self, at: Moment, instance: Instance, fleet: &dyn Fleet) {
         let id = instance.id.clone();
-        let known = self.instances.get(&id).is_some_and(|seen| seen.instance.addresses().eq(instance.addresses()));
-        if !known && is_own_instance(fleet, &instance) == Some(true) {
+        let has_same_addresses =
+            self.instances.get(&id).is_some_and(|seen| seen.instance.addresses().eq(instance.addresses()));
+        if !has_same_addresses && is_own_instance(fleet, &instance) == Some(true) {
             self.own_instance = Some(id.clone());
         }
-        match self.instances.entry(id) {
-            Entry::Occupied(seen) => {
-                let seen = seen.into_mut();
-                let same = seen.instance.state == instance.state;
-                seen.times = if same { seen.times.saturating_add(1) } else { 1 };
-                if !same {
-                    seen.state_since = at;
-                }
-                seen.pending_seen |= instance.state == InstanceState::Pending;
-                let same_fence = seen.instance.fence() == instance.fence();
-                seen.fence_times = if same_fence { seen.fence_times.saturating_add(1) } else { 1 };
-                if !same_fence {
-                    seen.fence_since = at;
-                }
-                seen.at = at;
-                seen.instance = instance;
-            }
-            Entry::Vacant(new) => _ = new.insert(InstanceSeen::first(instance, at)),
+
+        let Some(seen) = self.instances.get_mut(&id) else {
+            self.instances.insert(id, InstanceSeen::first(instance, at));
+            return;
+        };
+
+        if seen.instance.state == instance.state {
+            seen.times = seen.times.saturating_add(1);
+        } else {
+            seen.times = 1;
+            seen.state_since = at;
         }
+        seen.pending_seen |= instance.state == InstanceState::Pending;
+
+        if seen.instance.fence() == instance.fence() {
+            seen.fence_times = seen.fence_times.saturating_add(1);
+        } else {
+            seen.fence_times = 1;
+            seen.fence_since = at;
+        }
+
+        seen.at = at;
+        seen.instance = instance;
     }
 
     /// Resets the confirmation counts before a call, because earlier EC2 responses prove nothing about its outcome.
@@ -274,11 +322,13 @@ impl Observations {
         let state = update.state();
         update.mark_current_node(&mut self.watch);
         let Some(observer) = &self.observer else { return };
+
         // If EC2 cannot describe all instances together, describe the current node's instance alone, but only while
         // that node is out of service. Any other work waits until EC2 describes all instances.
         let under_way = update.current_node().filter(|current| current.activity.is_under_way());
         observer.set_current_instance(under_way.map(|current| current.instance));
-        observer.set_cadence(match state.in_hand.as_ref().map(|h| h.step) {
+
+        let cadence = match state.in_hand.as_ref().map(|current| current.step) {
             // The update is waiting for an operator.
             None if state.stands_still() || state.parked.is_some() => Cadence::IDLE,
             // A recorded delay or a canary can last for hours, so poll EC2 less often.
@@ -288,16 +338,25 @@ impl Observations {
             Some(_) if state.stands_still() => Cadence::IDLE,
             Some(Step::LoweringPriority | Step::Resigning | Step::RestoringPriority) => Cadence::BUSY,
             None | Some(_) => Cadence::TAKING,
-        });
+        };
+        observer.set_cadence(cadence);
     }
 
     /// Directs the polls of the workloads at the leader. Without one, they continue at the previous leader.
     pub fn follow_leader(&self, needs_fresh_workloads: bool) {
-        let own = |(process, _)| self.watch.node(self.watch.node_of(process)?)?.last_own();
-        let leader = self.watch.samples().leader().and_then(own).filter(|own| own.state == NodeState::Leader);
-        if let Some((observer, leader)) = self.observer.as_ref().zip(leader) {
+        if let Some(observer) = &self.observer
+            && let Some(leader) = self.leader()
+        {
             observer.set_leader(leader, needs_fresh_workloads);
         }
+    }
+
+    /// The leader's own gossip entry, if it last reported itself as the leader.
+    fn leader(&self) -> Option<&MemberEntry> {
+        let (process, _) = self.watch.samples().leader()?;
+        let node = self.watch.node_of(process)?;
+        let track = self.watch.node(node)?;
+        track.last_own().filter(|entry| entry.state == NodeState::Leader)
     }
 
     /// The latest survey, if one has finished.
@@ -312,9 +371,9 @@ impl Observations {
 
     /// Stores the result of the background survey, if it has finished.
     pub fn collect_survey(&mut self, now: Moment) {
-        while let Some(found) = self.running_survey.try_join_next() {
-            let (found, groups) = found.unwrap_or_else(|died| std::panic::resume_unwind(died.into_panic()));
-            self.store_survey(found, groups, now);
+        while let Some(joined) = self.running_survey.try_join_next() {
+            let (survey, groups) = joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
+            self.store_survey(survey, groups, now);
         }
     }
 
@@ -323,51 +382,73 @@ impl Observations {
         self.unanswered_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    fn store_survey(&mut self, found: Survey, groups: GroupSurvey, now: Moment) {
-        let since = self.unanswered_since.unwrap_or(now);
-        let is_incomplete = found.is_worth_another() || groups.values().any(GroupInspection::is_worth_another);
-        self.unanswered_since = is_incomplete.then_some(since);
-        (self.survey, self.groups) = (Some((now, found)), groups);
+    fn store_survey(&mut self, survey: Survey, groups: GroupSurvey, now: Moment) {
+        let is_incomplete = survey.is_worth_another() || groups.values().any(GroupInspection::is_worth_another);
+        if is_incomplete {
+            self.unanswered_since.get_or_insert(now);
+        } else {
+            self.unanswered_since = None;
+        }
+
+        self.survey = Some((now, survey));
+        self.groups = groups;
     }
 
-    /// Surveys EC2 again in the background, for an update that already has a plan. A new survey starts if the last one
-    /// was taken before `outdated`. An incomplete survey is repeated for up to a minute.
+    /// Surveys EC2 again in the background if that is due, for an update that already has a plan.
     pub fn survey_again(
         &mut self,
         outdated: Moment,
-        (left_to_do, spec): (UpdateRequested, &ResolvedSpec),
+        left_to_do: UpdateRequested,
+        spec: &ResolvedSpec,
         plan: &UpdatePlanned,
         now: Moment,
         handle: &ClusterHandle,
     ) {
-        let should_retry = self.unanswered_since.is_some() && self.unanswered_for(now) <= SURVEY_TIMEOUT;
-        let due = |at: Moment| at < outdated || should_retry && now.since(at) >= SURVEY_INTERVAL;
-        if !self.running_survey.is_empty() || self.survey.as_ref().is_some_and(|(at, _)| !due(*at)) {
+        if !self.running_survey.is_empty() || !self.is_survey_due(outdated, now) {
             return;
         }
-        let member = |m: &PlannedMember| {
-            let is_absent = plan.has_unresponsive_replica(m, &self.watch, now);
-            let responds = self.watch.node(&m.node).is_some_and(|track| track.own(now).is_some());
-            let instance = match self.instances.get(&m.instance) {
-                // EC2 fails the queries about a terminated instance, and stops describing it.
-                Some(seen) if seen.is_gone() && (is_absent || responds) => Instance::not_of_ec2(),
-                None if self.is_forgotten(m) || is_absent => Instance::not_of_ec2(),
-                Some(seen) => seen.instance.clone(),
-                None if m.instance.is_known() => return None,
-                None => Instance::not_of_ec2(),
-            };
-            let address = m.address.clone();
-            Some((m.node.clone(), SurveyedMember { address, resolved: vec![], instance, is_own_machine: None }))
-        };
 
-        // Skip the survey until EC2 has described every instance. The update changes no node before then anyway.
-        if let Some(members) = plan.members.iter().map(member).collect() {
-            let (handle, spec) = (handle.clone(), spec.clone());
-            self.running_survey.spawn(async move {
-                let found = survey_planned(&handle, &left_to_do, spec.operation(), members).await;
-                let groups = survey_groups(&*handle.fleet, &spec, &found).await;
-                (found, groups)
-            });
+        let mut members = BTreeMap::new();
+        for member in &plan.members {
+            // Skip the survey until EC2 has described every instance. The update changes no node before then anyway.
+            let Some(instance) = self.instance_to_survey(member, plan, now) else { return };
+            let surveyed =
+                SurveyedMember { address: member.address.clone(), resolved: vec![], instance, is_own_machine: None };
+            members.insert(member.node.clone(), surveyed);
+        }
+
+        let handle = handle.clone();
+        let spec = spec.clone();
+        self.running_survey.spawn(async move {
+            let survey = survey_planned(&handle, &left_to_do, spec.operation(), members).await;
+            let groups = survey_groups(&*handle.fleet, &spec, &survey).await;
+            (survey, groups)
+        });
+    }
+
+    /// A new survey is due if the last one was taken before `outdated`. An incomplete one is repeated for up to a minute.
+    fn is_survey_due(&self, outdated: Moment, now: Moment) -> bool {
+        let Some((surveyed_at, _)) = self.dated_survey() else { return true };
+        if surveyed_at < outdated {
+            return true;
+        }
+
+        let should_retry = self.unanswered_since.is_some() && self.unanswered_for(now) <= SURVEY_TIMEOUT;
+        should_retry && now.since(surveyed_at) >= SURVEY_INTERVAL
+    }
+
+    /// The instance that a survey uses for a planned member. `None` if EC2 has yet to describe it.
+    fn instance_to_survey(&self, member: &PlannedMember, plan: &UpdatePlanned, now: Moment) -> Option<Instance> {
+        let is_absent = plan.has_unresponsive_replica(member, &self.watch, now);
+        let responds = self.watch.node(&member.node).is_some_and(|track| track.own(now).is_some());
+
+        match self.instances.get(&member.instance) {
+            // EC2 fails the queries about a terminated instance, and stops describing it.
+            Some(seen) if seen.is_gone() && (is_absent || responds) => Some(Instance::not_of_ec2()),
+            Some(seen) => Some(seen.instance.clone()),
+            None if self.is_forgotten(member) || is_absent => Some(Instance::not_of_ec2()),
+            None if member.instance.is_known() => None,
+            None => Some(Instance::not_of_ec2()),
         }
     }
 
@@ -380,43 +461,65 @@ impl Observations {
         request: Option<SurveyRequest<'_>>,
         spec: &ResolvedSpec,
     ) {
-        let is_fresh =
-            |(at, _): &(Moment, Survey)| self.unanswered_since.is_none() || clock.now().since(*at) < SURVEY_INTERVAL;
-        if self.survey.as_ref().is_some_and(is_fresh) {
-            return;
+        if let Some((surveyed_at, _)) = self.dated_survey() {
+            let is_complete = self.unanswered_since.is_none();
+            if is_complete || clock.now().since(surveyed_at) < SURVEY_INTERVAL {
+                return;
+            }
         }
-        let (mut found, (stale_entries, absences)) = survey_for(handle, neighbours, request).await;
-        let details = match request {
+
+        let (mut survey, (stale_entries, absences)) = survey_for(handle, neighbours, request).await;
+        let mut details = match request {
             Some((request, _, log)) => {
-                survey_details(handle, (request, spec.spec(), log), clock.wall(), &mut found).await
+                survey_details(handle, (request, spec.spec(), log), clock.wall(), &mut survey).await
             }
             None => None,
         };
-        let nodes: BTreeMap<NodeName, Address> =
-            found.members.iter().map(|(n, m)| (n.clone(), m.address.clone())).collect();
-        if !nodes.is_empty() && !self.watch.nodes().map(|(n, _)| n).eq(nodes.keys()) {
-            let instances = found.members.values().map(|m| m.instance.id.clone()).collect();
-            self.start_observers(nodes, instances, clock, handle);
-        }
+
+        self.observe_surveyed_members(&survey, clock, handle);
         if request.is_some_and(|(_, spec, _)| !spec.operation.leaves_the_node_serving()) {
-            let licenses = read_each(&found.members, |(_, member)| async move {
-                match member.instance.state {
-                    state if state.is_off() => Err(format!("the instance is {state}")),
-                    _ => has_license(&*handle.admin, &member.address).await,
-                }
-            });
-            for ((node, _), is_valid) in licenses.await {
-                self.watch.absorb_license(node, clock.now(), is_valid);
-            }
+            self.read_licenses(&survey, &**clock, handle).await;
         }
+
         // An incomplete survey is also assessed, and must not refuse a request for a node that is known to be absent.
-        let known = || Some(self.watch.survey_details().clone()).filter(|_| !found.members.is_empty());
-        if let Some(mut details) = details.or_else(known) {
-            (details.stale_entries, details.absences) = (stale_entries, absences);
+        if details.is_none() && !survey.members.is_empty() {
+            details = Some(self.watch.survey_details().clone());
+        }
+        if let Some(mut details) = details {
+            details.stale_entries = stale_entries;
+            details.absences = absences;
             self.watch.set_survey_details(details);
         }
-        let found = found.or_before(self.survey.take().map(|(_, before)| before));
-        let groups = survey_groups(&*handle.fleet, spec, &found).await;
-        self.store_survey(found, groups, clock.now());
+
+        let previous = self.survey.take().map(|(_, previous)| previous);
+        let survey = survey.or_before(previous);
+        let groups = survey_groups(&*handle.fleet, spec, &survey).await;
+        self.store_survey(survey, groups, clock.now());
+    }
+
+    /// Starts to poll a survey's members, unless it has none or the watch has the same nodes.
+    fn observe_surveyed_members(&mut self, survey: &Survey, clock: &Arc<dyn Clock>, handle: &ClusterHandle) {
+        let has_same_nodes = self.watch.nodes().map(|(node, _)| node).eq(survey.members.keys());
+        if survey.members.is_empty() || has_same_nodes {
+            return;
+        }
+
+        let nodes = survey.members.iter().map(|(node, member)| (node.clone(), member.address.clone())).collect();
+        let instances = survey.members.values().map(|member| member.instance.id.clone()).collect();
+        self.start_observers(nodes, instances, clock, handle);
+    }
+
+    async fn read_licenses(&mut self, survey: &Survey, clock: &dyn Clock, handle: &ClusterHandle) {
+        let licenses = read_each(&survey.members, |(_, member)| async move {
+            let state = member.instance.state;
+            if state.is_off() {
+                return Err(format!("the instance is {state}"));
+            }
+            has_license(&*handle.admin, &member.address).await
+        });
+
+        for ((node, _), is_valid) in licenses.await {
+            self.watch.absorb_license(node, clock.now(), is_valid);
+        }
     }
 }

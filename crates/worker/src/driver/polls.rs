@@ -10,7 +10,7 @@ use super::hooks_and_effects::RunningCommand;
 use crate::aggregate::{ActiveFreeze, CommandJob, CommandReport, Polls, Query, ScavengePoll};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::time::Moment;
-use crate::freeze::{Freeze, read_freeze};
+use crate::freeze::read_freeze;
 use crate::inspect::has_license;
 use crate::perform::query_node;
 use crate::update::lifecycle::left_to_do;
@@ -30,13 +30,7 @@ impl Driver {
     pub(super) async fn query(&mut self, query: Query) {
         let started = self.now();
         match query {
-            Query::Freeze => {
-                let wall = self.worker.clock.wall();
-                let active =
-                    |(revision, freeze): (_, Freeze)| ActiveFreeze::new(revision, freeze.told(&self.cluster, wall));
-                let read = read_freeze(&*self.worker.log, &self.cluster, wall).await;
-                self.signals.freeze = Some(read.map(|freeze| freeze.map(active)).map_err(|error| error.to_string()));
-            }
+            Query::Freeze => self.query_freeze().await,
             Query::Reservations => {
                 let listed = match timeout(EC2_CALL_TIMEOUT, self.handle.fleet.reserved(self.update)).await {
                     Ok(listed) => listed.map_err(|error| error.to_string()),
@@ -70,37 +64,58 @@ impl Driver {
         }
     }
 
+    async fn query_freeze(&mut self) {
+        let wall = self.worker.clock.wall();
+        let active = match read_freeze(&*self.worker.log, &self.cluster, wall).await {
+            Ok(Some((revision, freeze))) => Ok(Some(ActiveFreeze::new(revision, freeze.told(&self.cluster, wall)))),
+            Ok(None) => Ok(None),
+            Err(error) => Err(error.to_string()),
+        };
+        self.signals.freeze = Some(active);
+    }
+
     async fn poll_scavenge(&mut self, node: &Address, id: Option<&str>) {
-        let (started, admin) = (self.now(), &self.handle.admin);
+        let started = self.now();
+        let admin = &self.handle.admin;
         let running = match timeout(NODE_CALL_TIMEOUT, admin.scavenge(node)).await {
             Ok(running) => running.map_err(|error| error.to_string()),
             Err(_) => Err("the node did not respond".into()),
         };
-        let (mut result, mut last_result) = (None, None);
-        if let Some(ended) = id.filter(|id| running.as_ref().is_ok_and(|running| running.as_deref() != Some(id))) {
-            result = query_node(node, admin.scavenged(node, ended)).await.flatten();
+
+        let mut result = None;
+        let mut last_result = None;
+        if let Some(id) = id
+            && let Ok(running_id) = &running
+            && running_id.as_deref() != Some(id)
+        {
+            result = query_node(node, admin.scavenged(node, id)).await.flatten();
             if result.is_none() {
                 let last = query_node(node, admin.last_scavenge(node)).await.flatten();
-                last_result = last.and_then(|last| last.result_of(ended));
+                last_result = last.and_then(|last| last.result_of(id));
             }
         }
+
         let poll = ScavengePoll::after(self.signals.scavenge.as_ref(), (started, self.now()), running, result);
         self.signals.scavenge = Some(poll.with_last_result(last_result));
     }
 
     /// Starts and stops the background polls.
     pub(super) fn poll(&mut self, polls: &Polls) {
-        let (now, state) = (self.now(), self.aggregate.state());
-        if let (Some(outdated), Some(plan)) = (polls.survey_older_than, &state.plan)
+        let now = self.now();
+        let state = self.aggregate.state();
+        if let Some(outdated) = polls.survey_older_than
+            && let Some(plan) = &state.plan
             && let Some(request) = left_to_do(state)
         {
-            self.observations.survey_again(outdated, (request, &self.signals.setup.spec), plan, now, &self.handle);
+            self.observations.survey_again(outdated, request, &self.signals.setup.spec, plan, now, &self.handle);
         }
+
         self.observations.set_cadence(&self.aggregate);
         self.observations.follow_leader(polls.fresh_workloads);
         if polls.next_node_is_ready {
             self.signals.next_node_ready_at = Some(now);
         }
+
         if let Some(job) = &polls.health {
             self.poll_health(job, now);
         }
@@ -112,15 +127,19 @@ impl Driver {
     }
 
     fn poll_health(&mut self, job: &CommandJob, now: Moment) {
-        if self.health.running.is_none() && self.health.started.is_none_or(|at| now.since(at) >= HEALTH_HOOK_INTERVAL) {
-            let running = self.spawn_command(job).map(|running| (job.node.clone(), running));
-            self.health = HealthPoller { running, started: Some(now) };
+        let is_due = self.health.started.is_none_or(|at| now.since(at) >= HEALTH_HOOK_INTERVAL);
+        if !is_due || self.health.running.is_some() {
+            return;
         }
+
+        let running = self.spawn_command(job).map(|running| (job.node.clone(), running));
+        self.health = HealthPoller { running, started: Some(now) };
     }
 
     /// Reports the result of the `while_out` hook to the aggregate, if the hook has exited.
     pub(super) async fn collect_health(&mut self) {
         let Some((node, running)) = self.health.running.take_if(|(_, running)| running.has_exited()) else { return };
+
         let (at, report) = running.report().await.unwrap_or_else(|panic| {
             let mut report = CommandReport::default();
             report.failure = Some(panic);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::Driver;
-use crate::aggregate::{ProbeInterval, ProbeRate, ProbeStatus};
+use crate::aggregate::{ProbeInterval, ProbeRate, ProbeStatus, ProbeWatch};
 use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
 use crate::ports::EventLog;
@@ -32,19 +32,49 @@ struct RunningProbe {
     remote: ReportListener,
 }
 
+impl RunningProbe {
+    /// The measured interval that is not recorded yet. It is empty until a write has been acknowledged.
+    fn unrecorded_interval(&self, has_written: bool, wall: jiff::Timestamp) -> ProbeInterval {
+        let measures_from = match self.probe.measures_from() {
+            Some(from) if has_written => from.min(wall),
+            Some(_) | None => wall,
+        };
+        ProbeInterval::new(self.unrecorded_from.max(measures_from), wall)
+    }
+
+    fn status(&self, has_written: bool) -> ProbeStatus {
+        if !has_written {
+            return ProbeStatus::Starting { name: self.name.clone(), since: self.started, error: self.probe.trouble() };
+        }
+        match self.remote.silent() {
+            Some((name, duration)) => ProbeStatus::Unresponsive { name, duration },
+            None => ProbeStatus::Writing,
+        }
+    }
+}
+
 impl Driver {
     /// Drops the measurements that a `WritesProbed` event recorded. On `NodeSelected`, stops waiting for unresponsive
     /// remote probes.
     pub(super) fn note_recorded_writes(&mut self, recorded: &Recorded) {
         let Body::Event(event) = &recorded.body else { return };
-        if let Event::WritesProbed(_) = &**event {
-            self.probes.reports_counted_until = Some(recorded.at);
-            self.signals.probe.unrecorded = None;
-            if let Some((running, interval)) = self.probes.running.as_mut().zip(self.signals.probe.interval.take()) {
-                running.unrecorded_from = running.unrecorded_from.max(interval.measured_until);
+        match &**event {
+            Event::WritesProbed(_) => {
+                self.probes.reports_counted_until = Some(recorded.at);
+                self.signals.probe.unrecorded = None;
+                let interval = self.signals.probe.interval.take();
+                if let Some(running) = &mut self.probes.running
+                    && let Some(interval) = interval
+                {
+                    running.unrecorded_from = running.unrecorded_from.max(interval.measured_until);
+                }
             }
-        } else if let (Event::NodeSelected(_), Some(running)) = (&**event, &self.probes.running) {
-            running.remote.forget_unresponsive();
+            Event::NodeSelected(_) => {
+                if let Some(running) = &self.probes.running {
+                    running.remote.forget_unresponsive();
+                }
+            }
+            _ => {}
         }
     }
 
@@ -80,17 +110,21 @@ impl Driver {
     }
 
     fn start_probe(&mut self) {
-        let (worker, now, wall) = (&self.worker, self.now(), self.worker.clock.wall());
+        let worker = &self.worker;
+        let now = self.now();
+        let wall = worker.clock.wall();
+
         let cluster: Arc<dyn EventLog> =
             self.shared.commands.client(&self.cluster).unwrap_or_else(|| worker.log.clone());
         let name = format!("worker-{}", worker.writer.worker);
         let run_id = Uuid::new_v5(&worker.writer.incarnation.0, format!("{}\n{now}", self.update).as_bytes());
-        let since = self.probes.reports_counted_until.or(self.aggregate.state().accepted_at).unwrap_or(wall);
         let probe = Probe::start(cluster, worker.clock.clone(), &name, run_id);
         // With a limit, a late first write must count, because it may have waited for the cluster.
         if self.aggregate.spec().probe.is_some_and(|probe| probe.max_write_gap_seconds.is_none()) {
             probe.skip_first_wait();
         }
+
+        let since = self.probes.reports_counted_until.or(self.aggregate.state().accepted_at).unwrap_or(wall);
         let remote = ReportListener::open(worker.log.clone(), worker.clock.clone(), &self.cluster, since);
         self.probes.running = Some(RunningProbe { name, started: now, unrecorded_from: wall, probe, remote });
     }
@@ -102,36 +136,49 @@ impl Driver {
             self.signals.canary.observe_writes(writes, waiting_since);
             self.signals.canary.observe_leader(&self.observations.watch, self.worker.clock.now());
         }
-        let (Some(running), watch) = (&self.probes.running, &mut self.signals.probe) else { return };
+
+        let Some(running) = &self.probes.running else { return };
+        let had_written = running.probe.last_acknowledged().is_some();
+        let mut own_writes = running.probe.news();
+        let has_written = had_written || own_writes.acknowledged > 0;
+
+        // Until the first write is acknowledged, a wait counts as a connection error instead of a gap.
+        let watch = &mut self.signals.probe;
+        if has_written {
+            if let Some(unrecorded) = &mut watch.unrecorded {
+                unrecorded.writes.connection_error = None;
+            }
+        } else if !own_writes.is_empty() {
+            own_writes.longest_gap_seconds = 0.0;
+            own_writes.longest_gap_since = None;
+            own_writes.connection_error = Some(running.probe.trouble().unwrap_or_else(|| "no response".into()));
+        }
+
         let limit_seconds = self.aggregate.spec().probe.and_then(|probe| probe.max_write_gap_seconds);
-        let (had_written, mut own) = (running.probe.last_acknowledged().is_some(), running.probe.news());
-        let has_written = had_written || own.acknowledged > 0;
-        if !has_written && !own.is_empty() {
-            (own.longest_gap_seconds, own.longest_gap_since) = (0.0, None);
-            own.connection_error = Some(running.probe.trouble().unwrap_or_else(|| "no response".into()));
+        add_unrecorded(watch, running.name.clone(), &own_writes, limit_seconds);
+        for (name, writes) in running.remote.take_measurements() {
+            add_unrecorded(watch, name, &writes, limit_seconds);
         }
-        if let Some(unrecorded) = watch.unrecorded.as_mut().filter(|_| has_written) {
-            unrecorded.writes.connection_error = None;
-        }
-        let measurements = std::iter::once((running.name.clone(), own)).chain(running.remote.take_measurements());
-        for (by, writes) in measurements.filter(|(_, writes)| !writes.is_empty()) {
-            let nothing = || WritesProbed { by: by.clone(), writes: ProbedWrites::default(), limit_seconds };
-            let unrecorded = watch.unrecorded.get_or_insert_with(nothing);
-            if unrecorded.writes.add(&writes) {
-                unrecorded.by = by;
-            }
-        }
+
         self.signals.canary.report_delay = running.remote.delay();
-        let wall = self.worker.clock.wall();
-        let measures_from = running.probe.measures_from().filter(|_| has_written).map_or(wall, |from| from.min(wall));
-        watch.interval = Some(ProbeInterval::new(running.unrecorded_from.max(measures_from), wall));
-        watch.status = match running.remote.silent() {
-            _ if !has_written => {
-                let (name, error) = (running.name.clone(), running.probe.trouble());
-                ProbeStatus::Starting { name, since: running.started, error }
-            }
-            Some((name, duration)) => ProbeStatus::Unresponsive { name, duration },
-            None => ProbeStatus::Writing,
-        };
+        watch.interval = Some(running.unrecorded_interval(has_written, self.worker.clock.wall()));
+        watch.status = running.status(has_written);
+    }
+}
+
+/// Adds the measurements of the probe named `by` to those that are not recorded yet.
+fn add_unrecorded(watch: &mut ProbeWatch, by: String, writes: &ProbedWrites, limit_seconds: Option<f64>) {
+    if writes.is_empty() {
+        return;
+    }
+
+    let unrecorded = watch.unrecorded.get_or_insert_with(|| WritesProbed {
+        by: by.clone(),
+        writes: ProbedWrites::default(),
+        limit_seconds,
+    });
+    let has_longest_gap = unrecorded.writes.add(writes);
+    if has_longest_gap {
+        unrecorded.by = by;
     }
 }

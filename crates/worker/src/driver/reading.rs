@@ -7,7 +7,6 @@ use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::last_error::LastError;
 use crate::ports::ReadError;
-use crate::queue::Queue;
 use crate::store::{Page, read_page};
 
 /// The driver's progress in reading the stream.
@@ -48,54 +47,79 @@ impl Driver {
     /// cannot be appended to now.
     pub(super) async fn read_new_events(&mut self) -> Option<NextIteration> {
         let started = self.now();
-        if self.reading.at.is_none_or(|at| started.since(at) >= READ_INTERVAL) {
-            match self.read_pages(started).await {
-                Ok(()) => {
-                    self.store_health.note_success();
-                    self.reading.error.clear();
-                    let now = self.now();
-                    self.reading.note_at_end(now);
-                    if self.reading.conflicted_at.take() == Some(self.aggregate.state().last_revision()) {
-                        // The conflicting event is not readable: no quorum has acknowledged it yet, or the event store
-                        // was replaced.
-                        self.reading.append_from = now.after(READ_INTERVAL);
-                        return Some(NextIteration::Sleep(READ_INTERVAL));
-                    }
-                    if self.aggregate.state().last.is_none() && !self.reading.empty.is_running(now) {
-                        return Some(self.abandon_deleted_update("the update's stream is empty").await);
-                    }
-                    let is_released = |queue: &Queue| queue.is_released(&self.cluster, self.update);
-                    if self.aggregate.may_be_abandoned()
-                        && self.shared.queue.try_lock().is_ok_and(|queue| is_released(&queue))
-                    {
-                        tracing::warn!("the cluster was released externally; abandoning the update");
-                        return Some(NextIteration::Exit);
-                    }
-                }
-                Err(error @ ReadError::Unavailable { .. }) => {
-                    tracing::warn!(%error, "cannot read the update's stream");
-                    self.note_store_unavailable(started).await;
-                }
-                // The event store responded, so this is not an outage, and the permission may be restored.
-                Err(error @ ReadError::Denied { .. }) => {
-                    if self.reading.error.is_new(&error) {
-                        tracing::error!(%error, "cannot read the update's stream");
-                    }
-                    self.note_refused_read(error).await;
-                }
-                Err(error @ ReadError::Refused { .. }) if self.may_stop() => {
-                    return Some(self.abandon_deleted_update(&error.to_string()).await);
-                }
-                Err(error @ ReadError::Refused { .. }) => {
-                    if self.reading.error.is_new(&error) {
-                        tracing::error!(%error, "cannot read the update's stream; starting its node first");
-                    }
-                    self.note_refused_read(error).await;
-                }
+        let is_due = self.reading.at.is_none_or(|at| started.since(at) >= READ_INTERVAL);
+        if is_due {
+            let next = match self.read_pages(started).await {
+                Ok(()) => self.after_complete_read().await,
+                Err(error) => self.after_failed_read(error, started).await,
+            };
+            if next.is_some() {
+                return next;
             }
         }
+
         // Never start an update whose stream is empty.
-        self.aggregate.state().last.is_none().then_some(NextIteration::Sleep(READ_INTERVAL))
+        if self.aggregate.state().last.is_none() {
+            return Some(NextIteration::Sleep(READ_INTERVAL));
+        }
+        None
+    }
+
+    /// Notes that the stream was read to its end. Returns `Some` if the iteration must end here.
+    async fn after_complete_read(&mut self) -> Option<NextIteration> {
+        self.store_health.note_success();
+        self.reading.error.clear();
+        let now = self.now();
+        self.reading.note_at_end(now);
+
+        let conflicted_at = self.reading.conflicted_at.take();
+        if conflicted_at == Some(self.aggregate.state().last_revision()) {
+            // The conflicting event is not readable: no quorum has acknowledged it yet, or the event store was replaced.
+            self.reading.append_from = now.after(READ_INTERVAL);
+            return Some(NextIteration::Sleep(READ_INTERVAL));
+        }
+
+        if self.aggregate.state().last.is_none() && !self.reading.empty.is_running(now) {
+            return Some(self.abandon_deleted_update("the update's stream is empty").await);
+        }
+
+        if self.aggregate.may_be_abandoned() && self.is_known_to_be_released() {
+            tracing::warn!("the cluster was released externally; abandoning the update");
+            return Some(NextIteration::Exit);
+        }
+        None
+    }
+
+    /// Whether the queue shows that the cluster was released. It does not wait for a locked queue.
+    fn is_known_to_be_released(&self) -> bool {
+        self.shared.queue.try_lock().is_ok_and(|queue| queue.is_released(&self.cluster, self.update))
+    }
+
+    /// Notes the failure of a read that began at `started`. Returns `Some` if the iteration must end here.
+    async fn after_failed_read(&mut self, error: ReadError, started: Moment) -> Option<NextIteration> {
+        match error {
+            ReadError::Unavailable { .. } => {
+                tracing::warn!(%error, "cannot read the update's stream");
+                self.note_store_unavailable(started).await;
+            }
+            // The event store responded, so this is not an outage, and the permission may be restored.
+            ReadError::Denied { .. } => {
+                if self.reading.error.is_new(&error) {
+                    tracing::error!(%error, "cannot read the update's stream");
+                }
+                self.note_refused_read(error).await;
+            }
+            ReadError::Refused { .. } if self.may_stop() => {
+                return Some(self.abandon_deleted_update(&error.to_string()).await);
+            }
+            ReadError::Refused { .. } => {
+                if self.reading.error.is_new(&error) {
+                    tracing::error!(%error, "cannot read the update's stream; starting its node first");
+                }
+                self.note_refused_read(error).await;
+            }
+        }
+        None
     }
 
     async fn note_refused_read(&mut self, error: ReadError) {
@@ -125,11 +149,14 @@ impl Driver {
                 self.signals.setup = self.setup();
             }
             self.note_recorded_writes(recorded);
-            entry.extension.iter().for_each(|added| self.signals.outages.note_recorded(added, &self.aggregate));
+            if let Some(extension) = &entry.extension {
+                self.signals.outages.note_recorded(extension, &self.aggregate);
+            }
             if let Some(first_sent) = self.intent.folded(recorded, self.aggregate.state()) {
                 self.signals.attempts.appended(recorded.revision, first_sent);
             }
         }
+
         self.observations.set_disk_before(&self.aggregate);
         self.signals.prune(&self.aggregate);
         self.note_holder();

@@ -6,6 +6,7 @@ use super::{Driver, NextIteration};
 use crate::aggregate::{Entry, NewEntry};
 use crate::backoff::{APPEND_RETRY_DELAY, REFUSED_RETRY_DELAY};
 use crate::domain::ids::Revision;
+use crate::domain::time::Moment;
 use crate::ports::{AppendError, Expected};
 use crate::update::event::Event;
 use crate::update::limits::ACT_WINDOW;
@@ -21,10 +22,12 @@ impl Driver {
         for event in facts.iter_mut().filter_map(NewEntry::event_mut) {
             self.aggregate.state().add_region(event);
         }
+
         let sent = self.now();
         if sent < self.reading.append_from {
             return NextIteration::Sleep(self.reading.append_from.since(sent));
         }
+
         let facts: Vec<NewEntry> = facts.into_iter().map(NewEntry::within_limits).collect();
         let wall = self.worker.clock.wall();
         let last = self.aggregate.state().last;
@@ -37,30 +40,15 @@ impl Driver {
                 return self.retry_after_refusal(error.to_string()).await;
             }
         };
-        let ids: Vec<Uuid> = events.iter().map(|e| e.id).collect();
+
+        let ids: Vec<Uuid> = events.iter().map(|event| event.id).collect();
         let first_sent = self.intent.send(&ids, sent);
         self.signals.outages.note_sent(&facts);
+
         let expected = Expected::after(self.aggregate.state().last_revision());
         match self.worker.log.append(&self.update.stream(), expected, events).await {
             Ok(_) => {
-                self.store_health.note_append();
-                self.reading.note_at_end(self.now());
-                self.wait_log.log_recorded_events(&facts);
-                let first = last.map_or(Revision(0), |(r, _)| r.next());
-                let seen = self.now();
-                let appended = facts
-                    .into_iter()
-                    .zip(ids)
-                    .enumerate()
-                    .map(|(i, (fact, id))| Entry::appended(fact, Revision(first.0 + i as u64), id, wall, seen));
-                self.fold_entries(appended.collect());
-                // Measure from the first send. Even a slow event store acknowledges a retry immediately if it has
-                // already stored the earlier attempt.
-                if seen.since(first_sent) <= ACT_WINDOW {
-                    self.store_health.served_at = seen;
-                }
-                self.intent.acknowledged(first, seen);
-                self.signals.attempts.acknowledged(first);
+                self.fold_acknowledged(facts, ids, wall, first_sent);
                 NextIteration::Again
             }
             // A conflict is not a failure: read the new events and decide again.
@@ -84,6 +72,30 @@ impl Driver {
                 self.retry_after_refusal(error.to_string()).await
             }
         }
+    }
+
+    /// Folds the events of an acknowledged append, which directly follow the last folded one.
+    fn fold_acknowledged(&mut self, facts: Vec<NewEntry>, ids: Vec<Uuid>, wall: jiff::Timestamp, first_sent: Moment) {
+        self.store_health.note_append();
+        self.reading.note_at_end(self.now());
+        self.wait_log.log_recorded_events(&facts);
+
+        let first_revision = self.aggregate.state().last.map_or(Revision(0), |(last, _)| last.next());
+        let seen = self.now();
+        let appended = facts
+            .into_iter()
+            .zip(ids)
+            .enumerate()
+            .map(|(i, (fact, id))| Entry::appended(fact, Revision(first_revision.0 + i as u64), id, wall, seen));
+        self.fold_entries(appended.collect());
+
+        // Measure from the first send. Even a slow event store acknowledges a retry immediately if it has already
+        // stored the earlier attempt.
+        if seen.since(first_sent) <= ACT_WINDOW {
+            self.store_health.served_at = seen;
+        }
+        self.intent.acknowledged(first_revision, seen);
+        self.signals.attempts.acknowledged(first_revision);
     }
 
     async fn retry_after_refusal(&mut self, cause: String) -> NextIteration {

@@ -21,6 +21,7 @@ impl Driver {
                 self.shared.queue.lock().await.forget(&self.cluster);
             }
         }
+
         tracing::info!(verdict = crate::update::lifecycle::verdict_word(self.aggregate.state()), "update finished");
         NextIteration::Exit
     }
@@ -31,7 +32,9 @@ impl Driver {
         if self.aggregate.state().end.is_some() {
             return self.finish().await;
         }
+
         self.shared.queue.lock().await.put_aside(self.update, true);
+
         let node =
             self.aggregate.state().in_hand.as_ref().map(|current| format!("{} was {}", current.node, current.step));
         let remedy = format!(

@@ -54,9 +54,11 @@ impl StoreHealth {
     pub async fn note_unavailable(&mut self, since: Moment, log: &dyn EventLog, node_is_down: bool) {
         self.seen.away_since.get_or_insert(since);
         let probe = log.probe().await;
+
         // If no event store node responds, this worker may just be cut off. Assume that there is a leader, unless the
         // update's current node is down.
-        self.seen.leader_reported = Some(probe.leader_reported || probe.answered == 0 && !node_is_down);
+        let assumes_a_leader = probe.answered == 0 && !node_is_down;
+        self.seen.leader_reported = Some(probe.leader_reported || assumes_a_leader);
         self.seen.voters = probe.voters;
     }
 
@@ -78,7 +80,8 @@ impl StoreHealth {
 
     /// The cause of refusals that have lasted too long to come from a node that is starting.
     pub fn lasting_refusal(&self, now: Moment) -> Option<&str> {
-        let (since, refusals) = self.refused_since(now).zip(self.refusals.as_ref())?;
+        let since = self.refused_since(now)?;
+        let refusals = self.refusals.as_ref()?;
         (refusals.last.since(since) > TICKET_AFTER_APPENDS_FAIL).then_some(&refusals.cause)
     }
 }

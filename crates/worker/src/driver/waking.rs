@@ -13,9 +13,11 @@ impl Driver {
     /// Returns the jump since the last check, if there was one. Any decision made since then must be dropped.
     pub(super) async fn reset_after_clock_jump(&mut self) -> Option<ClockJump> {
         let jump = self.sleep_watch.check(&*self.worker.clock)?;
+
         self.intent.expire();
         self.signals.attempts.expire();
         self.reading.invalidate();
+
         match jump {
             ClockJump::Step(gain) => self.repeat_polls(gain).await,
             ClockJump::Sleep(slept) => self.forget_observations(slept),
@@ -32,6 +34,7 @@ impl Driver {
         self.signals.age_polls(gain);
         self.groups.repeat_polls();
         self.restart_probe_interval();
+
         // By then, a response that has not been replaced is too old for a stop.
         let deadline = Instant::now() + ANSWER_MAX_AGE + Duration::from_millis(1);
         while self.observations.has_outdated_polls()
