@@ -15,7 +15,7 @@ use crate::domain::time::Moment;
 use crate::foreground::{HolderHeartbeat, LISTEN_FOR, Signals};
 use crate::heartbeat::heartbeat_of;
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
-use crate::ports::{Clock, EventLog, Feed, StartFrom};
+use crate::ports::{Clock, EventLog, Feed, StartFrom, StoredEvent};
 use crate::update::state::Holder;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,7 +70,8 @@ impl Heartbeats {
     }
 
     fn is_standing(&self, heartbeat: Option<&WorkerHeartbeat>) -> bool {
-        heartbeat.zip(self.cluster.as_ref()).is_some_and(|(heartbeat, cluster)| heartbeat.clusters.contains(cluster))
+        let Some(cluster) = &self.cluster else { return false };
+        heartbeat.is_some_and(|heartbeat| heartbeat.clusters.contains(cluster))
     }
 
     /// The standing worker that was alive most recently, and when.
@@ -104,13 +105,8 @@ impl Heartbeats {
                         self.workers().none_is_known = true;
                     }
                     while let Some(item) = feed.recv().await {
-                        let Feed::Event(event) = item else { continue };
-                        let heartbeat = heartbeat_of(Some(&event));
-                        if let Some(heartbeat) = heartbeat.filter(|heartbeat| self.is_standing(Some(heartbeat))) {
-                            let mut workers = self.workers();
-                            let worker = workers.by_name.entry(heartbeat.worker.clone()).or_default();
-                            worker.alive_at = worker.alive_at.max(Some(self.since));
-                            worker.heartbeat.get_or_insert(heartbeat);
+                        if let Feed::Event(event) = item {
+                            self.note_discovered(&event);
                         }
                     }
                 }
@@ -120,18 +116,37 @@ impl Heartbeats {
         }
     }
 
+    /// Monitors the worker that wrote a heartbeat, if it is a standing worker of the cluster.
+    fn note_discovered(&self, event: &StoredEvent) {
+        let Some(heartbeat) = heartbeat_of(Some(event)) else { return };
+        if !self.is_standing(Some(&heartbeat)) {
+            return;
+        }
+
+        let mut workers = self.workers();
+        let worker = workers.by_name.entry(heartbeat.worker.clone()).or_default();
+        worker.alive_at = worker.alive_at.max(Some(self.since));
+        worker.heartbeat.get_or_insert(heartbeat);
+    }
+
     /// Whether the recent events are known to have no heartbeat of a standing worker.
     pub async fn finds_none_recently(&self, log: &dyn EventLog) -> bool {
-        let read = log.read_back(&[WORKER_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await;
-        read.inspect_err(|error| tracing::debug!(%error, "cannot search for earlier heartbeats"))
-            .is_ok_and(|(events, _)| !events.iter().any(|event| self.is_standing(heartbeat_of(Some(event)).as_ref())))
+        match log.read_back(&[WORKER_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await {
+            Ok((events, _)) => !events.iter().any(|event| self.is_standing(heartbeat_of(Some(event)).as_ref())),
+            Err(error) => {
+                tracing::debug!(%error, "cannot search for earlier heartbeats");
+                false
+            }
+        }
     }
 
     async fn poll(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
         loop {
             let names: Vec<WorkerName> = {
                 let Workers { by_name, holder, .. } = &mut *self.workers();
-                by_name.retain(|name, w| holder.as_ref() == Some(name) || self.is_standing(w.heartbeat.as_ref()));
+                by_name.retain(|name, worker| {
+                    holder.as_ref() == Some(name) || self.is_standing(worker.heartbeat.as_ref())
+                });
                 by_name.keys().cloned().collect()
             };
             futures::future::join_all(names.iter().map(|name| self.read(name, log, clock))).await;
@@ -143,9 +158,14 @@ impl Heartbeats {
         let asked = clock.now();
         let last = match log.read_last(&name.stream()).await {
             Ok(last) => last,
-            Err(error) => return tracing::debug!(%error, worker = %name, "cannot read the worker's heartbeat"),
+            Err(error) => {
+                tracing::debug!(%error, worker = %name, "cannot read the worker's heartbeat");
+                return;
+            }
         };
-        let (mut workers, revision) = (self.workers(), last.as_ref().map(|last| last.revision));
+        let revision = last.as_ref().map(|last| last.revision);
+
+        let mut workers = self.workers();
         let worker = workers.by_name.entry(name.clone()).or_default();
         match worker.read {
             // A former leader of the event store can return stale reads for a short time.
@@ -153,16 +173,21 @@ impl Heartbeats {
             Some((_, known)) if revision == known => {}
             Some((before, _)) => {
                 let is_timely = before.since(worker.changed_at) < LEASE;
-                (worker.alive_at, worker.changed_at) = (worker.alive_at.max(is_timely.then_some(before)), before);
+                if is_timely {
+                    worker.alive_at = worker.alive_at.max(Some(before));
+                }
+                worker.changed_at = before;
             }
             None => worker.changed_at = asked,
         }
-        (worker.read, worker.heartbeat) = (Some((asked, revision)), heartbeat_of(last.as_ref()));
+        worker.read = Some((asked, revision));
+        worker.heartbeat = heartbeat_of(last.as_ref());
     }
 
     /// Monitors this lease holder from now on.
     pub(super) async fn add_holder(&self, name: &WorkerName, log: &dyn EventLog, clock: &dyn Clock) {
-        if self.workers().holder.replace(name.clone()).as_ref() != Some(name) {
+        let previous = self.workers().holder.replace(name.clone());
+        if previous.as_ref() != Some(name) {
             self.workers().by_name.entry(name.clone()).or_default();
             self.read(name, log, clock).await;
         }
@@ -185,14 +210,21 @@ impl Heartbeats {
         signals.listening_since = self.listening_since();
         signals.standing_worker_at = self.standing_worker().map(|(at, _)| at);
         signals.knows_no_standing_worker = self.workers().none_is_known;
-        signals.holder = holder.and_then(|holder| {
-            let (workers, offer) = (self.workers(), HandedOver { update, incarnation: holder.incarnation });
-            let Monitored { read, heartbeat, alive_at, .. } = workers.by_name.get(&holder.worker)?;
-            read.map(|_| HolderHeartbeat {
-                is_standing: heartbeat.as_ref().is_some_and(|heartbeat| !heartbeat.clusters.is_empty()),
-                offers_the_lease: heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.handed_over.contains(&offer)),
-                alive_at: *alive_at,
-            })
-        });
+        signals.holder = holder.and_then(|holder| self.holder_heartbeat(update, holder));
+    }
+
+    /// What the lease holder's heartbeat shows. `None` until its stream has been read.
+    fn holder_heartbeat(&self, update: UpdateId, holder: &Holder) -> Option<HolderHeartbeat> {
+        let workers = self.workers();
+        let Some(Monitored { read: Some(_), heartbeat, alive_at, .. }) = workers.by_name.get(&holder.worker) else {
+            return None;
+        };
+
+        let offer = HandedOver { update, incarnation: holder.incarnation };
+        Some(HolderHeartbeat {
+            is_standing: heartbeat.as_ref().is_some_and(|heartbeat| !heartbeat.clusters.is_empty()),
+            offers_the_lease: heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.handed_over.contains(&offer)),
+            alive_at: *alive_at,
+        })
     }
 }

@@ -146,8 +146,10 @@ impl<'a> Session<'a> {
     ///
     /// If the future is dropped, the worker keeps running, and the next call continues with it.
     pub async fn run(&mut self, options: Options, interrupt: impl Fn() -> Option<&'static str>) -> Ending {
-        self.signals.restart(if self.runner.is_some() { options.goal } else { Goal::Watch }, self.clock.now());
-        (self.signals.stays, self.signals.deadline) = (options.stays, options.deadline);
+        let goal = if self.runner.is_some() { options.goal } else { Goal::Watch };
+        self.signals.restart(goal, self.clock.now());
+        self.signals.stays = options.stays;
+        self.signals.deadline = options.deadline;
         self.signals.asks_at_gates = self.asks_at_gates;
         self.run_to_exit(interrupt).await
     }
@@ -168,7 +170,8 @@ impl<'a> Session<'a> {
 
     /// The ending of a command that leaves its update to an operator without running it.
     pub async fn leave_to_operator(&mut self) -> Ending {
-        let (clock, since) = (self.clock, self.clock.now());
+        let clock = self.clock;
+        let since = clock.now();
         let Some(members) = &mut self.members else { return Ending::NeedsOperator };
         members.poll_until(|signals| signals.voters.decide_for_operator(since, clock.now()), &self.history, clock).await
     }
@@ -187,9 +190,12 @@ impl<'a> Session<'a> {
         loop {
             // Check the worker before the read, so that the state includes everything that the worker wrote.
             self.collect_worker();
-            if !std::mem::take(&mut skips_a_read) {
+            if skips_a_read {
+                skips_a_read = false;
+            } else {
                 self.read().await;
             }
+
             match self.sleep_watch.check(self.clock) {
                 Some(ClockJump::Sleep(_)) => {
                     self.signals.forget_observations();
@@ -203,12 +209,16 @@ impl<'a> Session<'a> {
                 }
                 None => {}
             }
+
             let now = self.clock.now();
-            self.signals.interrupt = self.signals.interrupt.or(interrupt().map(|cause| (now, cause)));
+            if let Some(cause) = interrupt() {
+                self.signals.interrupt.get_or_insert((now, cause));
+            }
             self.heartbeats.report(&mut self.signals, self.update, self.history.state().holder.as_ref());
             let superseded = self.superseded.as_ref().map(|(_, update)| update);
             let directive = decide(self.history.update(), superseded, &self.signals, now);
             self.publish(&directive);
+
             match directive.decision {
                 Decision::Exit(ending) => return ending,
                 Decision::StartWorker => self.start_worker(),
@@ -222,7 +232,10 @@ impl<'a> Session<'a> {
                         members.check(&mut self.signals, &self.history, self.clock).await;
                     }
                 }
-                Decision::DescribeInstances => self.signals.stopped_node = Some((now, self.has_stopped_node().await)),
+                Decision::DescribeInstances => {
+                    let has_stopped_node = self.has_stopped_node().await;
+                    self.signals.stopped_node = Some((now, has_stopped_node));
+                }
                 Decision::Wait => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
@@ -249,35 +262,50 @@ impl<'a> Session<'a> {
         if self.history.state().end.is_some() {
             return Ok(());
         }
+
         let entries = read_entries(self.log, self.update, self.history.next_revision(), self.clock.now()).await?;
         if !entries.is_empty() {
             Arc::make_mut(&mut self.history).extend(entries);
         }
-        let state = self.history.state();
-        let waits = self.runner.is_some() && state.holder.is_none() && state.end.is_none();
-        self.superseded = match state.request.as_ref().and_then(|request| request.supersedes).filter(|_| waits) {
-            Some(id) => Some((id, fold_aggregate(self.log, id, self.clock.now()).await?)),
-            None => None,
-        };
-        self.superseded.take_if(|(_, old)| old.state().holder.is_none() || old.state().end.is_some());
-        if let Some(holder) = &state.holder {
+
+        self.superseded = self.read_superseded().await?;
+        if let Some(holder) = &self.history.state().holder {
             self.heartbeats.add_holder(&holder.worker, self.log, self.clock).await;
         }
         Ok(())
     }
 
+    /// Reads the started and unfinished update that this one is waiting to supersede, if there is one.
+    async fn read_superseded(&self) -> Result<Option<(UpdateId, Update)>, ReadError> {
+        let state = self.history.state();
+        if self.runner.is_none() || state.holder.is_some() || state.end.is_some() {
+            return Ok(None);
+        }
+        let Some(id) = state.request.as_ref().and_then(|request| request.supersedes) else { return Ok(None) };
+
+        let superseded = fold_aggregate(self.log, id, self.clock.now()).await?;
+        if superseded.state().holder.is_none() || superseded.state().end.is_some() {
+            return Ok(None);
+        }
+        Ok(Some((id, superseded)))
+    }
+
     /// The update that may have a node out of service.
     fn active(&self) -> (UpdateId, &Update) {
-        self.superseded.as_ref().map_or((self.update, self.history.update()), |(id, update)| (*id, update))
+        match &self.superseded {
+            Some((id, superseded)) => (*id, superseded),
+            None => (self.update, self.history.update()),
+        }
     }
 
     fn publish(&self, directive: &Directive) {
+        let (_, active) = self.active();
         self.view.send_replace(View {
             history: self.history.clone(),
             outage: self.signals.outage_since().zip(self.read_error.clone()),
             waits: directive.waits.clone(),
             gate_to_ask: directive.gate_to_ask,
-            node_out_of_service: self.active().1.node_out_of_service().cloned(),
+            node_out_of_service: active.node_out_of_service().cloned(),
             holds_lease: directive.holds_lease,
             has_standing_worker: directive.has_standing_worker,
             is_watched_by_another: directive.is_watched_by_another,
@@ -286,28 +314,41 @@ impl<'a> Session<'a> {
 
     fn start_worker(&mut self) {
         let Some(runner) = &self.runner else { return };
-        let ((worker, commands), own) = ((runner.new_worker)(), &mut self.signals.worker);
-        own.incarnations.insert(worker.writer.incarnation);
-        (own.started, own.is_stopping, own.ended) = (Some(self.clock.now()), false, None);
-        let ((stop, stopped), mut task) = (watch::channel(Stop::No), JoinSet::new());
+        let (worker, commands) = (runner.new_worker)();
+
+        self.signals.worker.incarnations.insert(worker.writer.incarnation);
+        self.signals.worker.started = Some(self.clock.now());
+        self.signals.worker.is_stopping = false;
+        self.signals.worker.ended = None;
+
+        let (stop, stopped) = watch::channel(Stop::No);
+        let mut task = JoinSet::new();
         task.spawn(worker.run_update(commands, runner.cluster.clone(), self.update, stopped));
         self.worker = Some(RunningWorker { stop, task });
     }
 
     fn stop_worker(&mut self) {
         self.signals.worker.is_stopping = true;
-        self.worker.iter().for_each(|worker| _ = worker.stop.send_replace(Stop::AtSafePoint));
+        if let Some(worker) = &self.worker {
+            worker.stop.send_replace(Stop::AtSafePoint);
+        }
     }
 
     /// Notes that the worker has ended, if it has.
     fn collect_worker(&mut self) {
-        let Some(ended) = self.worker.as_mut().and_then(|worker| worker.task.try_join_next()) else { return };
-        self.worker_error = ended.unwrap_or_else(|panic| Err(WorkerError::Died(panic.to_string()))).err();
+        let Some(worker) = &mut self.worker else { return };
+        let Some(joined) = worker.task.try_join_next() else { return };
+
+        self.worker_error = match joined {
+            Ok(result) => result.err(),
+            Err(panic) => Some(WorkerError::Died(panic.to_string())),
+        };
         let failure = self.worker_error.as_ref().map(|error| match error {
             WorkerError::Store(_) | WorkerError::NoHeartbeat(_) => WorkerFailure::Store,
             _ => WorkerFailure::Other,
         });
-        (self.worker, self.signals.worker.ended) = (None, Some((self.clock.now(), failure)));
+        self.signals.worker.ended = Some((self.clock.now(), failure));
+        self.worker = None;
     }
 
     fn why(&self) -> Option<String> {
@@ -322,17 +363,22 @@ impl<'a> Session<'a> {
                 "recovering from an interrupted run".into()
             }
         };
-        let why = self.why().map_or(cause.clone(), |why| format!("{cause} ({why})"));
+        let why = match self.why() {
+            Some(why) => format!("{cause} ({why})"),
+            None => cause,
+        };
         PauseRequested { by: Some(BY_APPLY.into()), why: Some(why) }.into()
     }
 
     /// Appends a command at the revision that was folded. After a failure, the next decision may ask for it again.
     async fn append(&self, command: Event) {
-        let (last, stream) = (self.history.state().last_revision(), self.update.stream());
+        let last = self.history.state().last_revision();
+        let stream = self.update.stream();
         let appended = match encode_command_after(self.update, &command, last, self.clock.wall()) {
             Ok(event) => self.log.append(&stream, Expected::after(last), vec![event]).await.map_err(|e| e.to_string()),
             Err(error) => Err(error.to_string()),
         };
+
         if let Err(error) = appended {
             tracing::debug!(error, command = command.type_name(), "cannot append the command yet");
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -341,21 +387,36 @@ impl<'a> Session<'a> {
 
     /// Whether an instance is stopped or stopping because of the update. `None` if EC2 does not say.
     async fn has_stopped_node(&self) -> Option<bool> {
-        let ((id, active), fleet) = (self.active(), &self.runner.as_ref()?.handle.fleet);
+        let runner = self.runner.as_ref()?;
+        let fleet = &runner.handle.fleet;
+        let (id, active) = self.active();
         let current = active.current_node().filter(|current| current.is_restart_expected);
+
         let describe = async {
             let mut instances = fleet.find(&Wanted::Tag { key: FENCE_TAG.into(), values: vec!["*".into()] }).await?;
             instances.retain(|instance| instance.fence().is_some_and(|tag| is_fence_of(tag, id)));
             // The configuration may switch the tag off.
-            if let Some(current) = current.filter(|current| instances.iter().all(|i| i.id != *current.instance)) {
+            if let Some(current) = current
+                && instances.iter().all(|instance| instance.id != *current.instance)
+            {
                 instances.extend(fleet.describe(std::slice::from_ref(current.instance)).await?);
             }
             Ok::<_, FleetError>(instances)
         };
-        let instances = tokio::time::timeout(EC2_CALL_TIMEOUT, describe).await.ok()?;
-        let instances = instances.inspect_err(|error| tracing::debug!(%error, "cannot describe the instances")).ok()?;
+        let instances = match tokio::time::timeout(EC2_CALL_TIMEOUT, describe).await {
+            Ok(Ok(instances)) => instances,
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "cannot describe the instances");
+                return None;
+            }
+            Err(_) => return None,
+        };
+        if current.is_some() && instances.is_empty() {
+            return None;
+        }
+
         // A pending instance may still fall back to stopped.
         let states = [InstanceState::Stopping, InstanceState::Stopped, InstanceState::Pending];
-        (current.is_none() || !instances.is_empty()).then(|| instances.iter().any(|i| states.contains(&i.state)))
+        Some(instances.iter().any(|instance| states.contains(&instance.state)))
     }
 }
