@@ -6,7 +6,7 @@ use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError};
 use crate::store::{read_update, recent_admissions};
 use crate::supersede::claim;
-use crate::update::event::{PlannedMember, Role};
+use crate::update::event::{PlannedMember, Role, UpdateRequested};
 use crate::update::state::{Recorded, fold};
 
 #[derive(Default)]
@@ -19,36 +19,55 @@ pub(super) struct EarlierPlans {
 
 impl EarlierPlans {
     /// Reads the plans, if the request follows an earlier update or names nodes.
-    pub async fn read((request, spec, log): SurveyRequest<'_>) -> Result<Self, ReadError> {
+    pub async fn read(for_request: SurveyRequest<'_>) -> Result<Self, ReadError> {
+        let (request, spec, log) = for_request;
         let mut plans = Self::default();
+
         if let Some(undone) = spec.rolls_back {
-            plans.members.extend(fold(&read(log, undone).await?).plan.into_iter().flat_map(|plan| plan.members));
+            let history = read(log, undone).await?;
+            if let Some(plan) = fold(&history).plan {
+                plans.members.extend(plan.members);
+            }
         }
-        if request.supersedes.is_none() && request.resumes.is_none() && request.nodes.is_none() {
-            return Ok(plans);
+
+        if request.supersedes.is_some() || request.resumes.is_some() || request.nodes.is_some() {
+            plans.add_latest_plan(request, log).await?;
         }
+        Ok(plans)
+    }
+
+    /// Adds the cluster's latest plan. On the way back to it, follows `supersedes` through the unplanned updates.
+    async fn add_latest_plan(&mut self, request: &UpdateRequested, log: &dyn EventLog) -> Result<(), ReadError> {
         let admissions = recent_admissions(log, &request.cluster).await?;
-        let (mut superseded, mut successor) = (request.supersedes, admissions.active);
+
+        let mut superseded = request.supersedes;
+        let mut successor = admissions.active;
         for update in admissions.ever.iter().rev() {
             let history = read(log, *update).await?;
             let state = fold(&history);
+
             // A worker plans a request after the update that it has claimed has ended.
             let was_unfinished = history.iter().filter_map(claim).any(|claimant| Some(claimant) == successor);
             let is_superseded = superseded == Some(*update) && (state.end.is_none() || was_unfinished);
-            let Some(plan) = state.plan else {
+
+            if let Some(plan) = state.plan {
                 if is_superseded {
-                    (superseded, successor) = (state.request.and_then(|request| request.supersedes), Some(*update));
+                    let voters = plan
+                        .members
+                        .iter()
+                        .filter(|member| member.role != Role::ReadOnlyReplica && member.instance.is_known());
+                    self.superseded_voters = voters.cloned().collect();
                 }
-                continue;
-            };
-            if is_superseded {
-                let voters = plan.members.iter().filter(|m| m.role != Role::ReadOnlyReplica && m.instance.is_known());
-                plans.superseded_voters = voters.cloned().collect();
+                self.members.extend(plan.members);
+                break;
             }
-            plans.members.extend(plan.members);
-            break;
+
+            if is_superseded {
+                superseded = state.request.and_then(|request| request.supersedes);
+                successor = Some(*update);
+            }
         }
-        Ok(plans)
+        Ok(())
     }
 
     pub fn member(&self, address: &Address) -> Option<&PlannedMember> {

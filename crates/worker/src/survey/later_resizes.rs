@@ -9,9 +9,12 @@ use crate::store::{fold_aggregate, read_recent_admissions};
 use crate::update::event::Reason;
 
 /// The reason to reject a rollback, if it would overwrite a later resize. An unreadable stream proves nothing.
-pub(super) async fn overwritten_by((request, spec, log): SurveyRequest<'_>) -> Result<Option<Reason>, ReadError> {
+pub(super) async fn overwritten_by(for_request: SurveyRequest<'_>) -> Result<Option<Reason>, ReadError> {
+    let (request, spec, log) = for_request;
     let Some(undone) = spec.rolls_back else { return Ok(None) };
-    let admitted = Admissions::fold(&read_recent_admissions(log, &request.cluster, usize::MAX).await?).ever;
+
+    let admissions = read_recent_admissions(log, &request.cluster, usize::MAX).await?;
+    let admitted = Admissions::fold(&admissions).ever;
     let mut updates = Vec::new();
     for id in admitted.into_iter().skip_while(|id| *id != undone) {
         match fold_aggregate(log, id, Moment::default()).await {
@@ -22,6 +25,7 @@ pub(super) async fn overwritten_by((request, spec, log): SurveyRequest<'_>) -> R
             Err(error @ ReadError::Unavailable { .. }) => return Err(error),
         }
     }
+
     let recent = Vec::from_iter(updates.iter().map(|(id, update)| RecentUpdate { id: *id, update }));
     Ok(overwrite(undone, request, spec, Recent(&recent)))
 }

@@ -13,15 +13,16 @@ use std::net::IpAddr;
 use self::earlier::EarlierPlans;
 use self::instances::match_instances;
 use self::missing::{dropped_voter, missing_nodes};
-use self::nodes::discover;
-use super::ClusterHandle;
+use self::nodes::{Discovered, Unresponsive, discover};
 use super::inspect::{NodesAndHistory, inspect};
 use super::shared_instances::{Neighbours, shared_instances};
+use super::{ClusterHandle, NodeMapping};
 use crate::aggregate::{Operation, Spec};
 use crate::concurrent::{describe_each, read_each};
 use crate::domain::environment::WRONG_ACCOUNT;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::inspection::Inspection;
+use crate::domain::instance::Instance;
 use crate::domain::membership::{Absences, Membership, StaleEntry};
 use crate::domain::reason::Code;
 use crate::ports::{CallClass, EventLog, FleetError};
@@ -56,7 +57,7 @@ pub(crate) async fn survey_instances(
     let mut survey = empty_survey(cluster, BTreeMap::new());
     let members = resolve_each(cluster, addresses).await;
     let earlier = EarlierPlans::default();
-    match match_instances(cluster, (membership, &members), (None, &earlier), &mut survey).await {
+    match match_instances(cluster, membership, &members, None, &earlier, &mut survey).await {
         Ok(retired) => survey.missing.extend(retired.iter().map(|replica| format!("no instance for {replica}"))),
         Err(error) => survey.missing.push(error.to_string()),
     }
@@ -76,19 +77,39 @@ pub(super) async fn survey_for(
     let Some(others) = find_members(cluster, neighbours, for_request, &mut survey).await else {
         return (survey, Default::default());
     };
-    if let Some(for_request @ (request, Spec { operation, .. }, _)) = for_request {
-        // The other queries do not count if the request will be rejected or the survey must be repeated anyway.
-        let is_viable = |survey: &Survey| survey.reasons.is_empty() && survey.missing.is_empty();
-        let members = is_viable(&survey).then(|| survey.members.clone());
-        let rest = async { Some(NodesAndHistory::query(cluster, for_request, members.as_ref()?).await) };
-        let ((), rest) = tokio::join!(query_ec2(cluster, request, operation, &mut survey), Box::pin(rest));
-        if let Some(rest) = rest.filter(|_| is_viable(&survey)) {
-            survey.reasons.extend(rest.reasons);
-            survey.scavenges = rest.scavenges;
-            survey.past = rest.past.unwrap_or(survey.past);
-        }
+    if let Some(for_request) = for_request {
+        query_preflight_inputs(cluster, for_request, &mut survey).await;
     }
     (survey, others)
+}
+
+/// Queries EC2 and, at the same time, the nodes and the cluster's history.
+async fn query_preflight_inputs(cluster: &ClusterHandle, for_request: SurveyRequest<'_>, survey: &mut Survey) {
+    let (request, spec, _) = for_request;
+
+    // The queries of the nodes and the history count only if the survey is viable, both before and after EC2's.
+    let members = is_viable(survey).then(|| survey.members.clone());
+    let query_others = async {
+        let members = members.as_ref()?;
+        Some(NodesAndHistory::query(cluster, for_request, members).await)
+    };
+    let ((), nodes_and_history) =
+        tokio::join!(query_ec2(cluster, request, &spec.operation, survey), Box::pin(query_others));
+
+    if is_viable(survey)
+        && let Some(nodes_and_history) = nodes_and_history
+    {
+        survey.reasons.extend(nodes_and_history.reasons);
+        survey.scavenges = nodes_and_history.scavenges;
+        if let Some(past) = nodes_and_history.past {
+            survey.past = past;
+        }
+    }
+}
+
+/// Whether nothing so far rejects the request, or requires another survey.
+fn is_viable(survey: &Survey) -> bool {
+    survey.reasons.is_empty() && survey.missing.is_empty()
 }
 
 /// Adds the members and their instances to `survey`, and returns the other gossip entries and the absent nodes. Returns
@@ -99,9 +120,12 @@ async fn find_members(
     for_request: Option<SurveyRequest<'_>>,
     survey: &mut Survey,
 ) -> Option<(Vec<StaleEntry>, Absences)> {
-    let (membership, mut unresponsive, mut stale) = discover(cluster, survey).await?;
+    let Discovered { membership, mut unresponsive, former_voters: mut stale } = discover(cluster, survey).await?;
     let earlier = earlier_plans(for_request, survey).await?;
-    let (mut cluster, mut absences) = (cluster.clone(), Absences::default());
+
+    // From here on, a voter that gossip has dropped counts as a configured node.
+    let mut cluster = cluster.clone();
+    let mut absences = Absences::default();
     if survey.voters.is_some_and(|voters| membership.lacks_one_voter(voters))
         && let Some((name, voter)) = dropped_voter(&cluster, &membership, &earlier, &mut unresponsive).await
     {
@@ -109,50 +133,73 @@ async fn find_members(
         cluster.nodes.insert(name, voter);
     }
     let cluster = &cluster;
-    let addresses = membership.members().map(|member| &member.address).filter(|address| !is_former(&stale, address));
-    let addresses: Vec<&Address> = addresses.chain(&absences.dropped_voter).collect();
+
+    let in_gossip = membership.members().map(|member| &member.address);
+    let mut addresses: Vec<&Address> = in_gossip.filter(|address| !is_former(&stale, address)).collect();
+    if let Some(address) = &absences.dropped_voter {
+        addresses.push(address);
+    }
     // A name that does not resolve here may still match an instance's private DNS name or `Name` tag.
     let members = resolve_each(cluster, addresses).await;
-    // A member cannot be queried if its host name does not resolve on this machine.
-    let is_unknown = |(address, ips): &(&Address, &Vec<IpAddr>)| {
-        ips.is_empty() && unresponsive.contains_key(address) && !membership.is_dead_replica(address)
-    };
-    let unknown: Vec<&str> = members.iter().filter(is_unknown).map(|(address, _)| address.host.as_str()).collect();
-    if !unknown.is_empty() {
+    let unresolved = unresolved_hosts(&members, &membership, &unresponsive);
+    if !unresolved.is_empty() {
         survey.missing.push(format!(
             "cannot resolve {} on this machine: add the host names that the nodes advertise to DNS or /etc/hosts",
-            list(unknown.into_iter())
+            list(unresolved.into_iter())
         ));
         return None;
     }
-    let matched = match_instances(cluster, (&membership, &members), (for_request, &earlier), survey).await;
-    stale.extend(matched.map_err(|error| fleet_failed(error, survey)).ok()?.into_iter().map(StaleEntry::Replica));
+
+    match match_instances(cluster, &membership, &members, for_request, &earlier, survey).await {
+        Ok(retired) => stale.extend(retired.into_iter().map(StaleEntry::Replica)),
+        Err(error) => {
+            fleet_failed(error, survey);
+            return None;
+        }
+    }
     let shared = shared_instances(cluster, neighbours, survey).await;
     survey.reasons.extend(shared);
+
     unresponsive.retain(|address, _| !is_former(&stale, address));
     let entries = membership.members().filter(|member| unresponsive.contains_key(&member.address));
     absences.unresponsive = entries.map(|entry| (entry.address.clone(), entry.clone())).collect();
     absences.former_replicas = earlier.replicas().filter(|node| !survey.members.contains_key(node)).cloned().collect();
-    let missing = missing_nodes(cluster, &members, unresponsive, &survey.members).await;
-    let Ok(missing) = missing.map_err(|error| fleet_failed(error, survey)) else {
-        survey.members.clear();
-        return None;
+    absences.missing = match missing_nodes(cluster, &members, unresponsive, &survey.members).await {
+        Ok(missing) => missing,
+        Err(error) => {
+            fleet_failed(error, survey);
+            survey.members.clear();
+            return None;
+        }
     };
-    absences.missing = missing;
     survey.absent = absences.missing.iter().map(|node| node.found.clone()).collect();
+
     stale.extend(unmatched_seeds(cluster, &membership, &survey.members).await);
     Some((stale, absences))
+}
+
+/// The host names of the members that cannot be queried, because they do not resolve on this machine.
+fn unresolved_hosts<'a>(members: &'a Resolved, membership: &Membership, unresponsive: &Unresponsive) -> Vec<&'a str> {
+    members
+        .iter()
+        .filter(|(address, ips)| {
+            ips.is_empty() && unresponsive.contains_key(address) && !membership.is_dead_replica(address)
+        })
+        .map(|(address, _)| address.host.as_str())
+        .collect()
 }
 
 /// Returns `None` if the plans cannot be read, and the request depends on them. For any other they only name nodes.
 async fn earlier_plans(for_request: Option<SurveyRequest<'_>>, survey: &mut Survey) -> Option<EarlierPlans> {
     let Some(for_request @ (request, spec, _)) = for_request else { return Some(EarlierPlans::default()) };
+    let follows_another = request.supersedes.is_some() || spec.rolls_back.is_some() || request.resumes.is_some();
+
     match tokio::try_join!(biased; EarlierPlans::read(for_request), later_resizes::overwritten_by(for_request)) {
         Ok((plans, overwrite)) => {
             survey.reasons.extend(overwrite);
             Some(plans)
         }
-        Err(error) if request.supersedes.or(spec.rolls_back).is_some() || request.resumes.is_some() => {
+        Err(error) if follows_another => {
             survey.missing.push(format!("cannot read the cluster's earlier updates: {error}"));
             None
         }
@@ -168,7 +215,17 @@ fn is_former(stale: &[StaleEntry], address: &Address) -> bool {
 }
 
 fn is_configured(cluster: &ClusterHandle, address: &Address) -> bool {
-    cluster.seeds.contains(address) || cluster.nodes.values().any(|node| node.address.as_ref() == Some(address))
+    cluster.seeds.contains(address) || configured_at(cluster, address).is_some()
+}
+
+/// The node that the configuration maps to this address.
+fn configured_at<'a>(cluster: &'a ClusterHandle, address: &Address) -> Option<(&'a NodeName, &'a NodeMapping)> {
+    cluster.nodes.iter().find(|(_, node)| node.address.as_ref() == Some(address))
+}
+
+/// An instance's `Name` tag, unless it is empty.
+fn name_tag(instance: &Instance) -> Option<&str> {
+    instance.name_tag.as_deref().filter(|tag| !tag.is_empty())
 }
 
 /// Queries EC2 again for a plan's members and their candidate types. If that takes over a minute, the result lists the
@@ -203,13 +260,19 @@ fn empty_survey(cluster: &ClusterHandle, members: BTreeMap<NodeName, SurveyedMem
 
 /// Describes the requested instance types and, if that succeeds, inspects the instances.
 async fn query_ec2(cluster: &ClusterHandle, request: &UpdateRequested, operation: &Operation, survey: &mut Survey) {
-    for (t, described) in describe_each(&request.types_to_try(), |t| cluster.fleet.type_info(t)).await {
+    let types = request.types_to_try();
+    for (instance_type, described) in
+        describe_each(&types, |instance_type| cluster.fleet.type_info(instance_type)).await
+    {
         match described {
-            Ok(info) => _ = survey.types.insert(t.clone(), info),
+            Ok(info) => {
+                survey.types.insert(instance_type.clone(), info);
+            }
             Err(error) => fleet_failed(error, survey),
         }
     }
-    if survey.reasons.is_empty() && survey.missing.is_empty() {
+
+    if is_viable(survey) {
         inspect(cluster, request, operation, survey).await;
     }
 }
@@ -256,6 +319,7 @@ async fn unmatched_seeds(
         if membership.members().any(|m| seed.has_host(&m.address.host) || seed.has_host(&m.replication.host)) {
             continue;
         }
+
         let ips = resolve(cluster, seed).await;
         let is_alias = |member: &SurveyedMember| {
             member.instance.private_dns.as_deref().is_some_and(|name| seed.has_host(name))

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{is_former, list};
+use super::{is_former, is_viable, list};
 use crate::ClusterHandle;
 use crate::concurrent::read_each;
 use crate::domain::ids::Address;
@@ -20,53 +20,65 @@ pub(super) type Unresponsive = BTreeMap<Address, NodeError>;
 /// Reads the gossip of the seeds, and then of every other member that they list.
 #[doc(hidden)]
 pub async fn read_membership(admin: &dyn ClusterAdmin, seeds: &[Address]) -> (Membership, Unresponsive) {
-    let (mut membership, mut unresponsive) = (Membership::default(), Unresponsive::new());
+    let mut membership = Membership::default();
+    let mut unresponsive = Unresponsive::new();
+
     for (seed, response) in read_each(seeds, |seed| admin.gossip_with_placeholders(seed)).await {
         match response {
             Ok(gossip) => membership.add_seed(seed, gossip),
-            Err(error) => _ = unresponsive.insert(seed.clone(), error),
+            Err(error) => {
+                unresponsive.insert(seed.clone(), error);
+            }
         }
     }
-    let others = membership.members().map(|member| member.address.clone()).filter(|address| !seeds.contains(address));
-    let others = Vec::from_iter(others);
+
+    let listed = membership.members().map(|member| &member.address);
+    let others: Vec<Address> = listed.filter(|address| !seeds.contains(address)).cloned().collect();
     for (member, response) in read_each(&others, |member| admin.gossip_with_placeholders(member)).await {
         match response {
             Ok(gossip) => membership.add_member(member, gossip),
-            Err(error) => _ = unresponsive.insert(member.clone(), error),
+            Err(error) => {
+                unresponsive.insert(member.clone(), error);
+            }
         }
     }
     (membership, unresponsive)
 }
 
-/// Returns what the nodes report, and the dead voters that are no longer members. Also sets the number of voters in
-/// `survey`. Returns `None` if the members are not known, for a reason that `survey` then has.
-pub(super) async fn discover(
-    cluster: &ClusterHandle,
-    survey: &mut Survey,
-) -> Option<(Membership, Unresponsive, Vec<StaleEntry>)> {
+/// What the nodes report about the cluster's members.
+pub(super) struct Discovered {
+    pub membership: Membership,
+    pub unresponsive: Unresponsive,
+    /// The dead voters that are no longer members.
+    pub former_voters: Vec<StaleEntry>,
+}
+
+/// Asks the nodes for the members, and sets the number of voters in `survey`. Returns `None` if the members are not
+/// known, for a reason that `survey` then has.
+pub(super) async fn discover(cluster: &ClusterHandle, survey: &mut Survey) -> Option<Discovered> {
     let (membership, unresponsive) = read_membership(&*cluster.admin, &cluster.seeds).await;
     let addresses = membership.members().map(|member| &member.address);
     let responsive: Vec<&Address> = addresses.filter(|address| !unresponsive.contains_key(address)).collect();
     if responsive.is_empty() {
-        match (misconfigured(cluster, &membership, &unresponsive, &[]).await, unreachable_clients_address(&membership))
-        {
-            (Some(reason), _) => survey.reasons.push(reason),
-            (None, Some((found, remedy))) => {
-                let found = format!("{found}: {}", list(unresponsive.values()));
-                survey.reasons.push(Reason { remedy, ..failed_check(Code::CLUSTER_NOT_OBSERVABLE, found) });
-            }
-            (None, None) => survey.missing.push(format!("no seed responded: {}", list(unresponsive.values()))),
-        }
+        report_no_response(cluster, &membership, &unresponsive, survey).await;
         return None;
     }
+
     let sizes = check_operator_access(cluster, &responsive, survey).await;
     set_voters(cluster.voters, &sizes, survey);
+
     // Nothing is left out unless the number of voters is beyond doubt.
-    let voters = survey.voters.filter(|_| survey.reasons.is_empty() && survey.missing.is_empty());
-    let verdict = voters.map_or(WithoutDeadVoters::Incomplete, |voters| membership.without_dead_voters(voters));
-    let former = membership.dead_voters().filter(|_| verdict != WithoutDeadVoters::Incomplete);
-    let former: Vec<StaleEntry> = former.cloned().map(StaleEntry::Voter).collect();
-    if let Some(reason) = misconfigured(cluster, &membership, &unresponsive, &former).await {
+    let verdict = match survey.voters {
+        Some(voters) if is_viable(survey) => membership.without_dead_voters(voters),
+        Some(_) | None => WithoutDeadVoters::Incomplete,
+    };
+    let former_voters = if verdict == WithoutDeadVoters::Incomplete {
+        Vec::new()
+    } else {
+        membership.dead_voters().cloned().map(StaleEntry::Voter).collect()
+    };
+
+    if let Some(reason) = misconfigured(cluster, &membership, &unresponsive, &former_voters).await {
         survey.reasons.push(reason);
         return None;
     }
@@ -78,7 +90,24 @@ pub(super) async fn discover(
         ));
         return None;
     }
-    Some((membership, unresponsive, former))
+    Some(Discovered { membership, unresponsive, former_voters })
+}
+
+/// Adds to `survey` why no member responded.
+async fn report_no_response(
+    cluster: &ClusterHandle,
+    membership: &Membership,
+    unresponsive: &Unresponsive,
+    survey: &mut Survey,
+) {
+    if let Some(reason) = misconfigured(cluster, membership, unresponsive, &[]).await {
+        survey.reasons.push(reason);
+    } else if let Some((found, remedy)) = unreachable_clients_address(membership) {
+        let found = format!("{found}: {}", list(unresponsive.values()));
+        survey.reasons.push(Reason { remedy, ..failed_check(Code::CLUSTER_NOT_OBSERVABLE, found) });
+    } else {
+        survey.missing.push(format!("no seed responded: {}", list(unresponsive.values())));
+    }
 }
 
 /// The reason to reject a request, if nodes fail in a way that a retry cannot fix. Another machine may have the address
@@ -90,18 +119,24 @@ async fn misconfigured(
     former: &[StaleEntry],
 ) -> Option<Reason> {
     let errors = || unresponsive.iter().filter(|(node, _)| !is_former(former, node));
+
     // A seed may be an alias that the member's certificate does not cover. Only a member's own address must verify.
     let is_member = |node: &Address| membership.members().next().is_none() || membership.member(node).is_some();
-    let untrusted = errors().filter(|(node, error)| matches!(error, NodeError::Tls { .. }) && is_member(node));
-    let untrusted: BTreeMap<&Address, &NodeError> = untrusted.collect();
-    // A 404 means that HTTP gossip is disabled.
-    let off = errors().filter(|(_, error)| matches!(error, NodeError::Status { status: 404, .. }));
-    let off: Vec<&Address> = off.map(|(node, _)| node).collect();
+    let untrusted: BTreeMap<&Address, &NodeError> =
+        errors().filter(|(node, error)| matches!(error, NodeError::Tls { .. }) && is_member(node)).collect();
     if !untrusted.is_empty() {
         return Some(not_trusted(cluster, &untrusted).await);
     }
-    (!off.is_empty())
-        .then(|| failed_check(Code::GOSSIP_OFF, format!("gossip over HTTP is disabled (404) at {}", list(off.iter()))))
+
+    let without_gossip: Vec<&Address> = errors()
+        .filter(|(_, error)| matches!(error, NodeError::Status { status: 404, .. }))
+        .map(|(node, _)| node)
+        .collect();
+    if !without_gossip.is_empty() {
+        let found = format!("gossip over HTTP is disabled (404) at {}", list(without_gossip.iter()));
+        return Some(failed_check(Code::GOSSIP_OFF, found));
+    }
+    None
 }
 
 /// Sets the number of voters from the nodes' `sizes`, or checks the `configured` number against them. A cluster with
@@ -137,11 +172,12 @@ fn set_voters(configured: Option<Voters>, sizes: &BTreeSet<u32>, survey: &mut Su
 async fn not_trusted(cluster: &ClusterHandle, untrusted: &BTreeMap<&Address, &NodeError>) -> Reason {
     let mismatches = read_each(untrusted.keys(), |node| cluster.admin.tls_mismatch(node)).await;
     let wanted: BTreeSet<Option<bool>> = mismatches.into_iter().map(|(_, tls)| tls).collect();
-    let (1, Some(Some(tls))) = (wanted.len(), wanted.first()) else {
-        return failed_check(Code::NODE_NOT_TRUSTED, list(untrusted.values()));
+    let tls = match wanted.first() {
+        Some(Some(tls)) if wanted.len() == 1 => *tls,
+        _ => return failed_check(Code::NODE_NOT_TRUSTED, list(untrusted.values())),
     };
-    let found =
-        if *tls { "require TLS, but were called without it" } else { "do not use TLS, but were called with it" };
+
+    let found = if tls { "require TLS, but were called without it" } else { "do not use TLS, but were called with it" };
     Reason {
         remedy: format!("set `tls = {tls}` for the cluster in the worker's configuration, then try again"),
         ..failed_check(Code::NODE_NOT_TRUSTED, format!("the nodes {found}: {}", list(untrusted.keys())))
@@ -154,8 +190,6 @@ async fn not_trusted(cluster: &ClusterHandle, untrusted: &BTreeMap<&Address, &No
 /// The permissions are needed only to set the leader's priority and make it resign. The leader is updated last, so
 /// without this check the update would fail after changing all other nodes.
 async fn check_operator_access(cluster: &ClusterHandle, members: &[&Address], survey: &mut Survey) -> BTreeSet<u32> {
-    let mut sizes = BTreeSet::new();
-    let (mut answered, mut errors) = (false, Vec::new());
     let responses = read_each(members, |member| async move {
         match cluster.admin.cluster_size(member).await {
             // A node may lack the options endpoint but have the scavenge endpoint.
@@ -163,11 +197,17 @@ async fn check_operator_access(cluster: &ClusterHandle, members: &[&Address], su
             response => response,
         }
     });
+
+    let mut sizes = BTreeSet::new();
+    let mut answered = false;
+    let mut errors = Vec::new();
     for (_, response) in responses.await {
         match response {
             Ok(size) => {
                 answered = true;
-                sizes.extend(size);
+                if let Some(size) = size {
+                    sizes.insert(size);
+                }
             }
             Err(error @ NodeError::Status { status: 401 | 403, .. }) => {
                 survey.reasons.push(failed_check(Code::NODE_USER_DENIED, error.to_string()));
@@ -177,6 +217,7 @@ async fn check_operator_access(cluster: &ClusterHandle, members: &[&Address], su
             Err(error) => errors.push(error.to_string()),
         }
     }
+
     if !answered {
         survey
             .missing
