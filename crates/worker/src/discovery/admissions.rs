@@ -39,33 +39,44 @@ pub(crate) async fn poll_admissions(
             }
             queue.queued()
         };
+
         let now = worker.clock.now();
         if now.since(checked_since) >= QUEUED_POLL_INTERVAL {
             checked.clear();
             checked_since = now;
         }
+
         for (ahead, (update, cluster)) in queued.into_iter().enumerate() {
-            let mut is_due = ahead < worker.limits.fleet;
-            if !is_due && !checked.contains(&update) {
-                let read = needs_no_room(&worker, update).await;
-                if !matches!(read, Err(ReadError::Unavailable { .. })) {
-                    checked.insert(update);
-                }
-                is_due = read.unwrap_or_else(|error| {
-                    tracing::debug!(%update, %error, "cannot check whether the update has to wait");
-                    false
-                });
-            }
+            let has_room = ahead < worker.limits.fleet;
+            let is_due = has_room || check_queued_once(&worker, update, &mut checked).await;
             if is_due && shared.scope.includes(&worker, update, &cluster).await {
                 let _ = wake.send(WakeUp { update, cluster: Some(cluster) }).await;
             }
         }
+
         tokio::time::sleep(PAUSE_PER_CLUSTER * cluster_count(&worker)).await;
         tokio::select! {
             () = tokio::time::sleep(admission_poll_interval(&worker)) => {}
             () = shared.admission_signal.notified() => {}
         }
     }
+}
+
+/// Whether an update beyond the limit needs a driver anyway. Skips an update that is already `checked`. A read that
+/// finds the event store unavailable does not count as a check.
+async fn check_queued_once(worker: &Worker, update: UpdateId, checked: &mut BTreeSet<UpdateId>) -> bool {
+    if checked.contains(&update) {
+        return false;
+    }
+
+    let read = needs_no_room(worker, update).await;
+    if !matches!(read, Err(ReadError::Unavailable { .. })) {
+        checked.insert(update);
+    }
+    read.unwrap_or_else(|error| {
+        tracing::debug!(%update, %error, "cannot check whether the update has to wait");
+        false
+    })
 }
 
 fn cluster_count(worker: &Worker) -> u32 {
@@ -91,6 +102,7 @@ pub(crate) async fn release(worker: &Worker, update: UpdateId, cluster: &Cluster
     if admissions.active != Some(update) {
         return Ok(false);
     }
+
     let event = AdmissionEvent::UpdateReleased(event::Admission { update });
     let event = encode_admission(cluster, &event, admissions.last, &worker.writer, worker.clock.wall())?;
     worker.log.append(&stream, Expected::after(admissions.last), vec![event]).await?;

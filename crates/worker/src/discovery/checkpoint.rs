@@ -36,11 +36,13 @@ pub enum StartPoint {
 /// position. Both are `None` before `init`.
 pub async fn checkpoint(log: &dyn EventLog) -> Result<(Option<Revision>, Option<Position>), ReadError> {
     let last = log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await?;
-    let position = last.as_ref().filter(|e| e.event_type == CHECKPOINT).and_then(|e| {
-        let moved: CheckpointMoved = serde_json::from_value(e.data.clone()).ok()?;
-        Some(moved.into())
-    });
-    Ok((last.map(|e| e.revision), position))
+    let Some(last) = last else { return Ok((None, None)) };
+    if last.event_type != CHECKPOINT {
+        return Ok((Some(last.revision), None));
+    }
+
+    let moved: Option<CheckpointMoved> = serde_json::from_value(last.data).ok();
+    Ok((Some(last.revision), moved.map(Into::into)))
 }
 
 /// Returns the position after which commands are processed, waiting for the event store if necessary.
@@ -57,6 +59,7 @@ pub(crate) async fn start_position(worker: &Worker, start: StartPoint) -> Result
             }
             checkpoint(&*worker.log).await
         };
+
         match read.await {
             Ok((_, Some(position))) => return Ok(StartFrom::After(position)),
             Ok((_, None)) => match start {
@@ -99,19 +102,29 @@ impl Checkpoint {
         self.beats_awaited = self.beats.borrow().beats + 2;
     }
 
-    /// Moves the checkpoint to `safe` if a write is due. All events up to `safe` must have been handled. `ours` is
+    /// Moves the checkpoint to `safe` if a write is due. All events up to `safe` must have been handled. `is_ours` is
     /// whether the subscription's last item was an update or admission event.
-    pub async fn follow(&mut self, worker: &Worker, safe: Option<Position>, ours: bool) {
-        let Some(position) = safe.filter(|_| safe > self.stored) else { return };
+    pub async fn follow(&mut self, worker: &Worker, safe: Option<Position>, is_ours: bool) {
+        let Some(safe) = safe else { return };
+        if self.stored.is_some_and(|stored| stored >= safe) {
+            return;
+        }
         if self.beats.borrow().beats < self.beats_awaited {
             return;
         }
+
         let elapsed = worker.clock.now().since(self.moved);
-        let far = position.commit.saturating_sub(self.stored.map_or(0, |at| at.commit)) >= IDLE_CHECKPOINT_BYTES;
-        if ours && elapsed >= CHECKPOINT_INTERVAL || far && elapsed >= IDLE_CHECKPOINT_INTERVAL {
-            self.moved = worker.clock.now();
-            let least = if ours { 0 } else { IDLE_CHECKPOINT_BYTES };
-            self.stored = move_checkpoint(worker, position, least).await.or(self.stored);
+        let bytes_behind = safe.commit.saturating_sub(self.stored.map_or(0, |stored| stored.commit));
+        let is_due = is_ours && elapsed >= CHECKPOINT_INTERVAL;
+        let is_due_while_idle = bytes_behind >= IDLE_CHECKPOINT_BYTES && elapsed >= IDLE_CHECKPOINT_INTERVAL;
+        if !is_due && !is_due_while_idle {
+            return;
+        }
+
+        self.moved = worker.clock.now();
+        let least = if is_ours { 0 } else { IDLE_CHECKPOINT_BYTES };
+        if let Some(stored) = move_checkpoint(worker, safe, least).await {
+            self.stored = Some(stored);
         }
     }
 }
@@ -120,11 +133,14 @@ impl Checkpoint {
 /// known.
 pub(super) async fn move_checkpoint(worker: &Worker, to: Position, least: u64) -> Option<Position> {
     let stream = StreamName::from(CHECKPOINT_STREAM);
-    let (last, at) = checkpoint(&*worker.log).await.ok()?;
+    let (last, stored) = checkpoint(&*worker.log).await.ok()?;
     // Another worker may have moved it.
-    if let Some(at) = at.filter(|at| *at >= to || to.commit - at.commit < least) {
-        return Some(at);
+    if let Some(stored) = stored
+        && (stored >= to || to.commit - stored.commit < least)
+    {
+        return Some(stored);
     }
+
     let record = CheckpointMoved::from(to);
     let event = encode_record(&stream, CHECKPOINT, &record, last, &worker.writer, worker.clock.wall()).ok()?;
     match worker.log.append(&stream, Expected::after(last), vec![event]).await {

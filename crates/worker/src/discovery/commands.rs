@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::ADMISSION_POLL_INTERVAL;
 use super::admissions::release;
 use super::store_failure::{GracePeriod, StoreFailure};
-use crate::aggregate::ResolvedSpec;
+use crate::aggregate::{ResolvedSpec, Update};
 use crate::backoff::STORE_RETRY_DELAY;
 use crate::codec::{encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
@@ -65,6 +65,7 @@ impl PendingCommand {
             if processed.is_ok() {
                 self.grace_period = GracePeriod::default();
             }
+
             let (is_long_wait, delay) = match processed {
                 Ok(CommandProgress::Settled) => return true,
                 Ok(CommandProgress::Appended) => continue,
@@ -86,6 +87,7 @@ impl PendingCommand {
                     return true;
                 }
             };
+
             if blocks_others && is_long_wait {
                 return false;
             }
@@ -103,32 +105,37 @@ impl PendingCommand {
             let may_appear = self.grace_period.is_running(worker.clock.now());
             return Err(if may_appear { StoreFailure::Transient(why) } else { StoreFailure::Permanent(why) });
         }
-        let is_ours = |request: &&UpdateRequested| worker.clusters.contains_key(&request.cluster);
+
         if state.end.is_some() {
-            if let Some(answer) = answer_command(state) {
-                return append(worker, update, state, answer).await;
-            }
-            // An update that never had a lease holder has no driver to release its cluster.
-            if let Some(request) = state.request.as_ref().filter(is_ours).filter(|_| state.holder.is_none()) {
-                release(worker, update, &request.cluster).await?;
-            }
-            return Ok(CommandProgress::Settled);
+            return respond_after_end(worker, update, state).await;
         }
         if state.holder.is_some() {
             return Ok(CommandProgress::Settled);
         }
-        let reject = |reason: Reason| append(worker, update, state, UpdateRejected { reasons: vec![reason] }.into());
         let Some(request) = &state.request else {
             return match &state.bad_request {
-                Some(reason) => reject(reason.clone()).await,
+                Some(reason) => reject(worker, update, state, vec![reason.clone()]).await,
                 None => Ok(CommandProgress::Settled),
             };
         };
         if let Some(cancel) = &state.cancelled {
             return append(worker, update, state, cancelled_before_plan(cancel)).await;
         }
+        self.admit_or_reject(worker, &folded, request).await
+    }
+
+    /// Processes a request that is waiting for a worker.
+    async fn admit_or_reject(
+        &mut self,
+        worker: &Worker,
+        folded: &Update,
+        request: &UpdateRequested,
+    ) -> Result<CommandProgress, StoreFailure> {
+        let update = self.update;
+        let state = folded.state();
         let cluster = &request.cluster;
-        if !is_ours(&request) {
+
+        if !worker.clusters.contains_key(cluster) {
             // A worker that is configured for the cluster may be starting. Do not move the checkpoint past the request
             // until a grace period has ended, so that such a worker still finds it.
             if self.grace_period.is_running(worker.clock.now()) {
@@ -140,6 +147,7 @@ impl PendingCommand {
         if let Some(rejected) = folded.rejection_for_mistakes() {
             return append(worker, update, state, rejected.into()).await;
         }
+
         let spec = resolve_spec(folded.spec(), cluster, &*self.commands);
         let reason = match admit(worker, &spec, update, state, request).await {
             Err(StoreFailure::Transient(why)) if !self.grace_period.is_running(worker.clock.now()) => {
@@ -149,8 +157,24 @@ impl PendingCommand {
             processed => return processed,
         };
         tracing::error!(%update, %cluster, why = reason.found, "cannot admit the update: the event store refused a required read or write");
-        reject(reason).await
+        reject(worker, update, state, vec![reason]).await
     }
+}
+
+/// Responds to the commands of an update that has ended.
+async fn respond_after_end(worker: &Worker, update: UpdateId, state: &State) -> Result<CommandProgress, StoreFailure> {
+    if let Some(answer) = answer_command(state) {
+        return append(worker, update, state, answer).await;
+    }
+
+    // An update that never had a lease holder has no driver to release its cluster.
+    if state.holder.is_none()
+        && let Some(request) = &state.request
+        && worker.clusters.contains_key(&request.cluster)
+    {
+        release(worker, update, &request.cluster).await?;
+    }
+    Ok(CommandProgress::Settled)
 }
 
 /// The rejection reason when the event store denies the reads or writes that admission needs.
@@ -192,6 +216,7 @@ async fn admit(
     if admissions.active == Some(update) {
         return Ok(CommandProgress::Settled);
     }
+
     let allowed = worker.clusters.get(cluster).map(|handle| &*handle.policy.allowed_types).unwrap_or_default();
     let invalid = spec.validate(request, allowed);
     match decide_admission(&*worker.log, &*worker.clock, update, request, &invalid, &admissions).await? {
@@ -204,16 +229,14 @@ async fn admit(
             release(worker, before, cluster).await?;
         }
         AdmissionDecision::Claim { active, last } => {
-            let (by, why) = (request.by.clone(), request.why.clone());
-            let command = CancelRequested { superseded_by: Some(update), by, why };
+            let command =
+                CancelRequested { superseded_by: Some(update), by: request.by.clone(), why: request.why.clone() };
             let cause = state.last.map(|(_, id)| id);
             let event = encode_supersession(active, update, command, cause, &worker.writer, worker.clock.wall())?;
             worker.log.append(&active.stream(), Expected::after(last), vec![event]).await?;
         }
         AdmissionDecision::Wait(_) => return Ok(CommandProgress::Waits),
-        AdmissionDecision::Reject(reasons) => {
-            return append(worker, update, state, UpdateRejected { reasons }.into()).await;
-        }
+        AdmissionDecision::Reject(reasons) => return reject(worker, update, state, reasons).await,
     }
     Ok(CommandProgress::Appended)
 }
@@ -222,10 +245,23 @@ async fn admit(
 pub(super) async fn end_withdrawn(worker: &Worker, update: UpdateId) -> Result<(), StoreFailure> {
     let folded = fold_aggregate(&*worker.log, update, worker.clock.now()).await?;
     let state = folded.state();
-    match state.cancelled.as_ref().filter(|_| state.holder.is_none() && state.end.is_none()) {
-        Some(cancel) => append(worker, update, state, cancelled_before_plan(cancel)).await.map(drop),
-        None => Ok(()),
+    if state.holder.is_some() || state.end.is_some() {
+        return Ok(());
     }
+
+    if let Some(cancel) = &state.cancelled {
+        append(worker, update, state, cancelled_before_plan(cancel)).await?;
+    }
+    Ok(())
+}
+
+async fn reject(
+    worker: &Worker,
+    update: UpdateId,
+    state: &State,
+    reasons: Vec<Reason>,
+) -> Result<CommandProgress, StoreFailure> {
+    append(worker, update, state, UpdateRejected { reasons }.into()).await
 }
 
 /// Appends an event to an update that has no active lease holder.

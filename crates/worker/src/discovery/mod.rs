@@ -64,6 +64,7 @@ pub(super) async fn subscribe(
         open: BTreeMap::new(),
         waiters: JoinSet::new(),
     };
+
     loop {
         let item = tokio::select! {
             item = feed.recv(), if processor.waiters.len() < MAX_PENDING_UPDATES => item,
@@ -76,7 +77,8 @@ pub(super) async fn subscribe(
             }
         };
         let Some(item) = item else { break };
-        let ours = matches!(item, Feed::Event(_));
+
+        let is_ours = matches!(item, Feed::Event(_));
         match item {
             Feed::Event(event) => {
                 processor.handle_event(&event, handled).await;
@@ -89,7 +91,7 @@ pub(super) async fn subscribe(
                 checkpoint.note_reconnect();
             }
         }
-        checkpoint.follow(&processor.worker, processor.settled_before(handled), ours).await;
+        checkpoint.follow(&processor.worker, processor.settled_before(handled), is_ours).await;
     }
     Err(WorkerError::Died("the subscription ended".into()))
 }
@@ -103,11 +105,18 @@ struct CommandProcessor {
     wake: mpsc::Sender<WakeUp>,
     /// The last processed revision of each stream. One pass handles all the commands that a stream contains.
     processed: BTreeMap<UpdateId, Revision>,
-    /// The updates that have a pending command. Each has the revision of its latest command, and the last log position
-    /// that was handled before its first pending command.
-    open: BTreeMap<UpdateId, (Revision, Option<Position>)>,
+    /// The updates that have a pending command.
+    open: BTreeMap<UpdateId, OpenUpdate>,
     /// One task per entry of `open`. The checkpoint never moves past a command that one of these tasks is processing.
     waiters: JoinSet<PendingCommand>,
+}
+
+/// An update that has a pending command.
+struct OpenUpdate {
+    /// The revision of its latest command.
+    latest_command: Revision,
+    /// The last log position that was handled before its first pending command.
+    handled_before: Option<Position>,
 }
 
 impl CommandProcessor {
@@ -117,19 +126,8 @@ impl CommandProcessor {
         if let Some(update) = UpdateId::from_stream(&event.stream) {
             // Wake the update's driver, if it has one, so that it reads the new event.
             let _ = self.wake.send(WakeUp { update, cluster: None }).await;
-            let processed = self.processed.get(&update).is_some_and(|at| *at >= event.revision);
-            if kind == Some(Kind::Fact) || processed {
-                return;
-            }
-            if let Some((last, _)) = self.open.get_mut(&update) {
-                *last = event.revision;
-                return;
-            }
-            let mut pending = PendingCommand::new(update, event.revision, self.commands.clone());
-            if pending.settle(&self.worker, true).await {
-                self.settled(pending);
-            } else {
-                self.wait(pending, handled);
+            if kind != Some(Kind::Fact) {
+                self.process_command(update, event.revision, handled).await;
             }
         } else if event.stream.0.starts_with(UPDATE_PREFIX) {
             if kind == Some(Kind::Command) {
@@ -146,9 +144,27 @@ impl CommandProcessor {
         }
     }
 
+    /// Processes the command at `revision`, unless that has been done, or must wait for an earlier one in its stream.
+    async fn process_command(&mut self, update: UpdateId, revision: Revision, handled: Option<Position>) {
+        if self.processed.get(&update).is_some_and(|processed| *processed >= revision) {
+            return;
+        }
+        if let Some(open) = self.open.get_mut(&update) {
+            open.latest_command = revision;
+            return;
+        }
+
+        let mut pending = PendingCommand::new(update, revision, self.commands.clone());
+        if pending.settle(&self.worker, true).await {
+            self.settled(pending);
+        } else {
+            self.wait(pending, handled);
+        }
+    }
+
     /// Keeps retrying a command in the background, so that later commands are not blocked.
     fn wait(&mut self, mut pending: PendingCommand, handled: Option<Position>) {
-        self.open.insert(pending.update, (pending.at, handled));
+        self.open.insert(pending.update, OpenUpdate { latest_command: pending.at, handled_before: handled });
         let worker = self.worker.clone();
         self.waiters.spawn(async move {
             pending.settle(&worker, false).await;
@@ -161,19 +177,23 @@ impl CommandProcessor {
         if self.processed.len() >= MAX_CACHED_STREAMS {
             self.processed.clear();
         }
-        self.processed.extend(pending.seen.map(|seen| (pending.update, seen)));
-        if let Some((last, handled)) = self.open.remove(&pending.update)
-            && last > pending.at
-            && pending.seen < Some(last)
+        if let Some(seen) = pending.seen {
+            self.processed.insert(pending.update, seen);
+        }
+
+        let open = self.open.remove(&pending.update);
+        if let Some(OpenUpdate { latest_command, handled_before }) = open
+            && latest_command > pending.at
+            && pending.seen < Some(latest_command)
         {
             // A newer command arrived in the meantime.
-            self.wait(PendingCommand::new(pending.update, last, self.commands.clone()), handled);
+            self.wait(PendingCommand::new(pending.update, latest_command, self.commands.clone()), handled_before);
         }
         self.admission_signal.notify_one();
     }
 
     /// The position up to which no command is pending, given that the log has been handled up to `handled`.
     fn settled_before(&self, handled: Option<Position>) -> Option<Position> {
-        self.open.values().map(|(_, before)| *before).min().unwrap_or(handled)
+        self.open.values().map(|open| open.handled_before).min().unwrap_or(handled)
     }
 }

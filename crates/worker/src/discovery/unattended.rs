@@ -7,7 +7,7 @@ use super::checkpoint::{CHECKPOINT_INTERVAL, checkpoint, move_checkpoint};
 use super::commands::end_withdrawn;
 use crate::Worker;
 use crate::domain::ids::{Revision, UPDATE_PREFIX, UpdateId};
-use crate::ports::{Feed, Position, StartFrom};
+use crate::ports::{Feed, Position, StartFrom, StoredEvent};
 
 /// After one of these events, a worker need not find the request in the log: it has a lease holder, or has ended.
 const SETTLING: [&str; 4] = ["WorkerAssigned", "UpdateRejected", "UpdateCancelled", "UpdateSuperseded"];
@@ -18,33 +18,50 @@ const SETTLING: [&str; 4] = ["WorkerAssigned", "UpdateRejected", "UpdateCancelle
 pub async fn advance_checkpoint(worker: &Worker) {
     let Ok((_, Some(mut stored))) = checkpoint(&*worker.log).await else { return };
     let mut feed = worker.log.subscribe(StartFrom::After(stored), &[UPDATE_PREFIX]).await;
-    let (mut handled, mut moved) = (stored, worker.clock.now());
+    let mut handled = stored;
+    let mut moved = worker.clock.now();
     // Each waiting request, with the position before it.
     let mut waiting: BTreeMap<UpdateId, Position> = BTreeMap::new();
+
     while let Some(item) = feed.recv().await {
         let is_due = item == Feed::CaughtUp || worker.clock.now().since(moved) >= CHECKPOINT_INTERVAL;
         match item {
             Feed::Event(event) => {
-                match UpdateId::from_stream(&event.stream) {
-                    Some(update) if event.revision == Revision(0) => _ = waiting.insert(update, handled),
-                    Some(update) if SETTLING.contains(&event.event_type.as_str()) => _ = waiting.remove(&update),
-                    Some(update) if event.event_type == "CancelRequested" && waiting.contains_key(&update) => {
-                        if let Err(error) = end_withdrawn(worker, update).await {
-                            tracing::debug!(%update, ?error, "cannot end the withdrawn request");
-                        }
-                    }
-                    Some(_) | None => {}
-                }
+                track_request(worker, &event, handled, &mut waiting).await;
                 handled = event.position.unwrap_or(handled);
             }
             Feed::Looked(position) => handled = handled.max(position),
             Feed::CaughtUp => {}
             Feed::Reconnecting(_) => return,
         }
+
         let safe = waiting.values().copied().min().unwrap_or(handled);
         if is_due && safe > stored {
             moved = worker.clock.now();
-            stored = move_checkpoint(worker, safe, 0).await.unwrap_or(stored);
+            if let Some(position) = move_checkpoint(worker, safe, 0).await {
+                stored = position;
+            }
+        }
+    }
+}
+
+/// Applies an event to the `waiting` requests, and ends one that it withdraws. `handled` is the position before it.
+async fn track_request(
+    worker: &Worker,
+    event: &StoredEvent,
+    handled: Position,
+    waiting: &mut BTreeMap<UpdateId, Position>,
+) {
+    let Some(update) = UpdateId::from_stream(&event.stream) else { return };
+
+    if event.revision == Revision(0) {
+        waiting.insert(update, handled);
+    } else if SETTLING.contains(&event.event_type.as_str()) {
+        waiting.remove(&update);
+    } else if event.event_type == "CancelRequested" && waiting.contains_key(&update) {
+        let ended = end_withdrawn(worker, update).await;
+        if let Err(error) = ended {
+            tracing::debug!(%update, ?error, "cannot end the withdrawn request");
         }
     }
 }
