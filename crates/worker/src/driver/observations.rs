@@ -426,7 +426,8 @@ impl Observations {
         });
     }
 
-    /// A new survey is due if the last one was taken before `outdated`. An incomplete one is repeated for up to a minute.
+    /// A new survey is due if the last one was taken before `outdated`. An incomplete one is repeated for up to a
+    /// minute.
     fn is_survey_due(&self, outdated: Moment, now: Moment) -> bool {
         let Some((surveyed_at, _)) = self.dated_survey() else { return true };
         if surveyed_at < outdated {

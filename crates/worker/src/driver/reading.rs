@@ -74,7 +74,8 @@ impl Driver {
 
         let conflicted_at = self.reading.conflicted_at.take();
         if conflicted_at == Some(self.aggregate.state().last_revision()) {
-            // The conflicting event is not readable: no quorum has acknowledged it yet, or the event store was replaced.
+            // The conflicting event is not readable: no quorum has acknowledged it yet, or the event store was
+            // replaced.
             self.reading.append_from = now.after(READ_INTERVAL);
             return Some(NextIteration::Sleep(READ_INTERVAL));
         }
