@@ -18,7 +18,8 @@ pub(crate) async fn load_data_losses(spec: &mut ResolvedSpec, cluster: &ClusterN
 /// The last planned update knows them all, because its plan lists the earlier ones.
 async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Unreviewed, ReadError> {
     for updates in [RECENT_UPDATES, usize::MAX] {
-        let admitted = Admissions::fold(&read_recent_admissions(log, cluster, updates).await?).ever;
+        let admissions = read_recent_admissions(log, cluster, updates).await?;
+        let admitted = Admissions::fold(&admissions).ever;
         for id in admitted.iter().rev() {
             match fold_aggregate(log, *id, Moment::default()).await {
                 Ok(update) if update.state().plan.is_some() => return Ok(update.unreviewed_data_losses(*id)),
@@ -27,7 +28,9 @@ async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Unrevie
                 Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => return Err(error),
             }
         }
-        if admitted.len() < updates {
+
+        let has_seen_every_update = admitted.len() < updates;
+        if has_seen_every_update {
             break;
         }
     }

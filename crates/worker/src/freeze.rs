@@ -76,7 +76,8 @@ pub fn freeze_stream(cluster: &ClusterName) -> StreamName {
 /// # Errors
 /// Fails if the freeze stream cannot be read.
 pub async fn frozen(log: &dyn EventLog, cluster: &ClusterName, now: Timestamp) -> Result<Option<Freeze>, ReadError> {
-    Ok(read_freeze(log, cluster, now).await?.map(|(_, freeze)| freeze))
+    let active = read_freeze(log, cluster, now).await?;
+    Ok(active.map(|(_, freeze)| freeze))
 }
 
 /// Like [`frozen`], with the revision of the freeze event.
@@ -85,13 +86,17 @@ pub(crate) async fn read_freeze(
     cluster: &ClusterName,
     now: Timestamp,
 ) -> Result<Option<(Revision, Freeze)>, ReadError> {
-    let last = log.read_last(&freeze_stream(cluster)).await?.filter(|last| last.event_type == CLUSTER_FROZEN);
-    let freeze = last.map(|last| {
-        let Freeze { until, by, why } = serde_json::from_value(last.data).unwrap_or_else(|error| {
-            let why = format!("cannot decode the last event of {}: {error}", last.stream);
-            Freeze::until(Timestamp::MAX, None, Some(why))
-        });
-        (last.revision, Freeze::until(until, by, why))
+    let Some(last) = log.read_last(&freeze_stream(cluster)).await? else { return Ok(None) };
+    if last.event_type != CLUSTER_FROZEN {
+        return Ok(None);
+    }
+
+    let Freeze { until, by, why } = serde_json::from_value(last.data).unwrap_or_else(|error| {
+        let why = format!("cannot decode the last event of {}: {error}", last.stream);
+        Freeze::until(Timestamp::MAX, None, Some(why))
     });
-    Ok(freeze.filter(|(_, freeze)| now < freeze.until))
+    if now >= until {
+        return Ok(None);
+    }
+    Ok(Some((last.revision, Freeze::until(until, by, why))))
 }

@@ -76,6 +76,11 @@ impl LogOrder {
     fn of(stored: &StoredEvent) -> Self {
         LogOrder { position: stored.position, written: stored.created, revision: stored.revision }
     }
+
+    /// Compares events of different streams, whose revisions say nothing about their order.
+    fn is_after(self, other: Self) -> bool {
+        (self.position, self.written) > (other.position, other.written)
+    }
 }
 
 /// The reason why an admitted update cannot start yet.
@@ -122,18 +127,22 @@ struct ClusterQueue {
 }
 
 impl ClusterQueue {
+    fn is_active(&self, update: UpdateId) -> bool {
+        self.active.is_some_and(|(_, active)| active == update)
+    }
+
     fn evolve(&mut self, stored: &StoredEvent) {
         self.last = Some(stored.revision);
         match decode_admission(stored) {
-            Some(AdmissionEvent::UpdateAdmitted(a)) => {
-                self.active.get_or_insert((LogOrder::of(stored), a.update));
+            Some(AdmissionEvent::UpdateAdmitted(admission)) => {
+                self.active.get_or_insert((LogOrder::of(stored), admission.update));
             }
-            Some(AdmissionEvent::UpdateReleased(a)) if self.active.is_some_and(|(_, u)| u == a.update) => {
+            Some(AdmissionEvent::UpdateReleased(release)) if self.is_active(release.update) => {
                 self.active = None;
                 if self.released.len() == RELEASES_MAX {
                     self.released.pop_front();
                 }
-                self.released.push_back((LogOrder::of(stored), a.update));
+                self.released.push_back((LogOrder::of(stored), release.update));
             }
             Some(AdmissionEvent::UpdateReleased(_)) | None => {}
         }
@@ -163,7 +172,7 @@ impl Queue {
         clusters: impl IntoIterator<Item = &ClusterName>,
     ) -> Result<(), ReadError> {
         let mut all_read = Ok(());
-        let number = self.reads_started.fetch_add(1, Ordering::SeqCst) + 1;
+        let read_number = self.reads_started.fetch_add(1, Ordering::SeqCst) + 1;
         for cluster in clusters {
             let known = self.clusters.entry(cluster.clone()).or_default();
             let read = match known.last {
@@ -187,8 +196,9 @@ impl Queue {
                 Err(error @ ReadError::Unavailable { .. }) => all_read = all_read.and(Err(error)),
             }
         }
+
         if all_read.is_ok() {
-            self.complete = number;
+            self.complete = read_number;
         }
         all_read
     }
@@ -206,10 +216,13 @@ impl Queue {
 
     /// The updates that were admitted and not released, oldest first.
     pub fn unfinished(&self) -> Vec<(UpdateId, ClusterName)> {
-        let mut found: Vec<(LogOrder, UpdateId, &ClusterName)> =
-            self.clusters.iter().filter_map(|(c, k)| k.active.map(|(order, update)| (order, update, c))).collect();
-        found.sort_unstable();
-        found.into_iter().map(|(_, update, cluster)| (update, cluster.clone())).collect()
+        let mut active: Vec<(LogOrder, UpdateId, &ClusterName)> = self
+            .clusters
+            .iter()
+            .filter_map(|(cluster, known)| known.active.map(|(order, update)| (order, update, cluster)))
+            .collect();
+        active.sort_unstable();
+        active.into_iter().map(|(_, update, cluster)| (update, cluster.clone())).collect()
     }
 
     /// The unfinished updates, except those that were set aside.
@@ -219,7 +232,7 @@ impl Queue {
 
     /// The number of updates ahead of this one, as of the last read. `None` if the update is not in the queue.
     pub fn ahead_of(&self, update: UpdateId) -> Option<usize> {
-        self.queued().iter().position(|(u, _)| *u == update)
+        self.queued().iter().position(|(queued, _)| *queued == update)
     }
 
     /// Sets an update aside if `aside` is true, and puts it back in the queue otherwise. An update is set aside when
@@ -245,14 +258,18 @@ impl Queue {
         enough: usize,
     ) -> Result<usize, ReadError> {
         let review = log.read_last(&StreamName::from(REVIEW_STREAM)).await?;
-        let reviewed = review.filter(|e| e.event_type == REVIEWED).map(|e| LogOrder::of(&e));
+        let reviewed = review.filter(|review| review.event_type == REVIEWED).map(|review| LogOrder::of(&review));
         let mut released: Vec<(LogOrder, UpdateId)> =
-            self.clusters.values().flat_map(|k| &k.released).copied().collect();
+            self.clusters.values().flat_map(|known| &known.released).copied().collect();
         released.sort_unstable();
-        let after =
-            |order: &LogOrder| reviewed.is_none_or(|r| (order.position, order.written) > (r.position, r.written));
+
         let mut failed = 0;
-        for (_, update) in released.iter().rev().take_while(|(order, _)| after(order)) {
+        for (order, update) in released.iter().rev() {
+            if let Some(reviewed) = reviewed
+                && !order.is_after(reviewed)
+            {
+                break;
+            }
             match end_of(log, clock, *update).await? {
                 Some(End::Completed(_)) => break,
                 Some(End::Failed(_)) => failed += 1,
@@ -282,25 +299,30 @@ impl Queue {
         update: UpdateId,
         reads_before: u64,
     ) -> Result<Result<(), WhyQueued>, ReadError> {
-        let has_room = |queue: &Self| match queue.ahead_of(update) {
-            None => Err(WhyQueued::NotAdmitted),
-            Some(ahead) if ahead >= limits.fleet => Err(WhyQueued::Room { ahead, limit: limits.fleet }),
-            Some(_) => Ok(()),
-        };
         // Only a read that starts after this admission was seen is certain to include all earlier admissions.
-        if has_room(self).is_ok() && self.complete <= reads_before {
+        if self.check_room(update, limits.fleet).is_ok() && self.complete <= reads_before {
             self.read(log, clusters).await?;
         }
-        if let Err(waits) = has_room(self) {
-            return Ok(Err(waits));
+        if let Err(why_queued) = self.check_room(update, limits.fleet) {
+            return Ok(Err(why_queued));
         }
-        if let Some(most) = limits.failures {
-            let failed = self.failures_in_a_row(log, clock, most).await?;
-            if failed >= most {
+
+        if let Some(max_failures) = limits.failures {
+            let failed = self.failures_in_a_row(log, clock, max_failures).await?;
+            if failed >= max_failures {
                 return Ok(Err(WhyQueued::Failures { failed }));
             }
         }
         Ok(Ok(()))
+    }
+
+    /// Checks that the update is in the queue with fewer than `limit` updates ahead of it, as of the last read.
+    fn check_room(&self, update: UpdateId, limit: usize) -> Result<(), WhyQueued> {
+        match self.ahead_of(update) {
+            None => Err(WhyQueued::NotAdmitted),
+            Some(ahead) if ahead >= limit => Err(WhyQueued::Room { ahead, limit }),
+            Some(_) => Ok(()),
+        }
     }
 }
 

@@ -40,15 +40,17 @@ impl Scope {
     /// worker to do so. It ends an update that is being superseded by its own, and it releases the cluster of an update
     /// that has already ended.
     pub async fn includes(&self, worker: &Worker, admitted: UpdateId, cluster: &ClusterName) -> bool {
-        let Scope::Update { update: own, .. } = self else { return true };
-        if admitted == *own {
+        let Scope::Update { update: own_update, .. } = self else { return true };
+        if admitted == *own_update {
             return true;
         }
-        let (log, clock) = (&*worker.log, &*worker.clock);
+
+        let log = &*worker.log;
+        let clock = &*worker.clock;
         let is_obstacle = match fold_update(log, admitted, clock.now()).await {
             Ok(state) if state.end.is_some() => Ok(true),
             Ok(state) if state.cancelled.is_none() => Ok(false),
-            Ok(_) => heir(log, clock, admitted, cluster).await.map(|superseding| superseding == Some(*own)),
+            Ok(_) => heir(log, clock, admitted, cluster).await.map(|superseding| superseding == Some(*own_update)),
             Err(error) => Err(error),
         };
         is_obstacle.unwrap_or_else(|error| {

@@ -44,12 +44,15 @@ impl WorkerSlots {
 
     /// Reserves a slot for the update. Returns `false` if none is free.
     pub fn reserve(&self, update: UpdateId) -> bool {
-        let mut taken = false;
+        let mut has_slot = false;
         self.state.send_if_modified(|state| {
-            taken = state.in_hand.contains(&update) || state.in_hand.len() - state.exempt.len() < self.limit;
-            taken && state.in_hand.insert(update)
+            has_slot = state.in_hand.contains(&update) || state.in_hand.len() - state.exempt.len() < self.limit;
+            if !has_slot {
+                return false;
+            }
+            state.in_hand.insert(update)
         });
-        taken
+        has_slot
     }
 
     /// Occupies a slot regardless of the limit, because an update that has already started is never refused.

@@ -23,19 +23,21 @@ pub async fn read_all(log: &dyn EventLog, stream: &StreamName, from: Revision) -
     let mut bytes = 0;
     loop {
         let page = log.read(stream, next, PAGE).await?;
-        let full = page.len() == PAGE;
+        let is_last_page = page.len() != PAGE;
         if let Some(last) = page.last() {
             next = last.revision.next();
         }
-        bytes += page.iter().map(|e| e.data.to_string().len() + e.metadata.to_string().len()).sum::<usize>();
+        bytes +=
+            page.iter().map(|event| event.data.to_string().len() + event.metadata.to_string().len()).sum::<usize>();
         events.extend(page);
+
         if events.len() > STREAM_MAX || bytes > BYTES_MAX {
             return Err(ReadError::Refused {
                 what: stream.to_string(),
                 found: format!("more than {STREAM_MAX} events, or {} MiB", BYTES_MAX >> 20),
             });
         }
-        if !full {
+        if is_last_page {
             return Ok(events);
         }
     }
@@ -52,6 +54,7 @@ pub async fn read_recent_admissions(
 ) -> Result<Vec<StoredEvent>, ReadError> {
     let stream = cluster.admission_stream();
     let Some(last) = log.read_last(&stream).await? else { return Ok(Vec::new()) };
+
     // An update has an admission and a release. With other events in between, the whole stream is read.
     let from = Revision(last.revision.0.saturating_sub((updates as u64).saturating_mul(2)));
     let recent = read_all(log, &stream, from).await?;
@@ -63,22 +66,25 @@ pub async fn read_recent_admissions(
 
 /// The active update of a cluster, and its [`RECENT_UPDATES`].
 pub(crate) async fn recent_admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Admissions, ReadError> {
-    Ok(Admissions::fold(&read_recent_admissions(log, cluster, RECENT_UPDATES).await?))
+    let events = read_recent_admissions(log, cluster, RECENT_UPDATES).await?;
+    Ok(Admissions::fold(&events))
 }
 
 /// Whether the stream of an admitted update has been deleted, softly or permanently.
 #[doc(hidden)]
 pub async fn is_deleted(log: &dyn EventLog, update: UpdateId) -> Result<bool, ReadError> {
     match log.read_last(&update.stream()).await {
+        Ok(last) => Ok(last.is_none()),
         Err(ReadError::Refused { .. }) => Ok(true),
-        last => Ok(last?.is_none()),
+        Err(error) => Err(error),
     }
 }
 
 /// Folds an update page by page with no size limit, so that a flood of commands in its stream cannot prevent a worker
 /// from bringing a node back.
 pub(super) async fn fold_update(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<State, ReadError> {
-    Ok(fold_aggregate(log, update, seen).await?.state().clone())
+    let folded = fold_aggregate(log, update, seen).await?;
+    Ok(folded.state().clone())
 }
 
 /// Like [`fold_update`], but returns the whole aggregate, including the spec.
@@ -86,7 +92,9 @@ pub(super) async fn fold_aggregate(log: &dyn EventLog, update: UpdateId, seen: M
     let mut folded = Update::default();
     loop {
         let Page { events, is_last } = read_page(log, update, folded.state().last_revision(), seen).await?;
-        events.iter().for_each(|entry| folded.evolve(entry));
+        for entry in &events {
+            folded.evolve(entry);
+        }
         if is_last {
             return Ok(folded);
         }
@@ -118,7 +126,8 @@ pub async fn read_update(
     from: Revision,
     seen: Moment,
 ) -> Result<Vec<Recorded>, ReadError> {
-    Ok(read_all(log, &update.stream(), from).await?.iter().map(|e| decode(e, seen)).collect())
+    let events = read_all(log, &update.stream(), from).await?;
+    Ok(events.iter().map(|stored| decode(stored, seen)).collect())
 }
 
 /// Like [`read_update`], but includes extension fields and event types.
@@ -128,12 +137,14 @@ pub async fn read_entries(
     from: Revision,
     seen: Moment,
 ) -> Result<Vec<Entry>, ReadError> {
-    Ok(read_all(log, &update.stream(), from).await?.iter().map(|stored| Entry::decode(stored, seen)).collect())
+    let events = read_all(log, &update.stream(), from).await?;
+    Ok(events.iter().map(|stored| Entry::decode(stored, seen)).collect())
 }
 
 /// Reads and folds all events of an update.
 pub async fn read_history(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<History, ReadError> {
-    Ok(read_entries(log, update, Revision(0), seen).await?.into_iter().collect())
+    let entries = read_entries(log, update, Revision(0), seen).await?;
+    Ok(entries.into_iter().collect())
 }
 
 /// Reads an update from each node of the event store, without its leader. Returns the longest copy, and the nodes that
@@ -145,6 +156,11 @@ pub(crate) async fn read_longest_copy(
 ) -> Option<(History, Vec<Address>)> {
     let copies = log.read_everywhere(&update.stream()).await;
     let responding = copies.iter().map(|copy| copy.node.clone()).collect();
-    let events = copies.into_iter().map(|copy| copy.events).max_by_key(Vec::len).filter(|events| !events.is_empty())?;
-    Some((events.iter().map(|event| Entry::decode(event, clock.now())).collect(), responding))
+    let longest = copies.into_iter().map(|copy| copy.events).max_by_key(Vec::len)?;
+    if longest.is_empty() {
+        return None;
+    }
+
+    let history = longest.iter().map(|stored| Entry::decode(stored, clock.now())).collect();
+    Some((history, responding))
 }

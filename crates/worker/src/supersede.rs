@@ -67,7 +67,8 @@ pub async fn heir(
     of: UpdateId,
     cluster: &ClusterName,
 ) -> Result<Option<UpdateId>, ReadError> {
-    superseding_among(log, clock, of, &read(log, clock, of).await?.claims, cluster).await
+    let WithClaims { claims, .. } = read(log, clock, of).await?;
+    superseding_among(log, clock, of, &claims, cluster).await
 }
 
 async fn superseding_among(
@@ -79,8 +80,10 @@ async fn superseding_among(
 ) -> Result<Option<UpdateId>, ReadError> {
     for claimant in claims.iter().take(CLAIMS_MAX) {
         let WithClaims { state, .. } = read(log, clock, *claimant).await?;
-        let supersedes = state.request.is_some_and(|r| r.cluster == *cluster && r.supersedes == Some(of));
-        if supersedes && state.holder.is_none() && state.end.is_none() && state.cancelled.is_none() {
+        let supersedes =
+            state.request.is_some_and(|request| request.cluster == *cluster && request.supersedes == Some(of));
+        let is_waiting = state.holder.is_none() && state.end.is_none() && state.cancelled.is_none();
+        if supersedes && is_waiting {
             return Ok(Some(*claimant));
         }
     }
@@ -100,26 +103,30 @@ pub(super) async fn decide_admission(
     admissions: &Admissions,
 ) -> Result<AdmissionDecision, ReadError> {
     let cluster = &request.cluster;
-    let mut named = None;
+    let mut target = None;
     if let Some(old) = request.supersedes {
         // Reject an invalid request before it cancels anything.
         let mut reasons = invalid.to_vec();
         let previous = read(log, clock, old).await?;
-        reasons.extend(invalid_target(update, cluster, old, previous.state.request.as_ref()));
+        if let Some(reason) = invalid_target(update, cluster, old, previous.state.request.as_ref()) {
+            reasons.push(reason);
+        }
         if !reasons.is_empty() {
             return Ok(AdmissionDecision::Reject(reasons));
         }
-        named = Some((old, previous));
+        target = Some((old, previous));
     }
+
     // Check the latest update even if it is released, because a claim on it lasts until the claimant is admitted.
     let Some(newest) = admissions.active.or(admissions.ever.last().copied()) else {
         return Ok(AdmissionDecision::Admit);
     };
-    let WithClaims { state, claims } = match named {
+    let WithClaims { state, claims } = match target {
         Some((old, previous)) if old == newest => previous,
         Some(_) | None => read(log, clock, newest).await?,
     };
     let superseding = superseding_among(log, clock, newest, &claims, cluster).await?;
+
     if superseding.is_some_and(|superseding| superseding != update) {
         return Ok(AdmissionDecision::Reject(vec![busy(cluster, newest, superseding)]));
     }
@@ -135,25 +142,25 @@ pub(super) async fn decide_admission(
     if request.supersedes != Some(newest) || claims.len() >= CLAIMS_MAX {
         return Ok(AdmissionDecision::Reject(vec![busy(cluster, newest, None)]));
     }
-    Ok(match rollback_dropped(newest, &state, request) {
-        Some(reason) => AdmissionDecision::Reject(vec![reason]),
-        None => AdmissionDecision::Claim { active: newest, last: state.last_revision() },
-    })
+    if let Some(reason) = rollback_dropped(newest, &state, request) {
+        return Ok(AdmissionDecision::Reject(vec![reason]));
+    }
+    Ok(AdmissionDecision::Claim { active: newest, last: state.last_revision() })
 }
 
-/// Checks that `old` is another update of the same cluster. `of` is the request that created `old`, or `None` if there
-/// is no such request.
+/// Checks that `old` is another update of the same cluster. `old_request` is the request that created `old`, or `None`
+/// if there is no such request.
 fn invalid_target(
     update: UpdateId,
     cluster: &ClusterName,
     old: UpdateId,
-    of: Option<&UpdateRequested>,
+    old_request: Option<&UpdateRequested>,
 ) -> Option<Reason> {
-    let (code, found) = match of {
+    let (code, found) = match old_request {
         _ if old == update => (Code::SUPERSEDES_ITSELF, "the update is set to supersede itself".to_owned()),
         None => (Code::SUPERSEDES_UNKNOWN, format!("there is no update {old} in this event store")),
-        Some(of) if of.cluster != *cluster => {
-            (Code::SUPERSEDES_OTHER_CLUSTER, format!("update {old} belongs to cluster {}", of.cluster))
+        Some(old_request) if old_request.cluster != *cluster => {
+            (Code::SUPERSEDES_OTHER_CLUSTER, format!("update {old} belongs to cluster {}", old_request.cluster))
         }
         Some(_) => return None,
     };
@@ -171,20 +178,25 @@ pub fn rollback_dropped(old: UpdateId, previous: &State, request: &UpdateRequest
     if previous.rollback.is_none() || previous.cancelled.is_some() || previous.end.is_some() {
         return None;
     }
-    let current = previous
+
+    let current_node = previous
         .in_hand
-        .iter()
+        .as_ref()
         .filter(|current| !current.rolling_back && Activity::of(current).is_under_way())
         .map(|current| &current.node);
-    let named = |node: &NodeName| request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
-    let left: Vec<&str> = previous.to_roll_back().chain(current).filter(|n| !named(n)).map(NodeName::as_str).collect();
-    let found = format!("update {old} is being rolled back, and has not yet restored {}", left.join(", "));
+    let unrestored = previous.to_roll_back().chain(current_node);
+    let is_requested = |node: &NodeName| request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
+    let left_out: Vec<&str> = unrestored.filter(|node| !is_requested(node)).map(NodeName::as_str).collect();
+    if left_out.is_empty() {
+        return None;
+    }
+
+    let found = format!("update {old} is being rolled back, and has not yet restored {}", left_out.join(", "));
     let remedy = format!(
         "resubmit after the rollback finishes: `esdb-rollout watch {old}`; or cancel the rollback first: \
          `esdb-rollout cancel {old}`"
     );
-    (!left.is_empty())
-        .then(|| Reason::of(Code::SUPERSEDES_ROLLBACK, found, "a request that includes these nodes", remedy))
+    Some(Reason::of(Code::SUPERSEDES_ROLLBACK, found, "a request that includes these nodes", remedy))
 }
 
 fn busy(cluster: &ClusterName, active: UpdateId, superseding: Option<UpdateId>) -> Reason {
