@@ -48,6 +48,7 @@ pub(super) async fn run(
     let mut stopped = StoppedInstances::default();
     let sleep_watch = SleepWatch::start(&*worker.clock);
     let _sampler = sleep_watch.spawn_sampler(worker.clock.clone());
+
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let has_slept = matches!(sleep_watch.check(&*worker.clock), Some(ClockJump::Sleep(_)));
@@ -55,9 +56,11 @@ pub(super) async fn run(
             stopped = StoppedInstances::default();
             continue;
         }
-        for (name, cluster) in
-            worker.clusters.iter().filter(|(name, cluster)| cluster.policy.fence && scope.guards(name))
-        {
+
+        for (name, cluster) in worker.clusters.iter() {
+            if !cluster.policy.fence || !scope.guards(name) {
+                continue;
+            }
             if let Err(error) = start_stopped_nodes(&worker, &slots, &beats, name, cluster, &mut stopped).await {
                 tracing::warn!(cluster = %name, %error, "the event store is not accepting writes, and the EC2 check for stopped nodes failed");
             }
@@ -68,7 +71,7 @@ pub(super) async fn run(
 /// Whether the event store may be healthy, and only this worker is cut off from it or denied.
 async fn may_serve_others(worker: &Worker, beats: &watch::Receiver<HeartbeatStatus>) -> bool {
     let store = worker.log.probe().await;
-    store.answered == 0 || store.leader_reported && beats.borrow().is_denied
+    store.answered == 0 || (store.leader_reported && beats.borrow().is_denied)
 }
 
 /// How long this worker's heartbeats have been failing or late.
@@ -86,24 +89,29 @@ async fn start_stopped_nodes(
     stopped: &mut StoppedInstances,
 ) -> Result<(), FleetError> {
     let requested_at = worker.clock.now();
-    let started = ClockReading::of(&*worker.clock);
+    let clocks_at_request = ClockReading::of(&*worker.clock);
     let tagged = cluster.fleet.find(&Wanted::Tag { key: FENCE_TAG.into(), values: vec!["*".into()] }).await?;
+
     for instance in tagged.into_iter().filter(|instance| belongs_to_cluster(instance, name, cluster)) {
-        let is_ours = fence_value(&instance).update.is_some_and(|update| slots.contains(update));
-        if stopped.should_start(&instance, is_ours, writes_fail_for(worker, beats), requested_at, worker.clock.now()) {
-            if is_finished_with(worker, &instance).await {
-                tracing::warn!(cluster = %name, instance = %instance.id, "not starting a tagged node, because its update did not stop it");
-                continue;
-            }
-            if started.has_jumped(&*worker.clock) {
-                stopped.keep_due(&instance.id);
-                break;
-            }
-            tracing::warn!(cluster = %name, instance = %instance.id, "starting a node that an update left stopped, because the event store is not accepting writes");
-            let start = Call::StartInstance { instance: instance.id.clone() };
-            let outcome = perform(&start, &*cluster.admin, &*cluster.fleet).await;
-            tracing::warn!(instance = %instance.id, ?outcome, "the update continues when the event store is available");
+        let holds_lease = fence_value(&instance).update.is_some_and(|update| slots.contains(update));
+        let failing_for = writes_fail_for(worker, beats);
+        if !stopped.should_start(&instance, holds_lease, failing_for, requested_at, worker.clock.now()) {
+            continue;
         }
+        if is_finished_with(worker, &instance).await {
+            tracing::warn!(cluster = %name, instance = %instance.id, "not starting a tagged node, because its update did not stop it");
+            continue;
+        }
+        // The machine may have slept since EC2 was queried, so the response may be stale.
+        if clocks_at_request.has_jumped(&*worker.clock) {
+            stopped.keep_due(&instance.id);
+            break;
+        }
+
+        tracing::warn!(cluster = %name, instance = %instance.id, "starting a node that an update left stopped, because the event store is not accepting writes");
+        let start = Call::StartInstance { instance: instance.id.clone() };
+        let outcome = perform(&start, &*cluster.admin, &*cluster.fleet).await;
+        tracing::warn!(instance = %instance.id, ?outcome, "the update continues when the event store is available");
     }
     Ok(())
 }
@@ -112,8 +120,8 @@ async fn start_stopped_nodes(
 async fn is_finished_with(worker: &Worker, instance: &Instance) -> bool {
     let Some(update) = fence_value(instance).update else { return false };
     let read = read_longest_copy(&*worker.log, &*worker.clock, update);
-    let copy = tokio::time::timeout(READ_TIMEOUT, read).await.ok().flatten();
-    copy.is_some_and(|(history, _)| has_leftover_tag(instance, history.recorded()))
+    let Ok(Some((history, _))) = tokio::time::timeout(READ_TIMEOUT, read).await else { return false };
+    has_leftover_tag(instance, history.recorded())
 }
 
 fn fence_value(instance: &Instance) -> FenceValue<'_> {

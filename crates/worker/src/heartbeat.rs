@@ -37,11 +37,13 @@ pub(super) fn heartbeat_of(stored: Option<&StoredEvent>) -> Option<WorkerHeartbe
 
 /// The worker's previous incarnations, and how long each had been unresponsive when this heartbeat was written.
 pub(super) fn previous_incarnations(stored: Option<&StoredEvent>) -> Elders {
-    let stored = stored.filter(|stored| stored.event_type == HEARTBEAT);
-    let beat = stored.and_then(|stored| from_value::<Heartbeat>(stored.data.clone()).ok()).zip(stored);
-    let Some((Heartbeat { silent, after, .. }, stored)) = beat else { return Elders::default() };
-    let known = silent.into_iter().map(|s| (s.incarnation, Duration::try_from_secs_f64(s.seconds).unwrap_or_default()));
-    let mut predecessors = Elders::carried(known);
+    let Some(stored) = stored.filter(|stored| stored.event_type == HEARTBEAT) else { return Elders::default() };
+    let Ok(Heartbeat { silent, after, .. }) = from_value(stored.data.clone()) else { return Elders::default() };
+
+    let silences = silent.into_iter().map(|SilentFor { incarnation, seconds }| {
+        (incarnation, Duration::try_from_secs_f64(seconds).unwrap_or_default())
+    });
+    let mut predecessors = Elders::carried(silences);
     if let Some(after) = after {
         predecessors.passed(Duration::try_from(stored.created.duration_since(after)).unwrap_or_default());
     }
@@ -50,7 +52,9 @@ pub(super) fn previous_incarnations(stored: Option<&StoredEvent>) -> Elders {
 
 /// The incarnation and revision of a stored heartbeat.
 pub fn beat_of(stored: Option<&StoredEvent>) -> Option<(Incarnation, Revision)> {
-    heartbeat_of(stored).zip(stored).map(|(beat, stored)| (beat.incarnation, stored.revision))
+    let stored = stored?;
+    let beat = heartbeat_of(Some(stored))?;
+    Some((beat.incarnation, stored.revision))
 }
 
 /// Appends a heartbeat every five seconds and whenever the slot state changes, and publishes the results to
@@ -70,6 +74,7 @@ pub(super) async fn run(
             heartbeats.note_attempt(started, false);
         }
         result?;
+
         let spent = heartbeats.now().since(started);
         tokio::time::sleep(MIN_PAUSE).await;
         if heartbeats.is_acknowledged && heartbeats.acknowledged.borrow().failing_since.is_some() {
@@ -150,10 +155,10 @@ impl OwnHeartbeats {
         let started = self.now();
         match self.worker.log.read_last(&self.stream).await {
             Ok(last) => {
-                let predecessors = self.read(last.as_ref())?;
+                let predecessors = self.track_predecessors(last.as_ref())?;
                 self.append(last.as_ref(), &predecessors).await?;
                 if !self.is_limited {
-                    self.limit().await;
+                    self.limit_stream().await;
                 }
             }
             Err(error) => self.failed(error.into(), started)?,
@@ -166,45 +171,53 @@ impl OwnHeartbeats {
     fn note_attempt(&mut self, sent: Moment, acknowledged: bool) {
         let in_time = acknowledged && self.now().since(sent) <= ACT_WINDOW;
         let is_healthy = in_time && self.in_time;
-        (self.is_acknowledged, self.in_time) = (acknowledged, in_time);
+        self.is_acknowledged = acknowledged;
+        self.in_time = in_time;
+
         let now = self.now();
-        self.acknowledged.send_modify(|a| {
-            let since = a.failing_since.or((!in_time).then_some(sent));
-            a.failing_since = since.filter(|_| !is_healthy);
-            a.is_denied = false;
-            if let Some(from) = since.filter(|from| is_healthy && now.since(*from) >= OUTAGE_AFTER) {
-                a.outage = Some((from, now));
+        self.acknowledged.send_modify(|status| {
+            status.is_denied = false;
+            if is_healthy {
+                if let Some(since) = status.failing_since
+                    && now.since(since) >= OUTAGE_AFTER
+                {
+                    status.outage = Some((since, now));
+                }
+                status.failing_since = None;
+            } else if !in_time {
+                status.failing_since.get_or_insert(sent);
             }
         });
     }
 
     /// Updates the previous incarnations from the last heartbeat under this name. Fails if one of them is still alive.
-    fn read(&mut self, last: Option<&StoredEvent>) -> Result<Elders, WorkerError> {
+    fn track_predecessors(&mut self, last: Option<&StoredEvent>) -> Result<Elders, WorkerError> {
         let mut predecessors = previous_incarnations(last);
-        let other = beat_of(last).filter(|(incarnation, _)| *incarnation != self.worker.writer.incarnation);
-        match (last, other) {
-            (_, Some((incarnation, _))) => predecessors.beat(incarnation),
-            (Some(own), None) => {
-                self.acknowledged.send_modify(|a| {
-                    a.predecessors.clone_from(&predecessors);
-                    a.first_written.get_or_insert(own.created);
-                });
-            }
-            (None, None) => {}
+        let other_beat = beat_of(last).filter(|(incarnation, _)| *incarnation != self.worker.writer.incarnation);
+        if let Some((incarnation, _)) = other_beat {
+            predecessors.beat(incarnation);
+        } else if let Some(own_beat) = last {
+            self.acknowledged.send_modify(|status| {
+                status.predecessors.clone_from(&predecessors);
+                status.first_written.get_or_insert(own_beat.created);
+            });
         }
+
         if self.written.is_none() {
             // The previous incarnation may be dead or alive. Only further heartbeats from it can show which.
-            if self.previous.is_none() && other.is_some() {
+            if self.previous.is_none() && other_beat.is_some() {
                 self.slots.inherit(heartbeat_of(last).map(|beat| beat.handed_over).unwrap_or_default());
             }
-            self.previous = other;
-        } else if let (Some((incarnation, revision)), Some((previous_incarnation, newest))) = (other, self.previous)
+            self.previous = other_beat;
+        } else if let Some((incarnation, revision)) = other_beat
+            && let Some((previous_incarnation, previous_revision)) = self.previous
             && incarnation == previous_incarnation
-            && revision > newest
+            && revision > previous_revision
         {
-            self.previous = other;
+            self.previous = other_beat;
             self.previous_beats += 1;
         }
+
         // One late heartbeat may be the final append of a killed process. Two prove that the process is alive.
         if self.previous_beats >= 2 {
             return Err(WorkerError::NamesakeAlive(self.worker.writer.worker.clone()));
@@ -212,34 +225,49 @@ impl OwnHeartbeats {
         Ok(predecessors)
     }
 
-    async fn append(&mut self, last: Option<&StoredEvent>, predecessors: &Elders) -> Result<(), WorkerError> {
-        let slot_state = self.slot_state.borrow_and_update().clone();
-        let Worker { writer, log, clock, .. } = &self.worker;
+    /// The heartbeat that follows `last`.
+    fn next_heartbeat(&self, last: Option<&StoredEvent>, predecessors: &Elders, slot_state: &SlotState) -> Heartbeat {
         let beat = WorkerHeartbeat {
-            worker: writer.worker.clone(),
-            incarnation: writer.incarnation,
+            worker: self.worker.writer.worker.clone(),
+            incarnation: self.worker.writer.incarnation,
             clusters: self.served_clusters.clone(),
             tool_version: env!("CARGO_PKG_VERSION").into(),
             updates_in_hand: u32::try_from(slot_state.in_hand.len()).ok(),
             handed_over: slot_state.handed_over.clone(),
         };
-        let silent =
-            |(incarnation, silent): (_, Duration)| SilentFor { incarnation, seconds: round_ms(silent.as_secs_f64()) };
-        let record =
-            Heartbeat { beat, silent: predecessors.iter().map(silent).collect(), after: last.map(|e| e.created) };
-        let revision = last.map(|e| e.revision);
-        let event = encode_record(&self.stream, HEARTBEAT, &record, revision, writer, clock.wall())
-            .map_err(|e| WorkerError::Store(e.to_string()))?;
-        let (id, now) = (event.id, clock.now());
-        // Measure from the first send. Even a slow event store acknowledges a retry immediately if it has already
-        // stored the earlier attempt.
-        let sent = self.sent.filter(|(of, _)| *of == id).map_or(now, |(_, first)| first);
-        let previous = self.sent.replace((id, sent)).filter(|(previous, _)| *previous != id);
+        let silent = predecessors
+            .iter()
+            .map(|(incarnation, silence)| SilentFor { incarnation, seconds: round_ms(silence.as_secs_f64()) });
+        Heartbeat { beat, silent: silent.collect(), after: last.map(|last| last.created) }
+    }
+
+    async fn append(&mut self, last: Option<&StoredEvent>, predecessors: &Elders) -> Result<(), WorkerError> {
+        let slot_state = self.slot_state.borrow_and_update().clone();
+        let Worker { writer, log, clock, .. } = &self.worker;
+        let heartbeat = self.next_heartbeat(last, predecessors, &slot_state);
+        let revision = last.map(|last| last.revision);
+        let event = encode_record(&self.stream, HEARTBEAT, &heartbeat, revision, writer, clock.wall())
+            .map_err(|error| WorkerError::Store(error.to_string()))?;
+        let id = event.id;
+
+        let now = clock.now();
+        let previous_attempt = self.sent;
+        let sent = match previous_attempt {
+            // Measure from the first send. Even a slow event store acknowledges a retry immediately if it has already
+            // stored the earlier attempt.
+            Some((previous_id, first_sent)) if previous_id == id => first_sent,
+            Some(_) | None => now,
+        };
+        self.sent = Some((id, sent));
         let appended = log.append(&self.stream, Expected::after(revision), vec![event]).await;
+
         // The previous heartbeat may have been stored although its response was lost.
-        if let Some((previous, _)) = previous {
-            self.remember(previous);
+        if let Some((previous_id, _)) = previous_attempt
+            && previous_id != id
+        {
+            self.remember(previous_id);
         }
+
         match appended {
             // After a hung leader is replaced, it returns stale reads for a short time. A heartbeat built from a stale
             // read gets the same id as a stored heartbeat, so the event store acknowledges it at the old revision.
@@ -258,7 +286,10 @@ impl OwnHeartbeats {
                 self.grace_period = GracePeriod::default();
                 self.denial.clear();
                 self.note_attempt(sent, true);
-                self.acknowledged.send_modify(|a| (a.beats, a.published) = (a.beats + 1, slot_state));
+                self.acknowledged.send_modify(|status| {
+                    status.beats += 1;
+                    status.published = slot_state;
+                });
             }
             // There are two possible causes. Another process may have written between the read and the append, which
             // the next read will show. Or an earlier append by this process may not be acknowledged yet.
@@ -278,7 +309,7 @@ impl OwnHeartbeats {
     }
 
     /// Sets the stream's `$maxCount` so that only the last heartbeat is kept. Correctness does not depend on this.
-    async fn limit(&mut self) {
+    async fn limit_stream(&mut self) {
         match self.worker.log.set_max_count(&self.stream, 1).await {
             Ok(_) => self.is_limited = true,
             Err(AppendError::Conflict { .. } | AppendError::Unavailable { .. } | AppendError::Unknown { .. }) => {}
@@ -293,7 +324,7 @@ impl OwnHeartbeats {
     /// workers consider it dead and take over its updates.
     fn failed(&mut self, failure: StoreFailure, sent: Moment) -> Result<(), WorkerError> {
         if matches!(failure, StoreFailure::Transient(_)) {
-            self.acknowledged.send_modify(|a| a.is_denied = true);
+            self.acknowledged.send_modify(|status| status.is_denied = true);
         }
         match failure {
             StoreFailure::Unavailable(why) => {

@@ -9,7 +9,8 @@ pub(crate) struct LastError(Option<String>);
 impl LastError {
     /// Remembers the error, and returns whether it differs from the last one.
     pub fn is_new(&mut self, error: impl Display) -> bool {
-        self.0.replace(error.to_string()) != self.0
+        let previous = self.0.replace(error.to_string());
+        previous != self.0
     }
 
     pub fn clear(&mut self) {

@@ -231,8 +231,8 @@ impl Worker {
     ) -> Result<(), WorkerError> {
         self.clock = Arc::new(OffsetClock(self.clock));
         let (wake, woken) = mpsc::channel::<WakeUp>(256);
-        let failing_since = Some(self.clock.now());
-        let (beats_tx, beats) = watch::channel(HeartbeatStatus { failing_since, ..HeartbeatStatus::default() });
+        let (beats_tx, beats) =
+            watch::channel(HeartbeatStatus { failing_since: Some(self.clock.now()), ..HeartbeatStatus::default() });
         let queue = Queue::default();
         let slots = Arc::new(slots::WorkerSlots::new(self.limits.own));
         let shared = Shared {
@@ -244,10 +244,12 @@ impl Worker {
             commands,
             beats: beats.clone(),
         };
+
         let mut services: JoinSet<Result<(), WorkerError>> = JoinSet::new();
         // Start the guard before anything that waits for the event store, because the event store may be unavailable
         // until the guard starts a stopped node.
         services.spawn(guard::run(self.clone(), scope.clone(), slots.clone(), beats.clone()));
+
         let worker = || self.clone();
         match scope {
             Scope::Clusters(start) => {
@@ -257,19 +259,27 @@ impl Worker {
                     () = stop_requested(&mut stop) => return Ok(()),
                     position = discovery::start_position(&self, start) => position?,
                 };
-                let (commands, signal) = (shared.commands.clone(), shared.admission_signal.clone());
-                services.spawn(discovery::subscribe(worker(), commands, position, signal, wake.clone(), beats.clone()));
+                services.spawn(discovery::subscribe(
+                    worker(),
+                    shared.commands.clone(),
+                    position,
+                    shared.admission_signal.clone(),
+                    wake.clone(),
+                    beats.clone(),
+                ));
             }
             Scope::Update { update, .. } => {
                 services.spawn(discovery::poll_commands(worker(), shared.clone(), update));
             }
         }
+
         let clusters = self.clusters.keys().map(ClusterName::as_str).collect::<Vec<_>>().join(", ");
         tracing::info!(worker = %self.writer.worker, incarnation = %self.writer.incarnation, clusters, "worker started");
         services.spawn(heartbeat::run(worker(), scope.served_clusters(&self), shared.slots.clone(), beats_tx));
         // Clone `wake` to keep its channel open after the services end, while the drivers are still reaching a safe
         // point.
         services.spawn(discovery::poll_admissions(worker(), shared.clone(), wake.clone()));
+
         let ended = Drivers::new(self, shared).run(woken, &mut services, stop).await;
         publish_handovers(&slots, beats).await;
         ended
@@ -302,7 +312,7 @@ impl Drivers {
         let mut result = Ok(());
         while *self.halt.borrow() == Stop::No || !self.running.is_empty() {
             tokio::select! {
-                Some(found) = woken.recv() => self.wake(found),
+                Some(wake_up) = woken.recv() => self.wake(wake_up),
                 Some(ended) = self.running.join_next() => {
                     if let Err(error) = self.ended(ended) {
                         result = result.and(Err(error));
@@ -331,22 +341,31 @@ impl Drivers {
     }
 
     /// Wakes the update's driver, or starts one if the wake-up names a cluster.
-    fn wake(&mut self, WakeUp { update, cluster }: WakeUp) {
-        if let Some(waker) = self.wakers.get(&update) {
-            if cluster.is_none() {
+    fn wake(&mut self, wake_up: WakeUp) {
+        let WakeUp { update, cluster } = wake_up;
+        match (self.wakers.get(&update), cluster) {
+            (Some(waker), None) => {
                 // If the channel is full, the driver already has a wake-up pending.
                 let _ = waker.try_send(());
             }
-        } else if *self.halt.borrow() == Stop::No
-            && let Some(cluster) = cluster
-            && let Some(handle) = self.worker.clusters.get(&cluster).cloned()
-        {
-            let (waker, wake_ups) = mpsc::channel(8);
-            self.wakers.insert(update, waker);
-            let (worker, stop, shared) = (self.worker.clone(), self.halt.subscribe(), self.shared.clone());
-            let driver = driver::Driver::new(worker, update, cluster, handle, stop, shared, wake_ups);
-            self.running.spawn(async move { (update, driver.run().await) });
+            (None, Some(cluster)) => self.start_driver(update, cluster),
+            (Some(_), Some(_)) | (None, None) => {}
         }
+    }
+
+    /// Starts a driver, unless the worker is stopping or does not manage the cluster.
+    fn start_driver(&mut self, update: UpdateId, cluster: ClusterName) {
+        if *self.halt.borrow() != Stop::No {
+            return;
+        }
+        let Some(handle) = self.worker.clusters.get(&cluster).cloned() else { return };
+
+        let (waker, wake_ups) = mpsc::channel(8);
+        self.wakers.insert(update, waker);
+        let stop = self.halt.subscribe();
+        let driver =
+            driver::Driver::new(self.worker.clone(), update, cluster, handle, stop, self.shared.clone(), wake_ups);
+        self.running.spawn(async move { (update, driver.run().await) });
     }
 
     /// Cleans up after a driver that has ended. Returns its error, if the worker cannot continue.
@@ -373,6 +392,7 @@ async fn publish_handovers(slots: &slots::WorkerSlots, mut beats: watch::Receive
     if last.handed_over.is_empty() {
         return;
     }
+
     let published = beats.wait_for(|acknowledged| acknowledged.published == last);
     if !matches!(tokio::time::timeout(FINAL_HEARTBEAT_TIMEOUT, published).await, Ok(Ok(_))) {
         tracing::warn!("cannot write the final heartbeat: other workers take over when the lease expires");

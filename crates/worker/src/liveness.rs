@@ -21,27 +21,32 @@ const MIN_OTHER_WRITES: usize = 3;
 
 /// Reads the last heartbeat of the monitored worker, and updates `to` with the result.
 pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
-    match log.read_last(&to.worker().stream()).await {
-        Ok(found) => {
-            let written = found.as_ref().map_or(clock.wall(), written_at);
-            let age = Duration::try_from(clock.wall().duration_since(written)).unwrap_or_default();
-            let beat = beat_of(found.as_ref());
-            let beat = beat.map(|(who, revision)| LastBeat::new(who, revision, previous_incarnations(found.as_ref())));
-            to.read(beat, age, clock.now());
-            let of_apply = heartbeat_of(found.as_ref()).filter(|beat| beat.clusters.is_empty());
-            let has_released = |beat: &WorkerHeartbeat| beat.updates_in_hand == Some(0) && !beat.handed_over.is_empty();
-            to.set_foreground(of_apply.is_some(), of_apply.as_ref().is_some_and(has_released));
-            let all_writes_stopped = match found.filter(|_| age >= LEASE) {
-                Some(last) => all_writes_stopped_with(&last, log).await,
-                None => false,
-            };
-            to.fell_silent_with_all_others(all_writes_stopped);
-        }
+    let last = match log.read_last(&to.worker().stream()).await {
+        Ok(last) => last,
         Err(error) => {
             tracing::debug!(%error, worker = %to.worker(), "cannot read the worker's heartbeats");
             to.read_failed(clock.now());
+            return;
         }
-    }
+    };
+    let last = last.as_ref();
+
+    let written = last.map_or(clock.wall(), written_at);
+    let age = Duration::try_from(clock.wall().duration_since(written)).unwrap_or_default();
+    let beat =
+        beat_of(last).map(|(incarnation, revision)| LastBeat::new(incarnation, revision, previous_incarnations(last)));
+    to.read(beat, age, clock.now());
+
+    // The worker of `apply` serves no cluster.
+    let foreground_beat = heartbeat_of(last).filter(|beat| beat.clusters.is_empty());
+    let has_released = |beat: &WorkerHeartbeat| beat.updates_in_hand == Some(0) && !beat.handed_over.is_empty();
+    to.set_foreground(foreground_beat.is_some(), foreground_beat.as_ref().is_some_and(has_released));
+
+    let all_writes_stopped = match last {
+        Some(last) if age >= LEASE => all_writes_stopped_with(last, log).await,
+        Some(_) | None => false,
+    };
+    to.fell_silent_with_all_others(all_writes_stopped);
 }
 
 /// Whether all clients stopped writing at about the time of this heartbeat. If so, the event store has probably stopped
@@ -49,14 +54,15 @@ pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
 /// reads but cannot commit.
 async fn all_writes_stopped_with(beat: &StoredEvent, log: &dyn EventLog) -> bool {
     // Without permission to read `$all`, there is no evidence.
-    let Ok((last, _)) = log.read_back(&[""], RECENT_EVENTS, RECENT_EVENTS).await else { return false };
-    let Some(newest) = last.first() else { return false };
-    let before =
+    let Ok((recent, _)) = log.read_back(&[""], RECENT_EVENTS, RECENT_EVENTS).await else { return false };
+    let Some(newest) = recent.first() else { return false };
+
+    let time_before_newest =
         |event: &StoredEvent| Duration::try_from(newest.created.duration_since(event.created)).unwrap_or_default();
-    let is_other =
+    let is_by_other_writer =
         |event: &&StoredEvent| event.stream != beat.stream && !event.stream.as_str().starts_with(UPDATE_PREFIX);
-    let others = last.iter().filter(is_other).filter(|event| before(event) <= LEASE);
-    others.count() >= MIN_OTHER_WRITES && before(beat) <= 2 * HEARTBEAT_EVERY
+    let other_writes = recent.iter().filter(is_by_other_writer).filter(|event| time_before_newest(event) <= LEASE);
+    other_writes.count() >= MIN_OTHER_WRITES && time_before_newest(beat) <= 2 * HEARTBEAT_EVERY
 }
 
 /// Reads an update from the individual nodes of an event store that has no leader, and reports which nodes responded.
@@ -75,8 +81,13 @@ pub async fn read_without_leader(
 
 /// The age of the lease holder's last heartbeat in a leaderless event store.
 async fn last_heartbeat_age(state: &State, log: &dyn EventLog, clock: &dyn Clock) -> Duration {
-    let Some(holder) = state.holder.as_ref().filter(|_| state.end.is_none()) else { return Duration::ZERO };
+    if state.end.is_some() {
+        return Duration::ZERO;
+    }
+    let Some(holder) = &state.holder else { return Duration::ZERO };
+
     let copies = log.read_everywhere(&holder.worker.stream()).await;
-    let last = copies.iter().filter_map(|copy| copy.events.last()).map(written_at).max();
-    last.and_then(|last| Duration::try_from(clock.wall().duration_since(last)).ok()).unwrap_or_default()
+    let last_beats = copies.iter().filter_map(|copy| copy.events.last());
+    let Some(last_written) = last_beats.map(written_at).max() else { return Duration::ZERO };
+    Duration::try_from(clock.wall().duration_since(last_written)).unwrap_or_default()
 }

@@ -22,63 +22,72 @@ pub(super) async fn perform(call: &Call, admin: &dyn ClusterAdmin, fleet: &dyn F
 /// Runs a best-effort query of a node. Logs the failure and returns `None` on an error or timeout.
 pub(super) async fn query_node<T>(node: &Address, answer: impl Future<Output = Result<T, NodeError>>) -> Option<T> {
     match tokio::time::timeout(NODE_CALL_TIMEOUT, answer).await {
-        Ok(Ok(response)) => return Some(response),
-        Ok(Err(error)) => tracing::debug!(%error, "node query failed"),
-        Err(_) => tracing::debug!(%node, "node query timed out"),
+        Ok(Ok(response)) => Some(response),
+        Ok(Err(error)) => {
+            tracing::debug!(%error, "node query failed");
+            None
+        }
+        Err(_) => {
+            tracing::debug!(%node, "node query timed out");
+            None
+        }
     }
-    None
 }
 
 pub(super) async fn node(call: impl Future<Output = Result<(), NodeError>>) -> CallOutcome {
-    node_call(call).await.err().unwrap_or(CallOutcome::Accepted { request_id: None })
+    match node_call(call).await {
+        Ok(()) => CallOutcome::Accepted { request_id: None },
+        Err(outcome) => outcome,
+    }
 }
 
 /// Calls a node, with a timeout. `Err` means that the call was refused or its outcome is unknown.
 pub(super) async fn node_call<T>(call: impl Future<Output = Result<T, NodeError>>) -> Result<T, CallOutcome> {
-    Err(match tokio::time::timeout(NODE_CALL_TIMEOUT, call).await {
-        Ok(Ok(answer)) => return Ok(answer),
-        Ok(Err(error)) => {
-            let message = error.to_string();
-            match error {
-                NodeError::Refused { .. } => {
-                    CallOutcome::Refused { code: "refused".into(), message, again: Again::Soon }
-                }
-                NodeError::Tls { .. } => {
-                    CallOutcome::Refused { code: "tls".into(), message, again: Again::AfterMending }
-                }
-                NodeError::TimedOut { .. } | NodeError::Other { .. } => CallOutcome::Unknown { message },
-                NodeError::Status { status, .. } => CallOutcome::Refused {
-                    code: format!("http{status}"),
-                    message,
-                    again: match status {
-                        401 | 403 => Again::AfterMending,
-                        400..=499 => Again::Never,
-                        _ => Again::Soon,
-                    },
-                },
-            }
+    match tokio::time::timeout(NODE_CALL_TIMEOUT, call).await {
+        Ok(Ok(answer)) => Ok(answer),
+        Ok(Err(error)) => Err(node_failure(&error)),
+        Err(_) => {
+            Err(CallOutcome::Unknown { message: format!("no response within {} s", NODE_CALL_TIMEOUT.as_secs()) })
         }
-        Err(_) => CallOutcome::Unknown { message: format!("no response within {} s", NODE_CALL_TIMEOUT.as_secs()) },
-    })
+    }
+}
+
+fn node_failure(error: &NodeError) -> CallOutcome {
+    let message = error.to_string();
+    match error {
+        NodeError::Refused { .. } => CallOutcome::Refused { code: "refused".into(), message, again: Again::Soon },
+        NodeError::Tls { .. } => CallOutcome::Refused { code: "tls".into(), message, again: Again::AfterMending },
+        NodeError::TimedOut { .. } | NodeError::Other { .. } => CallOutcome::Unknown { message },
+        NodeError::Status { status, .. } => {
+            let again = match status {
+                401 | 403 => Again::AfterMending,
+                400..=499 => Again::Never,
+                _ => Again::Soon,
+            };
+            CallOutcome::Refused { code: format!("http{status}"), message, again }
+        }
+    }
 }
 
 /// Calls EC2, with a timeout.
 pub(super) async fn ec2(call: impl Future<Output = Result<crate::ports::Done, FleetError>>) -> CallOutcome {
     match tokio::time::timeout(EC2_CALL_TIMEOUT, call).await {
         Ok(Ok(done)) => CallOutcome::Accepted { request_id: done.request_id },
-        Ok(Err(error)) => {
-            let again = match error.class {
-                // After a lost response or an internal EC2 error, the call may still have taken effect.
-                CallClass::Unknown => return CallOutcome::Unknown { message: error.to_string() },
-                CallClass::Retry | CallClass::Wait => Again::Soon,
-                CallClass::Capacity => Again::WithCapacity,
-                CallClass::Terminal => Again::Never,
-                CallClass::Denied | CallClass::Unauthenticated => Again::AfterMending,
-            };
-            CallOutcome::Refused { code: error.code, message: error.message, again }
-        }
+        Ok(Err(error)) => ec2_failure(error),
         Err(_) => {
             CallOutcome::Unknown { message: format!("EC2 did not respond within {} s", EC2_CALL_TIMEOUT.as_secs()) }
         }
     }
+}
+
+fn ec2_failure(error: FleetError) -> CallOutcome {
+    let again = match error.class {
+        // After a lost response or an internal EC2 error, the call may still have taken effect.
+        CallClass::Unknown => return CallOutcome::Unknown { message: error.to_string() },
+        CallClass::Retry | CallClass::Wait => Again::Soon,
+        CallClass::Capacity => Again::WithCapacity,
+        CallClass::Terminal => Again::Never,
+        CallClass::Denied | CallClass::Unauthenticated => Again::AfterMending,
+    };
+    CallOutcome::Refused { code: error.code, message: error.message, again }
 }

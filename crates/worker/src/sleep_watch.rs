@@ -86,10 +86,14 @@ impl SleepWatch {
         let mut readings = self.sample(clock);
         let gain = readings.checked.advance(clock);
         let largest_gain = std::mem::take(&mut readings.largest_gain);
+
         if largest_gain >= SLEEP_MIN {
-            return Some(ClockJump::Sleep(largest_gain));
+            Some(ClockJump::Sleep(largest_gain))
+        } else if gain > GAIN_MAX {
+            Some(ClockJump::Step(gain))
+        } else {
+            None
         }
-        (gain > GAIN_MAX).then_some(ClockJump::Step(gain))
     }
 
     pub async fn keep_sampling(self, clock: &dyn Clock) -> Infallible {
