@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::ClusterHandle;
 use crate::domain::availability::{ClusterPoll, PolledNode, peers_report_alive};
-use crate::domain::cluster::View;
+use crate::domain::cluster::{MemberEntry, View};
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::membership::Gossip;
@@ -53,7 +53,8 @@ impl ClusterPoller {
     /// Polls the cluster of a worker.
     pub fn of_handle(cluster: &ClusterHandle) -> Self {
         let nodes = cluster.nodes.iter().map(|(name, node)| (name, &node.address, &node.instance));
-        let (voters, region) = (cluster.voters.map(|voters| voters.0), cluster.fleet.region().map(str::to_owned));
+        let voters = cluster.voters.map(|voters| voters.0);
+        let region = cluster.fleet.region().map(str::to_owned);
         Self::new(cluster.seeds.clone(), nodes, voters, region, cluster.admin.clone())
     }
 
@@ -65,13 +66,20 @@ impl ClusterPoller {
         region: Option<String>,
         admin: Arc<dyn ClusterAdmin>,
     ) -> Self {
-        let nodes = Vec::from_iter(nodes);
-        let names = nodes.iter().map(|&(name, _, instance)| (instance.clone(), name.clone())).collect();
-        let configured =
-            nodes.into_iter().filter_map(|(name, at, instance)| Some((at.clone()?, (name.clone(), instance.clone()))));
+        let mut names = BTreeMap::new();
+        let mut configured = BTreeMap::new();
+        for (name, address, instance) in nodes {
+            names.insert(instance.clone(), name.clone());
+            if let Some(address) = address {
+                configured.insert(address.clone(), (name.clone(), instance.clone()));
+            }
+        }
+
         let mut latest = ClusterPoll::default();
-        (latest.voters, latest.region, latest.uses_tls) = (voters, region, admin.uses_tls());
-        Self { seeds, configured: configured.collect(), names, admin, latest, polled_at: None }
+        latest.voters = voters;
+        latest.region = region;
+        latest.uses_tls = admin.uses_tls();
+        Self { seeds, configured, names, admin, latest, polled_at: None }
     }
 
     /// Replaces the configured number of voters.
@@ -86,58 +94,98 @@ impl ClusterPoller {
 
     /// Polls the seeds, the planned members, and every member that their gossip lists.
     pub async fn poll(&mut self, planned: &[PlannedMember], clock: &dyn Clock) -> &ClusterPoll {
-        let (started, wall) = (clock.now(), clock.wall());
-        let known = self.latest.nodes.iter().map(|node| &node.address);
-        let expected = self.seeds.iter().chain(self.configured.keys()).chain(planned.iter().map(|m| &m.address));
-        let first = self.seeds.iter().chain(planned.iter().map(|member| &member.address)).chain(known.clone());
+        let started = clock.now();
+        let wall = clock.wall();
+        let planned_addresses = planned.iter().map(|member| &member.address);
+        let previous_addresses = self.latest.nodes.iter().map(|node| &node.address);
         let planned_voters = planned.iter().filter(|member| member.role != Role::ReadOnlyReplica).count();
         let voters = self.latest.voters.map_or(planned_voters, |voters| voters as usize);
-        let Responses { views, responded, tls_errors, timed_out, .. } =
-            ask(&*self.admin, first.cloned().collect(), voters, clock).await;
-        let entries = || views.iter().flat_map(|view| &view.members);
-        let mut addresses: BTreeSet<&Address> = entries().map(|entry| &entry.address).collect();
-        if views.is_empty() {
-            addresses.extend(known.chain(planned.iter().map(|member| &member.address)));
+
+        let asked_first = self.seeds.iter().chain(planned_addresses.clone()).chain(previous_addresses.clone());
+        let responses = ask(&*self.admin, asked_first.cloned().collect(), voters, clock).await;
+
+        let mut addresses: BTreeSet<&Address> = responses.entries().map(|entry| &entry.address).collect();
+        if responses.views.is_empty() {
+            addresses.extend(previous_addresses.chain(planned_addresses.clone()));
         }
         if addresses.is_empty() {
             addresses.extend(&self.seeds);
         }
+
         let is_continuous = self.polled_at.is_some_and(|at| started.since(at) <= CONTINUOUS_WITHIN);
-        let node = |address: &Address| {
-            let mut node = PolledNode::silent(address.clone());
-            let own = views.iter().filter_map(View::own).find(|own| own.address == *address);
-            (node.name, node.instance) = self.configured.get(address).cloned().unzip();
-            let before = self.latest.nodes.iter().chain(&self.latest.absent).find(|node| node.address == *address);
-            let entry = own.or_else(|| entries().find(|entry| entry.address == *address));
-            node.is_voter = entry.map(|entry| !entry.is_read_only_replica).or(before.and_then(|node| node.is_voter));
-            node.state = own.map(|own| own.state);
-            node.version = entry.and_then(|entry| entry.version.clone());
-            node.by_peers = peers_report_alive(address, &views);
-            node.tls_error = tls_errors.get(address).cloned().filter(|_| own.is_none());
-            node.has_timed_out = own.is_none() && timed_out.contains(address);
-            if let Some(before) = before.filter(|_| is_continuous && own.is_none()) {
-                node.instance_state = before.instance_state;
-                node.silent_since = before.silent_since.or(before.state.map(|_| wall));
-            }
-            node
+        let polled_node = |address: &Address| self.polled_node(address, &responses, is_continuous, wall);
+        let nodes: Vec<PolledNode> = addresses.iter().copied().take(MAX_ADDRESSES).map(polled_node).collect();
+
+        let listed_voters = nodes.iter().filter(|node| node.is_voter == Some(true)).count();
+        let gossip_lacks_voters = !responses.views.is_empty() && listed_voters < voters;
+        let absent = if gossip_lacks_voters {
+            let expected =
+                BTreeSet::from_iter(self.seeds.iter().chain(self.configured.keys()).chain(planned_addresses));
+            let is_absent = |address: &&Address| !addresses.contains(address) && !responses.responded.contains(address);
+            expected.into_iter().filter(is_absent).map(polled_node).collect()
+        } else {
+            Vec::new()
         };
-        let nodes: Vec<PolledNode> = addresses.iter().copied().take(MAX_ADDRESSES).map(node).collect();
-        let lacks_voters = !views.is_empty() && nodes.iter().filter(|n| n.is_voter == Some(true)).count() < voters;
-        let absent = expected.filter(|at| lacks_voters && !addresses.contains(at) && !responded.contains(at));
-        let absent = BTreeSet::from_iter(absent).into_iter().map(node).collect();
-        (self.latest.nodes, self.latest.absent) = (nodes, absent);
+
+        self.latest.nodes = nodes;
+        self.latest.absent = absent;
         self.polled_at = Some(started);
         &self.latest
     }
 
+    /// What the responses of a poll that started at `wall` show about one node. `is_continuous` says that the previous
+    /// poll is recent.
+    fn polled_node(
+        &self,
+        address: &Address,
+        responses: &Responses,
+        is_continuous: bool,
+        wall: Timestamp,
+    ) -> PolledNode {
+        let own_entry = responses.own_entries().find(|entry| entry.address == *address);
+        let entry = own_entry.or_else(|| responses.entries().find(|entry| entry.address == *address));
+        let previous = self.latest.nodes.iter().chain(&self.latest.absent).find(|node| node.address == *address);
+
+        let mut node = PolledNode::silent(address.clone());
+        if let Some((name, instance)) = self.configured.get(address) {
+            node.name = Some(name.clone());
+            node.instance = Some(instance.clone());
+        }
+        if let Some(entry) = entry {
+            node.is_voter = Some(!entry.is_read_only_replica);
+            node.version.clone_from(&entry.version);
+        } else if let Some(previous) = previous {
+            node.is_voter = previous.is_voter;
+        }
+        node.by_peers = peers_report_alive(address, &responses.views);
+
+        if let Some(own_entry) = own_entry {
+            node.state = Some(own_entry.state);
+            return node;
+        }
+
+        node.tls_error = responses.tls_errors.get(address).cloned();
+        node.has_timed_out = responses.timed_out.contains(address);
+        if is_continuous && let Some(previous) = previous {
+            let was_responding = previous.state.is_some();
+            node.instance_state = previous.instance_state;
+            node.silent_since = previous.silent_since.or(was_responding.then_some(wall));
+        }
+        node
+    }
+
     /// Asks EC2 about the nodes that did not respond to the latest poll.
     pub async fn describe_silent(&mut self, planned: &[PlannedMember], fleet: &dyn Fleet) -> Result<(), FleetError> {
-        self.latest.region = self.latest.region.take().or_else(|| fleet.region().map(str::to_owned));
+        if self.latest.region.is_none() {
+            self.latest.region = fleet.region().map(str::to_owned);
+        }
+
         let silent = self.latest.nodes.iter_mut().chain(&mut self.latest.absent).filter(|node| node.state.is_none());
         let described = futures::future::join_all(silent.map(|node| async move {
             if let Some(instance) = instance_of(node, planned, fleet).await? {
                 node.silent_since = node.silent_since.or_else(|| stopped_at(&instance));
-                (node.instance_state, node.instance) = (Some(instance.state), Some(instance.id));
+                node.instance_state = Some(instance.state);
+                node.instance = Some(instance.id);
             }
             Ok(())
         }));
@@ -148,14 +196,22 @@ impl ClusterPoller {
     pub async fn name_nodes(&mut self, fleet: &dyn Fleet) -> Result<(), FleetError> {
         let unnamed: Vec<&mut PolledNode> = self.latest.nodes.iter_mut().filter(|node| node.name.is_none()).collect();
         let instances = futures::future::try_join_all(unnamed.iter().map(|node| instance_of(node, &[], fleet))).await?;
-        let is_unique = |tag: &&str| {
+
+        let is_unique = |tag: &str| {
             let tags = instances.iter().flatten().filter_map(|instance| instance.name_tag.as_deref());
-            !tag.is_empty()
-                && tags.chain(self.names.values().map(NodeName::as_str)).filter(|name| name == tag).count() == 1
+            let configured_names = self.names.values().map(NodeName::as_str);
+            tags.chain(configured_names).filter(|name| *name == tag).count() == 1
         };
         for (node, instance) in unnamed.into_iter().zip(&instances) {
             let Some(Instance { id, name_tag, .. }) = instance else { continue };
-            node.name = self.names.get(id).cloned().or(name_tag.as_deref().filter(is_unique).map(NodeName::from));
+            if let Some(name) = self.names.get(id) {
+                node.name = Some(name.clone());
+            } else if let Some(tag) = name_tag.as_deref()
+                && !tag.is_empty()
+                && is_unique(tag)
+            {
+                node.name = Some(NodeName::from(tag));
+            }
         }
         Ok(())
     }
@@ -171,13 +227,34 @@ struct Responses {
 }
 
 impl Responses {
+    /// Every entry of every view.
+    fn entries(&self) -> impl Iterator<Item = &MemberEntry> {
+        self.views.iter().flat_map(|view| &view.members)
+    }
+
+    /// The entry that each responding node has for itself.
+    fn own_entries(&self) -> impl Iterator<Item = &MemberEntry> {
+        self.views.iter().filter_map(View::own)
+    }
+
     /// Whether most voters have responded. There are at least `voters`, and an unknown address may be another.
     fn have_a_majority(&self, asked: &BTreeSet<Address>, voters: usize) -> bool {
-        let entries = || self.views.iter().flat_map(|view| &view.members);
-        let may_vote = |at: &&Address| !entries().any(|entry| entry.address == **at && entry.is_read_only_replica);
-        let own = self.views.iter().filter_map(View::own).map(|own| &own.address);
-        let responding = BTreeSet::from_iter(own.filter(may_vote)).len();
-        2 * responding > voters.max(responding + asked.difference(&self.responded).filter(may_vote).count())
+        let may_vote =
+            |address: &&Address| !self.entries().any(|entry| entry.address == **address && entry.is_read_only_replica);
+        let responding = BTreeSet::from_iter(self.own_entries().map(|entry| &entry.address).filter(may_vote)).len();
+        let unresponsive = asked.difference(&self.responded).filter(may_vote).count();
+        2 * responding > voters.max(responding + unresponsive)
+    }
+
+    /// How long to wait for an address, from when it was asked.
+    fn time_limit(&self, address: &Address, has_a_majority: bool, admin: &dyn ClusterAdmin) -> Duration {
+        let is_dead = has_a_majority && peers_report_alive(address, &self.views) == Some(false);
+        let margin = if is_dead { DEAD_TIMEOUT } else { TIMEOUT };
+        let expected = admin.connect_time().unwrap_or_default() * CONNECTIONS_PER_RESPONSE;
+        match self.fastest {
+            Some(fastest) => fastest + margin,
+            None => (expected + margin).min(NODE_CALL_TIMEOUT),
+        }
     }
 }
 
@@ -185,32 +262,27 @@ impl Responses {
 async fn ask(admin: &dyn ClusterAdmin, mut asked: BTreeSet<Address>, voters: usize, clock: &dyn Clock) -> Responses {
     let gossip = |address: Address| async move { (admin.gossip(&address).await, address) };
     let mut calls: FuturesUnordered<_> = asked.iter().cloned().map(gossip).collect();
-    let (mut responses, started) = (Responses::default(), clock.now());
+    let mut responses = Responses::default();
+    let started = clock.now();
     let mut pending: BTreeMap<Address, Moment> = asked.iter().map(|address| (address.clone(), started)).collect();
+
     loop {
         let has_a_majority = responses.have_a_majority(&asked, voters);
-        let limit = |address: &Address| {
-            let is_dead = has_a_majority && peers_report_alive(address, &responses.views) == Some(false);
-            let margin = if is_dead { DEAD_TIMEOUT } else { TIMEOUT };
-            let expected = admin.connect_time().unwrap_or_default() * CONNECTIONS_PER_RESPONSE;
-            responses.fastest.map_or((expected + margin).min(NODE_CALL_TIMEOUT), |fastest| fastest + margin)
+        let time_left = || {
+            let deadlines =
+                pending.iter().map(|(address, sent)| sent.after(responses.time_limit(address, has_a_majority, admin)));
+            deadlines.map(|deadline| deadline.since(clock.now())).max().unwrap_or_default()
         };
-        let left = || {
-            pending
-                .iter()
-                .map(|(address, sent)| sent.after(limit(address)).since(clock.now()))
-                .max()
-                .unwrap_or_default()
-        };
-        let (response, address) = match timeout(left(), calls.next()).await {
+        let (response, address) = match timeout(time_left(), calls.next()).await {
             Ok(Some(next)) => next,
             // A connection has shown the distance meanwhile.
-            Err(_) if !left().is_zero() => continue,
+            Err(_) if !time_left().is_zero() => continue,
             Ok(None) | Err(_) => {
                 responses.timed_out.extend(pending.into_keys());
                 return responses;
             }
         };
+
         pending.remove(&address);
         match response {
             Ok(view) => {
@@ -225,8 +297,12 @@ async fn ask(admin: &dyn ClusterAdmin, mut asked: BTreeSet<Address>, voters: usi
                 responses.views.push(view);
                 responses.responded.insert(address);
             }
-            Err(error @ NodeError::Tls { .. }) => drop(responses.tls_errors.insert(address, error.to_string())),
-            Err(NodeError::TimedOut { .. }) => _ = responses.timed_out.insert(address),
+            Err(error @ NodeError::Tls { .. }) => {
+                responses.tls_errors.insert(address, error.to_string());
+            }
+            Err(NodeError::TimedOut { .. }) => {
+                responses.timed_out.insert(address);
+            }
             Err(error) => tracing::debug!(%address, %error, "the node does not respond"),
         }
     }
@@ -240,17 +316,24 @@ async fn instance_of(
 ) -> Result<Option<Instance>, FleetError> {
     let planned = planned.iter().find(|member| member.address == node.address).map(|member| &member.instance);
     let host = node.address.bare_host();
-    let mut found = match (node.instance.as_ref().or(planned), host.parse()) {
+
+    let mut candidates = match (node.instance.as_ref().or(planned), host.parse()) {
         (Some(id), _) if !id.is_known() => Vec::new(),
         (Some(id), _) => fleet.describe(std::slice::from_ref(id)).await?,
         (None, Ok(ip)) => fleet.find(&Wanted::PrivateIps(vec![ip])).await?,
         (None, Err(_)) => fleet.find(&Wanted::PrivateDns(vec![host.to_ascii_lowercase()])).await?,
     };
-    Ok(found.pop().filter(|_| found.is_empty()))
+    if candidates.len() == 1 { Ok(candidates.pop()) } else { Ok(None) }
 }
 
 /// The time in a transition reason such as `User initiated (2026-01-01 12:00:00 GMT)`.
 fn stopped_at(instance: &Instance) -> Option<Timestamp> {
-    let reason = instance.transition_reason.as_deref().filter(|_| instance.state != InstanceState::Running)?;
-    format!("{}Z", reason.rsplit_once('(')?.1.strip_suffix(" GMT)")?).parse().ok()
+    if instance.state == InstanceState::Running {
+        return None;
+    }
+
+    let reason = instance.transition_reason.as_deref()?;
+    let (_, in_brackets) = reason.rsplit_once('(')?;
+    let time = in_brackets.strip_suffix(" GMT)")?;
+    format!("{time}Z").parse().ok()
 }

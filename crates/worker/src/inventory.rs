@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::concurrent::{describe_each, read_each};
 use crate::domain::availability::ClusterPoll;
+use crate::domain::cluster::View;
 use crate::domain::ids::{Address, ClusterName, InstanceType};
 use crate::ports::{Clock, ClusterAdmin, NodeError};
 use crate::survey::{read_membership, survey_instances};
@@ -19,13 +20,18 @@ pub async fn read_inventory(
     ec2: Result<&ClusterHandle, String>,
     clock: &dyn Clock,
 ) -> Inventory {
-    let seeds = ec2.as_ref().map_or(&[][..], |cluster| &cluster.seeds);
+    let seeds: &[Address] = match &ec2 {
+        Ok(cluster) => &cluster.seeds,
+        Err(_) => &[],
+    };
     let (poll, (membership, _)) = tokio::join!(poller.poll(&[], clock), read_membership(admin, seeds));
+
     let instances = async {
         let cluster = match ec2 {
             Ok(cluster) => cluster,
             Err(problem) => return Instances { problems: vec![problem], ..Instances::default() },
         };
+
         let addresses = poll.nodes.iter().chain(&poll.absent).map(|node| &node.address);
         let survey = survey_instances(cluster, &membership, addresses.collect()).await;
         let mut instances = Instances { members: survey.members, problems: survey.missing, ..Instances::default() };
@@ -45,15 +51,20 @@ async fn add_memory(cluster: &ClusterHandle, instances: &mut Instances) {
     let types = BTreeSet::from_iter(instances.members.values().map(|member| &member.instance.instance_type));
     let mut memory: BTreeMap<InstanceType, u64> = BTreeMap::new();
     let mut problem = None;
-    for (instance_type, described) in describe_each(types, |t| cluster.fleet.type_info(t)).await {
-        match described.map(|info| info?.details.memory_mib) {
-            Ok(Some(mib)) => _ = memory.insert(instance_type.clone(), mib << 20),
+    for (instance_type, info) in describe_each(types, |instance_type| cluster.fleet.type_info(instance_type)).await {
+        match info.map(|info| info.and_then(|info| info.details.memory_mib)) {
+            Ok(Some(mib)) => {
+                memory.insert(instance_type.clone(), mib << 20);
+            }
             Ok(None) => problem = Some(format!("the memory of {instance_type} is not reported")),
             Err(error) => problem = Some(error.to_string()),
         }
     }
+
     instances.memory_bytes = memory;
-    instances.problems.extend(problem);
+    if let Some(problem) = problem {
+        instances.problems.push(problem);
+    }
 }
 
 async fn statistics(
@@ -66,11 +77,13 @@ async fn statistics(
         let (started, usage, disk, gossip) =
             tokio::join!(admin.process_start(node), admin.usage(node), admin.disk(node), admin.gossip(node));
         // The start time is by the node's clock, which its gossip shows over HTTP.
-        let now = gossip.ok().and_then(|view| view.own()?.time_stamp.parse().ok()).unwrap_or_else(|| clock.wall());
+        let own_entry = gossip.as_ref().ok().and_then(View::own);
+        let now = own_entry.and_then(|entry| entry.time_stamp.parse().ok()).unwrap_or_else(|| clock.wall());
+
         let errors = [started.as_ref().err(), usage.as_ref().err(), disk.as_ref().err()];
-        let error = errors.into_iter().flatten().next().map(NodeError::to_string);
+        let first_error = errors.into_iter().flatten().next().map(NodeError::to_string);
         NodeStatistics {
-            error,
+            error: first_error,
             uptime: started.ok().flatten().map(|at| Duration::try_from(at.duration_until(now)).unwrap_or_default()),
             memory_bytes: usage.ok().flatten().and_then(|usage| usage.process_memory),
             disk: disk.ok().flatten(),

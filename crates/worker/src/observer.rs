@@ -119,10 +119,11 @@ impl Observer {
         clock: &Arc<dyn Clock>,
     ) -> Self {
         let (out, results) = mpsc::channel(1024);
-        let (cadence, rx) = watch::channel(Cadence::IDLE);
+        let (cadence, current_cadence) = watch::channel(Cadence::IDLE);
         let (current_instance, instance) = watch::channel(None);
         let (leader, current_leader) = watch::channel(None);
         let poll_now = Arc::new(Notify::new());
+
         let mut tasks = JoinSet::new();
         for kind in WorkloadKind::ALL {
             tasks.spawn(watch_workloads(
@@ -135,18 +136,19 @@ impl Observer {
         }
         for (node, address) in nodes {
             let poller = NodePoller { node, address, admin: handle.admin.clone(), out: out.clone() };
-            tasks.spawn(poller.watch(clock.clone(), rx.clone()));
+            tasks.spawn(poller.watch(clock.clone(), current_cadence.clone()));
         }
         let ids = Ids { all: instances.into_iter().filter(InstanceId::is_known).collect(), current_instance: instance };
-        tasks.spawn(watch_instances(ids, handle.fleet.clone(), clock.clone(), rx, out, poll_now.clone()));
+        tasks.spawn(watch_instances(ids, handle.fleet.clone(), clock.clone(), current_cadence, out, poll_now.clone()));
+
         Self { _tasks: tasks, results, cadence, current_instance, leader, poll_now }
     }
 
     /// Sets the leader whose workloads are polled, by its own gossip entry.
     pub fn set_leader(&self, own: &MemberEntry, needs_fresh_workloads: bool) {
         let interval = if needs_fresh_workloads { FRESH_WORKLOADS_INTERVAL } else { WORKLOADS_INTERVAL };
-        let (process, address, epoch) = (own.process, own.address.clone(), own.epoch);
-        publish(&self.leader, Some(Leader { process, address, epoch, interval }));
+        let leader = Leader { process: own.process, address: own.address.clone(), epoch: own.epoch, interval };
+        publish(&self.leader, Some(leader));
     }
 
     /// Sets the polling intervals.
@@ -202,12 +204,18 @@ struct NodePoller {
     out: mpsc::Sender<PollResult>,
 }
 
+/// The subtask that queries one process for its uptime and disk. Dropping it stops the subtask.
+struct ProcessQuery {
+    process: ProcessId,
+    _task: JoinSet<()>,
+}
+
 impl NodePoller {
     async fn watch(self, clock: Arc<dyn Clock>, mut cadence: watch::Receiver<Cadence>) {
         // A subtask queries each process's uptime and disk once, while polling continues. It ends with this task.
-        let mut process_query: Option<(ProcessId, JoinSet<()>)> = None;
+        let mut process_query: Option<ProcessQuery> = None;
         loop {
-            let now = *cadence.borrow_and_update();
+            let intervals = *cadence.borrow_and_update();
             let started = clock.now();
             let polled = timeout(NODE_CALL_TIMEOUT, self.admin.gossip(&self.address)).await;
             let tls_failed = matches!(polled, Ok(Err(NodeError::Tls { .. })));
@@ -218,24 +226,26 @@ impl NodePoller {
             // Timestamp the view now, because the calls below can take seconds if the node hangs.
             let at = clock.now();
             let answer = answer.and_then(|view| in_time(view, at.since(started), NODE_CALL_TIMEOUT));
-            let own = answer.as_ref().ok().and_then(View::own).cloned();
-            let state = own.as_ref().map(|own| own.state);
-            let result = |answer| PollResult::Node { node: self.node.clone(), sent: started, at, answer };
-            let seen = match &answer {
-                Ok(view) => result(Answer::View { view: view.clone(), live: None }),
+            let own_entry = answer.as_ref().ok().and_then(View::own).cloned();
+            let state = own_entry.as_ref().map(|entry| entry.state);
+
+            let node_result = |answer| PollResult::Node { node: self.node.clone(), sent: started, at, answer };
+            let result = match &answer {
+                Ok(view) => node_result(Answer::View { view: view.clone(), live: None }),
                 Err(why) if tls_failed => PollResult::TlsError(self.node.clone(), at, why.clone()),
-                Err(why) => result(Answer::Silent { why: why.clone() }),
+                Err(why) => node_result(Answer::Silent { why: why.clone() }),
             };
-            _ = self.out.send(seen).await;
-            if let Some(own) =
-                own.filter(|own| process_query.as_ref().is_none_or(|(process, _)| *process != own.process))
+            _ = self.out.send(result).await;
+
+            let queried_process = process_query.as_ref().map(|query| query.process);
+            if let Some(entry) = own_entry
+                && queried_process != Some(entry.process)
             {
                 // Only the first process needs an uptime query. The start of later ones is observed directly.
-                let (process, is_first) = (own.process, process_query.is_none());
-                let mut task = JoinSet::new();
-                task.spawn(self.clone().query_process(at, own, is_first));
-                process_query = Some((process, task));
+                let needs_uptime = queried_process.is_none();
+                process_query = Some(self.spawn_process_query(at, entry, needs_uptime));
             }
+
             let serves = matches!(state, Some(NodeState::Follower | NodeState::ReadOnlyReplica | NodeState::Leader));
             if serves
                 && let Ok(view) = answer
@@ -243,9 +253,10 @@ impl NodePoller {
             {
                 // Send the view again with the liveness result, keeping its original timestamp.
                 let alive = Answer::View { view, live: Some(live) };
-                _ = self.out.send(result(alive)).await;
+                _ = self.out.send(node_result(alive)).await;
             }
-            if now.replication && state == Some(NodeState::Leader) {
+
+            if intervals.replication && state == Some(NodeState::Leader) {
                 // Take the timestamp before the call. The count of bytes sent only grows. An early timestamp can
                 // therefore lead to an overestimate of how much the node had to replicate, but never to an
                 // underestimate.
@@ -254,15 +265,24 @@ impl NodePoller {
                     _ = self.out.send(PollResult::Replication(sampled_at, subscriptions)).await;
                 }
             }
-            let delay = now.nodes.saturating_sub(clock.now().since(started)).max(Duration::from_millis(20));
+
+            let delay = intervals.nodes.saturating_sub(clock.now().since(started)).max(Duration::from_millis(20));
             pause(delay, &mut cadence).await;
         }
+    }
+
+    fn spawn_process_query(&self, at: Moment, entry: MemberEntry, needs_uptime: bool) -> ProcessQuery {
+        let process = entry.process;
+        let mut task = JoinSet::new();
+        task.spawn(self.clone().query_process(at, entry, needs_uptime));
+        ProcessQuery { process, _task: task }
     }
 
     /// Queries a process for its uptime at `at` and for its database disk, retrying until it responds. A node that
     /// starts without its data has no users yet, and denies these requests at first.
     async fn query_process(self, at: Moment, entry: MemberEntry, mut needs_uptime: bool) {
-        let (mut needs_disk, mut delay) = (true, backoff::FIRST_PROCESS_QUERY_DELAY);
+        let mut needs_disk = true;
+        let mut delay = backoff::FIRST_PROCESS_QUERY_DELAY;
         loop {
             if needs_uptime
                 && let Some(started) = query_node(&self.address, self.admin.process_start(&self.address)).await
@@ -270,17 +290,19 @@ impl NodePoller {
                 needs_uptime = false;
                 // Both times come from the node, so no two clocks are compared. The HTTP `Date` header is not used,
                 // because a proxy may write its own.
-                let now = entry.time_stamp.parse::<jiff::Timestamp>().ok();
-                let ran_for = started.zip(now).and_then(|(started, now)| now.duration_since(started).try_into().ok());
-                if let Some(ran_for) = ran_for {
-                    _ = self.out.send(PollResult::Age(self.node.clone(), entry.process, at, ran_for)).await;
+                if let Some(started) = started
+                    && let Ok(now) = entry.time_stamp.parse::<jiff::Timestamp>()
+                    && let Ok(uptime) = Duration::try_from(now.duration_since(started))
+                {
+                    _ = self.out.send(PollResult::Age(self.node.clone(), entry.process, at, uptime)).await;
                 }
             }
             if needs_disk && let Some(Some(disk)) = query_node(&self.address, self.admin.disk(&self.address)).await {
                 needs_disk = false;
                 _ = self.out.send(PollResult::Disk(self.node.clone(), entry.process, disk)).await;
             }
-            if !(needs_uptime || needs_disk) {
+
+            if !needs_uptime && !needs_disk {
                 return;
             }
             tokio::time::sleep(delay).await;
@@ -314,18 +336,21 @@ async fn watch_workloads(
                     }
                 }
             };
+
             let sent = clock.now();
             let found = match timeout(NODE_CALL_TIMEOUT, list).await {
                 Ok(Err(NodeError::TimedOut { .. })) | Err(_) => Err(WorkloadError {
                     message: format!("no response from {address} within {} s", NODE_CALL_TIMEOUT.as_secs()),
                     is_ignored: kind == WorkloadKind::Projections && still_leads(&*admin, address, *epoch).await,
                 }),
-                Ok(found) => found
-                    .map_err(|error| WorkloadError { message: excerpt(&error.to_string(), &[]), is_ignored: false }),
+                Ok(Err(error)) => Err(WorkloadError { message: excerpt(&error.to_string(), &[]), is_ignored: false }),
+                Ok(Ok(list)) => Ok(list),
             };
             _ = out.send(PollResult::Workloads(kind, WorkloadRead { sent, epoch: *epoch, found })).await;
         }
-        pause(leader.map_or(WORKLOADS_INTERVAL, |leader| leader.interval), &mut current_leader).await;
+
+        let interval = leader.map_or(WORKLOADS_INTERVAL, |leader| leader.interval);
+        pause(interval, &mut current_leader).await;
     }
 }
 
@@ -348,14 +373,15 @@ async fn described(
     clock: &dyn Clock,
 ) -> Result<Vec<Instance>, (CallClass, String)> {
     let started = clock.now();
-    let found = match timeout(EC2_CALL_TIMEOUT, fleet.describe(ids)).await {
-        Ok(found) => found.map_err(|error| (error.class, error.to_string()))?,
+    let instances = match timeout(EC2_CALL_TIMEOUT, fleet.describe(ids)).await {
+        Ok(Ok(instances)) => instances,
+        Ok(Err(error)) => return Err((error.class, error.to_string())),
         Err(_) => {
             let why = format!("EC2 did not respond within {} s", EC2_CALL_TIMEOUT.as_secs());
             return Err((CallClass::Unknown, why));
         }
     };
-    in_time(found, clock.now().since(started), EC2_CALL_TIMEOUT).map_err(|why| (CallClass::Wait, why))
+    in_time(instances, clock.now().since(started), EC2_CALL_TIMEOUT).map_err(|why| (CallClass::Wait, why))
 }
 
 async fn watch_instances(
@@ -368,26 +394,29 @@ async fn watch_instances(
 ) {
     let mut failures: u32 = 0;
     loop {
-        let now = *cadence.borrow_and_update();
+        let interval = cadence.borrow_and_update().instances;
         let sent = clock.now();
         let mut found = described(&ids.all, &*fleet, &*clock).await;
         let current_instance = ids.current_instance.borrow().clone();
         // An impaired availability zone can fail a call that spans zones, so try the current node's instance alone.
-        if let (Err((CallClass::Unknown, _)), Some(current_instance)) = (&found, current_instance)
+        if matches!(found, Err((CallClass::Unknown, _)))
+            && let Some(current_instance) = current_instance
             && let Ok(alone) = described(&[current_instance], &*fleet, &*clock).await
             && !alone.is_empty()
         {
             found = Ok(alone);
         }
+
         let slow_down = matches!(
             found,
             Err((CallClass::Retry | CallClass::Unknown | CallClass::Denied | CallClass::Unauthenticated, _))
         );
         failures = if slow_down { (failures + 1).min(backoff::MAX_DESCRIBE_FAILURES) } else { 0 };
         _ = out.send(PollResult::Instances { sent, at: clock.now(), found }).await;
+
         let delay = match ids.all.first() {
-            Some(id) if failures > 0 => backoff::describe_delay(now.instances, id, failures),
-            Some(_) | None => now.instances,
+            Some(id) if failures > 0 => backoff::describe_delay(interval, id, failures),
+            Some(_) | None => interval,
         };
         tokio::select! {
             () = pause(delay, &mut cadence) => {}

@@ -92,16 +92,46 @@ impl ProbeFindings {
     /// returned those events started at `read_at`.
     fn compare(&mut self, stored: &[StoredEvent], read_at: Moment) {
         let due = self.written.iter().take_while(|written| read_at.since(written.at) >= VERIFY_INTERVAL).count();
-        let mut later = VecDeque::new();
+        let mut unverified = VecDeque::new();
         for written in self.written.drain(..due).collect::<Vec<_>>() {
             match stored.iter().filter(|event| event.id == written.id).count() {
-                0 if read_at.since(written.at) < LOST_AFTER => later.push_back(written),
+                0 if read_at.since(written.at) < LOST_AFTER => unverified.push_back(written),
                 0 => self.note(|writes| writes.missing += 1),
                 times => self.note(|writes| writes.doubled += times as u64 - 1),
             }
         }
-        later.append(&mut self.written);
-        self.written = later;
+        unverified.append(&mut self.written);
+        self.written = unverified;
+    }
+
+    /// Ends the wait of the write in flight, measures it, and queues the write for verification.
+    fn acknowledge(&mut self, write: AcknowledgedWrite, clock: &dyn Clock) {
+        self.last_error = None;
+        self.last_acknowledged = Some(clock.wall());
+        self.measures_from = self.measures_from.min(Some(clock.wall()));
+        if self.skips_first_wait {
+            self.skips_first_wait = false;
+            self.waits = None;
+            self.measures_from = self.last_acknowledged;
+        }
+
+        let (waiting_since, waiting_since_wall) = self.waits.take().unzip();
+        let waited = waiting_since.map_or(0.0, |since| write.at.since(since).as_secs_f64());
+        self.note(|writes| {
+            writes.acknowledged += 1;
+            writes.waited(waited, waiting_since_wall);
+        });
+
+        // The first wait starts only when the time allowed for connecting ends, which may be in the future.
+        let sent = waiting_since.map_or(write.at, |since| since.min(write.at));
+        self.latencies.push_back((sent, write.at));
+        if self.latencies.len() > MAX_UNVERIFIED {
+            self.latencies.pop_front();
+        }
+
+        self.written.push_back(write);
+        let excess = self.written.len().saturating_sub(MAX_UNVERIFIED);
+        self.written.drain(..excess);
     }
 }
 
@@ -125,9 +155,15 @@ impl Probe {
     /// Starts to write to a cluster. `name` must be unique among the cluster's probes, and `run_id` must be unique to
     /// this run.
     pub fn start(cluster: Arc<dyn EventLog>, clock: Arc<dyn Clock>, name: &str, run_id: Uuid) -> Self {
-        let stream = StreamName(format!("probeWrites-{name}"));
-        let (is_rate_reduced, findings) = (AtomicBool::default(), Mutex::default());
-        let client = Arc::new(Client { log: cluster, clock, stream, run_id, is_rate_reduced, findings });
+        let client = Arc::new(Client {
+            log: cluster,
+            clock,
+            stream: StreamName(format!("probeWrites-{name}")),
+            run_id,
+            is_rate_reduced: AtomicBool::default(),
+            findings: Mutex::default(),
+        });
+
         let mut tasks = JoinSet::new();
         tasks.spawn(client.clone().write());
         tasks.spawn(client.clone().read_back());
@@ -160,7 +196,9 @@ impl Probe {
     /// When the writes since the last call were first sent and acknowledged, and when the write in flight was sent.
     pub(crate) fn latencies(&self) -> (Vec<(Moment, Moment)>, Option<Moment>) {
         let mut findings = self.client.findings();
-        (std::mem::take(&mut findings.latencies).into(), findings.waits.map(|(since, _)| since))
+        let acknowledged = std::mem::take(&mut findings.latencies);
+        let in_flight_since = findings.waits.map(|(since, _)| since);
+        (acknowledged.into(), in_flight_since)
     }
 
     /// When measurement starts. This is in the future while the probe may still be connecting.
@@ -183,8 +221,10 @@ impl Probe {
     pub async fn finish(&mut self) -> Result<ProbedWrites, ReadError> {
         self.tasks.shutdown().await;
         let Client { log, clock, stream, .. } = &*self.client;
-        let length = log.read_last(stream).await?.map_or(0, |last| last.revision.next().0);
+        let last = log.read_last(stream).await?;
+        let length = last.map_or(0, |last| last.revision.next().0);
         let stored = log.read(stream, Revision(length.saturating_sub(MAX_COUNT)), MAX_COUNT as usize).await?;
+
         let mut findings = self.client.findings();
         findings.compare(&stored, clock.now().after(LOST_AFTER));
         let mut writes = findings.all.clone();
@@ -224,14 +264,17 @@ impl Client {
     }
 
     async fn write(self: Arc<Self>) {
-        let (now, wall) = (self.clock.now().after(CONNECT_ALLOWANCE), self.clock.wall() + CONNECT_ALLOWANCE);
-        self.findings().waits = Some((now, wall));
-        self.findings().measures_from = Some(wall);
+        let connected_by = self.clock.now().after(CONNECT_ALLOWANCE);
+        let connected_by_wall = self.clock.wall() + CONNECT_ALLOWANCE;
+        self.findings().waits = Some((connected_by, connected_by_wall));
+        self.findings().measures_from = Some(connected_by_wall);
+
         // Limit the stream's length before writing anything to it.
         while let Err(error) = self.log.set_max_count(&self.stream, MAX_COUNT).await {
             self.failed(error).await;
         }
         let mut last = self.last().await.map(|event| event.revision);
+
         let mut ticks = interval(WRITE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for number in 0_u64.. {
@@ -261,26 +304,9 @@ impl Client {
                 Err(error) => self.failed(error).await,
             }
         };
-        let at = self.clock.now();
-        let mut findings = self.findings();
-        (findings.last_error, findings.last_acknowledged) = (None, Some(self.clock.wall()));
-        findings.measures_from = findings.measures_from.min(Some(self.clock.wall()));
-        if std::mem::take(&mut findings.skips_first_wait) {
-            (findings.waits, findings.measures_from) = (None, findings.last_acknowledged);
-        }
-        let (since, sent) = findings.waits.take().unzip();
-        let waited = since.map_or(0.0, |since| at.since(since).as_secs_f64());
-        findings.note(|writes| {
-            writes.acknowledged += 1;
-            writes.waited(waited, sent);
-        });
-        findings.latencies.push_back((since.map_or(at, |since| since.min(at)), at));
-        if findings.latencies.len() > MAX_UNVERIFIED {
-            findings.latencies.pop_front();
-        }
-        findings.written.push_back(AcknowledgedWrite { id, revision, at });
-        let over = findings.written.len().saturating_sub(MAX_UNVERIFIED);
-        findings.written.drain(..over);
+
+        let write = AcknowledgedWrite { id, revision, at: self.clock.now() };
+        self.findings().acknowledge(write, &*self.clock);
         revision
     }
 

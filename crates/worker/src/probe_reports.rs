@@ -67,12 +67,14 @@ struct ReceivedReports {
 
 impl ReceivedReports {
     fn add_report(&mut self, stored: &StoredEvent, now: Moment) {
-        let report = serde_json::from_value::<ProbeReport>(stored.data.clone());
-        let Ok(ProbeReport { probe, writes, ends }) = report.inspect_err(|error| {
-            tracing::warn!(%error, revision = %stored.revision, stream = %stored.stream, "cannot decode a probe report");
-        }) else {
-            return;
+        let ProbeReport { probe, writes, ends } = match serde_json::from_value(stored.data.clone()) {
+            Ok(report) => report,
+            Err(error) => {
+                tracing::warn!(%error, revision = %stored.revision, stream = %stored.stream, "cannot decode a probe report");
+                return;
+            }
         };
+
         self.uncollected.entry(probe.clone()).or_default().add(&writes);
         if ends {
             self.last.remove(&probe);
@@ -92,34 +94,43 @@ fn lock(received: &Mutex<ReceivedReports>) -> MutexGuard<'_, ReceivedReports> {
     received.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Adds the reports written at or after `since` to `received`. Never returns.
+async fn poll_reports(
+    log: Arc<dyn EventLog>,
+    clock: Arc<dyn Clock>,
+    stream: StreamName,
+    since: jiff::Timestamp,
+    received: Arc<Mutex<ReceivedReports>>,
+) {
+    let mut next = Revision(0);
+    loop {
+        match log.read(&stream, next, PAGE).await {
+            Ok(page) => {
+                let now = clock.now();
+                let mut received = lock(&received);
+                for event in &page {
+                    if event.event_type == PROBE_REPORTED && written_at(event) >= since {
+                        received.add_report(event, now);
+                    }
+                    next = event.revision.next();
+                }
+                if page.len() == PAGE {
+                    continue;
+                }
+                received.read = now;
+            }
+            Err(error) => tracing::debug!(%error, "cannot read probe reports"),
+        }
+        sleep(REPORT_EVERY).await;
+    }
+}
+
 impl ReportListener {
     /// Starts to poll, ignoring reports written before `since`.
     pub fn open(log: Arc<dyn EventLog>, clock: Arc<dyn Clock>, cluster: &ClusterName, since: jiff::Timestamp) -> Self {
         let received = Arc::new(Mutex::new(ReceivedReports::default()));
-        let (stream, shared) = (probe_stream(cluster), received.clone());
         let mut task = JoinSet::new();
-        task.spawn(async move {
-            let mut next = Revision(0);
-            loop {
-                match log.read(&stream, next, PAGE).await {
-                    Ok(page) => {
-                        let now = clock.now();
-                        let mut received = lock(&shared);
-                        let reports = page
-                            .iter()
-                            .filter(|event| event.event_type == PROBE_REPORTED && written_at(event) >= since);
-                        reports.for_each(|event| received.add_report(event, now));
-                        next = page.last().map_or(next, |last| last.revision.next());
-                        if page.len() == PAGE {
-                            continue;
-                        }
-                        received.read = now;
-                    }
-                    Err(error) => tracing::debug!(%error, "cannot read probe reports"),
-                }
-                sleep(REPORT_EVERY).await;
-            }
-        });
+        task.spawn(poll_reports(log, clock, probe_stream(cluster), since, received.clone()));
         Self { received, _task: task }
     }
 
@@ -132,8 +143,8 @@ impl ReportListener {
     /// last read. Probes that sent a final report are ignored.
     pub fn silent(&self) -> Option<(String, Duration)> {
         let received = lock(&self.received);
-        let silent = received.last.iter().map(|(probe, last)| (probe.clone(), received.read.since(*last)));
-        silent.filter(|(_, silent)| *silent > UNRESPONSIVE_AFTER).max_by_key(|(_, silent)| *silent)
+        let silences = received.last.iter().map(|(probe, last)| (probe.clone(), received.read.since(*last)));
+        silences.filter(|(_, silence)| *silence > UNRESPONSIVE_AFTER).max_by_key(|(_, silence)| *silence)
     }
 
     /// How long a measurement can take to arrive: until its report, and then until the next read.

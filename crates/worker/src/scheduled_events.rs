@@ -45,7 +45,7 @@ struct AwsEventsSeen {
 impl AwsEvent {
     /// Describes the event and its time for operators.
     pub fn what(&self, now: Timestamp) -> String {
-        let does = match self.code.as_str() {
+        let action = match self.code.as_str() {
             "instance-retirement" => "retire",
             "instance-stop" => "stop",
             "instance-reboot" | "system-reboot" => "reboot",
@@ -55,13 +55,14 @@ impl AwsEvent {
             let start = date(&at.to_zoned(TimeZone::UTC), now);
             if at > now { format!(", not before {start}") } else { format!(" at any moment (due since {start})") }
         });
-        format!("AWS will {does} the instance of {} ({}){}", self.node, self.instance, when.unwrap_or_default())
+        format!("AWS will {action} the instance of {} ({}){}", self.node, self.instance, when.unwrap_or_default())
     }
 
     /// The command that pre-empts the event. For a scheduled reboot, the command reboots the node, so the instance
     /// keeps its capacity. For any other event, the command restarts the instance, which moves it to another host.
     pub fn command(&self, cluster: &ClusterName) -> String {
-        let (cluster, node) = (quoted(cluster.as_str()), quoted(&comma_list([self.node.as_str()])));
+        let cluster = quoted(cluster.as_str());
+        let node = quoted(&comma_list([self.node.as_str()]));
         let is_reboot = matches!(self.code.as_str(), "instance-reboot" | "system-reboot");
         let strategy = if is_reboot { "Ec2InstanceReboot" } else { "Ec2InstanceRestart" };
         format!("esdb-rollout start --cluster {cluster} --strategy {strategy} --nodes {node}")
@@ -73,7 +74,7 @@ fn stream(cluster: &ClusterName) -> StreamName {
 }
 
 /// Decodes the last record. A record that cannot be decoded was written by a newer worker, and counts as empty.
-fn read(last: Option<&StoredEvent>) -> AwsEventsSeen {
+fn decode_last(last: Option<&StoredEvent>) -> AwsEventsSeen {
     let last = last.filter(|last| last.event_type == SEEN);
     last.and_then(|last| serde_json::from_value(last.data.clone()).ok()).unwrap_or_default()
 }
@@ -88,7 +89,8 @@ pub async fn events_of_aws(
     cluster: &ClusterName,
     _now: Timestamp,
 ) -> Result<Vec<AwsEvent>, ReadError> {
-    Ok(read(log.read_last(&stream(cluster)).await?.as_ref()).events)
+    let last = log.read_last(&stream(cluster)).await?;
+    Ok(decode_last(last.as_ref()).events)
 }
 
 /// Queries EC2 for the cluster's scheduled events and records them if they changed. Returns the newly recorded ones.
@@ -98,15 +100,18 @@ pub async fn events_of_aws(
 pub async fn look_for_events_of_aws(worker: &Worker, cluster: &ClusterName) -> Result<Vec<AwsEvent>, String> {
     let Some(handle) = worker.clusters.get(cluster) else { return Ok(Vec::new()) };
     let seen = AwsEventsSeen { events: announced(handle).await? };
+
     let stream = stream(cluster);
     let last = worker.log.read_last(&stream).await.map_err(|error| error.to_string())?;
-    let known = read(last.as_ref());
+    let known = decode_last(last.as_ref());
     if seen == known {
         return Ok(Vec::new());
     }
-    let last = last.map(|last| last.revision);
-    let event = encode_record(&stream, SEEN, &seen, last, &worker.writer, worker.clock.wall());
-    match worker.log.append(&stream, Expected::after(last), vec![event.map_err(|error| error.to_string())?]).await {
+
+    let revision = last.map(|last| last.revision);
+    let record = encode_record(&stream, SEEN, &seen, revision, &worker.writer, worker.clock.wall())
+        .map_err(|error| error.to_string())?;
+    match worker.log.append(&stream, Expected::after(revision), vec![record]).await {
         Ok(_) => Ok(seen.events.into_iter().filter(|event| !known.events.contains(event)).collect()),
         // Another worker recorded them first.
         Err(AppendError::Conflict { .. }) => Ok(Vec::new()),
@@ -115,21 +120,33 @@ pub async fn look_for_events_of_aws(worker: &Worker, cluster: &ClusterName) -> R
 }
 
 async fn announced(cluster: &ClusterHandle) -> Result<Vec<AwsEvent>, String> {
-    let found = survey_members(cluster, &Neighbours::new()).await;
-    if let Some(missing) = found.missing.first().or(found.reasons.first().map(|reason| &reason.found)) {
+    let survey = survey_members(cluster, &Neighbours::new()).await;
+    if let Some(missing) = survey.missing.first() {
         return Err(missing.clone());
     }
-    let known = found.members.values().map(|member| &member.instance.id).filter(|id| id.is_known());
+    if let Some(reason) = survey.reasons.first() {
+        return Err(reason.found.clone());
+    }
+
+    let known_ids = survey.members.values().map(|member| &member.instance.id).filter(|id| id.is_known());
     // The lists of types are empty because no instance will be changed.
-    let instances = known.map(|id| (id.clone(), Vec::new())).collect();
-    let events = cluster.fleet.inspect(&instances).await.events.unwrap_or_else(|| Ok(BTreeMap::new()));
-    let events = events.map_err(|error| error.why)?;
+    let instances = known_ids.map(|id| (id.clone(), Vec::new())).collect();
+    let events = match cluster.fleet.inspect(&instances).await.events {
+        Some(Ok(events)) => events,
+        Some(Err(error)) => return Err(error.why),
+        None => BTreeMap::new(),
+    };
+
     let mut announced = Vec::new();
-    for (node, member) in &found.members {
+    for (node, member) in &survey.members {
         let instance = &member.instance.id;
         for event in events.get(instance).into_iter().flatten().filter(|event| !event.is_over()) {
-            let (node, instance, code) = (node.clone(), instance.clone(), event.code.clone());
-            announced.push(AwsEvent { node, instance, code, not_before: event.not_before });
+            announced.push(AwsEvent {
+                node: node.clone(),
+                instance: instance.clone(),
+                code: event.code.clone(),
+                not_before: event.not_before,
+            });
         }
     }
     Ok(announced)
