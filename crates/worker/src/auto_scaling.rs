@@ -23,8 +23,8 @@ async fn query<T>(call: impl Future<Output = Result<T, FleetError>>) -> Ec2Answe
 
 /// Describes a group. A group that does not exist is an error.
 pub(super) async fn describe(fleet: &dyn Fleet, name: &str) -> Ec2Answer<Group> {
-    let found = query(fleet.describe_group(name)).await?;
-    found.ok_or_else(|| Unanswered::silent(format!("there is no Auto Scaling group {name}")))
+    let group = query(fleet.describe_group(name)).await?;
+    group.ok_or_else(|| Unanswered::silent(format!("there is no Auto Scaling group {name}")))
 }
 
 /// Queries EC2 and the load balancers, and returns the reasons why members would fail the group's health checks.
@@ -33,17 +33,22 @@ pub(super) async fn health_problems(fleet: &dyn Fleet, group: &Group) -> Ec2Answ
     if ids.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut targets = Vec::new();
     for balancer in group.checking_load_balancers() {
         targets.push((balancer, query(fleet.target_states(balancer)).await?));
     }
-    Ok(group.problems_by_member(&query(fleet.status_checks(&ids)).await?, &targets))
+    let status_checks = query(fleet.status_checks(&ids)).await?;
+    Ok(group.problems_by_member(&status_checks, &targets))
 }
 
 async fn launch_types(fleet: &dyn Fleet, source: &LaunchSource) -> Ec2Answer<Vec<InstanceType>> {
     match source {
         LaunchSource::Overrides(types) => Ok(types.clone()),
-        _ => Ok(query(fleet.launch_type(source)).await?.into_iter().collect()),
+        _ => {
+            let launch_type = query(fleet.launch_type(source)).await?;
+            Ok(launch_type.into_iter().collect())
+        }
     }
 }
 
@@ -53,6 +58,7 @@ pub(super) async fn survey_groups(fleet: &dyn Fleet, spec: &ResolvedSpec, survey
     if spec.disruption() < Disruption::Process {
         return groups;
     }
+
     let instances = || survey.members.values().map(|member| &member.instance);
     let names: BTreeSet<&String> = instances().filter_map(|instance| instance.auto_scaling_group.as_ref()).collect();
     for name in names {
@@ -64,27 +70,29 @@ pub(super) async fn survey_groups(fleet: &dyn Fleet, spec: &ResolvedSpec, survey
 }
 
 async fn inspect(fleet: &dyn Fleet, name: &str, ids: &[InstanceId], access: GroupAccess) -> GroupInspection {
-    let mut found = GroupInspection::default();
+    let mut inspection = GroupInspection::default();
     let described = describe(fleet, name).await;
     if access == GroupAccess::Refuse {
         // If the configuration refuses members of groups, the worker needs no Auto Scaling permission, so ignore a
         // failed read.
-        found.group = described.ok().map(Ok);
-        return found;
+        inspection.group = described.ok().map(Ok);
+        return inspection;
     }
-    found.volumes = Some(query(fleet.attached_volumes(ids)).await);
+
+    inspection.volumes = Some(query(fleet.attached_volumes(ids)).await);
     if let Ok(group) = &described {
         let (refreshes, scheduled) =
             tokio::join!(query(fleet.instance_refreshes(name)), query(fleet.scheduled_actions(name)));
-        (found.refreshes, found.scheduled) = (Some(refreshes), Some(scheduled));
+        inspection.refreshes = Some(refreshes);
+        inspection.scheduled = Some(scheduled);
         if let Some(source) = &group.launch {
-            found.launch_types = Some(launch_types(fleet, source).await);
+            inspection.launch_types = Some(launch_types(fleet, source).await);
         }
         if access == GroupAccess::Suspend && !protects_members(&group.suspended) {
             let problems = health_problems(fleet, group).await;
-            found.health = Some(problems.map(|all| all.into_iter().map(|problem| problem.text).collect()));
+            inspection.health = Some(problems.map(|all| all.into_iter().map(|problem| problem.text).collect()));
         }
     }
-    found.group = Some(described);
-    found
+    inspection.group = Some(described);
+    inspection
 }

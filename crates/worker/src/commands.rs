@@ -216,17 +216,14 @@ impl Commands for NoCommands {
 
 /// The rejection reason for a command that is not among the `known` configured ones.
 pub fn unknown(run: &Run, known: &[&str]) -> Reason {
-    Reason::of(
-        Code::COMMAND_UNKNOWN,
-        format!("command `{}`", run.command),
-        match known {
-            [] => "a command defined in the worker's configuration (none is defined)".into(),
-            known => format!("a command defined in the worker's configuration: {}", known.join(", ")),
-        },
-        format!(
-            "correct the name, or add [commands.{}] to the configuration of every worker; a running worker must be \
-             restarted to read it",
-            run.command
-        ),
-    )
+    let expected = match known {
+        [] => "a command defined in the worker's configuration (none is defined)".into(),
+        known => format!("a command defined in the worker's configuration: {}", known.join(", ")),
+    };
+    let remedy = format!(
+        "correct the name, or add [commands.{}] to the configuration of every worker; a running worker must be \
+         restarted to read it",
+        run.command
+    );
+    Reason::of(Code::COMMAND_UNKNOWN, format!("command `{}`", run.command), expected, remedy)
 }

@@ -51,7 +51,8 @@ pub async fn survey_among(
     for_request: Option<(&UpdateRequested, &dyn EventLog)>,
 ) -> Survey {
     let spec = for_request.map(|(request, _)| Spec::from(request.strategy)).unwrap_or_default();
-    survey_for(cluster, neighbours, for_request.map(|(request, log)| (request, &spec, log))).await.0
+    let for_request = for_request.map(|(request, log)| (request, &spec, log));
+    survey_for(cluster, neighbours, for_request).await.0
 }
 
 /// Like [`read_without_leader`], without the update's operation and the added events and fields.

@@ -14,7 +14,8 @@ pub(crate) fn read_each<T: Copy, F: Future>(
     items: impl IntoIterator<Item = T>,
     read: impl Fn(T) -> F,
 ) -> impl Future<Output = Vec<(T, F::Output)>> {
-    limited(CONCURRENT_READS, items.into_iter().map(|item| (item, read(item))).unzip())
+    let (items, reads) = items.into_iter().map(|item| (item, read(item))).unzip();
+    limited(CONCURRENT_READS, items, reads)
 }
 
 /// Like [`read_each`], for EC2.
@@ -22,10 +23,11 @@ pub(crate) fn describe_each<T: Copy, F: Future>(
     items: impl IntoIterator<Item = T>,
     read: impl Fn(T) -> F,
 ) -> impl Future<Output = Vec<(T, F::Output)>> {
-    limited(CONCURRENT_EC2_READS, items.into_iter().map(|item| (item, read(item))).unzip())
+    let (items, reads) = items.into_iter().map(|item| (item, read(item))).unzip();
+    limited(CONCURRENT_EC2_READS, items, reads)
 }
 
-async fn limited<T, F: Future>(limit: usize, (items, reads): (Vec<T>, Vec<F>)) -> Vec<(T, F::Output)> {
+async fn limited<T, F: Future>(limit: usize, items: Vec<T>, reads: Vec<F>) -> Vec<(T, F::Output)> {
     let results: Vec<F::Output> = stream::iter(reads).buffered(limit).collect().await;
     items.into_iter().zip(results).collect()
 }

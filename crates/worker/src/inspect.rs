@@ -41,17 +41,19 @@ pub(super) async fn inspect(
     operation: &Operation,
     survey: &mut Survey,
 ) {
-    let known = || survey.members.iter().filter(|(_, m)| m.instance.id.is_known());
-    let mut present: Vec<InstanceType> = known().map(|(_, m)| m.instance.instance_type.clone()).collect();
-    present.sort();
-    present.dedup();
-    present.retain(|t| !survey.types.contains_key(t));
-    let of_member = |(name, m): (&NodeName, &SurveyedMember)| {
-        (m.instance.id.clone(), started_with(request, operation, name, &m.instance))
-    };
-    let instances: BTreeMap<InstanceId, Vec<InstanceType>> = known().map(of_member).collect();
-    for (t, described) in describe_each(&present, |t| cluster.fleet.type_info(t)).await {
-        survey.present_types.insert(t.clone(), described.map_err(Unanswered::from));
+    let known_members = || survey.members.iter().filter(|(_, member)| member.instance.id.is_known());
+    let mut present_types: Vec<InstanceType> =
+        known_members().map(|(_, member)| member.instance.instance_type.clone()).collect();
+    present_types.sort();
+    present_types.dedup();
+    present_types.retain(|instance_type| !survey.types.contains_key(instance_type));
+    let instances: BTreeMap<InstanceId, Vec<InstanceType>> = known_members()
+        .map(|(name, member)| (member.instance.id.clone(), started_with(request, operation, name, &member.instance)))
+        .collect();
+
+    let described = describe_each(&present_types, |instance_type| cluster.fleet.type_info(instance_type)).await;
+    for (instance_type, info) in described {
+        survey.present_types.insert(instance_type.clone(), info.map_err(Unanswered::from));
     }
     survey.inspection = cluster.fleet.inspect(&instances).await;
 }
@@ -68,30 +70,38 @@ impl NodesAndHistory {
     /// Queries the nodes for running scavenges, and the event store for the durations of past updates.
     pub async fn query(
         cluster: &ClusterHandle,
-        (request, Spec { operation, .. }, log): SurveyRequest<'_>,
+        for_request: SurveyRequest<'_>,
         members: &BTreeMap<NodeName, SurveyedMember>,
     ) -> Self {
+        let (request, Spec { operation, .. }, log) = for_request;
         let running = Vec::from_iter(members.iter().filter(|(_, member)| !member.instance.state.is_off()));
         let history = async {
             if operation.leaves_the_node_serving() {
                 return None;
             }
-            let read = tokio::time::timeout(HISTORY_TIMEOUT, past(&request.cluster, operation, log)).await;
-            let seconds = HISTORY_TIMEOUT.as_secs();
-            Some(read.unwrap_or_else(|_| Err(format!("past updates could not be read within {seconds} s"))))
+            match tokio::time::timeout(HISTORY_TIMEOUT, past_changes(&request.cluster, operation, log)).await {
+                Ok(changes) => Some(changes),
+                Err(_) => {
+                    let seconds = HISTORY_TIMEOUT.as_secs();
+                    Some(Err(format!("past updates could not be read within {seconds} s")))
+                }
+            }
         };
-        let scavenges = read_each(running, |(_, member)| cluster.admin.scavenge(&member.address));
-        let (responses, past) = tokio::join!(scavenges, history);
-        let mut found = Self { scavenges: BTreeMap::new(), reasons: Vec::new(), past };
+        let scavenge_queries = read_each(running, |(_, member)| cluster.admin.scavenge(&member.address));
+        let (responses, past) = tokio::join!(scavenge_queries, history);
+
+        let mut scavenges = BTreeMap::new();
+        let mut reasons = Vec::new();
         for ((name, member), response) in responses {
-            if let (Operation::Scavenge(_), Err(error @ NodeError::Status { status: 404, .. })) = (operation, &response)
+            if matches!(operation, Operation::Scavenge(_))
+                && let Err(error @ NodeError::Status { status: 404, .. }) = &response
                 && operation.updates(request, name, &member.instance)
             {
-                found.reasons.push(failed_check(Code::SCAVENGE_API_DISABLED, format!("{name}: {error}")));
+                reasons.push(failed_check(Code::SCAVENGE_API_DISABLED, format!("{name}: {error}")));
             }
-            found.scavenges.insert(name.clone(), response.map_err(|error| error.to_string()));
+            scavenges.insert(name.clone(), response.map_err(|error| error.to_string()));
         }
-        found
+        Self { scavenges, reasons, past }
     }
 }
 
@@ -121,28 +131,32 @@ pub(super) fn started_with(
 fn has_similar_duration(a: &Operation, b: &Operation) -> bool {
     match (a, b) {
         (Operation::Run(a), Operation::Run(b)) => a.command == b.command,
-        _ => a.name() == b.name() || a.stops_the_instance() && b.stops_the_instance(),
+        _ => a.name() == b.name() || (a.stops_the_instance() && b.stops_the_instance()),
     }
 }
 
 /// How long each node was out of service in the cluster's last updates with a similar operation.
-async fn past(cluster: &ClusterName, operation: &Operation, log: &dyn EventLog) -> Asked<Vec<PastChange>> {
-    let admissions = recent_admissions(log, cluster).await.map_err(|e| e.to_string())?;
-    let mut found = Vec::new();
-    let (mut updates, mut reads) = (0, 0);
+async fn past_changes(cluster: &ClusterName, operation: &Operation, log: &dyn EventLog) -> Asked<Vec<PastChange>> {
+    let admissions = recent_admissions(log, cluster).await.map_err(|error| error.to_string())?;
     let latest = Vec::from_iter(admissions.ever.into_iter().rev().take(PAST_REQUESTS));
+
+    let mut all_changes = Vec::new();
+    let mut updates_with_changes = 0;
+    let mut full_reads = 0;
     for batch in latest.chunks(PAST_UPDATES) {
         for (_, read) in read_each(batch, |update| changes_if_similar(*update, operation, log)).await {
-            let Some(changes) = read.map_err(|e| e.to_string())? else { continue };
-            reads += 1;
-            updates += usize::from(!changes.is_empty());
-            found.extend(changes);
-            if updates == PAST_UPDATES || reads == PAST_READS {
-                return Ok(found);
+            let Some(changes) = read.map_err(|error| error.to_string())? else { continue };
+            full_reads += 1;
+            if !changes.is_empty() {
+                updates_with_changes += 1;
+            }
+            all_changes.extend(changes);
+            if updates_with_changes == PAST_UPDATES || full_reads == PAST_READS {
+                return Ok(all_changes);
             }
         }
     }
-    Ok(found)
+    Ok(all_changes)
 }
 
 /// Reads only the request of an update whose operation is not similar.
@@ -154,21 +168,26 @@ async fn changes_if_similar(
     let first = match log.read(&update.stream(), Revision(0), 1).await {
         // Its stream was deleted.
         Err(ReadError::Refused { .. }) => return Ok(None),
-        first => first?,
+        Err(error) => return Err(error),
+        Ok(first) => first,
     };
     let spec = first.first().and_then(|request| Entry::decode(request, Moment::default()).spec);
     if !spec.is_some_and(|spec| has_similar_duration(&spec.operation, operation)) {
         return Ok(None);
     }
-    let state = fold(&read_update(log, update, Revision(0), Moment::default()).await?);
-    let is_updated = |node| state.results.get(node).is_some_and(|outcome| outcome.result == NodeResult::Updated);
-    let changes = state
-        .phases
-        .iter()
-        .filter(|(node, p)| if operation.stops_the_instance() { p.stop > 0.0 } else { is_updated(*node) });
-    let changes = changes.map(|(node, p)| PastChange {
+
+    let history = read_update(log, update, Revision(0), Moment::default()).await?;
+    let state = fold(&history);
+    let changed_nodes = state.phases.iter().filter(|(node, phases)| {
+        if operation.stops_the_instance() {
+            phases.stop > 0.0
+        } else {
+            state.results.get(*node).is_some_and(|outcome| outcome.result == NodeResult::Updated)
+        }
+    });
+    let changes = changed_nodes.map(|(node, phases)| PastChange {
         node: node.clone(),
-        out_of_service: p.stop + p.modify + p.start + p.rejoin + p.catch_up,
+        out_of_service: phases.stop + phases.modify + phases.start + phases.rejoin + phases.catch_up,
     });
     Ok(Some(changes.collect()))
 }

@@ -59,21 +59,26 @@ pub async fn preview_within(
     request: &UpdateRequested,
     waivers: &[Waiver],
 ) -> Preview {
-    let (mut observations, mut of_the_past) = (Observations::default(), Observations::default());
-    let (update, since) = (Update::default(), clock.now());
-    let (requested, mut spec) = (spec, spec.clone());
+    let mut observations = Observations::default();
+    let mut known_restarts = Observations::default();
+    let update = Update::default();
+    let since = clock.now();
+    let requested = spec;
+    let mut spec = requested.clone();
     let for_request = Some((request, requested.spec(), log));
-    let ((refused, ahead), (), (), ()) = tokio::join!(
+
+    let (AdmissionCheck { refused, ahead }, (), (), ()) = tokio::join!(
         check_admission(cluster, log, &**clock, requested, request),
-        of_the_past.load_known_restarts(&request.cluster, log),
+        known_restarts.load_known_restarts(&request.cluster, log),
         load_data_losses(&mut spec, &request.cluster, log),
         Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested))
     );
-    observations.earlier_processes = of_the_past.earlier_processes;
+    observations.earlier_processes = known_restarts.earlier_processes;
     if refused.iter().any(|reason| reason.code == reason::STORE_NOT_READ) {
         // One finding is enough for an event store that cannot be read.
         spec = requested.clone();
     }
+
     loop {
         spec.set_group_survey(&observations.groups);
         spec.set_environment(environment(cluster, &**clock));
@@ -81,28 +86,9 @@ pub async fn preview_within(
         while let Some(result) = observations.waiting() {
             observations.absorb(result, &update, &*cluster.fleet);
         }
-        let observed = Observed {
-            // A placeholder, because a preview holds no lease and makes no changes.
-            me: Incarnation(uuid::Uuid::nil()),
-            // Tolerate the fencing tag of the update that is ahead in the queue. That update removes its tag before it
-            // ends.
-            update: ahead.unwrap_or(PLACEHOLDER_ID),
-            watch: &observations.watch,
-            instances: &observations.instances,
-            fleet_trouble: None,
-            intent: None,
-            ticket_called: None,
-            ticket_type: None,
-            appends_fail_since: None,
-            store: &StoreSeen::default(),
-            survey: None,
-            policy: &cluster.policy,
-            own_instance: None,
-            took_over_at: None,
-            ticket_spent: false,
-            ticket_in_vain: false,
-            wall: clock.wall(),
-        };
+
+        let store = StoreSeen::default();
+        let observed = observed_without_lease(&observations, &store, cluster, ahead, clock.wall());
         let now = clock.now();
         if let Some(survey) = observations.survey() {
             let assessment = spec.assess(request, survey, waivers, &observed, since, now);
@@ -110,31 +96,72 @@ pub async fn preview_within(
                 return Preview { refused, assessment, survey: survey.clone() };
             }
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
         Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested)).await;
     }
 }
 
-/// Returns the reasons why the request would not be admitted, and the update that must finish before it starts.
+/// The observations as the checks take them. `ahead` is the update that must finish first.
+fn observed_without_lease<'a>(
+    observations: &'a Observations,
+    store: &'a StoreSeen,
+    cluster: &'a ClusterHandle,
+    ahead: Option<UpdateId>,
+    wall: jiff::Timestamp,
+) -> Observed<'a> {
+    Observed {
+        // A placeholder, because a preview holds no lease and makes no changes.
+        me: Incarnation(uuid::Uuid::nil()),
+        // Tolerate the fencing tag of the update that is ahead in the queue. That update removes its tag before it
+        // ends.
+        update: ahead.unwrap_or(PLACEHOLDER_ID),
+        watch: &observations.watch,
+        instances: &observations.instances,
+        fleet_trouble: None,
+        intent: None,
+        ticket_called: None,
+        ticket_type: None,
+        appends_fail_since: None,
+        store,
+        survey: None,
+        policy: &cluster.policy,
+        own_instance: None,
+        took_over_at: None,
+        ticket_spent: false,
+        ticket_in_vain: false,
+        wall,
+    }
+}
+
+struct AdmissionCheck {
+    /// The reasons why the request would not be admitted.
+    refused: Vec<Reason>,
+    /// The update that must finish before the request starts.
+    ahead: Option<UpdateId>,
+}
+
 async fn check_admission(
     cluster: &ClusterHandle,
     log: &dyn EventLog,
     clock: &dyn Clock,
     spec: &ResolvedSpec,
     request: &UpdateRequested,
-) -> (Vec<Reason>, Option<UpdateId>) {
+) -> AdmissionCheck {
     let mut refused = spec.validate(request, &cluster.policy.allowed_types);
-    let found = async {
+    let decided = async {
         let admissions = recent_admissions(log, &request.cluster).await?;
         let decision = decide_admission(log, clock, PLACEHOLDER_ID, request, &refused, &admissions).await?;
         Ok((decision, admissions.active))
     };
-    let ahead = match found.await {
+
+    let ahead = match decided.await {
         Ok((AdmissionDecision::Admit | AdmissionDecision::AfterRelease(_), _)) => None,
         Ok((AdmissionDecision::Reject(reasons), active)) => {
             let is_busy = reasons.iter().any(|reason| reason.code == reason::CLUSTER_BUSY);
-            refused.extend(reasons.into_iter().filter(|r| !refused.contains(r)).collect::<Vec<_>>());
-            active.filter(|_| is_busy)
+            let new_reasons: Vec<Reason> = reasons.into_iter().filter(|reason| !refused.contains(reason)).collect();
+            refused.extend(new_reasons);
+            if is_busy { active } else { None }
         }
         Ok((AdmissionDecision::Wait(active) | AdmissionDecision::Claim { active, .. }, _)) => Some(active),
         Err(error) => {
@@ -142,7 +169,7 @@ async fn check_admission(
             None
         }
     };
-    (refused, ahead)
+    AdmissionCheck { refused, ahead }
 }
 
 fn not_read(error: &ReadError) -> Reason {

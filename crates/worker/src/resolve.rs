@@ -9,11 +9,13 @@ use crate::domain::ids::ClusterName;
 pub fn resolve_spec(spec: &Spec, cluster: &ClusterName, commands: &dyn Commands) -> ResolvedSpec {
     let resolved = ResolvedSpec::from(spec.clone()).with_group_access(commands.group_access(cluster));
     let Operation::Run(run) = &spec.operation else { return resolved };
-    resolved.with_command(commands.terms(cluster, run).map(|terms| match terms.recorded().restart {
+
+    let disruption = commands.terms(cluster, run).map(|terms| match terms.recorded().restart {
         None => Disruption::None,
         Some(restart) if restart.kind == RestartKind::Process => Disruption::Process,
         Some(_) => Disruption::Machine,
-    }))
+    });
+    resolved.with_command(disruption)
 }
 
 /// The display names of a cluster's hooks, which are safe to show.

@@ -29,23 +29,31 @@ pub fn neighbours(clusters: &BTreeMap<ClusterName, ClusterHandle>, of: &ClusterN
 /// two names is not reported, because the fencing tag already keeps its updates apart.
 pub(super) async fn shared_instances(cluster: &ClusterHandle, neighbours: &Neighbours, survey: &Survey) -> Vec<Reason> {
     let mut lookups = JoinSet::new();
-    for (name, address) in neighbours.iter().flat_map(|(name, all)| all.iter().map(move |address| (name, address))) {
-        if !survey.members.values().any(|member| member.address == *address) {
-            let (admin, name, address) = (cluster.admin.clone(), name.clone(), address.clone());
-            let lookup =
-                async move { query_node(&address, admin.resolve(&address.host)).await.map(|ips| (name, ips, address)) };
-            lookups.spawn(lookup);
+    for (name, addresses) in neighbours {
+        for address in addresses {
+            if survey.members.values().any(|member| member.address == *address) {
+                continue;
+            }
+            let admin = cluster.admin.clone();
+            let name = name.clone();
+            let address = address.clone();
+            lookups.spawn(async move {
+                let ips = query_node(&address, admin.resolve(&address.host)).await?;
+                Some((name, ips, address))
+            });
         }
     }
-    let mut found = BTreeSet::new();
+
+    let mut findings = BTreeSet::new();
     while let Some(lookup) = lookups.join_next().await {
         let Ok(Some((name, ips, address))) = lookup else { continue };
         for (node, member) in &survey.members {
-            let own = |ip| member.resolved.contains(ip) || member.instance.has_address(*ip);
-            if ips.iter().filter(|ip| !ip.is_loopback()).any(own) {
-                found.insert(format!("{node} runs on {}, and so does {address} of cluster {name}", member.instance.id));
+            let belongs_to_member = |ip| member.resolved.contains(ip) || member.instance.has_address(*ip);
+            if ips.iter().filter(|ip| !ip.is_loopback()).any(belongs_to_member) {
+                findings
+                    .insert(format!("{node} runs on {}, and so does {address} of cluster {name}", member.instance.id));
             }
         }
     }
-    found.into_iter().map(|found| failed_check(Code::SHARED_MACHINE, found)).collect()
+    findings.into_iter().map(|finding| failed_check(Code::SHARED_MACHINE, finding)).collect()
 }

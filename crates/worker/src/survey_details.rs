@@ -26,23 +26,33 @@ const DRY_RUN_LIFETIME: Duration = Duration::from_secs(3600);
 /// to `survey`, so that the survey is repeated or the request is rejected.
 pub(super) async fn survey_details(
     cluster: &ClusterHandle,
-    (request, spec, log): SurveyRequest<'_>,
+    for_request: SurveyRequest<'_>,
     wall: Timestamp,
     survey: &mut Survey,
 ) -> Option<SurveyDetails> {
     if !survey.reasons.is_empty() || !survey.missing.is_empty() {
         return None;
     }
-    let (mut details, operation) = (SurveyDetails::default(), &spec.operation);
+
+    let (request, spec, log) = for_request;
+    let operation = &spec.operation;
+    let mut details = SurveyDetails::default();
+
     if spec.hold_capacity {
-        let inspected =
-            cluster.fleet.inspect_reservations(&possible_reservations(request, operation, survey, wall)).await;
-        details.reservations = inspected.map_err(|error| fleet_failed(error, survey)).ok()?;
+        let reservations = possible_reservations(request, operation, survey, wall);
+        match cluster.fleet.inspect_reservations(&reservations).await {
+            Ok(inspection) => details.reservations = inspection,
+            Err(error) => {
+                fleet_failed(error, survey);
+                return None;
+            }
+        }
         if let Some(error) = details.reservations.as_ref().and_then(|inspection| inspection.transient_error()) {
             survey.missing.push(error.why.clone());
             return None;
         }
     }
+
     if operation.stops_the_instance() {
         let ids = survey.members.values().map(|member| member.instance.id.clone()).filter(InstanceId::is_known);
         match cluster.fleet.client_tokens(&ids.collect::<Vec<_>>()).await {
@@ -53,28 +63,39 @@ pub(super) async fn survey_details(
             }
         }
     }
+
     // A stopped instance cannot respond, and has nothing in memory to lose.
-    let running_if = |is_needed: bool| {
-        Vec::from_iter(survey.members.iter().filter(|(_, m)| is_needed && m.instance.state == InstanceState::Running))
-    };
+    let running =
+        Vec::from_iter(survey.members.iter().filter(|(_, member)| member.instance.state == InstanceState::Running));
+    let asked_if_in_memory = if operation.leaves_the_node_serving() { Vec::new() } else { running.clone() };
+    let asked_for_usage = if may_scale_down(survey) { running } else { Vec::new() };
     let admin = &cluster.admin;
-    let (in_memory, usage) = tokio::join!(
-        read_each(running_if(!operation.leaves_the_node_serving()), |(_, m)| admin.is_in_memory(&m.address)),
-        read_each(running_if(may_scale_down(survey)), |(_, m)| query_node(&m.address, admin.usage(&m.address)))
+    let (in_memory, usages) = tokio::join!(
+        read_each(asked_if_in_memory, |(_, member)| admin.is_in_memory(&member.address)),
+        read_each(asked_for_usage, |(_, member)| query_node(&member.address, admin.usage(&member.address)))
     );
     details.in_memory.extend(in_memory.into_iter().filter_map(|((name, _), response)| flag_of(name, response)));
-    details.usage.extend(usage.into_iter().filter_map(|((name, _), usage)| Some((name.clone(), usage??))));
+    for ((name, _), usage) in usages {
+        if let Some(usage) = usage.flatten() {
+            details.usage.insert(name.clone(), usage);
+        }
+    }
+
     if *operation == Operation::Resize && survey.voters.is_some_and(|voters| voters.0 < 3) {
         details.event_store = log.membership().await;
     }
+
     if let Operation::Scavenge(_) = operation {
         let members = Vec::from_iter(survey.members.iter().filter(|(_, member)| !member.instance.state.is_off()));
         let archivers = read_each(&members, |(_, member)| admin.is_archiver(&member.address)).await;
         details.archivers.extend(archivers.into_iter().filter_map(|((name, _), response)| flag_of(name, response)));
+
         // Every node forwards this request to the leader, so the first response is enough.
         for (_, member) in members {
             let response = cluster.admin.auto_scavenge(&member.address).await;
-            if details.auto_scavenge.insert(response.map_err(|error| error.to_string())).is_ok() {
+            let has_responded = response.is_ok();
+            details.auto_scavenge = Some(response.map_err(|error| error.to_string()));
+            if has_responded {
                 break;
             }
         }
@@ -84,7 +105,8 @@ pub(super) async fn survey_details(
 
 /// `None` if the node does not report the option.
 fn flag_of(node: &NodeName, response: Result<Option<bool>, NodeError>) -> Option<(NodeName, Result<bool, String>)> {
-    Some((node.clone(), response.map_err(|error| error.to_string()).transpose()?))
+    let flag = response.map_err(|error| error.to_string()).transpose()?;
+    Some((node.clone(), flag))
 }
 
 /// The reservations that the update may request, for a dry run.
@@ -94,10 +116,12 @@ fn possible_reservations(
     survey: &Survey,
     wall: Timestamp,
 ) -> Vec<WantedPlace> {
-    let known = survey.members.iter().filter(|(_, member)| member.instance.id.is_known());
-    let each = known.flat_map(|(node, member)| {
-        let place = |t| WantedPlace::new(member.instance.id.clone(), t, wall + DRY_RUN_LIFETIME, "dry-run".into());
-        started_with(request, operation, node, &member.instance).into_iter().map(place)
-    });
-    each.collect()
+    let mut reservations = Vec::new();
+    for (node, member) in survey.members.iter().filter(|(_, member)| member.instance.id.is_known()) {
+        for instance_type in started_with(request, operation, node, &member.instance) {
+            let instance = member.instance.id.clone();
+            reservations.push(WantedPlace::new(instance, instance_type, wall + DRY_RUN_LIFETIME, "dry-run".into()));
+        }
+    }
+    reservations
 }
