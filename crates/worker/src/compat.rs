@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::aggregate::Spec;
 use crate::domain::ids::UpdateId;
 use crate::ports::{Clock, EventLog};
-use crate::survey::survey_for;
+use crate::survey::{SurveyRequest, survey_for};
 use crate::update::event::UpdateRequested;
 use crate::update::observed::Survey;
 use crate::update::plan::Waiver;
@@ -51,8 +51,8 @@ pub async fn survey_among(
     for_request: Option<(&UpdateRequested, &dyn EventLog)>,
 ) -> Survey {
     let spec = for_request.map(|(request, _)| Spec::from(request.strategy)).unwrap_or_default();
-    let for_request = for_request.map(|(request, log)| (request, &spec, log));
-    survey_for(cluster, neighbours, for_request).await.0
+    let for_request = for_request.map(|(request, log)| SurveyRequest { request, spec: &spec, log });
+    survey_for(cluster, neighbours, for_request).await.survey
 }
 
 /// Like [`read_without_leader`], without the update's operation and the added events and fields.

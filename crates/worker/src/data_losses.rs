@@ -4,9 +4,8 @@ use crate::aggregate::ResolvedSpec;
 use crate::codec::Admissions;
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::ClusterName;
-use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError};
-use crate::store::{RECENT_UPDATES, fold_aggregate, read_recent_admissions};
+use crate::store::{RECENT_UPDATES, UNTIMED, fold_aggregate, read_recent_admissions};
 
 /// Adds the losses to `spec`, unless it has them already.
 pub(crate) async fn load_data_losses(spec: &mut ResolvedSpec, cluster: &ClusterName, log: &dyn EventLog) {
@@ -21,7 +20,7 @@ async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Unrevie
         let admissions = read_recent_admissions(log, cluster, updates).await?;
         let admitted = Admissions::fold(&admissions).ever;
         for id in admitted.iter().rev() {
-            match fold_aggregate(log, *id, Moment::default()).await {
+            match fold_aggregate(log, *id, UNTIMED).await {
                 Ok(update) if update.state().plan.is_some() => return Ok(update.unreviewed_data_losses(*id)),
                 // The update was not planned, or its stream was deleted.
                 Ok(_) | Err(ReadError::Refused { .. }) => {}

@@ -51,8 +51,8 @@ pub(super) async fn run(
 
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let has_slept = matches!(sleep_watch.check(&*worker.clock), Some(ClockJump::Sleep(_)));
-        if has_slept || writes_fail_for(&worker, &beats) < TICKET_AFTER || may_serve_others(&worker, &beats).await {
+        let was_suspended = matches!(sleep_watch.check(&*worker.clock), Some(ClockJump::Suspend(_)));
+        if was_suspended || writes_fail_for(&worker, &beats) < TICKET_AFTER || may_serve_others(&worker, &beats).await {
             stopped = StoppedInstances::default();
             continue;
         }
@@ -102,7 +102,7 @@ async fn start_stopped_nodes(
             tracing::warn!(cluster = %name, instance = %instance.id, "not starting a tagged node, because its update did not stop it");
             continue;
         }
-        // The machine may have slept since EC2 was queried, so the response may be stale.
+        // After a clock jump, the machine may have been suspended since EC2 was queried, so the response may be stale.
         if clocks_at_request.has_jumped(&*worker.clock) {
             stopped.keep_due(&instance.id);
             break;

@@ -232,7 +232,7 @@ impl OwnHeartbeats {
             incarnation: self.worker.writer.incarnation,
             clusters: self.served_clusters.clone(),
             tool_version: env!("CARGO_PKG_VERSION").into(),
-            updates_in_hand: u32::try_from(slot_state.in_hand.len()).ok(),
+            updates_in_hand: u32::try_from(slot_state.held.len()).ok(),
             handed_over: slot_state.handed_over.clone(),
         };
         let silent = predecessors

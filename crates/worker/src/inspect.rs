@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ClusterHandle;
-use super::store::{read_update, recent_admissions};
+use super::store::{UNTIMED, read_update, recent_admissions};
 use super::survey::SurveyRequest;
-use crate::aggregate::{Entry, Operation, Spec};
+use crate::aggregate::{Entry, Operation};
 use crate::concurrent::{describe_each, read_each};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::inspection::{Asked, Unanswered};
 use crate::domain::instance::Instance;
 use crate::domain::reason::Code;
-use crate::domain::time::Moment;
 use crate::ports::{ClusterAdmin, EventLog, NodeError, ReadError};
 use crate::update::event::{NodeResult, Reason, UpdateRequested};
 use crate::update::limits::NODE_CALL_TIMEOUT;
@@ -73,7 +72,8 @@ impl NodesAndHistory {
         for_request: SurveyRequest<'_>,
         members: &BTreeMap<NodeName, SurveyedMember>,
     ) -> Self {
-        let (request, Spec { operation, .. }, log) = for_request;
+        let SurveyRequest { request, spec, log } = for_request;
+        let operation = &spec.operation;
         let running = Vec::from_iter(members.iter().filter(|(_, member)| !member.instance.state.is_off()));
         let history = async {
             if operation.leaves_the_node_serving() {
@@ -171,12 +171,12 @@ async fn changes_if_similar(
         Err(error) => return Err(error),
         Ok(first) => first,
     };
-    let spec = first.first().and_then(|request| Entry::decode(request, Moment::default()).spec);
+    let spec = first.first().and_then(|request| Entry::decode(request, UNTIMED).spec);
     if !spec.is_some_and(|spec| has_similar_duration(&spec.operation, operation)) {
         return Ok(None);
     }
 
-    let history = read_update(log, update, Revision(0), Moment::default()).await?;
+    let history = read_update(log, update, Revision(0), UNTIMED).await?;
     let state = fold(&history);
     let changed_nodes = state.phases.iter().filter(|(node, phases)| {
         if operation.stops_the_instance() {

@@ -367,7 +367,7 @@ struct Ids {
 }
 
 /// Describes the instances, within the EC2 call timeout.
-async fn described(
+async fn describe_in_time(
     ids: &[InstanceId],
     fleet: &dyn Fleet,
     clock: &dyn Clock,
@@ -396,12 +396,12 @@ async fn watch_instances(
     loop {
         let interval = cadence.borrow_and_update().instances;
         let sent = clock.now();
-        let mut found = described(&ids.all, &*fleet, &*clock).await;
+        let mut found = describe_in_time(&ids.all, &*fleet, &*clock).await;
         let current_instance = ids.current_instance.borrow().clone();
         // An impaired availability zone can fail a call that spans zones, so try the current node's instance alone.
         if matches!(found, Err((CallClass::Unknown, _)))
             && let Some(current_instance) = current_instance
-            && let Ok(alone) = described(&[current_instance], &*fleet, &*clock).await
+            && let Ok(alone) = describe_in_time(&[current_instance], &*fleet, &*clock).await
             && !alone.is_empty()
         {
             found = Ok(alone);

@@ -11,7 +11,7 @@ use crate::data_losses::load_data_losses;
 use crate::domain::ids::{Incarnation, UpdateId};
 use crate::domain::reason::{self, Code};
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::survey::environment;
+use crate::survey::{SurveyRequest, environment};
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Observed, StoreSeen, Survey};
@@ -65,7 +65,7 @@ pub async fn preview_within(
     let since = clock.now();
     let requested = spec;
     let mut spec = requested.clone();
-    let for_request = Some((request, requested.spec(), log));
+    let for_request = Some(SurveyRequest { request, spec: requested.spec(), log });
 
     let (AdmissionCheck { refused, ahead }, (), (), ()) = tokio::join!(
         check_admission(cluster, log, &**clock, requested, request),

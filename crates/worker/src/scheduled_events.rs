@@ -99,7 +99,7 @@ pub async fn events_of_aws(
 /// Returns a message if the survey, EC2 or the event store fails.
 pub async fn look_for_events_of_aws(worker: &Worker, cluster: &ClusterName) -> Result<Vec<AwsEvent>, String> {
     let Some(handle) = worker.clusters.get(cluster) else { return Ok(Vec::new()) };
-    let seen = AwsEventsSeen { events: announced(handle).await? };
+    let seen = AwsEventsSeen { events: query_scheduled_events(handle).await? };
 
     let stream = stream(cluster);
     let last = worker.log.read_last(&stream).await.map_err(|error| error.to_string())?;
@@ -119,7 +119,7 @@ pub async fn look_for_events_of_aws(worker: &Worker, cluster: &ClusterName) -> R
     }
 }
 
-async fn announced(cluster: &ClusterHandle) -> Result<Vec<AwsEvent>, String> {
+async fn query_scheduled_events(cluster: &ClusterHandle) -> Result<Vec<AwsEvent>, String> {
     let survey = survey_members(cluster, &Neighbours::new()).await;
     if let Some(missing) = survey.missing.first() {
         return Err(missing.clone());

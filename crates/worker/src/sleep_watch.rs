@@ -1,13 +1,13 @@
-//! Detects that this machine has slept. The monotonic clock stands still meanwhile, so that observations and intents
-//! look recent however old they are.
+//! Detects a machine suspend. The monotonic clock stands still during one, so that afterwards observations and intents
+//! look recent however old they are. The only sign is that the wall clock has gained on the monotonic clock.
 //!
-//! A wall clock that is set forward looks the same, and some virtual machines do that every few seconds. A small jump
-//! must therefore not restart any duration, or no wait would ever end there.
+//! A forward clock adjustment looks the same, and some virtual machines make one every few seconds. If each restarted
+//! the measured durations, no wait would ever end there, so a small jump keeps them.
 //!
 //! The driver checks after each decision, and again before its call, whether the wall clock has gained over two
 //! seconds. If so, it drops that decision, lets its unexecuted intents expire, and repeats its latest polls
 //! (`driver/waking.rs`). Only a jump of 10 s or more drops every observation. The session, the guard and the recovery
-//! suspension check likewise. A sleep between the last check and a call cannot be detected.
+//! suspension check likewise. A machine suspend between the last check and a call cannot be detected.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,10 +21,10 @@ use crate::ports::Clock;
 /// The most that the wall clock may gain on the monotonic clock between two checks.
 const GAIN_MAX: Duration = Duration::from_secs(2);
 
-/// The smallest jump that counts as a sleep. A shorter one is too short for a lease to expire.
-const SLEEP_MIN: Duration = Duration::from_secs(10);
+/// The smallest jump that counts as a machine suspend. A shorter one is too short for a lease to expire.
+const SUSPEND_MIN: Duration = Duration::from_secs(10);
 
-/// How often the clocks are compared between two checks, so that several steps do not add up to a sleep.
+/// How often the clocks are compared between two checks, so that several adjustments do not add up to a suspend.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Both clocks at one time.
@@ -59,10 +59,10 @@ impl ClockReading {
 /// What the wall clock has gained since the last check.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ClockJump {
-    /// Only in small steps. The latest polls may be older than they look.
-    Step(Duration),
-    /// At least [`SLEEP_MIN`] at once. Nothing that was observed before counts.
-    Sleep(Duration),
+    /// Only small jumps: clock adjustments, or short machine suspends. The latest polls may be older than they look.
+    Adjustment(Duration),
+    /// At least [`SUSPEND_MIN`] at once, which is taken for a machine suspend. No earlier observation counts.
+    Suspend(Duration),
 }
 
 struct Readings {
@@ -87,10 +87,10 @@ impl SleepWatch {
         let gain = readings.checked.advance(clock);
         let largest_gain = std::mem::take(&mut readings.largest_gain);
 
-        if largest_gain >= SLEEP_MIN {
-            Some(ClockJump::Sleep(largest_gain))
+        if largest_gain >= SUSPEND_MIN {
+            Some(ClockJump::Suspend(largest_gain))
         } else if gain > GAIN_MAX {
-            Some(ClockJump::Step(gain))
+            Some(ClockJump::Adjustment(gain))
         } else {
             None
         }

@@ -14,7 +14,8 @@ const MAX_INHERITED_OFFERS: usize = 100;
 /// The slot state that a heartbeat publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SlotState {
-    pub in_hand: BTreeSet<UpdateId>,
+    /// The updates that occupy a slot.
+    pub held: BTreeSet<UpdateId>,
     /// Those of them that do not count towards the limit.
     exempt: BTreeSet<UpdateId>,
     pub handed_over: Vec<HandedOver>,
@@ -39,18 +40,18 @@ impl WorkerSlots {
 
     /// Whether the update occupies a slot.
     pub fn contains(&self, update: UpdateId) -> bool {
-        self.state.borrow().in_hand.contains(&update)
+        self.state.borrow().held.contains(&update)
     }
 
     /// Reserves a slot for the update. Returns `false` if none is free.
     pub fn reserve(&self, update: UpdateId) -> bool {
         let mut has_slot = false;
         self.state.send_if_modified(|state| {
-            has_slot = state.in_hand.contains(&update) || state.in_hand.len() - state.exempt.len() < self.limit;
+            has_slot = state.held.contains(&update) || state.held.len() - state.exempt.len() < self.limit;
             if !has_slot {
                 return false;
             }
-            state.in_hand.insert(update)
+            state.held.insert(update)
         });
         has_slot
     }
@@ -61,7 +62,7 @@ impl WorkerSlots {
             if is_exempt {
                 state.exempt.insert(update);
             }
-            state.in_hand.insert(update)
+            state.held.insert(update)
         });
     }
 
@@ -69,7 +70,7 @@ impl WorkerSlots {
     pub fn free(&self, update: UpdateId) {
         self.state.send_if_modified(|state| {
             state.exempt.remove(&update);
-            state.in_hand.remove(&update)
+            state.held.remove(&update)
         });
     }
 

@@ -1,5 +1,7 @@
 //! Paged reads of streams and update histories from the event store.
 
+use std::time::Duration;
+
 use crate::aggregate::{Entry, History, Update};
 use crate::codec::{Admissions, decode};
 use crate::domain::ids::{Address, ClusterName, Revision, StreamName, UpdateId};
@@ -15,6 +17,9 @@ const STREAM_MAX: usize = 50_000;
 
 /// The maximum number of bytes loaded from one stream, about twenty times the size of a large update.
 const BYTES_MAX: usize = 16 << 20;
+
+/// The `seen` time for a reader that does not measure how long ago an event was first read.
+pub(crate) const UNTIMED: Moment = Moment(Duration::ZERO);
 
 /// Reads a stream from revision `from` to its end. Refuses a stream of over 50,000 events or 16 MiB.
 pub async fn read_all(log: &dyn EventLog, stream: &StreamName, from: Revision) -> Result<Vec<StoredEvent>, ReadError> {

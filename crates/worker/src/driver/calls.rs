@@ -41,7 +41,7 @@ impl Driver {
                     self.store_health.served_at = now;
                 }
             }
-            Warrant::ReturnTicket(ticket) => self.signals.recovery_start.of(ticket).called = Some(now),
+            Warrant::ReturnTicket(start) => self.signals.recovery_start.of(start).called = Some(now),
         }
 
         self.observations.before_call(&action.call);

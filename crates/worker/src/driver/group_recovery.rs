@@ -126,12 +126,16 @@ impl GroupRecovery {
         _ = self.calls.send(call);
     }
 
+    /// The suspension to make now, if the group is unprotected and the event store has no leader.
     async fn due_call(&self, permit: &SuspensionPermit) -> Option<RecoverySuspension> {
         let clock = &self.worker.clock;
         let read_at = clock.now();
         // The driver's own polls report a group or an instance that cannot be read.
-        let group = describe(&*self.fleet, &self.name).await.ok()?;
-        permit.processes(&group, read_at, clock.now())?;
+        let Ok(group) = describe(&*self.fleet, &self.name).await else { return None };
+        let may_suspend = permit.processes(&group, read_at, clock.now()).is_some();
+        if !may_suspend {
+            return None;
+        }
 
         let instances = timeout(DESCRIBE_TIMEOUT, self.fleet.describe(std::slice::from_ref(&permit.instance)));
         let (store, instances) = tokio::join!(self.worker.log.probe(), instances);
@@ -140,8 +144,12 @@ impl GroupRecovery {
             return None;
         }
 
-        // The permit may have been withdrawn meanwhile.
-        let processes = self.permit.borrow().as_ref()?.processes(&group, read_at, clock.now())?;
+        let processes = match &*self.permit.borrow() {
+            // Checked again, because the read of the group may have become too old to act on.
+            Some(latest_permit) => latest_permit.processes(&group, read_at, clock.now())?,
+            // The permit was withdrawn meanwhile.
+            None => return None,
+        };
         Some(RecoverySuspension { found: (read_at, group), processes, called_at: clock.wall(), outcome: None })
     }
 }

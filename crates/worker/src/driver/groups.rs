@@ -26,7 +26,7 @@ struct GroupPoller {
     /// At most one poll. The set aborts it when the driver ends.
     running: JoinSet<PolledGroup>,
     last: Option<LastPoll>,
-    /// Whether the wall clock has stepped since the last poll started. Only its failure is then reported.
+    /// Whether the clock has been adjusted since the last poll started. Only its failure is then reported.
     is_outdated: bool,
 }
 
@@ -45,7 +45,7 @@ impl GroupPoller {
 }
 
 impl GroupPollers {
-    /// Makes every poll due, after a step of the wall clock.
+    /// Makes every poll due, after a clock adjustment.
     pub fn repeat_polls(&mut self) {
         for poller in self.0.values_mut() {
             poller.last = None;

@@ -8,9 +8,8 @@ use super::{Driver, Observations};
 use crate::codec::decode_admission;
 use crate::concurrent::read_each;
 use crate::domain::ids::{ClusterName, ProcessId, UpdateId};
-use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError, StoredEvent};
-use crate::store::{read_history, read_recent_admissions};
+use crate::store::{UNTIMED, read_history, read_recent_admissions};
 use crate::update::event::AdmissionEvent;
 use crate::update::limits::RESTART_REST;
 
@@ -50,7 +49,7 @@ async fn recently_started_processes(
     log: &dyn EventLog,
 ) -> Result<BTreeSet<ProcessId>, ReadError> {
     let admissions = read_recent_admissions(log, cluster, MAX_READ).await?;
-    let reads = read_each(recent_updates(&admissions), |update| read_history(log, update, Moment::default()));
+    let reads = read_each(recent_updates(&admissions), |update| read_history(log, update, UNTIMED));
 
     let mut processes = BTreeSet::new();
     for (_, history) in reads.await {

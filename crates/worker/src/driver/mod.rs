@@ -19,6 +19,7 @@ mod store_health;
 mod superseding;
 mod waking;
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
@@ -32,7 +33,7 @@ use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::scope::Scope;
 use crate::sleep_watch::{ClockJump, SleepWatch};
-use crate::survey::environment;
+use crate::survey::{SurveyRequest, environment};
 use crate::update::lifecycle::{Verdict, Waiting};
 use crate::update::observed::Observed;
 
@@ -139,7 +140,7 @@ impl Driver {
                 NextIteration::Sleep(delay) => self.sleep(delay).await,
             }
 
-            if let Some(ClockJump::Sleep(_)) = self.reset_after_clock_jump().await {
+            if let Some(ClockJump::Suspend(_)) = self.reset_after_clock_jump().await {
                 continue;
             }
 
@@ -215,8 +216,8 @@ impl Driver {
     /// Reads the stream, and carries out at most one decision. The next is made from the fold again, exactly as it
     /// would be after a crash.
     async fn run_iteration(&mut self) -> NextIteration {
-        if let Some(after) = self.read_new_events().await {
-            return after;
+        if let ControlFlow::Break(next) = self.read_new_events().await {
+            return next;
         }
 
         if self.aggregate.state().holder.is_none() {
@@ -234,13 +235,16 @@ impl Driver {
             self.survey_before_planning().await;
         }
         self.load_superseding_request().await;
-        // A failing read can outlast the time between two steps of the clock, so a step must not repeat it.
-        if let Some(ClockJump::Sleep(_)) = self.reset_after_clock_jump().await {
+
+        // Some machines adjust their clock every few seconds, and a failing read can take longer than that. If each
+        // adjustment restarted the iteration, it would never reach a decision, so only a machine suspend does.
+        if let Some(ClockJump::Suspend(_)) = self.reset_after_clock_jump().await {
             return NextIteration::Again;
         }
 
         let decision = self.decide().await;
-        // The decision may rest on observations from before a sleep, which still look recent.
+        // If the machine was suspended while deciding, the decision rests on observations that look recent but are not.
+        // A clock adjustment cannot be told from a short suspend, so any jump drops the decision.
         if self.reset_after_clock_jump().await.is_some() {
             return NextIteration::Again;
         }
@@ -286,7 +290,8 @@ impl Driver {
         load_data_losses(&mut self.signals.setup.spec, &self.cluster, &*self.worker.log).await;
 
         let request = self.aggregate.state().request.as_ref();
-        let survey_request = request.map(|request| (request, self.aggregate.spec(), &*self.worker.log));
+        let survey_request =
+            request.map(|request| SurveyRequest { request, spec: self.aggregate.spec(), log: &*self.worker.log });
         let other_clusters = neighbours(&self.worker.clusters, &self.cluster);
         let spec = &self.signals.setup.spec;
         self.observations

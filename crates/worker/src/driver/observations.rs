@@ -20,7 +20,7 @@ use crate::inspect::has_license;
 use crate::observer::{Cadence, Observer, PollResult};
 use crate::own_instance::is_own_instance;
 use crate::ports::{CallClass, Clock, Fleet};
-use crate::survey::{SurveyRequest, survey_for, survey_planned};
+use crate::survey::{SurveyOutcome, SurveyRequest, survey_for, survey_planned};
 use crate::survey_details::survey_details;
 use crate::update::action::Call;
 use crate::update::event::{PlannedMember, UpdatePlanned, UpdateRequested};
@@ -56,8 +56,8 @@ pub(crate) struct Observations {
     pub groups: GroupSurvey,
     unanswered_since: Option<Moment>,
     running_survey: JoinSet<(Survey, GroupSurvey)>,
-    /// When a step of the wall clock was last noticed.
-    stepped_at: Option<Moment>,
+    /// When a clock adjustment was last noticed.
+    adjusted_at: Option<Moment>,
 }
 
 impl Observations {
@@ -97,28 +97,29 @@ impl Observations {
         self.running_survey = JoinSet::new();
     }
 
-    /// Notes a step of the wall clock, and polls EC2 again. The nodes are polled often enough anyway.
+    /// Notes a clock adjustment, and polls EC2 again. The nodes are polled often enough anyway.
     pub fn repeat_polls(&mut self, now: Moment) {
-        self.stepped_at = Some(now);
+        self.adjusted_at = Some(now);
         self.poll_instances_now();
     }
 
-    /// Whether a node or EC2 counts as responding only because of a request from before that step.
+    /// Whether a node or EC2 counts as responding only because of a request from before the last clock adjustment.
     pub fn has_outdated_polls(&self) -> bool {
         let mut responding = self.watch.nodes().filter(|(_, track)| track.silent_since.is_none());
-        let has_outdated_view =
-            responding.any(|(_, track)| track.last_view.as_ref().is_some_and(|(at, _)| self.precedes_clock_step(*at)));
-        has_outdated_view || self.described_at.is_some_and(|at| self.precedes_clock_step(at))
+        let has_outdated_view = responding
+            .any(|(_, track)| track.last_view.as_ref().is_some_and(|(at, _)| self.precedes_clock_adjustment(*at)));
+        has_outdated_view || self.described_at.is_some_and(|at| self.precedes_clock_adjustment(at))
     }
 
-    fn precedes_clock_step(&self, at: Moment) -> bool {
-        self.stepped_at.is_some_and(|stepped_at| at <= stepped_at)
+    fn precedes_clock_adjustment(&self, at: Moment) -> bool {
+        self.adjusted_at.is_some_and(|adjusted_at| at <= adjusted_at)
     }
 
-    /// The time of a response. If its request preceded a step of the wall clock, it may have been written before a sleep.
+    /// The time of a response. A clock adjustment looks like a short machine suspend, and a request sent before a
+    /// suspend may have been answered before it too. Such a response is therefore dated no later than the adjustment.
     fn response_time(&self, sent: Moment, arrived: Moment) -> Moment {
-        match self.stepped_at {
-            Some(stepped_at) if sent <= stepped_at => arrived.min(stepped_at),
+        match self.adjusted_at {
+            Some(adjusted_at) if sent <= adjusted_at => arrived.min(adjusted_at),
             Some(_) | None => arrived,
         }
     }
@@ -194,7 +195,7 @@ impl Observations {
 
     /// Applies a successful response from EC2.
     fn absorb_described(&mut self, at: Moment, described: Vec<Instance>, update: &Update, fleet: &dyn Fleet) {
-        if self.precedes_clock_step(at) {
+        if self.precedes_clock_adjustment(at) {
             self.poll_instances_now();
         }
         self.described_at = Some(at);
@@ -265,7 +266,8 @@ impl Observations {
         let id = instance.id.clone();
         let has_same_addresses =
             self.instances.get(&id).is_some_and(|seen| seen.instance.addresses().eq(instance.addresses()));
-        if !has_same_addresses && is_own_instance(fleet, &instance) == Some(true) {
+        let is_known_to_be_own = || is_own_instance(fleet, &instance) == Some(true);
+        if !has_same_addresses && is_known_to_be_own() {
             self.own_instance = Some(id.clone());
         }
 
@@ -469,16 +471,17 @@ impl Observations {
             }
         }
 
-        let (mut survey, (stale_entries, absences)) = survey_for(handle, neighbours, request).await;
+        let SurveyOutcome { mut survey, stale_entries, absences } = survey_for(handle, neighbours, request).await;
         let mut details = match request {
-            Some((request, _, log)) => {
-                survey_details(handle, (request, spec.spec(), log), clock.wall(), &mut survey).await
+            Some(request) => {
+                let with_resolved_spec = SurveyRequest { spec: spec.spec(), ..request };
+                survey_details(handle, with_resolved_spec, clock.wall(), &mut survey).await
             }
             None => None,
         };
 
         self.observe_surveyed_members(&survey, clock, handle);
-        if request.is_some_and(|(_, spec, _)| !spec.operation.leaves_the_node_serving()) {
+        if request.is_some_and(|request| !request.spec.operation.leaves_the_node_serving()) {
             self.read_licenses(&survey, &**clock, handle).await;
         }
 

@@ -102,7 +102,8 @@ impl Driver {
         }
     }
 
-    /// Keeps a step of the wall clock out of the measured interval, because the probe may not have run meanwhile.
+    /// Restarts the measured interval after a clock adjustment. That may have been a short machine suspend, during
+    /// which the probe did not run.
     pub(super) fn restart_probe_interval(&mut self) {
         if let Some(running) = &mut self.probes.running {
             running.unrecorded_from = self.worker.clock.wall();

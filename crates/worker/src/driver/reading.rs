@@ -1,5 +1,7 @@
 //! Reads new events from the update's stream and folds them into the aggregate.
 
+use std::ops::ControlFlow;
+
 use super::{Driver, NextIteration, READ_INTERVAL};
 use crate::aggregate::Entry;
 use crate::discovery::GracePeriod;
@@ -14,14 +16,20 @@ use crate::store::{Page, read_page};
 pub(super) struct ReadProgress {
     /// When the stream was last read to its end, or the read was refused.
     at: Option<Moment>,
-    /// The last folded revision at the time of an append conflict.
-    conflicted_at: Option<Option<Revision>>,
+    /// The append conflict since the last complete read, if there was one.
+    conflict: Option<Conflict>,
     /// Appends are delayed until this time, because the last one was refused, or the conflicting event is not readable
     /// yet.
     pub append_from: Moment,
     /// The grace period for an empty stream. A node that has just lost leadership returns stale reads for seconds.
     empty: GracePeriod,
     error: LastError,
+}
+
+#[derive(Debug)]
+struct Conflict {
+    /// The last folded revision at the time. `None` for an empty stream.
+    last_folded: Option<Revision>,
 }
 
 impl ReadProgress {
@@ -37,58 +45,55 @@ impl ReadProgress {
 
     /// Notes that an append which expected revision `last` conflicted.
     pub fn conflicted(&mut self, last: Option<Revision>) {
-        self.conflicted_at = Some(last);
+        self.conflict = Some(Conflict { last_folded: last });
         self.invalidate();
     }
 }
 
 impl Driver {
-    /// Reads and folds new events. Returns `Some` if the iteration must end here, because the stream is unknown or
-    /// cannot be appended to now.
-    pub(super) async fn read_new_events(&mut self) -> Option<NextIteration> {
+    /// Reads and folds new events. Breaks if the iteration must end here, because the stream is unknown or cannot be
+    /// appended to now.
+    pub(super) async fn read_new_events(&mut self) -> ControlFlow<NextIteration> {
         let started = self.now();
         let is_due = self.reading.at.is_none_or(|at| started.since(at) >= READ_INTERVAL);
         if is_due {
-            let next = match self.read_pages(started).await {
-                Ok(()) => self.after_complete_read().await,
-                Err(error) => self.after_failed_read(error, started).await,
-            };
-            if next.is_some() {
-                return next;
+            match self.read_pages(started).await {
+                Ok(()) => self.handle_complete_read().await?,
+                Err(error) => self.handle_failed_read(error, started).await?,
             }
         }
 
         // Never start an update whose stream is empty.
         if self.aggregate.state().last.is_none() {
-            return Some(NextIteration::Sleep(READ_INTERVAL));
+            return ControlFlow::Break(NextIteration::Sleep(READ_INTERVAL));
         }
-        None
+        ControlFlow::Continue(())
     }
 
-    /// Notes that the stream was read to its end. Returns `Some` if the iteration must end here.
-    async fn after_complete_read(&mut self) -> Option<NextIteration> {
+    /// Notes that the stream was read to its end. Breaks if the iteration must end here.
+    async fn handle_complete_read(&mut self) -> ControlFlow<NextIteration> {
         self.store_health.note_success();
         self.reading.error.clear();
         let now = self.now();
         self.reading.note_at_end(now);
 
-        let conflicted_at = self.reading.conflicted_at.take();
-        if conflicted_at == Some(self.aggregate.state().last_revision()) {
+        let conflict = self.reading.conflict.take();
+        if conflict.is_some_and(|conflict| conflict.last_folded == self.aggregate.state().last_revision()) {
             // The conflicting event is not readable: no quorum has acknowledged it yet, or the event store was
             // replaced.
             self.reading.append_from = now.after(READ_INTERVAL);
-            return Some(NextIteration::Sleep(READ_INTERVAL));
+            return ControlFlow::Break(NextIteration::Sleep(READ_INTERVAL));
         }
 
         if self.aggregate.state().last.is_none() && !self.reading.empty.is_running(now) {
-            return Some(self.abandon_deleted_update("the update's stream is empty").await);
+            return ControlFlow::Break(self.abandon_deleted_update("the update's stream is empty").await);
         }
 
         if self.aggregate.may_be_abandoned() && self.is_known_to_be_released() {
             tracing::warn!("the cluster was released externally; abandoning the update");
-            return Some(NextIteration::Exit);
+            return ControlFlow::Break(NextIteration::Exit);
         }
-        None
+        ControlFlow::Continue(())
     }
 
     /// Whether the queue shows that the cluster was released. It does not wait for a locked queue.
@@ -96,8 +101,8 @@ impl Driver {
         self.shared.queue.try_lock().is_ok_and(|queue| queue.is_released(&self.cluster, self.update))
     }
 
-    /// Notes the failure of a read that began at `started`. Returns `Some` if the iteration must end here.
-    async fn after_failed_read(&mut self, error: ReadError, started: Moment) -> Option<NextIteration> {
+    /// Notes the failure of a read that began at `started`. Breaks if the iteration must end here.
+    async fn handle_failed_read(&mut self, error: ReadError, started: Moment) -> ControlFlow<NextIteration> {
         match error {
             ReadError::Unavailable { .. } => {
                 tracing::warn!(%error, "cannot read the update's stream");
@@ -111,7 +116,7 @@ impl Driver {
                 self.note_refused_read(error).await;
             }
             ReadError::Refused { .. } if self.may_stop() => {
-                return Some(self.abandon_deleted_update(&error.to_string()).await);
+                return ControlFlow::Break(self.abandon_deleted_update(&error.to_string()).await);
             }
             ReadError::Refused { .. } => {
                 if self.reading.error.is_new(&error) {
@@ -120,7 +125,7 @@ impl Driver {
                 self.note_refused_read(error).await;
             }
         }
-        None
+        ControlFlow::Continue(())
     }
 
     async fn note_refused_read(&mut self, error: ReadError) {

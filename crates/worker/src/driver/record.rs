@@ -101,7 +101,7 @@ impl Driver {
     async fn retry_after_refusal(&mut self, cause: String) -> NextIteration {
         let now = self.now();
         self.store_health.note_refusal(cause, now, &*self.worker.log).await;
-        // Every observation ends the sleep.
+        // Every observation ends `Driver::sleep` early, so the sleep alone would not delay the next append.
         self.reading.append_from = now.after(REFUSED_RETRY_DELAY);
         NextIteration::Sleep(REFUSED_RETRY_DELAY)
     }

@@ -10,7 +10,10 @@ use crate::domain::watch::ANSWER_MAX_AGE;
 use crate::sleep_watch::ClockJump;
 
 impl Driver {
-    /// Returns the jump since the last check, if there was one. Any decision made since then must be dropped.
+    /// Checks for a clock jump since the last check, discards what it has made unreliable, and returns the jump.
+    ///
+    /// The machine may have been suspended during the jump, while the cluster changed. A decision made since the last
+    /// check may then rest on outdated observations, so the caller must drop it.
     pub(super) async fn reset_after_clock_jump(&mut self) -> Option<ClockJump> {
         let jump = self.sleep_watch.check(&*self.worker.clock)?;
 
@@ -19,8 +22,8 @@ impl Driver {
         self.reading.invalidate();
 
         match jump {
-            ClockJump::Step(gain) => self.repeat_polls(gain).await,
-            ClockJump::Sleep(slept) => self.forget_observations(slept),
+            ClockJump::Adjustment(gain) => self.repeat_polls(gain).await,
+            ClockJump::Suspend(slept) => self.forget_observations(slept),
         }
         Some(jump)
     }
@@ -52,7 +55,7 @@ impl Driver {
         self.observations.forget();
         self.signals.forget_observations();
         self.store_health.seen = Default::default();
-        // The polls in flight may have been answered before the sleep.
+        // The polls in flight may have been answered before the machine suspend.
         self.health = Default::default();
         self.groups = Default::default();
         self.permit_suspensions(None);

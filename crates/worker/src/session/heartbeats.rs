@@ -193,7 +193,7 @@ impl Heartbeats {
         }
     }
 
-    /// Forgets which workers were alive, because this machine has slept.
+    /// Forgets which workers were alive, because any of them may have died while this machine was suspended.
     pub(super) fn listen_again(&self, now: Moment) {
         let mut workers = self.workers();
         for worker in workers.by_name.values_mut() {

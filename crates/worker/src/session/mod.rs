@@ -197,14 +197,15 @@ impl<'a> Session<'a> {
             }
 
             match self.sleep_watch.check(self.clock) {
-                Some(ClockJump::Sleep(_)) => {
+                Some(ClockJump::Suspend(_)) => {
                     self.signals.forget_observations();
                     self.heartbeats.listen_again(self.clock.now());
                     continue;
                 }
-                Some(ClockJump::Step(_)) => {
+                Some(ClockJump::Adjustment(_)) => {
                     self.signals.forget_latest_polls();
-                    // A failing read can last until the next step, which would drop the new poll as well.
+                    // Some machines adjust their clock every few seconds, and a failing read can take that long. The
+                    // next adjustment would then drop the repeated poll too, before a decision has used it.
                     skips_a_read = self.read_error.is_some();
                 }
                 None => {}
@@ -411,7 +412,9 @@ impl<'a> Session<'a> {
             }
             Err(_) => return None,
         };
-        if current.is_some() && instances.is_empty() {
+
+        let omits_current_node = current.is_some() && instances.is_empty();
+        if omits_current_node {
             return None;
         }
 

@@ -2,9 +2,8 @@
 
 use super::SurveyRequest;
 use crate::domain::ids::{Address, NodeName, Revision, UpdateId};
-use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError};
-use crate::store::{read_update, recent_admissions};
+use crate::store::{UNTIMED, read_update, recent_admissions};
 use crate::supersede::claim;
 use crate::update::event::{PlannedMember, Role, UpdateRequested};
 use crate::update::state::{Recorded, fold};
@@ -20,7 +19,7 @@ pub(super) struct EarlierPlans {
 impl EarlierPlans {
     /// Reads the plans, if the request follows an earlier update or names nodes.
     pub async fn read(for_request: SurveyRequest<'_>) -> Result<Self, ReadError> {
-        let (request, spec, log) = for_request;
+        let SurveyRequest { request, spec, log } = for_request;
         let mut plans = Self::default();
 
         if let Some(undone) = spec.rolls_back {
@@ -81,7 +80,7 @@ impl EarlierPlans {
 
 /// An update's events. A deleted stream has none.
 async fn read(log: &dyn EventLog, update: UpdateId) -> Result<Vec<Recorded>, ReadError> {
-    match read_update(log, update, Revision(0), Moment::default()).await {
+    match read_update(log, update, Revision(0), UNTIMED).await {
         Err(ReadError::Refused { .. }) => Ok(Vec::new()),
         read => read,
     }

@@ -60,7 +60,7 @@ pub(super) async fn match_instances(
     }
 
     // The plan of a rollback leaves out a replica without an instance.
-    if let Some((request, spec, _)) = for_request
+    if let Some(SurveyRequest { request, spec, .. }) = for_request
         && spec.rolls_back.is_none()
     {
         reject_selected_without_instance(membership, request, &spec.operation, survey);
@@ -155,7 +155,7 @@ fn may_lack_an_instance(
     is_dead_replica: bool,
     for_request: Option<SurveyRequest<'_>>,
 ) -> bool {
-    let Some((request, ..)) = for_request else { return false };
+    let Some(SurveyRequest { request, .. }) = for_request else { return false };
     // Whether the request selects a dead replica is decided once the members have their names.
     is_dead_replica || !selects(request, &name_by_address(cluster, address))
 }

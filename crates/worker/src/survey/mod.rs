@@ -44,8 +44,8 @@ pub async fn survey_members(cluster: &ClusterHandle, neighbours: &Neighbours) ->
 /// Like [`survey_members`], and also returns the gossip entries that are not members.
 #[doc(hidden)]
 pub async fn survey_with_stale_entries(cluster: &ClusterHandle, neighbours: &Neighbours) -> (Survey, Vec<StaleEntry>) {
-    let (survey, (stale, _)) = survey_for(cluster, neighbours, None).await;
-    (survey, stale)
+    let SurveyOutcome { survey, stale_entries, .. } = survey_for(cluster, neighbours, None).await;
+    (survey, stale_entries)
 }
 
 /// Surveys only the instances at these addresses. Unlike a whole survey, it continues past a node that cannot be read.
@@ -64,28 +64,50 @@ pub(crate) async fn survey_instances(
     survey
 }
 
-/// A request, its spec, and the event store that holds the cluster's past updates.
-pub(super) type SurveyRequest<'a> = (&'a UpdateRequested, &'a Spec, &'a dyn EventLog);
+/// The request for which a cluster is surveyed.
+#[derive(Clone, Copy)]
+pub(super) struct SurveyRequest<'a> {
+    pub request: &'a UpdateRequested,
+    pub spec: &'a Spec,
+    /// The event store that holds the cluster's past updates.
+    pub log: &'a dyn EventLog,
+}
+
+/// The result of [`survey_for`]. If the members are not known, only `survey` is filled in, and has the reason.
+pub(super) struct SurveyOutcome {
+    pub survey: Survey,
+    /// The gossip entries that are not members.
+    pub stale_entries: Vec<StaleEntry>,
+    pub absences: Absences,
+}
+
+/// What [`find_members`] finds besides the members.
+struct StaleAndAbsent {
+    stale_entries: Vec<StaleEntry>,
+    absences: Absences,
+}
 
 /// Like [`survey_with_stale_entries`], and also collects the inputs of the request's preflight checks.
 pub(super) async fn survey_for(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,
     for_request: Option<SurveyRequest<'_>>,
-) -> (Survey, (Vec<StaleEntry>, Absences)) {
+) -> SurveyOutcome {
     let mut survey = empty_survey(cluster, BTreeMap::new());
-    let Some(others) = find_members(cluster, neighbours, for_request, &mut survey).await else {
-        return (survey, Default::default());
+    let Some(StaleAndAbsent { stale_entries, absences }) =
+        find_members(cluster, neighbours, for_request, &mut survey).await
+    else {
+        return SurveyOutcome { survey, stale_entries: Vec::new(), absences: Absences::default() };
     };
     if let Some(for_request) = for_request {
         query_preflight_inputs(cluster, for_request, &mut survey).await;
     }
-    (survey, others)
+    SurveyOutcome { survey, stale_entries, absences }
 }
 
 /// Queries EC2 and, at the same time, the nodes and the cluster's history.
 async fn query_preflight_inputs(cluster: &ClusterHandle, for_request: SurveyRequest<'_>, survey: &mut Survey) {
-    let (request, spec, _) = for_request;
+    let SurveyRequest { request, spec, .. } = for_request;
 
     // The queries of the nodes and the history count only if the survey is viable, both before and after EC2's.
     let members = is_viable(survey).then(|| survey.members.clone());
@@ -119,7 +141,7 @@ async fn find_members(
     neighbours: &Neighbours,
     for_request: Option<SurveyRequest<'_>>,
     survey: &mut Survey,
-) -> Option<(Vec<StaleEntry>, Absences)> {
+) -> Option<StaleAndAbsent> {
     let Discovered { membership, mut unresponsive, former_voters: mut stale } = discover(cluster, survey).await?;
     let earlier = earlier_plans(for_request, survey).await?;
 
@@ -175,7 +197,7 @@ async fn find_members(
     survey.absent = absences.missing.iter().map(|node| node.found.clone()).collect();
 
     stale.extend(unmatched_seeds(cluster, &membership, &survey.members).await);
-    Some((stale, absences))
+    Some(StaleAndAbsent { stale_entries: stale, absences })
 }
 
 /// The host names of the members that cannot be queried, because they do not resolve on this machine.
@@ -191,7 +213,8 @@ fn unresolved_hosts<'a>(members: &'a Resolved, membership: &Membership, unrespon
 
 /// Returns `None` if the plans cannot be read, and the request depends on them. For any other they only name nodes.
 async fn earlier_plans(for_request: Option<SurveyRequest<'_>>, survey: &mut Survey) -> Option<EarlierPlans> {
-    let Some(for_request @ (request, spec, _)) = for_request else { return Some(EarlierPlans::default()) };
+    let Some(for_request) = for_request else { return Some(EarlierPlans::default()) };
+    let SurveyRequest { request, spec, .. } = for_request;
     let follows_another = request.supersedes.is_some() || spec.rolls_back.is_some() || request.resumes.is_some();
 
     match tokio::try_join!(biased; EarlierPlans::read(for_request), later_resizes::overwritten_by(for_request)) {
