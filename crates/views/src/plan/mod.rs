@@ -32,18 +32,18 @@ use crate::{plain, short_seconds};
 
 /// Describes when the update will start, if its maintenance window or `notBefore` delays it.
 pub fn not_yet(request: &UpdateRequested, now: jiff::Timestamp) -> Option<String> {
-    let earliest = request.not_before.map_or(now, |at| at.max(now));
-    match &request.window {
-        Some(window) if !window::is_open(window, earliest) => {
-            let at = window::next_opening(window, earliest)?;
-            Some(format!("no node is updated until the maintenance window opens: {}", window::in_words(&at, now)))
-        }
-        _ if earliest > now => {
-            let at = earliest.to_zoned(jiff::tz::TimeZone::UTC);
-            Some(format!("the update starts {}", window::in_words(&at, now)))
-        }
-        _ => None,
+    let earliest = schedule::earliest_start(request, now);
+    if let Some(window) = &request.window
+        && !window::is_open(window, earliest)
+    {
+        let at = window::next_opening(window, earliest)?;
+        return Some(format!("no node is updated until the maintenance window opens: {}", window::in_words(&at, now)));
     }
+    if earliest > now {
+        let at = earliest.to_zoned(jiff::tz::TimeZone::UTC);
+        return Some(format!("the update starts {}", window::in_words(&at, now)));
+    }
+    None
 }
 
 /// The planned update of one node.
@@ -125,22 +125,28 @@ impl PlanView {
                 "repair the cluster or the network connection to it, and try again",
             ));
         }
-        let verdict = match (reasons.is_empty(), found.warnings().next().is_none()) {
-            (false, _) => "refused",
-            (true, false) => "readyWithWarnings",
-            (true, true) => "ready",
+
+        let verdict = if !reasons.is_empty() {
+            "refused"
+        } else if found.warnings().next().is_some() {
+            "readyWithWarnings"
+        } else {
+            "ready"
         };
-        let steps: Vec<PlannedStep> = steps(found);
-        let exposure = steps.iter().map(|s| s.out_of_service_seconds).sum::<Option<f64>>();
+
+        let complete_plan = if found.missing.is_empty() { found.plan.as_ref() } else { None };
+        let steps = steps(found);
+        let exposure_seconds =
+            if steps.is_empty() { None } else { steps.iter().map(|step| step.out_of_service_seconds).sum() };
         Self {
             verdict,
             cluster: request.cluster.clone(),
             strategy: request.strategy,
             target_instance_type: request.target_instance_type.clone(),
-            digest: found.plan.as_ref().filter(|_| found.missing.is_empty()).map(|p| p.digest.clone()),
-            voters: found.plan.as_ref().map(|p| p.voters.0),
-            elections: steps.iter().map(|s| s.elections).sum(),
-            exposure_seconds: exposure.filter(|_| !steps.is_empty()),
+            digest: complete_plan.map(|plan| plan.digest.clone()),
+            voters: found.plan.as_ref().map(|plan| plan.voters.0),
+            elections: steps.iter().map(|step| step.elections).sum(),
+            exposure_seconds,
             steps,
             reasons,
             checks: found.checks.clone(),
@@ -149,30 +155,32 @@ impl PlanView {
 }
 
 fn steps(found: &Assessment) -> Vec<PlannedStep> {
-    let member = |node: &NodeName| found.plan.iter().flat_map(|p| &p.members).find(|m| &m.node == node);
-    let step = |s: &crate::update::plan::ForetoldStep| {
-        let m = member(&s.node)?;
+    let Some(plan) = &found.plan else { return Vec::new() };
+    let planned_step = |step: &crate::update::plan::ForetoldStep| {
+        let member = plan.members.iter().find(|member| member.node == step.node)?;
         Some(PlannedStep {
-            node: m.node.clone(),
-            role: m.role,
-            instance: m.instance.clone(),
-            address: m.address.clone(),
-            zone: m.zone.clone(),
-            from_type: m.old_type.clone(),
-            to_type: m.new_type.clone(),
-            elections: s.elections,
-            out_of_service_seconds: s.out_of_service,
-            already: s.already.clone(),
+            node: member.node.clone(),
+            role: member.role,
+            instance: member.instance.clone(),
+            address: member.address.clone(),
+            zone: member.zone.clone(),
+            from_type: member.old_type.clone(),
+            to_type: member.new_type.clone(),
+            elections: step.elections,
+            out_of_service_seconds: step.out_of_service,
+            already: step.already.clone(),
         })
     };
-    found.steps.iter().filter_map(step).collect()
+    found.steps.iter().filter_map(planned_step).collect()
 }
 
 /// The title of a check that passed, and its finding if it has one.
 pub fn passed_parts(check: &PlannedCheck) -> (&str, Option<&str>) {
-    let known = catalogued(&check.code);
-    let found = known.is_none_or(Check::pass_has_a_finding).then_some(check.found.as_str());
-    (known.map_or(&check.code, |known| known.holds), found)
+    match catalogued(&check.code) {
+        Some(known) if known.pass_has_a_finding() => (known.holds, Some(&check.found)),
+        Some(known) => (known.holds, None),
+        None => (&check.code, Some(&check.found)),
+    }
 }
 
 fn passed_line(check: &PlannedCheck) -> String {
@@ -196,13 +204,16 @@ enum CheckStatus {
 
 impl CheckStatus {
     fn of(check: &PlannedCheck) -> Self {
-        let passed = check.outcome.is_none_or(|o| o == CheckOutcome::Passed);
-        match (passed, check.waived_by.is_some(), check.severity) {
-            (true, _, _) => Self::Passed,
-            (false, true, _) => Self::Waived,
-            (false, false, Some(Severity::Refuse)) => Self::Refused,
-            (false, false, Some(Severity::Warn) | None) => Self::Warning,
-            (false, false, Some(Severity::Info)) => Self::Note,
+        if check.outcome.is_none_or(|outcome| outcome == CheckOutcome::Passed) {
+            return Self::Passed;
+        }
+        if check.waived_by.is_some() {
+            return Self::Waived;
+        }
+        match check.severity {
+            Some(Severity::Refuse) => Self::Refused,
+            Some(Severity::Warn) | None => Self::Warning,
+            Some(Severity::Info) => Self::Note,
         }
     }
 
@@ -223,16 +234,29 @@ const NEVER_EVALUATED: [&str; 2] = [reason::RESTART_POLICY, reason::VCPU_QUOTA];
 
 /// Whether two results are the same problem on different nodes, and are therefore shown together.
 fn are_alike(a: &&PlannedCheck, b: &&PlannedCheck) -> bool {
-    let key =
-        |c: &PlannedCheck| (CheckStatus::of(c), c.code.clone(), c.remedy.clone(), c.waived_by.clone(), c.why.clone());
-    CheckStatus::of(a) != CheckStatus::Passed && key(a) == key(b)
+    let status = CheckStatus::of(a);
+    status != CheckStatus::Passed
+        && status == CheckStatus::of(b)
+        && a.code == b.code
+        && a.remedy == b.remedy
+        && a.waived_by == b.waived_by
+        && a.why == b.why
+}
+
+/// Whether a result is to be expected on a healthy cluster.
+fn is_routine(check: &PlannedCheck) -> bool {
+    match CheckStatus::of(check) {
+        CheckStatus::Passed => true,
+        CheckStatus::Note => NEVER_EVALUATED.contains(&check.code.as_str()),
+        CheckStatus::Refused | CheckStatus::Blocked | CheckStatus::Warning | CheckStatus::Waived => false,
+    }
 }
 
 /// The node to show before a finding, unless the finding names it.
 pub fn node_label(check: &PlannedCheck) -> Option<&str> {
     let has_failed = check.outcome == Some(CheckOutcome::Failed);
     let is_named = has_failed && catalogued(&check.code).is_some_and(Check::failure_names_its_node);
-    check.node.as_ref().filter(|_| !is_named).map(NodeName::as_str)
+    if is_named { None } else { check.node.as_ref().map(NodeName::as_str) }
 }
 
 /// Formats the findings, grouping nodes that have the same text.
@@ -247,10 +271,53 @@ fn findings(alike: &[&PlannedCheck]) -> Vec<String> {
             None => groups.push((found, node.into_iter().collect())),
         }
     }
-    let line = |(found, nodes): (String, Vec<&str>)| {
-        if nodes.is_empty() { found } else { format!("{}: {found}", nodes.join(", ")) }
-    };
-    groups.into_iter().map(line).collect()
+
+    groups
+        .into_iter()
+        .map(|(found, nodes)| if nodes.is_empty() { found } else { format!("{}: {found}", nodes.join(", ")) })
+        .collect()
+}
+
+/// Indents the lines of one finding, and puts its status before the first.
+fn under_status(status: CheckStatus, texts: Vec<Text>) -> Vec<Text> {
+    let mut lines = Vec::new();
+    for text in texts {
+        let label = if lines.is_empty() { status.label() } else { "" };
+        lines.push(Text::from(format!("{label:<7}  ")).then(text));
+    }
+    lines
+}
+
+/// The lines for a reason to refuse the request that is not the result of a check.
+fn reason_lines(refusal: &Reason, form: Form) -> Vec<Text> {
+    let is_freeze = refusal.code == FROZEN;
+    let mut texts: Vec<Text> = vec![format!("{}: {}", refusal.code, refusal.found).into()];
+    if form == Form::Full || !is_freeze {
+        texts.push(format!("required: {}", refusal.wanted).into());
+    }
+    texts.push(format!("fix: {}", refusal.remedy).into());
+
+    let status = if is_freeze { CheckStatus::Blocked } else { CheckStatus::Refused };
+    under_status(status, texts)
+}
+
+/// Who waived a check that did not pass, or else what it requires and how to fix it.
+fn waiver_or_remedy(check: &PlannedCheck, verbose: bool) -> Vec<Text> {
+    if let Some(by) = &check.waived_by {
+        let until = check.until.map(|at| format!(", until {at}")).unwrap_or_default();
+        let why = check.why.as_deref().unwrap_or("no reason given");
+        return vec![Text::from("waived by ").then(Text::quoted(&format!("{by}: {why}"))).then(until)];
+    }
+
+    let mut texts = Vec::new();
+    let shows_requirement = verbose || CheckStatus::of(check) == CheckStatus::Refused;
+    if shows_requirement && let Some(wanted) = &check.wanted {
+        texts.push(format!("required: {wanted}").into());
+    }
+    if let Some(remedy) = &check.remedy {
+        texts.push(format!("fix: {remedy}").into());
+    }
+    texts
 }
 
 /// What a terminal shows if a node gets a smaller type.
@@ -285,8 +352,10 @@ impl Wording {
     /// The wording for an operation that takes each node out of service, without details.
     pub(crate) fn new(view: &PlanView, operation: &Operation) -> Self {
         let article = if matches!(operation, Operation::Run(_)) { "" } else { "a " };
-        let target = view.target_instance_type.as_ref().filter(|_| *operation == Operation::Resize);
-        let target = target.map(|target| format!(" to {target}")).unwrap_or_default();
+        let target = match &view.target_instance_type {
+            Some(target) if *operation == Operation::Resize => format!(" to {target}"),
+            _ => String::new(),
+        };
         let update =
             format!("{article}{} {} {}{target}", with_arguments(operation), preposition(operation), view.cluster);
         Self {
@@ -305,9 +374,9 @@ impl PlanView {
     /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
     /// every check and its requirement.
     pub(crate) fn render(&self, wording: &Wording, verbose: bool) -> Screen {
-        let findings = self.finding_lines(verbose, Form::Full);
         let mut screen = Screen::of_lines([self.headline(wording)]);
-        screen.push_all(findings);
+        screen.push_all(self.finding_lines(verbose, Form::Full));
+
         if self.shows_steps(verbose) {
             screen.push("");
             screen.push_all(self.account().map(|fact| fact.sentence));
@@ -317,8 +386,9 @@ impl PlanView {
                 screen.push_all(self.impact(wording, verbose).map(|fact| fact.sentence));
             }
         }
-        if verbose {
-            screen.push_all(self.digest.as_ref().map(|digest| format!("digest: {digest}")));
+
+        if verbose && let Some(digest) = &self.digest {
+            screen.push(format!("digest: {digest}"));
         }
         screen
     }
@@ -328,15 +398,7 @@ impl PlanView {
         let mut screen = Screen::of_lines([headline]);
         let findings = self.finding_lines(false, Form::Short);
         if self.shows_steps(false) {
-            let mut facts = Vec::from_iter(self.account());
-            facts.extend(usage.capacity.iter().map(|capacity| Fact::option("New size", capacity)));
-            if self.has_work() {
-                facts.extend(wording.details.clone());
-            }
-            if self.has_work() && self.verdict != "refused" {
-                facts.extend(self.impact(wording, false));
-            }
-
+            let facts = self.short_facts(wording, usage);
             screen.push("");
             screen.append(self.step_lines(usage));
             if !facts.is_empty() {
@@ -351,10 +413,32 @@ impl PlanView {
         screen
     }
 
+    /// The labelled lines below the steps, for a terminal.
+    fn short_facts(&self, wording: &Wording, usage: &Usage) -> Vec<Fact> {
+        let mut facts = Vec::new();
+        if let Some(account) = self.account() {
+            facts.push(account);
+        }
+        if let Some(capacity) = &usage.capacity {
+            facts.push(Fact::option("New size", capacity));
+        }
+        if self.has_work() {
+            facts.extend(wording.details.clone());
+            if self.verdict != "refused" {
+                facts.extend(self.impact(wording, false));
+            }
+        }
+        facts
+    }
+
     /// The steps of a refused plan are not useful yet.
     fn shows_steps(&self, verbose: bool) -> bool {
-        !self.steps.is_empty()
-            && (verbose || self.verdict != "refused" || self.only_frozen() || self.only_lacks_a_worker())
+        !self.steps.is_empty() && (verbose || !self.needs_a_fix())
+    }
+
+    /// Whether the plan is refused, unless its only obstacle is a change freeze or the lack of a worker.
+    fn needs_a_fix(&self) -> bool {
+        self.verdict == "refused" && !self.only_frozen() && !self.only_lacks_a_worker()
     }
 
     fn account(&self) -> Option<Fact> {
@@ -370,7 +454,8 @@ impl PlanView {
 
     /// Whether the only obstacle is that no worker would pick up the request, so that the steps are valid.
     pub fn only_lacks_a_worker(&self) -> bool {
-        matches!(self.reasons.as_slice(), [only] if [reason::NO_WORKER, reason::STORE_NOT_INITIALISED].contains(&only.code.as_str()))
+        let [only] = self.reasons.as_slice() else { return false };
+        only.code == reason::NO_WORKER || only.code == reason::STORE_NOT_INITIALISED
     }
 
     /// Whether a change freeze is the only obstacle.
@@ -378,12 +463,16 @@ impl PlanView {
         matches!(self.reasons.as_slice(), [only] if only.code == FROZEN)
     }
 
-    fn headline(&self, Wording { update, is_strict, awaited_node, .. }: &Wording) -> String {
-        let outlook = match awaited_node {
-            _ if !self.has_work() => "would change nothing: no node needs updating".to_owned(),
-            Some(node) => format!("would wait until {node} is back"),
-            None => "can start".to_owned(),
+    fn headline(&self, wording: &Wording) -> String {
+        let Wording { update, is_strict, awaited_node, .. } = wording;
+        let outlook = if !self.has_work() {
+            "would change nothing: no node needs updating".to_owned()
+        } else if let Some(node) = awaited_node {
+            format!("would wait until {node} is back")
+        } else {
+            "can start".to_owned()
         };
+
         plain(&match self.verdict {
             "refused" if self.only_frozen() => format!("NOT READY: {update} would wait, because the cluster is frozen"),
             "refused" => format!("NOT READY: {update} would be rejected"),
@@ -395,101 +484,111 @@ impl PlanView {
 
     fn finding_lines(&self, verbose: bool, form: Form) -> Vec<Text> {
         let mut lines = Vec::new();
-        let mut push = |status: CheckStatus, found: &[String], details: Vec<Text>| {
-            let mut label = status.label();
-            for text in found.iter().map(|text| Text::from(text.as_str())).chain(details) {
-                lines.push(Text::from(format!("{label:<7}  ")).then(text));
-                label = "";
+        for refusal in &self.reasons {
+            let is_of_a_check = self.checks.iter().any(|check| check.code == refusal.code);
+            if !is_of_a_check {
+                lines.extend(reason_lines(refusal, form));
             }
-        };
-        for r in self.reasons.iter().filter(|r| !self.checks.iter().any(|c| c.code == r.code)) {
-            let mut details = vec![format!("fix: {}", r.remedy).into()];
-            if form == Form::Full || r.code != FROZEN {
-                details.insert(0, format!("required: {}", r.wanted).into());
-            }
-            let status = if r.code == FROZEN { CheckStatus::Blocked } else { CheckStatus::Refused };
-            push(status, &[format!("{}: {}", r.code, r.found)], details);
         }
-        // A refusal often makes other checks unknown, for example if the target type does not exist. Their details are
-        // hidden until the refusal is fixed.
-        let is_moot = |c: &PlannedCheck| {
-            self.verdict == "refused"
-                && !self.only_frozen()
-                && !self.only_lacks_a_worker()
-                && c.outcome == Some(CheckOutcome::Unknown)
-                && c.waived_by.is_none()
-        };
-        // The checks that need a member that is down are listed under its warning.
-        let is_down = |node: &NodeName| {
-            self.checks.iter().any(|c| c.code == reason::MEMBER_DOWN && c.node.as_ref() == Some(node))
-        };
-        let needs_a_down_member = |c: &PlannedCheck| {
-            !verbose
-                && c.code != reason::MEMBER_DOWN
-                && c.outcome == Some(CheckOutcome::Unknown)
-                && CheckStatus::of(c) == CheckStatus::Warning
-                && c.node.as_ref().is_some_and(is_down)
-        };
-        let is_shown = |c: &&PlannedCheck| {
-            let is_routine = match CheckStatus::of(c) {
-                CheckStatus::Note => NEVER_EVALUATED.contains(&c.code.as_str()),
-                status => status == CheckStatus::Passed,
-            };
-            // The estimated time out of service is shown below the steps.
-            verbose || !(is_routine || c.code == reason::EXPOSURE || is_moot(c) || needs_a_down_member(c))
-        };
-        let mut checks: Vec<&PlannedCheck> = self.checks.iter().filter(is_shown).collect();
-        checks.sort_by_key(|c| CheckStatus::of(c));
-        for alike in checks.chunk_by(are_alike) {
-            let Some(first) = alike.first() else { continue };
-            let status = CheckStatus::of(first);
-            if status == CheckStatus::Passed {
-                push(status, &[passed_line(first)], Vec::new());
-                continue;
-            }
-            let mut found = findings(alike);
-            if let Some(text) = found.first_mut() {
-                *text = format!("{}: {text}", first.code);
-            }
-            let mut details: Vec<Text> = Vec::new();
-            let is_unchecked = |c: &&PlannedCheck| {
-                needs_a_down_member(c)
-                    && !is_moot(c)
-                    && alike.iter().any(|down| down.code == reason::MEMBER_DOWN && down.node == c.node)
-            };
-            let mut unchecked: Vec<&str> = self.checks.iter().filter(is_unchecked).map(|c| c.code.as_str()).collect();
-            unchecked.dedup();
-            details
-                .extend((!unchecked.is_empty()).then(|| format!("not checked there: {}", unchecked.join(", ")).into()));
-            if let Some(by) = &first.waived_by {
-                let until = first.until.map(|at| format!(", until {at}")).unwrap_or_default();
-                let why = first.why.as_deref().unwrap_or("no reason given");
-                details.push(Text::from("waived by ").then(Text::quoted(&format!("{by}: {why}"))).then(until));
-            } else {
-                let wanted = first.wanted.iter().filter(|_| verbose || status == CheckStatus::Refused);
-                details.extend(wanted.map(|wanted| format!("required: {wanted}").into()));
-                details.extend(first.remedy.iter().map(|remedy| format!("fix: {remedy}").into()));
-            }
-            push(status, &found, details);
+
+        let mut shown: Vec<&PlannedCheck> =
+            self.checks.iter().filter(|check| verbose || !self.needs_verbose(check)).collect();
+        shown.sort_by_key(|check| CheckStatus::of(check));
+        for alike in shown.chunk_by(are_alike) {
+            lines.extend(self.check_lines(alike, verbose));
         }
-        let moot = |c: &&PlannedCheck| !verbose && is_moot(c) && c.severity != Some(Severity::Info);
-        let mut codes: Vec<&str> = self.checks.iter().filter(moot).map(|c| c.code.as_str()).collect();
-        codes.dedup();
-        if !codes.is_empty() {
-            let titled = |code: &&str| catalogued(code).map_or(code.to_string(), |c| format!("{} ({code})", c.holds));
-            let titles: Vec<String> = codes.iter().map(titled).collect();
-            lines.push(format!("not checked yet: {}", titles.join(", ")).into());
+
+        if !verbose && let Some(line) = self.moot_checks_line() {
+            lines.push(line.into());
         }
         lines
     }
 
+    /// Whether a check gets its own lines only with `verbose`.
+    fn needs_verbose(&self, check: &PlannedCheck) -> bool {
+        // The estimated time out of service is shown below the steps.
+        is_routine(check) || check.code == reason::EXPOSURE || self.is_moot(check) || self.needs_a_down_member(check)
+    }
+
+    /// A refusal often makes other checks unknown, for example if the target type does not exist. Their details are
+    /// hidden until the refusal is fixed.
+    fn is_moot(&self, check: &PlannedCheck) -> bool {
+        self.needs_a_fix() && check.outcome == Some(CheckOutcome::Unknown) && check.waived_by.is_none()
+    }
+
+    /// Whether a check is unknown on a member that is down. Such checks are listed under that member's warning.
+    fn needs_a_down_member(&self, check: &PlannedCheck) -> bool {
+        check.code != reason::MEMBER_DOWN
+            && check.outcome == Some(CheckOutcome::Unknown)
+            && CheckStatus::of(check) == CheckStatus::Warning
+            && check.node.is_some()
+            && self.checks.iter().any(|down| down.code == reason::MEMBER_DOWN && down.node == check.node)
+    }
+
+    /// The lines for one check that passed, or for one problem on one or more nodes.
+    fn check_lines(&self, alike: &[&PlannedCheck], verbose: bool) -> Vec<Text> {
+        let Some(first) = alike.first() else { return Vec::new() };
+        let status = CheckStatus::of(first);
+        if status == CheckStatus::Passed {
+            return under_status(status, vec![passed_line(first).into()]);
+        }
+
+        let mut findings = findings(alike);
+        if let Some(text) = findings.first_mut() {
+            *text = format!("{}: {text}", first.code);
+        }
+        let mut texts: Vec<Text> = findings.into_iter().map(Text::from).collect();
+
+        if !verbose && let Some(line) = self.unchecked_line(alike) {
+            texts.push(line.into());
+        }
+        texts.extend(waiver_or_remedy(first, verbose));
+        under_status(status, texts)
+    }
+
+    /// Names the checks that could not be made on the members that `results` report as down.
+    fn unchecked_line(&self, results: &[&PlannedCheck]) -> Option<String> {
+        let mut codes: Vec<&str> = self
+            .checks
+            .iter()
+            .filter(|check| self.needs_a_down_member(check) && !self.is_moot(check))
+            .filter(|check| results.iter().any(|down| down.code == reason::MEMBER_DOWN && down.node == check.node))
+            .map(|check| check.code.as_str())
+            .collect();
+        codes.dedup();
+        (!codes.is_empty()).then(|| format!("not checked there: {}", codes.join(", ")))
+    }
+
+    /// Names the checks whose details are hidden until the refusal is fixed.
+    fn moot_checks_line(&self) -> Option<String> {
+        let moot = self.checks.iter().filter(|check| self.is_moot(check) && check.severity != Some(Severity::Info));
+        let mut codes: Vec<&str> = moot.map(|check| check.code.as_str()).collect();
+        codes.dedup();
+        if codes.is_empty() {
+            return None;
+        }
+
+        let title = |code: &str| match catalogued(code) {
+            Some(known) => format!("{} ({code})", known.holds),
+            None => code.to_owned(),
+        };
+        let titles: Vec<String> = codes.into_iter().map(title).collect();
+        Some(format!("not checked yet: {}", titles.join(", ")))
+    }
+
     /// The steps for a terminal, without the instances.
     fn step_lines(&self, usage: &Usage) -> Screen {
-        let row = |(n, s): (usize, &PlannedStep)| {
-            let uses = usage.by_node.get(&s.node).cloned().unwrap_or_default();
-            vec![(n + 1).to_string(), s.node.to_string(), role_word(s.role).to_owned(), s.types(false), uses]
-        };
-        Screen::of_lines(node_lines(&Vec::from_iter(self.steps.iter().enumerate().map(row))))
+        let mut rows = Vec::new();
+        for (index, step) in self.steps.iter().enumerate() {
+            rows.push(vec![
+                (index + 1).to_string(),
+                step.node.to_string(),
+                role_word(step.role).to_owned(),
+                step.types(false),
+                usage.by_node.get(&step.node).cloned().unwrap_or_default(),
+            ]);
+        }
+        Screen::of_lines(node_lines(&rows))
     }
 
     fn table(&self, wording: &Wording, verbose: bool) -> Screen {
@@ -497,19 +596,24 @@ impl PlanView {
         if verbose {
             titles.extend(["OUT OF SERVICE", "ELECTIONS", "ZONE", "ADDRESS"]);
         }
+
         let mut rows = Vec::new();
-        for (n, s) in self.steps.iter().enumerate() {
-            let types = s.types(verbose);
-            let mut row =
-                vec![(n + 1).to_string(), s.node.to_string(), s.role.to_string(), s.instance.to_string(), types];
+        for (index, step) in self.steps.iter().enumerate() {
+            let mut row = vec![
+                (index + 1).to_string(),
+                step.node.to_string(),
+                step.role.to_string(),
+                step.instance.to_string(),
+                step.types(verbose),
+            ];
             if verbose {
-                row.push(match &s.already {
+                let out_of_service = match &step.already {
                     Some(_) => "skipped".into(),
                     None if wording.keeps_serving => "no".into(),
-                    None => about(s.out_of_service_seconds),
-                });
-                let zone = s.zone.clone().unwrap_or_else(|| "?".into());
-                row.extend([s.elections.to_string(), zone, s.address.to_string()]);
+                    None => about(step.out_of_service_seconds),
+                };
+                let zone = step.zone.clone().unwrap_or_else(|| "?".into());
+                row.extend([out_of_service, step.elections.to_string(), zone, step.address.to_string()]);
             }
             rows.push(row);
         }
@@ -524,9 +628,12 @@ impl PlanView {
     }
 
     fn write_pauses(&self, wording: &Wording, verbose: bool) -> Option<Fact> {
+        if wording.has_canary {
+            return Some(crate::text::canary::planned_elections());
+        }
+
         let writes = |text: &str, sentence: &str| Some(Fact::new("Writes", text, sentence));
         match self.elections {
-            _ if wording.has_canary => Some(crate::text::canary::planned_elections()),
             0 if verbose => writes("do not pause", "No leader election is planned."),
             0 => None,
             1 => writes("pause once, for a few seconds", "One leader election pauses writes for a few seconds."),

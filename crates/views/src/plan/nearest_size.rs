@@ -19,6 +19,7 @@ pub fn with_nearest_size(refusal: &Reason, requested: impl IntoIterator<Item = I
     if refusal.code != reason::UNKNOWN_INSTANCE_TYPE {
         return shown;
     }
+
     let unknown = requested.into_iter().filter(|requested| refusal.found.contains(requested.as_str()));
     let corrections = Vec::from_iter(unknown.filter_map(|unknown| correction(unknown.as_str())));
     if !corrections.is_empty() {
@@ -39,7 +40,8 @@ fn correction(instance_type: &str) -> Option<String> {
     // An abbreviation such as `2xl` is nearer than any other mistake.
     let distance = |size: &str| if size.starts_with(typed) { 0 } else { edits(typed, size) };
     let least = sizes.iter().map(|size| distance(size)).min()?;
-    match Vec::from_iter(sizes.iter().filter(|size| distance(size) == least)).as_slice() {
+    let nearest = Vec::from_iter(sizes.iter().filter(|size| distance(size) == least));
+    match nearest.as_slice() {
         [size] if least <= MAX_EDITS => Some(format!("{family}.{size}")),
         _ => None,
     }
@@ -52,7 +54,9 @@ fn edits(from: &str, to: &str) -> usize {
         let mut next = vec![done + 1];
         for (at, other) in to.bytes().enumerate() {
             let replaced = row[at] + usize::from(letter != other);
-            next.push(replaced.min(row[at + 1] + 1).min(next[at] + 1));
+            let deleted = row[at + 1] + 1;
+            let inserted = next[at] + 1;
+            next.push(replaced.min(deleted).min(inserted));
         }
         row = next;
     }

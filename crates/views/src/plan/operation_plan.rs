@@ -17,7 +17,6 @@ use crate::text::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::plan::Assessment;
 use crate::update::state::FROZEN;
-use crate::update::window;
 
 /// The explanation of `--hold-capacity`, shown below a plan.
 const RESERVED_CAPACITY: &str = "
@@ -50,18 +49,15 @@ impl PlannedFreeze {
 
     /// Returns the refusal if the freeze is still in effect when the update is due to start.
     fn blocks(&self, request: &UpdateRequested, now: Timestamp) -> Option<Reason> {
-        let earliest = request.not_before.map_or(now, |at| at.max(now));
-        let closed = request.window.as_ref().filter(|window| !window::is_open(window, earliest));
-        let due =
-            closed.and_then(|window| window::next_opening(window, earliest)).map_or(earliest, |at| at.timestamp());
-        (due < self.until).then(|| {
-            Reason::of(
-                Code::FROZEN,
-                self.message.clone(),
-                "no change freeze when the update is due to start",
-                "end the freeze, or schedule the update with --not-before; `start` accepts the request, which then waits",
-            )
-        })
+        if schedule::due_start(request, now) >= self.until {
+            return None;
+        }
+        Some(Reason::of(
+            Code::FROZEN,
+            self.message.clone(),
+            "no change freeze when the update is due to start",
+            "end the freeze, or schedule the update with --not-before; `start` accepts the request, which then waits",
+        ))
     }
 }
 
@@ -96,25 +92,32 @@ impl OperationPlan {
         freeze: Option<PlannedFreeze>,
         now: Timestamp,
     ) -> Self {
-        let binding = freeze.as_ref().filter(|_| spec.spec().rolls_back.is_none());
-        refused.extend(binding.and_then(|freeze| freeze.blocks(request, now)));
-        let server_versions = ServerVersions::of(found.plan.as_ref(), |_| None);
-        let erases = planned_erasure(spec.operation(), request, found.plan.as_ref(), now);
+        // A change freeze does not block a rollback.
+        if spec.spec().rolls_back.is_none()
+            && let Some(freeze) = &freeze
+            && let Some(refusal) = freeze.blocks(request, now)
+        {
+            refused.push(refusal);
+        }
+
+        let mut assessment = found.clone();
+        if let Some(warning) = schedule::past_start(request, now) {
+            assessment.checks.push(warning);
+        }
+
+        let plan = found.plan.as_ref();
         let has_canary = spec.spec().canary.is_some();
-        let low_priority_canary = if has_canary { found.plan.as_ref().and_then(canary::low_priority) } else { None };
-        let mut found = found.clone();
-        found.checks.extend(schedule::past_start(request, now));
         Self {
-            view: PlanView::of(request, &found, refused),
+            view: PlanView::of(request, &assessment, refused),
             schedule: schedule::line(request, now),
             fallback_types: request.fallback_types.clone().unwrap_or_default(),
             requested_types: request.types_to_try(),
-            low_priority_canary,
+            low_priority_canary: if has_canary { plan.and_then(canary::low_priority) } else { None },
+            server_versions: ServerVersions::of(plan, |_| None),
+            erases: planned_erasure(spec.operation(), request, plan, now),
             spec,
             hooks,
             freeze,
-            server_versions,
-            erases,
             awaited_node: None,
             is_strict: false,
         }
@@ -128,6 +131,7 @@ impl OperationPlan {
         if old.spec().operation.is_reversible() {
             return;
         }
+
         for check in &mut self.view.checks {
             if check.code == Code::MEMBER_DOWN.as_str() && check.node.as_ref() == Some(node) {
                 check.remedy = Some(format!(
@@ -181,9 +185,11 @@ impl OperationPlan {
         let mut view = self.view.clone();
         for refusal in &self.view.reasons {
             let shown = with_nearest_size(refusal, self.requested_types.iter().cloned());
-            if shown != *refusal {
-                let checks = view.checks.iter_mut().filter(|check| check.code == refusal.code);
-                checks.for_each(|check| check.remedy = Some(shown.remedy.clone()));
+            if shown == *refusal {
+                continue;
+            }
+            for check in view.checks.iter_mut().filter(|check| check.code == refusal.code) {
+                check.remedy = Some(shown.remedy.clone());
             }
         }
         view
@@ -203,10 +209,16 @@ impl OperationPlan {
 
     /// What reserving capacity costs, and what a scavenge erases.
     fn afterword(&self) -> Screen {
-        let capacity = if self.spec.spec().hold_capacity { RESERVED_CAPACITY } else { "" };
-        let erases = self.erases.as_ref().filter(|_| self.view.verdict != "refused" || self.view.only_lacks_a_worker());
-        let erases = erases.map(|cut_off| format!("\nThe scavenge erases {cut_off}.\n")).unwrap_or_default();
-        Screen::of_lines(capacity.lines().chain(erases.lines()))
+        let mut screen = Screen::default();
+        if self.spec.spec().hold_capacity {
+            screen.push_all(RESERVED_CAPACITY.lines());
+        }
+
+        let has_valid_steps = self.view.verdict != "refused" || self.view.only_lacks_a_worker();
+        if has_valid_steps && let Some(cut_off) = &self.erases {
+            screen.push_all(format!("\nThe scavenge erases {cut_off}.\n").lines());
+        }
+        screen
     }
 
     /// What the cluster's applications will notice. Neither the verdict nor the digest depends on it.
@@ -235,72 +247,128 @@ impl OperationPlan {
                 ),
             ));
         }
-        notes.extend(self.low_priority_canary.clone());
+
+        if let Some(note) = &self.low_priority_canary {
+            notes.push(note.clone());
+        }
         notes
     }
 
     /// The lines below the steps. What is off, or the same in most plans, needs `verbose`.
     fn details(&self, verbose: bool) -> Vec<Fact> {
         let spec = self.spec.spec();
-        let named = |hook: Hook| Some(format!("{} = {}", hook.key(), self.hooks.get(hook)?));
-        let hooks: Vec<String> =
-            [Hook::BeforeNode, Hook::WhileOut, Hook::AfterNode].into_iter().filter_map(named).collect();
-        let hooks = (!hooks.is_empty()).then(|| {
-            let hooks = hooks.join(", ");
-            format!("{hooks} (they run only if the worker was started with them; the digest does not cover them)")
-        });
+        let mut facts = Vec::new();
+
+        let fallbacks = Vec::from_iter(self.fallback_types.iter().map(InstanceType::as_str)).join(", ");
+        if !fallbacks.is_empty() {
+            facts.push(Fact::new("Fallbacks", &fallbacks, &format!("fallback types: {fallbacks}")));
+        }
+        if let Some(schedule) = &self.schedule {
+            facts.push(Fact::option("Schedule", schedule));
+        }
+        if (verbose || self.server_versions.differ())
+            && let Some(versions) = self.versions()
+        {
+            facts.push(versions);
+        }
+
+        let hooks = self.describe_hooks();
         let has_custom_steps = hooks.is_some() || spec.hold_capacity || matches!(spec.operation, Operation::Run(_));
-        let probe = spec.probe.map(|probe| match probe.max_write_gap_seconds {
+        if verbose || has_custom_steps {
+            facts.push(Fact::option("Each node", &self.node_steps().join(", ")));
+        }
+        if verbose || hooks.is_some() {
+            facts.push(Fact::option("Hooks", hooks.as_deref().unwrap_or("none in this configuration")));
+        }
+
+        let probe = self.describe_probe();
+        if verbose || probe.is_some() {
+            facts.push(Fact::option("Probe", probe.as_deref().unwrap_or("off")));
+        }
+
+        let freeze = self.freeze.as_ref().map(|freeze| freeze.message.as_str());
+        let is_freeze_a_finding = self.view.reasons.iter().any(|reason| reason.code == FROZEN);
+        if !is_freeze_a_finding && (verbose || freeze.is_some()) {
+            facts.push(Fact::option("Freeze", freeze.unwrap_or("none")));
+        }
+
+        if let Some(canary) = spec.canary {
+            facts.push(canary::planned(canary));
+        }
+        facts
+    }
+
+    fn describe_hooks(&self) -> Option<String> {
+        let mut configured = Vec::new();
+        for hook in [Hook::BeforeNode, Hook::WhileOut, Hook::AfterNode] {
+            if let Some(name) = self.hooks.get(hook) {
+                configured.push(format!("{} = {name}", hook.key()));
+            }
+        }
+        if configured.is_empty() {
+            return None;
+        }
+
+        let hooks = configured.join(", ");
+        Some(format!("{hooks} (they run only if the worker was started with them; the digest does not cover them)"))
+    }
+
+    fn describe_probe(&self) -> Option<String> {
+        let probe = self.spec.spec().probe?;
+        Some(match probe.max_write_gap_seconds {
             None => "measures write availability".into(),
             Some(limit) => format!("a write that waits longer than {limit} s blocks the next node"),
-        });
-        let option = |label: &str, value: Option<String>, off: &str| {
-            Some(Fact::option(label, value.as_deref().or(verbose.then_some(off))?))
-        };
-        let fallbacks = Vec::from_iter(self.fallback_types.iter().map(InstanceType::as_str)).join(", ");
-        let is_freeze_a_finding = self.view.reasons.iter().any(|reason| reason.code == FROZEN);
-        let freeze = option("Freeze", self.freeze.as_ref().map(|freeze| freeze.message.clone()), "none");
-        let lines = [
-            (!fallbacks.is_empty())
-                .then(|| Fact::new("Fallbacks", &fallbacks, &format!("fallback types: {fallbacks}"))),
-            self.schedule.as_ref().map(|schedule| Fact::option("Schedule", schedule)),
-            if verbose || self.server_versions.differ() { self.versions() } else { None },
-            (verbose || has_custom_steps).then(|| Fact::option("Each node", &self.node_steps().join(", "))),
-            option("Hooks", hooks, "none in this configuration"),
-            option("Probe", probe, "off"),
-            if is_freeze_a_finding { None } else { freeze },
-            spec.canary.map(canary::planned),
-        ];
-        lines.into_iter().flatten().collect()
+        })
     }
 
     fn versions(&self) -> Option<Fact> {
-        Some(Fact::new("Versions", &self.server_versions.list()?, &self.server_versions.line()?))
+        let list = self.server_versions.list()?;
+        let line = self.server_versions.line()?;
+        Some(Fact::new("Versions", &list, &line))
     }
 
     /// The steps performed on each node, in order.
     fn node_steps(&self) -> Vec<String> {
         let operation = self.spec.operation();
-        let hook = |hook: Hook| self.hooks.get(hook).map(|name| format!("run hook `{name}`"));
+        let hook_step = |hook: Hook| self.hooks.get(hook).map(|name| format!("run hook `{name}`"));
+
         let mut steps: Vec<String> = Vec::new();
-        steps.extend(self.spec.spec().hold_capacity.then(|| "reserve capacity".into()));
-        steps.extend(hook(Hook::BeforeNode));
+        if self.spec.spec().hold_capacity {
+            steps.push("reserve capacity".into());
+        }
+        if let Some(step) = hook_step(Hook::BeforeNode) {
+            steps.push(step);
+        }
+
         match operation {
             Operation::Resize => steps.extend(["stop", "change the type", "start"].map(String::from)),
             Operation::Restart => steps.extend(["stop", "start"].map(String::from)),
             Operation::Run(_) => steps.push(format!("run {}", with_arguments(operation))),
             _ => steps.push(with_arguments(operation)),
         }
-        let restart = match (operation, self.spec.disruption()) {
-            _ if self.spec.is_unchecked() => Some("wait for any restart that the command declares"),
+
+        if let Some(step) = self.restart_step() {
+            steps.push(step.into());
+        }
+        if self.spec.disruption() != Disruption::None {
+            steps.push("catch up".into());
+        }
+        if let Some(step) = hook_step(Hook::AfterNode) {
+            steps.push(step);
+        }
+        steps
+    }
+
+    /// The wait for the restart that follows a command.
+    fn restart_step(&self) -> Option<&'static str> {
+        if self.spec.is_unchecked() {
+            return Some("wait for any restart that the command declares");
+        }
+        match (self.spec.operation(), self.spec.disruption()) {
             (Operation::Run(_), Disruption::Process) => Some("wait for the process to restart"),
             (Operation::Run(_), Disruption::Machine) => Some("wait for the machine to restart"),
             _ => None,
-        };
-        steps.extend(restart.map(String::from));
-        steps.extend((self.spec.disruption() != Disruption::None).then(|| "catch up".into()));
-        steps.extend(hook(Hook::AfterNode));
-        steps
+        }
     }
 }
 
@@ -310,17 +378,22 @@ impl Serialize for OperationPlan {
         let mut json = serde_json::to_value(&self.view).map_err(serde::ser::Error::custom)?;
         json["strategy"] = self.spec.operation().strategy_name().into();
         for (index, check) in self.view.checks.iter().enumerate() {
-            let message =
-                node_label(check).map_or_else(|| check.found.clone(), |node| format!("{node}: {}", check.found));
+            let message = match node_label(check) {
+                Some(node) => format!("{node}: {}", check.found),
+                None => check.found.clone(),
+            };
             json["checks"][index]["message"] = message.into();
         }
+
         json["spec"] = json!(self.spec.spec());
         json["nodeSteps"] = json!(self.node_steps());
         json["serverVersions"] = json!(self.server_versions);
         json["notes"] = json!(Vec::from_iter(self.notes().into_iter().map(|fact| fact.sentence)));
         json["hooks"] = json!(self.hooks);
         json["freeze"] = json!(self.freeze);
-        self.erases.iter().for_each(|cut_off| json["erases"] = json!(cut_off));
+        if let Some(cut_off) = &self.erases {
+            json["erases"] = json!(cut_off);
+        }
         json.serialize(serializer)
     }
 }
