@@ -12,10 +12,13 @@ pub(crate) fn strip(text: &str) -> String {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once(ESC) {
         stripped.push_str(before);
-        rest = skip_sequence(after).unwrap_or_else(|| {
-            stripped.push(ESC);
-            after
-        });
+        match skip_sequence(after) {
+            Some(after_sequence) => rest = after_sequence,
+            None => {
+                stripped.push(ESC);
+                rest = after;
+            }
+        }
     }
     stripped + rest
 }
@@ -23,7 +26,8 @@ pub(crate) fn strip(text: &str) -> String {
 /// Given the text that follows an `ESC`, returns the text after the sequence, or `None` if the sequence is incomplete.
 fn skip_sequence(text: &str) -> Option<&str> {
     let mut chars = text.chars();
-    let (kind, rest) = (chars.next()?, chars.as_str());
+    let kind = chars.next()?;
+    let rest = chars.as_str();
     match kind {
         // Control sequence: colours, cursor movement, erasing.
         '[' => rest
@@ -31,7 +35,8 @@ fn skip_sequence(text: &str) -> Option<&str> {
             .strip_prefix(|c: char| matches!(c, '@'..='~')),
         // Operating system command: window titles and hyperlinks.
         ']' => {
-            let terminator = &rest[rest.find([BEL, ESC])?..];
+            let end = rest.find([BEL, ESC])?;
+            let terminator = &rest[end..];
             terminator.strip_prefix(BEL).or_else(|| terminator.strip_prefix("\u{1b}\\"))
         }
         // Character set selection, which `tput sgr0` prints.

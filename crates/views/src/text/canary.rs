@@ -43,6 +43,7 @@ pub(crate) fn low_priority(plan: &UpdatePlanned) -> Option<Fact> {
     if canary.role == Role::Leader || canary.priority >= preferred.priority {
         return None;
     }
+
     let text = format!(
         "will be the canary {}, even after the update, although its priority ({}) is lower than that of {} ({})",
         canary.node, canary.priority, preferred.node, preferred.priority
@@ -68,13 +69,17 @@ pub(crate) fn seconds_left(history: &History, now: Timestamp) -> f64 {
     let Some(spec) = update.spec().canary else { return 0.0 };
     let period = spec.period().as_secs_f64();
     let Some(canary) = update.canary() else { return period + spec.seconds };
+    if !canary.is_undecided() {
+        return 0.0;
+    }
+
     // A new worker has none of the previous one's writes, and starts the period again.
     let assigned = events(history.recorded()).rfind(|(_, event)| matches!(event, Event::WorkerAssigned(_)));
     let since = assigned.map_or(canary.measuring_since, |(recorded, _)| recorded.at.max(canary.measuring_since));
     // A period counts only once it is recorded, which a worker that has died never does.
     let unrecorded = seconds_between(since, now).min(period);
+
     match (&canary.baseline, &canary.started) {
-        _ if !canary.is_undecided() => 0.0,
         (_, Some(_)) => (spec.seconds - canary.measured_seconds - unrecorded).max(0.0),
         (Some(_), None) => (spec.seconds - canary.measured_seconds).max(0.0),
         (None, None) => period - unrecorded + spec.seconds,
@@ -87,6 +92,7 @@ pub(crate) fn activity(history: &History, now: Timestamp) -> Option<Why> {
     if let Some(canary) = update.failed_canary() {
         return Some(Why::of(Code::CANARY, format!("the canary {} has failed, and resigns", canary.selected.node)));
     }
+
     let node = update.due_canary()?;
     let canary = update.canary().filter(|canary| canary.is_undecided());
     let detail = match (update.canary_election(), canary) {
@@ -101,6 +107,7 @@ pub(crate) fn activity(history: &History, now: Timestamp) -> Option<Why> {
         (None, Some(Canary { baseline: Some(_), .. })) => format!("electing the canary {node}"),
         (None, _) => format!("measuring the leader, to compare the canary {node} with it"),
     };
+
     let left = Measurement::SecondsLeft.of(seconds_left(history, now).ceil());
     Some(Why { numbers: vec![left], ..Why::of(Code::CANARY, detail) })
 }
@@ -115,41 +122,65 @@ pub(crate) fn measurement(measured: &LeaderMeasured) -> String {
 
 /// The canary, if the stream shows that it may lead without having passed.
 pub(crate) fn unproven_leader(update: &Update) -> Option<&Canary> {
-    let may_lead =
-        |canary: &&Canary| canary.is_elected || canary.started.is_some() || update.canary_election().is_some();
-    let was_stopped = |canary: &Canary| {
-        let (state, node) = (update.state(), &canary.selected.node);
-        state.types.get(node) != Some(&canary.selected.instance_type) || state.in_hand.is_some()
-    };
-    update.canary().filter(may_lead).filter(|c| !c.has_passed && c.replaced.is_none() && !was_stopped(c))
+    let canary = update.canary()?;
+    let may_lead = canary.is_elected || canary.started.is_some() || update.canary_election().is_some();
+    if !may_lead || canary.has_passed || canary.replaced.is_some() {
+        return None;
+    }
+
+    let state = update.state();
+    let has_canary_type = state.types.get(&canary.selected.node) == Some(&canary.selected.instance_type);
+    let was_stopped = !has_canary_type || state.in_hand.is_some();
+    if was_stopped { None } else { Some(canary) }
 }
 
 /// The verdict, and both leaders' measurements.
 pub fn notice(update: &Update) -> Option<Notice> {
-    let (canary, state) = (update.canary()?, update.state());
-    let (node, measured) = (&canary.selected.node, short_seconds(canary.measured_seconds));
+    let canary = update.canary()?;
+    let node = &canary.selected.node;
+    let measured = short_seconds(canary.measured_seconds);
     let (code, verdict) = match &canary.failed {
         Some(failed) => (Code::CANARY_FAILED, format!("FAILED: {}", failed.found)),
         None if canary.has_passed => (Code::CANARY_PASSED, format!("passed after {measured} as the leader")),
         None => (Code::CANARY_UNDECIDED, "has no verdict".to_owned()),
     };
-    let recovered = canary.replaced.as_ref().map(|e| format!("{} led {:.1} s later", e.node, e.seconds));
-    let own = canary.slowest.as_ref().filter(|_| !canary.is_undecided()).or(canary.latest.as_ref());
-    let leaders = own.into_iter().chain(&canary.baseline).map(|of| format!("{}: {}", of.node, measurement(of)));
+
+    let mut parts = vec![format!("the canary {node} ({}) {verdict}", canary.selected.instance_type)];
+    if let Some(replaced) = &canary.replaced {
+        parts.push(format!("{} led {:.1} s later", replaced.node, replaced.seconds));
+    }
+    for leader in [shown_measurement(canary), canary.baseline.as_ref()].into_iter().flatten() {
+        parts.push(format!("{}: {}", leader.node, measurement(leader)));
+    }
+
+    let state = update.state();
     let is_watched = state.end.is_none() && state.paused.is_none();
-    let by_hand = unproven_leader(update).filter(|_| !is_watched).map(|c| resign_by_hand(&c.selected.resign_url).0);
-    let by_hand = by_hand.map(|advice| format!("it was left as the leader; {advice}"));
-    let severity = if by_hand.is_some() || canary.failed.is_some() { Severity::Warning } else { Severity::Info };
-    let verdict = format!("the canary {node} ({}) {verdict}", canary.selected.instance_type);
-    let parts: Vec<String> = [verdict].into_iter().chain(recovered).chain(leaders).chain(by_hand).collect();
+    let is_left_leading = !is_watched && unproven_leader(update).is_some();
+    if is_left_leading {
+        let advice = resign_by_hand(&canary.selected.resign_url).0;
+        parts.push(format!("it was left as the leader; {advice}"));
+    }
+
+    let severity = if is_left_leading || canary.failed.is_some() { Severity::Warning } else { Severity::Info };
     Some(Notice::new(severity, code, Some(node), parts.join("; ")))
+}
+
+/// The canary's slowest period once it has a verdict, and its latest one until then.
+fn shown_measurement(canary: &Canary) -> Option<&LeaderMeasured> {
+    match &canary.slowest {
+        Some(slowest) if !canary.is_undecided() => Some(slowest),
+        _ => canary.latest.as_ref(),
+    }
 }
 
 /// [`notice`], and how to roll back the nodes that a failed canary has left resized.
 pub(crate) fn notice_with_rollback(id: UpdateId, update: &Update) -> Option<Notice> {
-    let (mut notice, state) = (notice(update)?, update.state());
+    let mut notice = notice(update)?;
+    let canary = update.canary()?;
+    let state = update.state();
+
     let left = Vec::from_iter(state.left_changed().cloned());
-    if update.canary()?.failed.is_some() && matches!(state.end, Some(End::Failed(_))) && !left.is_empty() {
+    if canary.failed.is_some() && matches!(state.end, Some(End::Failed(_))) && !left.is_empty() {
         notice.message += &format!("; {} kept the new type; to roll back: `esdb-rollout rollback {id}`", names(&left));
     }
     Some(notice)

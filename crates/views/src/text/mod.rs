@@ -42,6 +42,7 @@ pub fn columns(rows: &[Vec<String>]) -> String {
             }
         }
     }
+
     let mut text = String::new();
     for row in &rows {
         let line: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();

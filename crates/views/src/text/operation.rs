@@ -2,6 +2,7 @@
 
 use crate::aggregate::{Operation, Outcome, ScavengeStep, Spec, Update};
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::scavenge::Scavenge;
 use crate::update::event::{CheckOutcome, PlannedCheck, UpdatePlanned, UpdateRequested};
 use crate::update::state::MISSING_MEMBER;
 use crate::update::strategy::wanted_types;
@@ -39,19 +40,37 @@ pub fn with_arguments(operation: &Operation) -> String {
             format!("command `{}{}`{}", run.command, arguments.collect::<String>(), expected.unwrap_or_default())
         }
         Operation::Scavenge(scavenge) => {
-            let throttle = scavenge.throttle_percent.map(|percent| format!("throttle {percent}%"));
-            let threshold = scavenge.server_threshold().map(|threshold| format!("threshold {threshold}"));
-            let threads = scavenge.threads.map(|threads| match scavenge.threads_used() {
-                used if used < threads => format!("threads {threads}, of which the server uses {used}"),
-                _ => format!("threads {threads}"),
-            });
-            let options: Vec<String> = throttle.into_iter().chain(threshold).chain(threads).collect();
-            let skips_chunks = scavenge.server_threshold().is_some_and(i64::is_positive);
-            let caveat = if skips_chunks { "; deleted data may remain" } else { "" };
+            let options = scavenge_options(scavenge);
+            let caveat = if skips_chunks(scavenge) { "; deleted data may remain" } else { "" };
             if options.is_empty() { noun(operation) } else { format!("scavenge ({}{caveat})", options.join(", ")) }
         }
         _ => noun(operation),
     }
+}
+
+/// The options that a scavenge sets, one phrase each.
+fn scavenge_options(scavenge: &Scavenge) -> Vec<String> {
+    let mut options = Vec::new();
+    if let Some(percent) = scavenge.throttle_percent {
+        options.push(format!("throttle {percent}%"));
+    }
+    if let Some(threshold) = scavenge.server_threshold() {
+        options.push(format!("threshold {threshold}"));
+    }
+    if let Some(threads) = scavenge.threads {
+        let used = scavenge.threads_used();
+        if used < threads {
+            options.push(format!("threads {threads}, of which the server uses {used}"));
+        } else {
+            options.push(format!("threads {threads}"));
+        }
+    }
+    options
+}
+
+/// Whether the scavenge's threshold lets it skip chunks that contain deleted data.
+fn skips_chunks(scavenge: &Scavenge) -> bool {
+    scavenge.server_threshold().is_some_and(i64::is_positive)
 }
 
 /// What a scavenge that is requested `at` this time erases, worded to follow "erases". `None` for other operations.
@@ -75,8 +94,7 @@ pub fn planned_erasure(
         None if request.nodes.is_some() => ", on the selected nodes only".to_owned(),
         None => String::new(),
     };
-    let skips_chunks = scavenge.server_threshold().is_some_and(i64::is_positive);
-    let chunks = if skips_chunks { ", except in chunks below the threshold" } else { "" };
+    let chunks = if skips_chunks(scavenge) { ", except in chunks below the threshold" } else { "" };
     Some(format!(
         "what was deleted before {}{nodes}{chunks}; an erasure needs a hard delete, because a soft delete leaves a \
          stream's last event",
@@ -106,7 +124,10 @@ pub fn cannot_roll_back(update: &Update) -> String {
 
 /// The nodes whose task is still running, failed, was stopped, or has an unknown outcome.
 pub(crate) fn possibly_changed(update: &Update) -> Vec<NodeName> {
-    let running = update.state().in_hand.as_ref().filter(|_| update.task_is_running()).map(|current| &current.node);
+    let running = match &update.state().in_hand {
+        Some(current) if update.task_is_running() => Some(&current.node),
+        _ => None,
+    };
     let is_uncertain = |node: &&NodeName| {
         running == Some(*node) || update.last_run(node).is_some_and(|run| run.outcome != Outcome::Succeeded)
     };
@@ -117,13 +138,18 @@ pub(crate) fn possibly_changed(update: &Update) -> Vec<NodeName> {
 /// `changed` for which the change is not confirmed.
 pub(crate) fn rollback_limits(operation: &Operation, changed: &[NodeName], uncertain: &[NodeName]) -> String {
     let certain: Vec<NodeName> = changed.iter().filter(|node| !uncertain.contains(node)).cloned().collect();
-    let certain = match certain.as_slice() {
-        [] => uncertain.is_empty().then(|| "it has not run on any node".to_owned()),
-        nodes => Some(format!("it has already run on {}", names(nodes))),
-    };
-    let uncertain = (!uncertain.is_empty()).then(|| format!("it may have run on {}", names(uncertain)));
-    let nodes: Vec<String> = certain.into_iter().chain(uncertain).collect();
-    format!("the {} cannot be rolled back: {}", noun(operation), nodes.join("; "))
+
+    let mut parts = Vec::new();
+    if !certain.is_empty() {
+        parts.push(format!("it has already run on {}", names(&certain)));
+    }
+    if !uncertain.is_empty() {
+        parts.push(format!("it may have run on {}", names(uncertain)));
+    }
+    if parts.is_empty() {
+        parts.push("it has not run on any node".to_owned());
+    }
+    format!("the {} cannot be rolled back: {}", noun(operation), parts.join("; "))
 }
 
 /// The options of a spec, one phrase each.
@@ -135,5 +161,5 @@ pub fn options(spec: &Spec) -> Vec<String> {
     });
     let undone = spec.rolls_back.map(|update| format!("rolls back update {update}"));
     let canary = spec.canary.map(|canary| format!("with a canary leader for {}", short_seconds(canary.seconds)));
-    capacity.into_iter().chain(probe).chain(canary).chain(undone).collect()
+    [capacity, probe, canary, undone].into_iter().flatten().collect()
 }

@@ -15,8 +15,12 @@ pub(crate) struct ServerVersions(BTreeMap<NodeName, Option<String>>);
 impl ServerVersions {
     /// The versions in a plan. If `changed` returns a version for a node, that version replaces the planned one.
     pub fn of<'a>(plan: Option<&UpdatePlanned>, changed: impl Fn(&NodeName) -> Option<&'a str>) -> Self {
-        let members = plan.iter().flat_map(|plan| &plan.members);
-        Self(members.map(|m| (m.node.clone(), changed(&m.node).map(str::to_owned).or(m.version.clone()))).collect())
+        let mut versions = BTreeMap::new();
+        for member in plan.iter().flat_map(|plan| &plan.members) {
+            let version = changed(&member.node).or(member.version.as_deref());
+            versions.insert(member.node.clone(), version.map(str::to_owned));
+        }
+        Self(versions)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -29,7 +33,9 @@ impl ServerVersions {
 
     /// A line such as `server version: 26.0.3`.
     pub fn line(&self) -> Option<String> {
-        Some(format!("server version{}: {}", if self.differ() { "s" } else { "" }, self.list()?))
+        let list = self.list()?;
+        let plural = if self.differ() { "s" } else { "" };
+        Some(format!("server version{plural}: {list}"))
     }
 
     /// The versions. It names the nodes only if their versions differ.
@@ -38,6 +44,7 @@ impl ServerVersions {
         for (node, version) in &self.0 {
             nodes_by_version.entry(version.as_deref().unwrap_or("unknown")).or_default().push(node.clone());
         }
+
         if !self.differ() {
             return nodes_by_version.keys().next().map(|version| plain(version));
         }

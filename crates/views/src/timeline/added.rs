@@ -81,7 +81,8 @@ pub(super) fn essence(extension: &Extension) -> String {
             format!("WARNING: {}", group(&e.group, "resumed outside this update:", &e.processes))
         }
         Extension::GroupSuspensionRestored(e) => {
-            let (at, result) = (e.called_at.strftime("%T"), outcome(e.outcome));
+            let at = e.called_at.strftime("%T");
+            let result = outcome(e.outcome);
             group(&e.group, &format!("suspension without the event store at {at} {result}{}", because(&e.reason)), &[])
         }
         Extension::GroupResumeRequested(e) => group(&e.group, "all members are healthy; resume", &e.processes),
@@ -113,13 +114,17 @@ pub(super) fn extended(event: &Event, extension: &Extension) -> String {
     let released = || super::essence(event);
     match (event, extension) {
         (_, Extension::Accepted(e)) => {
-            let operation = &e.spec.operation;
-            let named = (!matches!(operation, Operation::Resize)).then(|| with_arguments(operation));
-            join(named.into_iter().chain(options(&e.spec)).chain([released()]))
+            let mut parts = Vec::new();
+            if e.spec.operation != Operation::Resize {
+                parts.push(with_arguments(&e.spec.operation));
+            }
+            parts.extend(options(&e.spec));
+            parts.push(released());
+            join(parts)
         }
         (_, Extension::Planned(e)) => {
             let all = [Hook::BeforeNode, Hook::WhileOut, Hook::AfterNode];
-            let hooks = join(all.into_iter().filter_map(|one| Some(hook(one, e.hooks.get(one)?))));
+            let hooks = join(all.into_iter().filter_map(|kind| e.hooks.get(kind).map(|command| hook(kind, command))));
             let hooks = if hooks.is_empty() { hooks } else { format!("; hooks: {hooks}") };
             let tools = tools(&e.managed).map(|tools| format!("; managed by {tools}")).unwrap_or_default();
             format!("{}{hooks}{tools}", released())
@@ -137,7 +142,10 @@ pub(super) fn extended(event: &Event, extension: &Extension) -> String {
         (Event::InstanceStartFailed(e), Extension::StartFailed(why)) => start_failed(e, Some(&why.ec2_message)),
         (Event::InstanceRebooted(e), Extension::RebootRefused(why)) => rebooted(e, Some(&why.ec2_message)),
         (_, Extension::CaughtUp(checked)) => {
-            let license = checked.problem().map_or("license valid".to_owned(), |problem| format!("WARNING: {problem}"));
+            let license = match checked.problem() {
+                Some(problem) => format!("WARNING: {problem}"),
+                None => "license valid".to_owned(),
+            };
             join([released(), license])
         }
         (_, Extension::Parked(e)) => format!("at the {} gate: {}", gate_name(e.gate), released()),
@@ -178,7 +186,10 @@ fn outcome(outcome: Outcome) -> &'static str {
 }
 
 fn hook_ended(e: &HookEnded) -> String {
-    let last_line = e.output.last().filter(|_| e.outcome != Outcome::Succeeded).cloned().unwrap_or_default();
+    let last_line = match e.output.last() {
+        Some(line) if e.outcome != Outcome::Succeeded => line.clone(),
+        _ => String::new(),
+    };
     join([format!("{} {}{}", hook(e.hook, &e.command), outcome(e.outcome), because(&e.reason)), last_line])
 }
 
@@ -187,7 +198,8 @@ pub(super) fn task_ended(e: &TaskEnded, result: &TaskResult, declares_a_restart:
         (Outcome::Failed | Outcome::Unknown, Some(code)) if code != OUTCOME_UNKNOWN => format!(": {code}"),
         _ => String::new(),
     };
-    let last = optional(&e.observed.last(), |line| line.what.clone());
+    let last_line = optional(&e.observed.last(), |line| line.what.clone());
+
     let restart = match (result.restart_pending, e.code.as_deref()) {
         // The command is run again without waiting for the restart.
         (Some(restart), Some(INTERRUPTED)) => format!("the {} may still restart", restart.kind.name()),
@@ -198,8 +210,9 @@ pub(super) fn task_ended(e: &TaskEnded, result: &TaskResult, declares_a_restart:
         (None, _) if declares_a_restart && result.exit_code.is_some() => "no restart pending".to_owned(),
         (None, _) => String::new(),
     };
-    let left = optional(&result.left_running, |id| format!("WARNING: scavenge {id} is left running"));
-    join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last, restart, left])
+
+    let left_running = optional(&result.left_running, |id| format!("WARNING: scavenge {id} is left running"));
+    join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last_line, restart, left_running])
 }
 
 /// Whether the task that ended at this revision is a command that declares a restart.

@@ -137,33 +137,38 @@ pub fn log_line(recorded: &Recorded, history: &History) -> Text {
 /// Every event of an update. A terminal gets each date once, and no revisions.
 #[doc(hidden)]
 pub fn screen(history: &History, form: Form) -> Screen {
-    let row = |recorded: &Recorded| {
-        let line = Line::in_history(recorded, history);
-        let node = Text::from(line.node.as_ref().map_or("", NodeName::as_str));
-        let details = details(&line, recorded);
-        match form {
-            Form::Full => {
-                let mut cells = Vec::from_iter(line.cells().into_iter().map(Text::from));
-                cells.pop();
-                cells.push(details);
-                cells
-            }
-            Form::Short => {
-                let link = if line.essence.is_empty() { "" } else { ": " };
-                vec![line.at.strftime("%T").to_string().into(), node, Text::from(line.type_name + link).then(details)]
-            }
-        }
-    };
     if form == Form::Full {
-        return Screen::of_table(&TITLES, history.recorded().iter().map(row));
+        return Screen::of_table(&TITLES, history.recorded().iter().map(|recorded| full_row(recorded, history)));
     }
+
     let date = |recorded: &Recorded| recorded.at.strftime("%F UTC").to_string();
     let mut screen = Screen::default();
     for day in history.recorded().chunk_by(|a, b| date(a) == date(b)) {
-        screen.push_all(day.first().map(date));
-        screen.append(Screen::of_table(&["TIME", "NODE", "EVENT"], day.iter().map(row)));
+        if let Some(first) = day.first() {
+            screen.push(date(first));
+        }
+        let rows = day.iter().map(|recorded| short_row(recorded, history));
+        screen.append(Screen::of_table(&["TIME", "NODE", "EVENT"], rows));
     }
     screen
+}
+
+fn full_row(recorded: &Recorded, history: &History) -> Vec<Text> {
+    let line = Line::in_history(recorded, history);
+    let mut cells = Vec::from_iter(line.cells().into_iter().map(Text::from));
+    // The last cell has the same details, but does not mark a user's words.
+    cells.pop();
+    cells.push(details(&line, recorded));
+    cells
+}
+
+fn short_row(recorded: &Recorded, history: &History) -> Vec<Text> {
+    let line = Line::in_history(recorded, history);
+    let time = Text::from(line.at.strftime("%T").to_string());
+    let node = Text::from(line.node.as_ref().map_or("", NodeName::as_str));
+    let details = details(&line, recorded);
+    let separator = if line.essence.is_empty() { "" } else { ": " };
+    vec![time, node, Text::from(line.type_name + separator).then(details)]
 }
 
 /// Uses fixed column widths that fit almost every event, so that rows can be printed as they arrive.
@@ -205,7 +210,7 @@ fn task_outcome(e: &TaskEnded) -> String {
         Some(OUTCOME_UNKNOWN | INTERRUPTED) => "outcome unknown".to_owned(),
         Some(code) => format!("FAILED: {code}"),
     };
-    join([how, optional(&e.observed.last().cloned(), |line| line.what.clone())])
+    join([how, optional(&e.observed.last(), |line| line.what.clone())])
 }
 
 fn answers(answers: Revision, check: &Option<String>, by: &Option<String>, why: &Option<String>) -> String {
@@ -310,7 +315,8 @@ pub fn essence(event: &Event) -> String {
         Event::UpdateAccepted(e) => format!("cluster {}", e.cluster_id),
         Event::UpdateRejected(e) => reasons(&e.reasons),
         Event::UpdatePlanned(e) => {
-            let (voters, nodes) = (count(e.voters.0 as usize, "voter"), count(e.members.len(), "node"));
+            let voters = count(e.voters.0 as usize, "voter");
+            let nodes = count(e.members.len(), "node");
             format!("{nodes} ({voters}), order: {}", names(&e.order))
         }
         Event::CommandRefused(e) => {
