@@ -57,12 +57,13 @@ impl InputNode {
             Status::Pending | Status::InProgress | Status::Failed => false,
         };
         // The timeout restarts for a failed or pending node, and continues for one that was in progress.
-        let in_progress = self.node_update_status == Status::InProgress;
+        let spent_iterations =
+            if self.node_update_status == Status::InProgress { self.update_iterations } else { None };
         ResumedNode {
             node: self.node_name,
             done,
             original_priority: self.original_node_priority,
-            spent_seconds: self.update_iterations.filter(|_| in_progress).map(|n| n as f64 * ITERATION_SECONDS),
+            spent_seconds: spent_iterations.map(seconds_of),
         }
     }
 }
@@ -88,7 +89,7 @@ impl Input {
             fallback_types: None,
             on_failure: None,
             on_silent_node: None,
-            node_timeout_seconds: self.max_number_of_iterations_per_node_update.map(|n| n as f64 * ITERATION_SECONDS),
+            node_timeout_seconds: self.max_number_of_iterations_per_node_update.map(seconds_of),
             plan_digest: None,
             gates: None,
             not_before: None,
@@ -230,9 +231,11 @@ struct FullDocument<'a> {
 
 /// The status document of an update at `now`. [`take_spec`] reads the same operation and options from it.
 pub fn status_document(history: &History, now: jiff::Timestamp) -> impl Serialize {
-    let (state, spec) = (history.state(), history.update().spec());
+    let state = history.state();
+    let spec = history.update().spec();
     let article = StatusDocument::of(state, history.recorded(), now);
     let limit = state.request.as_ref().and_then(|request| request.node_timeout_seconds);
+
     FullDocument {
         event_store_node_updates: article.event_store_node_updates,
         cluster_update_status: article.cluster_update_status,
@@ -254,8 +257,7 @@ pub fn status_document(history: &History, now: jiff::Timestamp) -> impl Serializ
 /// # Errors
 /// Returns a message that names the field that is invalid or belongs to another operation.
 pub fn take_spec(document: &mut Value) -> Result<Spec, String> {
-    let remove =
-        |document: &mut Value, field: &str| document.as_object_mut()?.remove(field).filter(|value| !value.is_null());
+    // `Spec::take` reads the field names of a request.
     for (article, request) in [
         ("UpdateStrategy", "strategy"),
         ("Run", "run"),
@@ -263,30 +265,49 @@ pub fn take_spec(document: &mut Value) -> Result<Spec, String> {
         ("Probe", "probe"),
         ("Canary", "canary"),
     ] {
-        if let Some(value) = remove(document, article) {
+        if let Some(value) = take_field(document, article) {
             document[request] = value;
         }
     }
     let mut spec = Spec::take(document)?;
-    if let Some(strategy) = remove(document, "strategy") {
+    if let Some(strategy) = take_field(document, "strategy") {
         document["UpdateStrategy"] = strategy;
     }
-    spec.hold_capacity |= match remove(document, "HoldCapacity") {
-        None => false,
-        Some(value) => value.as_bool().ok_or_else(|| format!("`HoldCapacity` is {value}: expected true or false"))?,
-    };
-    let unused = [
-        ("Run", document.get("run").is_some()),
-        ("Scavenge", document.get("scavenge").is_some()),
-        ("HoldCapacity", spec.hold_capacity && !spec.operation.stops_the_instance()),
-    ];
-    match unused.into_iter().find(|(_, is_unused)| *is_unused) {
-        Some((field, _)) => Err(format!(
+
+    if let Some(value) = take_field(document, "HoldCapacity") {
+        spec.hold_capacity |=
+            value.as_bool().ok_or_else(|| format!("`HoldCapacity` is {value}: expected true or false"))?;
+    }
+
+    if let Some(field) = inapplicable_field(document, &spec) {
+        return Err(format!(
             "`{field}` does not apply to {}; remove it, or correct `UpdateStrategy`",
             spec.operation.strategy_name()
-        )),
-        None => Ok(spec),
+        ));
     }
+    Ok(spec)
+}
+
+/// Removes a field, and returns its value unless that is `null`.
+fn take_field(document: &mut Value, field: &str) -> Option<Value> {
+    document.as_object_mut()?.remove(field).filter(|value| !value.is_null())
+}
+
+/// The first field that does not apply to the operation. `rest` is the document from which `spec` was taken.
+fn inapplicable_field(rest: &Value, spec: &Spec) -> Option<&'static str> {
+    if rest.get("run").is_some() {
+        Some("Run")
+    } else if rest.get("scavenge").is_some() {
+        Some("Scavenge")
+    } else if spec.hold_capacity && !spec.operation.stops_the_instance() {
+        Some("HoldCapacity")
+    } else {
+        None
+    }
+}
+
+fn seconds_of(iterations: u64) -> f64 {
+    iterations as f64 * ITERATION_SECONDS
 }
 
 fn iterations(seconds: f64) -> u64 {
@@ -308,11 +329,22 @@ fn node(state: &State, member: &PlannedMember, seconds: f64) -> NodeUpdate {
         (None, Some(NodeResult::RolledBack | NodeResult::Failed)) => (StatusDetail::Failed, Status::Failed),
         (None, Some(NodeResult::Pending) | None) => (StatusDetail::Pending, Status::Pending),
     };
-    let resumed = state.request.as_ref().and_then(|r| r.resumed(&member.node));
-    let spent = resumed.and_then(|r| r.spent_seconds).unwrap_or(0.0);
-    let lowered = current.and_then(|h| h.lowered);
-    let original = lowered.map(|l| l.original).or(resumed.and_then(|r| r.original_priority)).unwrap_or(member.priority);
-    let is_lowered = current.is_some_and(|current| current.step != Step::LoweringPriority);
+
+    let resumed = state.request.as_ref().and_then(|request| request.resumed(&member.node));
+    let earlier_seconds = resumed.and_then(|resumed| resumed.spent_seconds).unwrap_or(0.0);
+
+    let lowered = current.and_then(|current| current.lowered);
+    let original_priority = match lowered {
+        Some(lowered) => lowered.original,
+        None => resumed.and_then(|resumed| resumed.original_priority).unwrap_or(member.priority),
+    };
+    let is_still_lowering = current.is_some_and(|current| current.step == Step::LoweringPriority);
+    let current_priority = match lowered {
+        Some(lowered) if is_still_lowering => lowered.original,
+        Some(lowered) => lowered.to,
+        None => member.priority,
+    };
+
     NodeUpdate {
         node_name: member.node.clone(),
         node_update_status_detail: detail,
@@ -321,9 +353,9 @@ fn node(state: &State, member: &PlannedMember, seconds: f64) -> NodeUpdate {
         node_address: member.address.host.clone(),
         node_port: member.address.port,
         ec2_instance_id: member.instance.clone(),
-        original_node_priority: original,
-        current_node_priority: lowered.map_or(member.priority, |l| if is_lowered { l.to } else { l.original }),
-        update_iterations: iterations(seconds + spent),
+        original_node_priority: original_priority,
+        current_node_priority: current_priority,
+        update_iterations: iterations(seconds + earlier_seconds),
     }
 }
 

@@ -84,10 +84,11 @@ fn spans(history: &[Recorded]) -> BTreeMap<NodeName, Span> {
         if let (Event::NodeSelected(_), Some(node)) = (event, node) {
             spans.insert(node.clone(), Span { from: recorded.at, to: None });
         }
+
         let finishes_node = matches!(event, Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_));
         // The end of the update closes every span.
         for (name, span) in &mut spans {
-            if event.ends_the_update() || finishes_node && node == Some(name) {
+            if event.ends_the_update() || (finishes_node && node == Some(name)) {
                 span.to.get_or_insert(recorded.at);
             }
         }

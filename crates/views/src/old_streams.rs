@@ -13,13 +13,20 @@ use crate::update::state::State;
 /// Whether the update was accepted by a worker that recorded none of the added fields.
 pub fn lacks_added_fields(history: &History) -> bool {
     let accepted = events(history.recorded()).find(|(_, event)| matches!(event, Event::UpdateAccepted(_)));
-    !matches!(accepted.and_then(|(recorded, _)| history.extension(recorded.revision)), Some(Extension::Accepted(_)))
+    let added_fields = accepted.and_then(|(recorded, _)| history.extension(recorded.revision));
+    !matches!(added_fields, Some(Extension::Accepted(_)))
 }
 
 /// The nodes that the text of the current park or delay reports as unresponsive.
 pub fn unresponsive_by_text(state: &State) -> Vec<NodeName> {
-    let parked = state.parked.as_ref().map(|parked| parked.found.as_str());
-    let text = format!(" {}", parked.or(state.delayed.as_ref().map(|delay| delay.detail.as_str())).unwrap_or_default());
+    let text = match (&state.parked, &state.delayed) {
+        (Some(parked), _) => parked.found.as_str(),
+        (None, Some(delay)) => delay.detail.as_str(),
+        (None, None) => return Vec::new(),
+    };
+
+    // The leading space keeps a node's name from matching the end of a longer one.
+    let text = format!(" {text}");
     let members = state.plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node);
     members.filter(|node| text.contains(&format!(" {node} does not answer"))).cloned().collect()
 }

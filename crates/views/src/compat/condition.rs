@@ -22,7 +22,8 @@ pub enum Condition {
 impl Condition {
     /// The condition of the current node of `state`, if there is one.
     pub fn of(state: &State, history: &History) -> Option<Self> {
-        Some(match CurrentNode::of(state, history.update())?.service {
+        let current = CurrentNode::of(state, history.update())?;
+        Some(match current.service {
             Service::Up => Self::Up,
             Service::InTask => Self::InTask,
             Service::AwaitsRestart => Self::AwaitsRestart,

@@ -49,9 +49,12 @@ pub fn history_of(recorded: &[Recorded]) -> History {
         let mut built_in = [Operation::Reboot, Operation::Scavenge(Scavenge::default())].into_iter();
         built_in.find(|operation| operation.task_name() == Some(task)).unwrap_or_else(|| Operation::Run(Run::of(task)))
     });
+
     let entry = |recorded: &Recorded| {
         let mut entry = Entry::from_recorded(recorded.clone());
-        entry.spec = entry.spec.take().map(|spec| operation.clone().map_or(spec, Spec::new));
+        if let (Some(spec), Some(operation)) = (&mut entry.spec, &operation) {
+            *spec = Spec::new(operation.clone());
+        }
         entry
     };
     recorded.iter().map(entry).collect()
@@ -75,7 +78,10 @@ impl Progress {
 
     /// The most urgent problem, for a list of updates: an unresponsive worker, or nodes that are not running.
     pub fn trouble(&self) -> Option<String> {
-        self.silence().or_else(|| self.warns_of_down_nodes().then(|| format!("NOT RUNNING: {}", self.down_names())))
+        if let Some(silence) = self.silence() {
+            return Some(silence);
+        }
+        self.warns_of_down_nodes().then(|| format!("NOT RUNNING: {}", self.down_names()))
     }
 
     /// A one-line summary of the update.

@@ -67,31 +67,26 @@ impl Projected {
     /// Parses a projection state. Returns `None` if it has another format version, is marked `odd` (unreliable), or
     /// lacks information that only the events contain.
     pub fn read(stored: &Value) -> Option<Projected> {
-        let revision = get(stored, "revision")?;
-        let (paused, rollback): (Option<UpdatePaused>, Option<RollbackRequested>) =
-            (get(stored, "paused")?, get(stored, "rollback")?);
-        // Older projections did not clear a pause when a rollback was requested after it.
-        let has_stale_pause = paused.is_some() && rollback.is_some() && stored["pausedAt"].is_null();
-        if get(stored, "format") != Some(FORMAT) || !stored["odd"].is_null() || has_stale_pause {
+        if get(stored, "format") != Some(FORMAT) || !stored["odd"].is_null() {
             return None;
         }
-        let holder = |w: WorkerAssigned| Holder {
-            worker: w.worker,
-            incarnation: w.incarnation,
-            reason: w.reason,
-            revision,
-            seen: Moment::default(),
-        };
-        let waiver = |w: &Value| Some(Waiver::of(get(w, "revision")?, &get(w, "data")?));
-        let waivers: Option<Vec<_>> = get::<Vec<Value>>(stored, "waivers")?.iter().map(waiver).collect();
-        let doubts = stored["doubts"].as_array().into_iter().flatten();
+
+        let paused: Option<UpdatePaused> = get(stored, "paused")?;
+        let rollback: Option<RollbackRequested> = get(stored, "rollback")?;
+        // Older projections did not clear a pause when a rollback was requested after it.
+        if paused.is_some() && rollback.is_some() && stored["pausedAt"].is_null() {
+            return None;
+        }
+
+        let revision = get(stored, "revision")?;
         let mut request = stored["request"].clone();
         let spec = Spec::take(&mut request).ok()?;
+        let assigned: Option<WorkerAssigned> = get(stored, "worker")?;
         let mut state = State {
             last: Some((revision, Uuid::nil())),
             requested_at: get(stored, "requestedAt")?,
             request: Some(serde_json::from_value(request).ok()?),
-            holder: get::<Option<_>>(stored, "worker")?.map(holder),
+            holder: assigned.map(|assigned| holder(assigned, revision)),
             accepted_at: get(stored, "acceptedAt")?,
             plan: get(stored, "plan")?,
             order: get(stored, "order")?,
@@ -100,29 +95,24 @@ impl Projected {
             phases: get(stored, "phases")?,
             types: get(stored, "types")?,
             paused,
-            foreign: part(stored, "foreign", |f| {
-                Some(ForeignChange { node: get(f, "node")?, what: get(f, "what")?, found: get(f, "found")? })
-            })?,
-            waivers: waivers?.into_iter().flatten().collect(),
+            foreign: part(stored, "foreign", foreign_change)?,
+            waivers: waivers(stored)?,
             cancelled: get(stored, "cancelled")?,
             rollback,
             rollback_at: get(stored, "rollbackAt")?,
             rollback_failed: get(stored, "rollbackFailed")?,
-            awaited: part(stored, "awaited", |a| {
-                Some(AwaitedApproval { gate: get(a, "gate")?, node: get(a, "node")?, revision: get(a, "revision")? })
-            })?,
-            data_unknown: doubts.map(|d| Some((get(d, "revision")?, get(d, "node")?))).collect::<Option<_>>()?,
+            awaited: part(stored, "awaited", awaited_approval)?,
+            data_unknown: stored["doubts"].as_array().into_iter().flatten().map(doubt).collect::<Option<_>>()?,
             parked: get(stored, "parked")?,
             parked_at: get(stored, "parkedAt")?,
             delayed: get(stored, "delayed")?,
-            failure: part(stored, "failure", |f| {
-                Some(FirstFailure { code: get(f, "code")?, remedy: get(f, "remedy")?, revision: get(f, "revision")? })
-            })?,
+            failure: part(stored, "failure", first_failure)?,
             elections: get(stored, "elections")?,
             end: part(stored, "end", end)?,
             ..State::default()
         };
         state.in_hand = part(stored, "inHand", |current| in_hand(&state, current))?;
+
         if state.parked.is_none() && state.was_parked_for_its_node() {
             // The reason why it was parked is only in the events.
             return None;
@@ -166,11 +156,56 @@ fn is_down_since_unknown(state: &State) -> bool {
     let Some(current) = &state.in_hand else { return false };
     let mut codes = state.delayed.iter().map(|delay| &delay.reason).chain(state.parked.iter().map(|park| &park.code));
     let is_recorded_down = codes.any(|code| means_down(code));
-    if Activity::of(current).is_of_a_task() {
-        is_recorded_down || !(Activity::of(current) == Activity::Task || current.ran_on())
+
+    let activity = Activity::of(current);
+    if activity.is_of_a_task() {
+        let is_up = activity == Activity::Task || current.ran_on();
+        is_recorded_down || !is_up
     } else {
         is_recorded_down && current.step == Step::Rejoined
     }
+}
+
+fn holder(assigned: WorkerAssigned, revision: Revision) -> Holder {
+    Holder {
+        worker: assigned.worker,
+        incarnation: assigned.incarnation,
+        reason: assigned.reason,
+        revision,
+        seen: Moment::default(),
+    }
+}
+
+fn foreign_change(stored: &Value) -> Option<ForeignChange> {
+    Some(ForeignChange { node: get(stored, "node")?, what: get(stored, "what")?, found: get(stored, "found")? })
+}
+
+fn waivers(projection: &Value) -> Option<Vec<Waiver>> {
+    let mut waivers = Vec::new();
+    for stored in get::<Vec<Value>>(projection, "waivers")? {
+        let revision = get(&stored, "revision")?;
+        let command = get(&stored, "data")?;
+        if let Some(waiver) = Waiver::of(revision, &command) {
+            waivers.push(waiver);
+        }
+    }
+    Some(waivers)
+}
+
+fn awaited_approval(stored: &Value) -> Option<AwaitedApproval> {
+    Some(AwaitedApproval { gate: get(stored, "gate")?, node: get(stored, "node")?, revision: get(stored, "revision")? })
+}
+
+fn doubt(stored: &Value) -> Option<(Revision, NodeName)> {
+    Some((get(stored, "revision")?, get(stored, "node")?))
+}
+
+fn first_failure(stored: &Value) -> Option<FirstFailure> {
+    Some(FirstFailure {
+        code: get(stored, "code")?,
+        remedy: get(stored, "remedy")?,
+        revision: get(stored, "revision")?,
+    })
 }
 
 fn end(stored: &Value) -> Option<End> {
@@ -187,10 +222,17 @@ fn end(stored: &Value) -> Option<End> {
 
 fn in_hand(state: &State, stored: &Value) -> Option<InHand> {
     let node: NodeName = get(stored, "node")?;
-    let (member, role) = (state.member(&node)?, *state.roles.get(&node)?);
-    let named = |(name, at): (String, jiff::Timestamp)| Some((STEPS.into_iter().find(|s| s.name() == name)?, at));
-    let marks = get::<BTreeMap<_, _>>(stored, "marks")?.into_iter().map(named);
-    let marks: BTreeMap<Step, jiff::Timestamp> = marks.collect::<Option<_>>()?;
+    let member = state.member(&node)?;
+    let role = *state.roles.get(&node)?;
+    let step_number: usize = get(stored, "step")?;
+    let rolling_back = get(stored, "rollingBack")?;
+
+    let mut marks = BTreeMap::new();
+    for (name, at) in get::<BTreeMap<String, jiff::Timestamp>>(stored, "marks")? {
+        let step = STEPS.into_iter().find(|step| step.name() == name)?;
+        marks.insert(step, at);
+    }
+
     let selected = Recorded {
         revision: Revision(0),
         id: Uuid::nil(),
@@ -199,10 +241,10 @@ fn in_hand(state: &State, stored: &Value) -> Option<InHand> {
         body: Body::Newer { type_name: String::new() },
     };
     Some(InHand {
-        step: *STEPS.get(get::<usize>(stored, "step")?)?,
+        step: *STEPS.get(step_number)?,
         ticket: get(stored, "ticket")?,
         reboot_refused: (stored["notRestarted"] == true).then(|| NOT_RESTARTED.to_owned()),
         marks,
-        ..InHand::new(member, member.old_type.clone(), get(stored, "rollingBack")?, role, &selected)
+        ..InHand::new(member, member.old_type.clone(), rolling_back, role, &selected)
     })
 }
