@@ -101,7 +101,7 @@ impl Account {
         add_observations(&mut progress, &absences, situation, now);
         let mut status = cluster_status(&progress, &absences, situation, now);
 
-        let diagnosis = problem::of(&progress, state, history, heard, (&status, &absences), now);
+        let diagnosis = problem::of(&progress, situation, &status, &absences, now);
         let own_problem = diagnosis.as_ref().map(|diagnosis| situation.advise(diagnosis));
         let mut problem = own_problem.clone();
         // An outage in the cluster is the update's problem only until the update ends.
@@ -121,7 +121,9 @@ impl Account {
         }
         let notices = update_notices::of(&progress, state, history);
         status.add(notices.into_iter().filter(|notice| !only_repeats(notice, problem.as_ref())));
-        status.add(is_unwatched.then(|| update_notices::unwatched(progress.update)));
+        if is_unwatched {
+            status.add([update_notices::unwatched(progress.update)]);
+        }
         status.steps = steps::of(&mut status, Some(situation), diagnosis.as_ref());
 
         let is_paused_externally = state.paused.is_some() && state.foreign.is_some();
@@ -178,8 +180,13 @@ impl Account {
     pub fn set_cluster(&mut self, mut latest: Status) {
         latest.notices.retain(|notice| notice.severity == Severity::Alert || is_of_the_cluster(&notice.code));
         // A step is shown only with its cause.
-        latest.steps.retain(|_| !latest.notices.is_empty());
-        latest.add(std::mem::take(&mut self.status.notices).into_iter().filter(|own| !is_of_the_cluster(&own.code)));
+        if latest.notices.is_empty() {
+            latest.steps.clear();
+        }
+
+        let previous_notices = std::mem::take(&mut self.status.notices);
+        latest.add(previous_notices.into_iter().filter(|notice| !is_of_the_cluster(&notice.code)));
+
         // An update that is not planned yet has steps of its own. Those of the other update come first.
         if self.progress.nodes.is_empty() {
             self.status.steps.retain(|step| !latest.steps.contains(step));
@@ -217,10 +224,13 @@ fn add_observations(progress: &mut Progress, absences: &[Absence], situation: Si
 fn cluster_status(progress: &Progress, absences: &[Absence], situation: Situation<'_>, now: Timestamp) -> Status {
     let cluster = progress.cluster.clone().unwrap_or_else(|| ClusterName::from("an unknown cluster"));
     let mut status = Status::of(&cluster, situation.heard.poll.as_ref(), situation.history, now);
+
     // A poll that did not ask EC2 knows less about a node that was left down than the stream does.
     for outage in status.notices.iter_mut().filter(|n| n.code == reason::VOTER_DOWN && n.command.is_none()) {
-        let left = absences.iter().find(|absence| outage.node.as_ref() == Some(&absence.node));
-        outage.remedy = left.and_then(|left| left.remedy.clone()).or(outage.remedy.take());
+        let absence = absences.iter().find(|absence| outage.node.as_ref() == Some(&absence.node));
+        if let Some(remedy) = absence.and_then(|absence| absence.remedy.clone()) {
+            outage.remedy = Some(remedy);
+        }
     }
     status
 }
@@ -242,6 +252,7 @@ fn overview(progress: Progress, situation: Situation<'_>, now: Timestamp) -> Ove
     let mut overview = Overview::in_history(progress, state, history);
     overview.warnings.extend(workloads::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
     overview.warnings.extend(changed_types::warnings(update, history.update()));
+
     if heard.is_overdue {
         overview.seconds_left = None;
     } else if let Some(left) = &mut overview.seconds_left {
@@ -255,6 +266,7 @@ fn add_own_problem(status: &mut Status, own_problem: Notice, absences: &[Absence
     if problem::is_covered(&own_problem, status) {
         return;
     }
+
     // A missing worker is the most urgent problem, unless its `apply` has exited and left no node out of service.
     let is_stalled =
         heard.silent.is_some() && (!heard.has_exited || absences.iter().any(|absence| absence.is_out_of_service));
@@ -276,6 +288,7 @@ fn count_down(progress: &mut Progress, history: &History, now: Timestamp) {
     if waiting.code != delay.reason || waiting.numbers != delay.numbers {
         return;
     }
+
     for number in &mut waiting.numbers {
         if Measurement::named(&number.name) == Some(Measurement::SecondsLeft) {
             number.value = (number.value - seconds_between(recorded.at, now)).max(0.0).ceil();
@@ -288,7 +301,13 @@ fn count_down(progress: &mut Progress, history: &History, now: Timestamp) {
 fn report_unresponsive(progress: &mut Progress, state: &State, history: &History, heard: &Heard) {
     let current = CurrentNode::of(state, history.update()).filter(|current| absence::is_found_down(current, heard));
     let Some(CurrentNode { node, activity, .. }) = current else { return };
-    progress.nodes.iter_mut().filter(|shown| shown.name == *node).for_each(|shown| shown.phase = "down".to_owned());
+
+    for shown in &mut progress.nodes {
+        if shown.name == *node {
+            shown.phase = "down".to_owned();
+        }
+    }
+
     if state.parked.is_none() {
         let (code, when) =
             if activity == Activity::Task { (Code::NODE_SILENT, "during") } else { (Code::ANSWER_AWAITED, "after") };

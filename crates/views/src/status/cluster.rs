@@ -9,7 +9,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::aggregate::{Activity, History};
+use crate::aggregate::{Activity, History, Outage};
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
@@ -69,6 +69,7 @@ impl Status {
         let members = members::of(poll, history);
         let facts = Facts { members: &members, poll, history, now };
         let leader = members.iter().find(|member| member.state == Some(NodeState::Leader));
+
         let mut status = Self {
             headline: poll.map(|_| plain(&format!("{cluster}: {}", facts.summary(leader)))),
             leader: leader.map(|leader| leader.name.clone()),
@@ -77,12 +78,13 @@ impl Status {
             at: now,
             ..Self::default()
         };
-        let quorum = facts.lost_quorum().or_else(|| facts.lost_quorum_with_any_roles());
-        let quorum = quorum.or_else(|| facts.no_leader().filter(|_| leader.is_none()));
-        status.add(quorum.into_iter().chain(members.iter().filter_map(|member| facts.notice(member))));
+
+        status.add(facts.quorum_notice(leader));
+        status.add(members.iter().filter_map(|member| facts.member_notice(member)));
         status.add(facts.voter_down_with_any_roles());
         status.add(facts.missing_voters().or_else(|| facts.no_response()));
         status.steps = steps::of(&mut status, None, None);
+
         Self { members: if poll.is_some() { members } else { Vec::new() }, ..status }
     }
 
@@ -99,8 +101,10 @@ impl Status {
 
     /// Whether an operator should check the cluster: a member is down or cannot be verified, or no node responds.
     pub fn is_impaired(&self) -> bool {
-        let is_serious =
-            |n: &Notice| n.severity == Severity::Alert || n.code == reason::NODE_UNREACHABLE && n.node.is_none();
+        let is_serious = |notice: &Notice| {
+            let no_node_responds = notice.code == reason::NODE_UNREACHABLE && notice.node.is_none();
+            notice.severity == Severity::Alert || no_node_responds
+        };
         self.members.iter().chain(&self.down).any(Member::needs_attention)
             || self.notices.iter().any(|notice| is_of_the_cluster(&notice.code) && is_serious(notice))
     }
@@ -125,6 +129,7 @@ impl Status {
     /// The cluster's health in a few words, with its most urgent problem. `None` if its nodes were not polled.
     pub fn brief(&self) -> Option<String> {
         self.headline.as_ref()?;
+
         let problem = self.notices.iter().find(|notice| is_of_the_cluster(&notice.code)).map(|notice| {
             match (&notice.title, &notice.node) {
                 (Some(title), _) => title.clone(),
@@ -132,6 +137,7 @@ impl Status {
                 (None, None) => "NO LEADER".to_owned(),
             }
         });
+
         Some(match (self.in_service, problem) {
             (Some((serving, all)), Some(problem)) => format!("{serving} of {all} in service; {problem}"),
             (Some((serving, all)), None) => format!("{serving} of {all} in service"),
@@ -167,11 +173,21 @@ impl Facts<'_> {
     }
 
     fn unexpectedly_down(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| member.is_down() && !member.restart_expected)
+        self.members.iter().filter(|member| member.is_unexpectedly_down())
+    }
+
+    /// The open outage of a node, or of the quorum for `None`, that an unfinished update has recorded.
+    fn recorded_outage(&self, node: Option<&NodeName>) -> Option<&Outage> {
+        if self.is_unfinished() { self.history.update().open_outage(node) } else { None }
     }
 
     fn voters(&self) -> usize {
         members::expected_voters(self.poll, self.history).unwrap_or_else(|| self.listed_voters())
+    }
+
+    /// How many voters can be down without a loss of the quorum.
+    fn spare_voters(&self) -> usize {
+        self.voters().saturating_sub(1) / 2
     }
 
     fn listed_voters(&self) -> usize {
@@ -193,59 +209,106 @@ impl Facts<'_> {
             let recorded = age.map(|age| format!("; the last recorded state is {age} old")).unwrap_or_default();
             return format!("this machine cannot reach any node{recorded}");
         }
+
         let (serving, all) = self.in_service();
-        if leader.is_none() && self.is_leader_unreachable() {
-            return format!("{serving} of {} in service, and this machine cannot reach the leader", count(all, "node"));
+        let nodes = count(all, "node");
+        let leadership = match leader {
+            Some(leader) => format!("leader {}", leader.name),
+            None if self.is_leader_unreachable() => {
+                return format!("{serving} of {nodes} in service, and this machine cannot reach the leader");
+            }
+            None if self.is_electing() => return format!("{} of {nodes} up, electing a leader", self.up().count()),
+            None => "NO LEADER".to_owned(),
+        };
+        format!("{serving} of {nodes} in service, {leadership}")
+    }
+
+    fn up(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.availability == Availability::Up)
+    }
+
+    /// No node has its role during an election, which needs a majority of the voters.
+    fn is_electing(&self) -> bool {
+        let voters_up = || self.up().filter(|member| member.voter);
+        2 * voters_up().count() > self.voters() && voters_up().any(|voter| !voter.serves)
+    }
+
+    /// The notice that the cluster has no quorum, or else that it has no leader.
+    fn quorum_notice(&self, leader: Option<&Member>) -> Option<Notice> {
+        if let Some(notice) = self.lost_quorum() {
+            return Some(notice);
         }
-        // No node has its role during an election, which needs a majority of the voters.
-        let up = || self.members.iter().filter(|member| member.availability == Availability::Up);
-        let voters = || up().filter(|member| member.voter);
-        if leader.is_none() && 2 * voters().count() > self.voters() && voters().any(|voter| !voter.serves) {
-            return format!("{} of {} up, electing a leader", up().count(), count(all, "node"));
+        if let Some(notice) = self.lost_quorum_with_any_roles() {
+            return Some(notice);
         }
-        let leader = leader.map_or_else(|| "NO LEADER".to_owned(), |leader| format!("leader {}", leader.name));
-        format!("{serving} of {} in service, {leader}", count(all, "node"))
+        if leader.is_none() { self.no_leader() } else { None }
     }
 
     fn lost_quorum(&self) -> Option<Notice> {
-        let down = Vec::from_iter(self.members.iter().filter(|m| m.voter && !m.is_role_unknown && m.is_down()));
-        let (voters, missing) = (self.voters(), self.unlisted_voters());
-        let spare = voters.saturating_sub(1) / 2;
-        // A cluster of one or two voters loses its quorum by plan, which the operator has accepted.
-        let is_unplanned = missing > 0 || down.iter().any(|member| !member.restart_expected);
-        let recorded = self.history.update().open_outage(None).filter(|_| self.is_unfinished());
-        // Without a poll, a member that was recorded as down may be back: the event store needs a quorum to say so.
-        let is_observed = self.poll.is_some() && down.len() + missing > spare && is_unplanned;
-        let is_recorded = recorded.is_some_and(|outage| outage.is_flapping || !self.has_a_response());
+        let mut down = Vec::from_iter(self.members.iter().filter(|m| m.voter && !m.is_role_unknown && m.is_down()));
+        let recorded = self.recorded_outage(None);
+
+        let is_observed = self.poll_shows_lost_quorum(&down);
+        let is_flapping = recorded.is_some_and(|outage| outage.is_flapping);
+        let is_recorded = is_flapping || (recorded.is_some() && !self.has_a_response());
         if !is_observed && !is_recorded {
             return None;
         }
-        let mut starts: Vec<Option<Timestamp>> = down.iter().map(|member| member.since).collect();
-        starts.sort_by_key(|since| (since.is_none(), *since));
-        let since =
-            recorded.map(|outage| outage.since).or(starts.get(spare.saturating_sub(missing)).copied().flatten());
-        let nodes: Vec<NodeName> = down.iter().map(|member| member.name.clone()).collect();
-        let (title, message) = if !is_observed && recorded.is_some_and(|outage| outage.is_flapping) {
+
+        let since = match recorded {
+            Some(outage) => Some(outage.since),
+            None => self.quorum_lost_at(&down),
+        };
+        let (title, message) = if is_flapping && !is_observed {
             ("the cluster keeps losing its QUORUM", "it has accepted no writes several times".to_owned())
         } else {
-            let which = if nodes.is_empty() { String::new() } else { format!(" ({})", names(&nodes)) };
-            let lost = (down.len() + missing).max(spare + 1);
-            (NO_QUORUM, format!("{lost} of {voters} voters are down{which}, so it accepts no writes"))
+            (NO_QUORUM, self.no_quorum_message(&down))
         };
+
         // While a majority runs, the update's own node needs no help.
-        let to_repair: Vec<&Member> =
-            down.into_iter().filter(|member| is_observed || !member.restart_expected).collect();
-        let (remedy, command) = self.repair(&to_repair);
-        let notice = Notice::new(Severity::Alert, Code::QUORUM_LOST, None, message).since(since, self.now);
-        let or_earlier = recorded.is_some_and(|outage| began_unwatched(outage, self.history));
+        if !is_observed {
+            down.retain(|member| !member.restart_expected);
+        }
+        let Repair { remedy, command } = self.repair(&down);
+
         Some(Notice {
-            or_earlier,
+            or_earlier: recorded.is_some_and(|outage| began_unwatched(outage, self.history)),
             title: Some(title.to_owned()),
             remedy: Some(remedy),
             command,
             delay: QUORUM_DELAY,
-            ..notice
+            ..Notice::new(Severity::Alert, Code::QUORUM_LOST, None, message).since(since, self.now)
         })
+    }
+
+    fn poll_shows_lost_quorum(&self, voters_down: &[&Member]) -> bool {
+        // Without a poll, a member that was recorded as down may be back: the event store needs a quorum to say so.
+        if self.poll.is_none() {
+            return false;
+        }
+
+        let unlisted = self.unlisted_voters();
+        // A cluster of one or two voters loses its quorum by plan, which the operator has accepted.
+        let is_unplanned = unlisted > 0 || voters_down.iter().any(|member| !member.restart_expected);
+        voters_down.len() + unlisted > self.spare_voters() && is_unplanned
+    }
+
+    /// When the first voter went down that the cluster could not spare. The unlisted voters count as the earliest, and
+    /// those without a known time as the latest.
+    fn quorum_lost_at(&self, voters_down: &[&Member]) -> Option<Timestamp> {
+        let mut down_since: Vec<Option<Timestamp>> = voters_down.iter().map(|member| member.since).collect();
+        down_since.sort_by_key(|since| (since.is_none(), *since));
+
+        let spare = self.spare_voters().saturating_sub(self.unlisted_voters());
+        down_since.get(spare).copied().flatten()
+    }
+
+    fn no_quorum_message(&self, voters_down: &[&Member]) -> String {
+        let nodes: Vec<NodeName> = voters_down.iter().map(|member| member.name.clone()).collect();
+        let which = if nodes.is_empty() { String::new() } else { format!(" ({})", names(&nodes)) };
+        let lost = (voters_down.len() + self.unlisted_voters()).max(self.spare_voters() + 1);
+        let voters = self.voters();
+        format!("{lost} of {voters} voters are down{which}, so it accepts no writes")
     }
 
     /// Whether a node follows a leader, which may be a voter that only this machine cannot reach.
@@ -256,15 +319,22 @@ impl Facts<'_> {
     }
 
     fn no_leader(&self) -> Option<Notice> {
+        if !self.has_a_response() || self.is_leader_unreachable() {
+            return None;
+        }
+
         let message = "no node that responds is the leader; an election takes a few seconds".to_owned();
-        (self.has_a_response() && !self.is_leader_unreachable())
-            .then(|| Notice::new(Severity::Warning, Code::NO_LEADER, None, message))
+        Some(Notice::new(Severity::Warning, Code::NO_LEADER, None, message))
     }
 
     /// The notice that no node responds, unless the update, EC2 or a TLS error explains that for every member.
     fn no_response(&self) -> Option<Notice> {
+        let poll = self.poll?;
         let is_unexplained = |m: &Member| !m.is_down() && !m.restart_expected && m.tls_error.is_none();
-        let poll = self.poll.filter(|poll| !poll.has_a_response() && self.members.iter().any(is_unexplained))?;
+        if poll.has_a_response() || !self.members.iter().any(is_unexplained) {
+            return None;
+        }
+
         let cause = if poll.nodes.iter().all(|node| node.has_timed_out) { "every request timed out, so " } else { "" };
         let message = format!("{cause}it is unknown whether they are running");
         let remedy = "check this machine's network, such as its VPN, and the cluster's instances".to_owned();
@@ -276,15 +346,23 @@ impl Facts<'_> {
     }
 
     fn missing_voters(&self) -> Option<Notice> {
-        let missing = Some(self.unlisted_voters()).filter(|missing| *missing > 0)?;
+        let missing = self.unlisted_voters();
+        if missing == 0 {
+            return None;
+        }
+
         let mut message = format!("gossip lists only {} of {} voters", self.listed_voters(), self.voters());
         let absent = self.poll.iter().flat_map(|poll| &poll.absent);
         for node in absent.filter(|node| self.members.iter().all(|member| member.address != node.address)) {
             let name = node.name.as_ref().map_or_else(|| format!("seed {}", node.address), ToString::to_string);
             message += &format!("; {name} is missing");
-            let instance = node.instance.as_ref().zip(node.instance_state);
-            message.extend(instance.map(|(id, state)| format!(", and its instance {id} is {state}")));
+            if let Some(id) = &node.instance
+                && let Some(state) = node.instance_state
+            {
+                message += &format!(", and its instance {id} is {state}");
+            }
         }
+
         Some(Notice {
             title: Some(format!("{} DOWN", if missing == 1 { "a voter is" } else { "voters are" })),
             remedy: Some("check the cluster's instances, and `voters` in the configuration".to_owned()),
@@ -293,54 +371,56 @@ impl Facts<'_> {
     }
 
     /// The notice about a member that is down or unreachable, unless the update has taken it out of service.
-    fn notice(&self, member: &Member) -> Option<Notice> {
+    fn member_notice(&self, member: &Member) -> Option<Notice> {
         let node = &member.name;
-        let flapping = self.history.update().open_outage(Some(node)).filter(|o| o.is_flapping && self.is_unfinished());
-        let is_down = member.is_down() && !member.restart_expected;
+        let flapping = self.recorded_outage(Some(node)).filter(|outage| outage.is_flapping);
+        let is_down = member.is_unexpectedly_down();
         if !is_down && flapping.is_none() {
             return self.unreachable(member);
         }
-        let cause = match member.instance_state {
-            _ if !is_down => "it has been down several times within minutes".to_owned(),
-            Some(InstanceState::Running) => "its instance is running, but its process does not respond".to_owned(),
-            Some(state) => format!("its instance is {state}"),
-            None => "it does not respond, and its peers report it dead".to_owned(),
-        };
-        let by = self.attribution(node);
+
         let (severity, code) = match (member.is_role_unknown, member.voter) {
             (true, _) => (Severity::Alert, Code::NODE_UNREACHABLE),
             (false, true) => (Severity::Alert, Code::VOTER_DOWN),
             (false, false) => (Severity::Warning, Code::REPLICA_DOWN),
         };
+        let cause = if is_down { why_down(member) } else { "it has been down several times within minutes".to_owned() };
+        let attribution = self.attribution(node);
+        let since = flapping.map(|outage| outage.since).or(member.since);
+        let notice = Notice {
+            title: Some(format!("{node} {}", if is_down { "is DOWN" } else { "keeps going DOWN" })),
+            or_earlier: member.or_earlier,
+            ..Notice::new(severity, code, Some(node), format!("{cause}{attribution}")).since(since, self.now)
+        };
+
+        // The update is the repair, and a start from outside would interfere with it.
+        if self.is_restarting(node) {
+            return Some(notice);
+        }
+
         // Without gossip or a plan, the quorum may need any of the nodes that are down.
         let lacks_roles = !self.has_a_response() && self.history.state().plan.is_none();
         let to_repair = if lacks_roles { self.unexpectedly_down().collect() } else { vec![member] };
-        let (remedy, command) = self.repair(&to_repair);
-        // The update is the repair, and a start from outside would interfere with it.
-        let is_advised = !self.is_restarting(node);
-        let since = flapping.map(|outage| outage.since).or(member.since);
-        Some(Notice {
-            title: Some(format!("{node} {}", if is_down { "is DOWN" } else { "keeps going DOWN" })),
-            remedy: is_advised.then_some(remedy),
-            command: command.filter(|_| is_advised),
-            or_earlier: member.or_earlier,
-            ..Notice::new(severity, code, Some(node), format!("{cause}{by}")).since(since, self.now)
-        })
+        let Repair { remedy, command } = self.repair(&to_repair);
+        Some(Notice { remedy: Some(remedy), command, ..notice })
     }
 
     fn is_restarting(&self, node: &NodeName) -> bool {
-        let current = self.history.update().current_node().filter(|_| self.is_unfinished());
-        current.is_some_and(|current| current.node == node && current.activity == Activity::Restarting)
+        let current = self.history.update().current_node();
+        self.is_unfinished()
+            && current.is_some_and(|current| current.node == node && current.activity == Activity::Restarting)
     }
 
     /// Whether the update stopped a node that is down, to follow the cause. The stream may be older than the poll: by a
     /// moment, in which the current node can be stopped, or by any time if this machine is cut off.
     fn attribution(&self, node: &NodeName) -> &'static str {
-        let (update, state) = (self.history.update(), self.history.state());
+        let update = self.history.update();
+        let state = self.history.state();
         let is_about_to_stop = update.current_node().is_some_and(|current| current.node == node)
             && !state.stands_still()
             && state.parked.is_none();
         let may_be_unread = (is_about_to_stop || !self.has_a_response()) && update.open_outage(Some(node)).is_none();
+
         if !self.is_unfinished() {
             ""
         } else if self.is_restarting(node) {
@@ -353,50 +433,89 @@ impl Facts<'_> {
     }
 
     fn unreachable(&self, member: &Member) -> Option<Notice> {
-        let is_informative = self.has_a_response() && !member.restart_expected || member.tls_error.is_some();
-        let (node, address) = (&member.name, &member.address);
+        if member.availability != Availability::Unreachable {
+            return None;
+        }
+
+        let node = &member.name;
+        let warning = |message| Notice::new(Severity::Warning, Code::NODE_UNREACHABLE, Some(node), message);
+        if let Some(error) = &member.tls_error {
+            return Some(Notice {
+                remedy: Some("check that `ca_file` has the CA of the node's certificate".into()),
+                ..warning(format!("this machine cannot verify {node}: {error}"))
+            });
+        }
+        if !self.has_a_response() || member.restart_expected {
+            return None;
+        }
+
+        let address = &member.address;
         let has_timed_out = self.poll.and_then(|poll| poll.node(address)).is_some_and(|node| node.has_timed_out);
         let cause = if has_timed_out { " (the request timed out)" } else { "" };
-        let message = match &member.tls_error {
-            Some(error) => format!("this machine cannot verify {node}: {error}"),
-            None => format!("this machine cannot reach {node} at {address}{cause}, but its peers report it alive"),
-        };
-        let remedy =
-            member.tls_error.as_ref().map(|_| "check that `ca_file` has the CA of the node's certificate".into());
-        (member.availability == Availability::Unreachable && is_informative)
-            .then(|| Notice { remedy, ..Notice::new(Severity::Warning, Code::NODE_UNREACHABLE, Some(node), message) })
+        Some(warning(format!("this machine cannot reach {node} at {address}{cause}, but its peers report it alive")))
     }
 
-    fn repair(&self, down: &[&Member]) -> (String, Option<String>) {
-        let down = down.iter().map(|member| (&member.name, member.instance.as_ref(), member.instance_state));
+    fn repair(&self, down: &[&Member]) -> Repair {
+        let down = down.iter().map(|member| DownNode {
+            name: &member.name,
+            instance: member.instance.as_ref(),
+            instance_state: member.instance_state,
+        });
         repair(&Vec::from_iter(down), self.poll, self.history.state())
     }
 }
 
-/// The remedy and the command for nodes that are down, each with its instance and that instance's state.
-pub(crate) fn repair(
-    down: &[(&NodeName, Option<&InstanceId>, Option<InstanceState>)],
-    poll: Option<&ClusterPoll>,
-    state: &State,
-) -> (String, Option<String>) {
-    const STOPPED: [InstanceState; 2] = [InstanceState::Stopped, InstanceState::Stopping];
-    let with = |states: [InstanceState; 2]| down.iter().find(|(.., found)| found.is_some_and(|s| states.contains(&s)));
-    if with(STOPPED).is_some() {
-        // EC2 may not have been asked about the others yet, and starting a running instance does nothing.
-        let stopped = down.iter().filter(|(.., found)| found.is_none_or(|found| STOPPED.contains(&found)));
-        let stopped: Vec<&str> = stopped.filter_map(|(_, instance, _)| instance.map(InstanceId::as_str)).collect();
-        let command = start_command(poll, state, &stopped);
-        return match stopped.len() {
-            0 => ("start the instance".to_owned(), None),
-            count => (format!("start {}: `{command}`", if count == 1 { "it" } else { "them" }), Some(command)),
-        };
+fn why_down(member: &Member) -> String {
+    match member.instance_state {
+        Some(InstanceState::Running) => "its instance is running, but its process does not respond".to_owned(),
+        Some(state) => format!("its instance is {state}"),
+        None => "it does not respond, and its peers report it dead".to_owned(),
     }
-    let remedy = match with([InstanceState::Terminated, InstanceState::ShuttingDown]) {
-        Some((gone, ..)) => format!("a terminated instance cannot be started, so replace {gone}"),
-        None if !down.is_empty() && down.iter().all(|(.., found)| *found == Some(InstanceState::Pending)) => {
-            "wait for EC2 to finish the start".to_owned()
+}
+
+/// A node that is down, with what is known about its instance.
+pub(crate) struct DownNode<'a> {
+    pub name: &'a NodeName,
+    pub instance: Option<&'a InstanceId>,
+    pub instance_state: Option<InstanceState>,
+}
+
+impl DownNode<'_> {
+    fn is_stopped(&self) -> bool {
+        matches!(self.instance_state, Some(InstanceState::Stopped | InstanceState::Stopping))
+    }
+
+    fn is_terminated(&self) -> bool {
+        matches!(self.instance_state, Some(InstanceState::Terminated | InstanceState::ShuttingDown))
+    }
+}
+
+/// How to bring back nodes that are down.
+pub(crate) struct Repair {
+    pub remedy: String,
+    pub command: Option<String>,
+}
+
+pub(crate) fn repair(down: &[DownNode<'_>], poll: Option<&ClusterPoll>, state: &State) -> Repair {
+    if down.iter().any(DownNode::is_stopped) {
+        // EC2 may not have been asked about the others yet, and starting a running instance does nothing.
+        let to_start = down.iter().filter(|node| node.is_stopped() || node.instance_state.is_none());
+        let instances: Vec<&str> = to_start.filter_map(|node| node.instance.map(InstanceId::as_str)).collect();
+        if instances.is_empty() {
+            return Repair { remedy: "start the instance".to_owned(), command: None };
         }
-        None => "check that the instance and the server's service are running, and read the node's log".to_owned(),
+
+        let command = start_command(poll, state, &instances);
+        let them = if instances.len() == 1 { "it" } else { "them" };
+        return Repair { remedy: format!("start {them}: `{command}`"), command: Some(command) };
+    }
+
+    let remedy = if let Some(terminated) = down.iter().find(|node| node.is_terminated()) {
+        format!("a terminated instance cannot be started, so replace {}", terminated.name)
+    } else if !down.is_empty() && down.iter().all(|node| node.instance_state == Some(InstanceState::Pending)) {
+        "wait for EC2 to finish the start".to_owned()
+    } else {
+        "check that the instance and the server's service are running, and read the node's log".to_owned()
     };
-    (remedy, None)
+    Repair { remedy, command: None }
 }

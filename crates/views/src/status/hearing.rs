@@ -67,15 +67,14 @@ impl Hearing {
 
     /// Starts monitoring one incarnation of a worker.
     pub fn of_process(worker: WorkerName, incarnation: Incarnation, now: Moment) -> Self {
-        let (last, before, reported_silence, restarts) = (None, Duration::ZERO, None, None);
         Self {
             worker,
             incarnation,
-            last,
+            last: None,
             since: now,
-            before,
-            reported_silence,
-            restarts,
+            before: Duration::ZERO,
+            reported_silence: None,
+            restarts: None,
             all_writers_stopped: false,
             is_foreground: false,
             has_exited: false,
@@ -94,14 +93,19 @@ impl Hearing {
 
     /// Records the result of a poll: the latest heartbeat in the worker's stream, and its wall-clock age.
     pub fn read(&mut self, beat: Option<LastBeat>, age: Duration, now: Moment) {
-        let first = self.last.is_none() && self.before.is_zero();
-        self.restarts = beat.as_ref().filter(|_| age < LEASE).and_then(|beat| Restarts::of(&beat.elders));
+        let is_first_poll = self.last.is_none() && self.before.is_zero();
+        self.restarts = match &beat {
+            Some(beat) if age < LEASE => Restarts::of(&beat.elders),
+            Some(_) | None => None,
+        };
+
         match beat {
             Some(beat) if beat.incarnation == self.incarnation => {
                 self.reported_silence = None;
                 if self.last < Some(beat.revision) {
-                    (self.last, self.since) = (Some(beat.revision), now);
-                    self.before = if first { age } else { Duration::ZERO };
+                    self.last = Some(beat.revision);
+                    self.since = now;
+                    self.before = if is_first_poll { age } else { Duration::ZERO };
                 }
             }
             // The worker was restarted, and the new process is expected to take over the lease.
@@ -112,7 +116,7 @@ impl Hearing {
             // The lease holder is gone, and no other process with its name is alive.
             Some(_) | None => {
                 self.reported_silence = None;
-                if first {
+                if is_first_poll {
                     self.before = age.max(LEASE);
                 }
             }
@@ -127,13 +131,16 @@ impl Hearing {
     /// Records whether the last heartbeat was that of an `apply`, and whether that `apply` released its lease with it.
     #[doc(hidden)]
     pub fn set_foreground(&mut self, is_foreground: bool, has_released: bool) {
-        (self.is_foreground, self.has_exited) = (is_foreground, is_foreground && has_released);
+        self.is_foreground = is_foreground;
+        self.has_exited = is_foreground && has_released;
     }
 
     /// Records a failed poll. This resets the timer, because no heartbeat is visible while the event store is
     /// unavailable.
     pub fn read_failed(&mut self, now: Moment) {
-        (self.since, self.before, self.reported_silence) = (now, Duration::ZERO, None);
+        self.since = now;
+        self.before = Duration::ZERO;
+        self.reported_silence = None;
     }
 
     /// The seconds since the last heartbeat, or `None` if the worker may still be alive.
@@ -146,7 +153,8 @@ impl Hearing {
             None => {
                 let monitored = now.since(self.since);
                 let silent = self.before + monitored;
-                (silent, self.has_exited || silent >= LEASE && monitored >= CONFIRMED_AFTER)
+                let has_expired = silent >= LEASE && monitored >= CONFIRMED_AFTER;
+                (silent, self.has_exited || has_expired)
             }
         };
         is_confirmed.then(|| round_ms(silent.as_secs_f64()))
@@ -163,9 +171,15 @@ impl Hearing {
         if self.all_writers_stopped && !self.has_exited {
             return Heard { store_away: silent, ..Heard::default() };
         }
-        let Self { is_foreground, has_exited, restarts, .. } = *self;
-        let is_overdue = self.before >= CONFIRMED_AFTER;
-        Heard { silent, restarts, is_foreground, has_exited, is_overdue, ..Heard::default() }
+
+        Heard {
+            silent,
+            restarts: self.restarts,
+            is_foreground: self.is_foreground,
+            has_exited: self.has_exited,
+            is_overdue: self.before >= CONFIRMED_AFTER,
+            ..Heard::default()
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use serde::Serialize;
 
+use crate::domain::ids::Revision;
 use crate::events;
 use crate::foreground::BY_APPLY;
 use crate::text::screen::{Screen, Text, ago};
@@ -70,20 +71,24 @@ impl OperatorAction {
             }
             _ => return None,
         };
+
         let refused = events(history)
             .any(|(_, event)| matches!(event, Event::CommandRefused(e) if e.command.revision == recorded.revision));
-        let is_unverified_data = |answers| {
-            events(history).any(|(asked, event)| {
-                asked.revision == answers && matches!(event, Event::ApprovalAwaited(e) if e.gate == Gate::DataUnknown)
-            })
-        };
         let skips_a_safeguard = match &**event {
             Event::RetryRequested(_) | Event::CheckWaived(_) => !refused,
-            Event::ApprovalGranted(e) => !refused && is_unverified_data(e.answers),
+            Event::ApprovalGranted(e) => !refused && is_data_unknown_gate(e.answers, history),
             _ => false,
         };
-        let is_pause = matches!(**event, Event::PauseRequested(_));
-        Some(Self { at: recorded.at, by: by.clone(), action, why: why.clone(), refused, is_pause, skips_a_safeguard })
+
+        Some(Self {
+            at: recorded.at,
+            by: by.clone(),
+            action,
+            why: why.clone(),
+            refused,
+            is_pause: matches!(**event, Event::PauseRequested(_)),
+            skips_a_safeguard,
+        })
     }
 
     /// Whether `apply` paused or resumed its own update.
@@ -102,6 +107,13 @@ impl OperatorAction {
             .then(format!(" {} {}", self.outcome(), ago(self.at, now)))
             .then(Text::quoted(&why))
     }
+}
+
+/// Whether the event at `revision` asks for an approval because a node may have lost its data.
+fn is_data_unknown_gate(revision: Revision, history: &[Recorded]) -> bool {
+    events(history).any(|(recorded, event)| {
+        recorded.revision == revision && matches!(event, Event::ApprovalAwaited(e) if e.gate == Gate::DataUnknown)
+    })
 }
 
 /// The most recent actions, oldest first.

@@ -50,20 +50,29 @@ pub struct Rollback {
 impl Rollback {
     /// The running or finished rollback, whether an operator requested it or the failure policy triggered it.
     pub(crate) fn of(state: &State) -> Option<Self> {
-        let ended = match &state.end {
+        let is_running_or_finished = match &state.end {
             Some(End::Cancelled(_) | End::Failed(_)) => state.to_roll_back().next().is_none(),
             Some(End::Completed(_) | End::Rejected(_) | End::Superseded(_)) => false,
             None => true,
         };
-        if !(ended && state.goes_back()) {
+        if !is_running_or_finished || !state.goes_back() {
             return None;
         }
-        let back = state.results.values().filter(|r| r.result == NodeResult::RolledBack).map(|r| &r.node);
-        let back: BTreeSet<&NodeName> = back.collect();
-        let current = state.in_hand.iter().map(|current| &current.node);
-        let all: BTreeSet<&NodeName> = back.iter().copied().chain(state.to_roll_back()).chain(current).collect();
-        let to = all.iter().filter_map(|node| state.member(node)).map(|member| member.old_type.clone());
-        Some(Self { to: to.collect(), done: back.len(), of: all.len(), nodes: all.into_iter().cloned().collect() })
+
+        let rolled_back = state.results.values().filter(|outcome| outcome.result == NodeResult::RolledBack);
+        let done: BTreeSet<&NodeName> = rolled_back.map(|outcome| &outcome.node).collect();
+        let mut all = done.clone();
+        all.extend(state.to_roll_back());
+        if let Some(current) = &state.in_hand {
+            all.insert(&current.node);
+        }
+
+        Some(Self {
+            to: all.iter().filter_map(|node| state.member(node)).map(|member| member.old_type.clone()).collect(),
+            done: done.len(),
+            of: all.len(),
+            nodes: all.into_iter().cloned().collect(),
+        })
     }
 }
 
@@ -158,7 +167,8 @@ fn nodes_left<'a>(progress: &'a Progress, state: &State, operation: Option<&Oper
         Some(_) => state.request.as_ref().and_then(|request| request.resumed(&node.name)).is_none_or(|run| !run.done),
     };
     let is_left = |node: &&NodeProgress| {
-        progress.in_hand.as_ref() == Some(&node.name) || !state.is_finished(&node.name) && needs_a_change(node)
+        let is_current = progress.in_hand.as_ref() == Some(&node.name);
+        is_current || (!state.is_finished(&node.name) && needs_a_change(node))
     };
     progress.nodes.iter().filter(is_left).collect()
 }
@@ -181,20 +191,25 @@ fn seconds_left(
     if progress.verdict != "running" || is_blocked || lacks_a_worker || state.goes_back() {
         return None;
     }
-    let done = progress.nodes.iter().filter(|node| node.result == NodeResult::Updated && node.seconds.total > 0.0);
-    let done: Vec<f64> = done.map(|node| node.seconds.total).collect();
-    let each = match done.len() {
-        0 => estimate?,
-        some => done.iter().sum::<f64>() / some as f64,
+
+    let updated = progress.nodes.iter().filter(|node| node.result == NodeResult::Updated && node.seconds.total > 0.0);
+    let durations: Vec<f64> = updated.map(|node| node.seconds.total).collect();
+    let per_node =
+        if durations.is_empty() { estimate? } else { durations.iter().sum::<f64>() / durations.len() as f64 };
+
+    let dwell = state.request.as_ref().and_then(|request| request.dwell_seconds).unwrap_or(0.0);
+    let seconds_for = |node: &NodeProgress| {
+        if progress.in_hand.as_ref() == Some(&node.name) {
+            (per_node - node.seconds.total).max(per_node * MIN_REMAINING_SHARE)
+        } else {
+            per_node + dwell
+        }
     };
-    let delay = state.request.as_ref().and_then(|request| request.dwell_seconds).unwrap_or(0.0);
-    let left = nodes_left(progress, state, operation).into_iter().map(|node| match &progress.in_hand {
-        Some(current) if *current == node.name => (each - node.seconds.total).max(each * MIN_REMAINING_SHARE),
-        Some(_) | None => each + delay,
-    });
-    let left: f64 = left.sum();
+    let left: f64 = nodes_left(progress, state, operation).into_iter().map(seconds_for).sum();
+
     let step = if left < 120.0 { 10.0 } else { 60.0 };
-    Some((left / step).ceil() * step).filter(|left| *left > 0.0)
+    let rounded = (left / step).ceil() * step;
+    (rounded > 0.0).then_some(rounded)
 }
 
 impl Overview {
@@ -202,7 +217,8 @@ impl Overview {
         let operation = spec.as_ref().map(|spec| &spec.operation);
         let is_reversible = operation.is_none_or(Operation::is_reversible);
         let is_updated = |node: &&NodeName| state.results.get(*node).is_some_and(|r| r.result == NodeResult::Updated);
-        let rollback = Rollback::of(state).filter(|_| is_reversible);
+        let rollback = if is_reversible { Rollback::of(state) } else { None };
+
         Self {
             state: UpdateState::of(state, progress.waiting.as_ref(), rollback.is_some()),
             rollback,
@@ -234,7 +250,8 @@ impl Overview {
     /// Builds an overview from the full history.
     pub(crate) fn in_history(mut progress: Progress, state: &State, history: &History) -> Self {
         // `Progress` itself lacks this note, because it must be the same for the projection's state, which has no types.
-        if let (Some(other), Some(why)) = (OtherType::of(state), &mut progress.waiting)
+        if let Some(other) = OtherType::of(state)
+            && let Some(why) = &mut progress.waiting
             && state.parked.is_none()
             && ongoing_park(state, history).is_none()
         {
@@ -245,17 +262,22 @@ impl Overview {
         let spec = state.request.as_ref().map(|_| update.spec().clone());
         let estimate = if lacks_added_fields(history) { estimate_by_text(state) } else { update.seconds_per_node() };
         let mut overview = Self::with_spec(progress, state, spec, estimate).with_writes(history.recorded());
+
         if let Some(changed) = &mut overview.not_undone {
             *changed = update.changed_nodes().cloned().collect();
             overview.possibly_changed = possibly_changed(update);
         }
+        if let Some(totals) = reclaimed::totals(history) {
+            overview.reclaimed_bytes = totals.cluster_bytes;
+            overview.reclaimed = Some(totals.description);
+        }
+        if state.end.is_some() {
+            let is_end = |event: &Event| event.ends_the_update() || matches!(event, Event::UpdateRejected(_));
+            let end = events(history.recorded()).find(|(_, event)| is_end(event));
+            overview.ended_at = end.map(|(recorded, _)| recorded.at);
+        }
+
         overview.server_versions = ServerVersions::of(state.plan.as_ref(), |node| update.changed_version(node));
-        let reclaimed = reclaimed::totals(history);
-        overview.reclaimed_bytes = reclaimed.as_ref().and_then(|(_, bytes)| *bytes);
-        overview.reclaimed = reclaimed.map(|(totals, _)| totals);
-        let is_end = |event: &Event| event.ends_the_update() || matches!(event, Event::UpdateRejected(_));
-        let end = events(history.recorded()).find(|(_, event)| is_end(event)).filter(|_| state.end.is_some());
-        overview.ended_at = end.map(|(recorded, _)| recorded.at);
         overview.drift = Drift::of(update);
         overview.task_failure = TaskFailure::of(update);
         overview.suspended_groups = update.suspended_groups().map(str::to_owned).collect();
@@ -277,23 +299,32 @@ impl Overview {
 
     /// If a rollback could not undo the operation, explains that and names the affected nodes.
     pub fn not_undone_in_words(&self) -> Option<String> {
-        let limits = rollback_limits(self.operation()?, self.not_undone.as_deref()?, &self.possibly_changed);
+        let operation = self.operation()?;
+        let changed = self.not_undone.as_deref()?;
+        let limits = rollback_limits(operation, changed, &self.possibly_changed);
         Some(format!("nothing was undone, because {limits}"))
     }
 
     /// Adds the write probe's results. The warning describes the worst measurement that exceeded the request's limit.
     pub(crate) fn with_writes(mut self, history: &[Recorded]) -> Self {
-        let probed = events(history).filter_map(|(_, event)| match event {
-            Event::WritesProbed(probed) => Some(probed),
-            _ => None,
-        });
-        let probed: Vec<&WritesProbed> = probed.collect();
-        let mut writes = ProbedWrites::default();
-        probed.iter().for_each(|probed| _ = writes.add(&probed.writes));
-        self.writes = (!probed.is_empty() && !writes.is_unmeasured()).then_some(writes);
-        let worst = probed.iter().max_by(|a, b| a.writes.longest_gap_seconds.total_cmp(&b.writes.longest_gap_seconds));
-        let worst = worst.and_then(|probed| probed.too_much());
-        self.writes_warning = worst.or_else(|| probed.iter().find_map(|probed| probed.too_much()));
+        let measurements: Vec<&WritesProbed> = events(history)
+            .filter_map(|(_, event)| match event {
+                Event::WritesProbed(probed) => Some(probed),
+                _ => None,
+            })
+            .collect();
+
+        let mut total = ProbedWrites::default();
+        for measurement in &measurements {
+            _ = total.add(&measurement.writes);
+        }
+        self.writes = (!measurements.is_empty() && !total.is_unmeasured()).then_some(total);
+
+        let worst =
+            measurements.iter().max_by(|a, b| a.writes.longest_gap_seconds.total_cmp(&b.writes.longest_gap_seconds));
+        let worst_warning = worst.and_then(|measurement| measurement.too_much());
+        self.writes_warning =
+            worst_warning.or_else(|| measurements.iter().find_map(|measurement| measurement.too_much()));
         self
     }
 
@@ -305,7 +336,8 @@ impl Overview {
         let line = match (measured, self.unmeasured_seconds.map(short_seconds)) {
             (Some(measured), Some(gap)) => format!("{measured} while the probe ran {AS_SEEN}; NOT MEASURED for {gap}"),
             (None, Some(gap)) => format!("writes were NOT MEASURED for {gap}"),
-            (measured, None) => format!("{} {AS_SEEN}", measured?),
+            (Some(measured), None) => format!("{measured} {AS_SEEN}"),
+            (None, None) => return None,
         };
         Some(plain(&line))
     }
@@ -353,31 +385,36 @@ impl Overview {
     /// The state, as people read it.
     #[doc(hidden)]
     pub fn state_word(&self) -> &'static str {
-        match self.state {
-            _ if self.is_pausing() => "pausing",
-            UpdateState::Running if self.is_failing() => "failing",
-            state => state.word(),
+        if self.is_pausing() {
+            "pausing"
+        } else if self.state == UpdateState::Running && self.is_failing() {
+            "failing"
+        } else {
+            self.state.word()
         }
     }
 
     /// The nodes as people read them: each phase is in words, and a rollback's types are in its own direction.
     #[doc(hidden)]
     pub fn shown_nodes(&self) -> Vec<NodeProgress> {
-        let shown = |node: &NodeProgress| {
-            let has = &node.instance_type;
-            let (from, to) = match &self.rollback {
-                None => (&node.from_type, self.expected_type(node)),
-                Some(rollback) if !rollback.nodes.contains(&node.name) => (has, has),
-                // It was released before its stop.
-                Some(_) if node.result == NodeResult::RolledBack && node.left_in.is_some() => (has, has),
-                Some(_) => (if *has == node.from_type { &node.to_type } else { has }, &node.from_type),
-            };
-            let is_due = self.rollback.is_some() && node.result == NodeResult::Updated && from != to;
-            let (result, phase) =
-                if is_due { (NodeResult::Pending, "to roll back") } else { (node.result, node.standing()) };
-            NodeProgress { from_type: from.clone(), to_type: to.clone(), result, phase: phase.into(), ..node.clone() }
+        self.nodes.iter().map(|node| self.shown_node(node)).collect()
+    }
+
+    fn shown_node(&self, node: &NodeProgress) -> NodeProgress {
+        let present_type = &node.instance_type;
+        let (from, to) = match &self.rollback {
+            None => (&node.from_type, self.expected_type(node)),
+            Some(rollback) if !rollback.nodes.contains(&node.name) => (present_type, present_type),
+            // It was released before its stop.
+            Some(_) if node.result == NodeResult::RolledBack && node.left_in.is_some() => (present_type, present_type),
+            Some(_) if *present_type == node.from_type => (&node.to_type, &node.from_type),
+            Some(_) => (present_type, &node.from_type),
         };
-        self.nodes.iter().map(shown).collect()
+
+        let awaits_rollback = self.rollback.is_some() && node.result == NodeResult::Updated && from != to;
+        let (result, phase) =
+            if awaits_rollback { (NodeResult::Pending, "to roll back") } else { (node.result, node.standing()) };
+        NodeProgress { from_type: from.clone(), to_type: to.clone(), result, phase: phase.into(), ..node.clone() }
     }
 
     /// The type that a node is expected to end with, unless the update is rolled back.
@@ -401,24 +438,30 @@ impl Overview {
 
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
+        if let Some(rollback) = &self.rollback {
+            return self.headline_with(self.spec.as_ref(), self.rollback_status(rollback));
+        }
+
+        let status = self.status_text(self.state_word(), self.operation().is_none_or(Operation::is_reversible));
+        let cancelling = if self.rollback_cancels && !self.cancelling { ", cancelling" } else { "" };
+        self.headline_with(self.spec.as_ref(), status + &self.time_left()) + cancelling
+    }
+
+    fn rollback_status(&self, rollback: &Rollback) -> String {
+        let Rollback { done, of, .. } = rollback;
         let state = self.state_word();
-        let Some(Rollback { to, done, of, .. }) = &self.rollback else {
-            let status = self.status_text(state, self.operation().is_none_or(Operation::is_reversible));
-            let cancelling = if self.rollback_cancels && !self.cancelling { ", cancelling" } else { "" };
-            return self.headline_with(self.spec.as_ref(), status + &self.time_left()) + cancelling;
-        };
-        let (status, took) = (state, short_seconds(self.seconds));
-        let to: Vec<&str> = to.iter().map(InstanceType::as_str).collect();
-        let to = if to.is_empty() { String::new() } else { format!(" to {}", to.join(" and ")) };
-        let run = if self.all_running { ", all nodes running" } else { "" };
-        let how = match self.verdict {
-            "running" | "parked" => format!("{status} after {took}, rolling back{to}: {done} of {of} done"),
-            "failed" if *of == 0 => format!("{status} after {took}{run}"),
-            "failed" if *of == 1 => format!("{status} after {took} and rolled one node back{to}{run}"),
-            "failed" => format!("{status} after {took} and rolled back{to}{run}"),
-            _ => format!("{status}{to} after {took}{run}"),
-        };
-        self.headline_with(self.spec.as_ref(), how)
+        let took = short_seconds(self.seconds);
+        let types: Vec<&str> = rollback.to.iter().map(InstanceType::as_str).collect();
+        let to = if types.is_empty() { String::new() } else { format!(" to {}", types.join(" and ")) };
+        let all_running = if self.all_running { ", all nodes running" } else { "" };
+
+        match self.verdict {
+            "running" | "parked" => format!("{state} after {took}, rolling back{to}: {done} of {of} done"),
+            "failed" if *of == 0 => format!("{state} after {took}{all_running}"),
+            "failed" if *of == 1 => format!("{state} after {took} and rolled one node back{to}{all_running}"),
+            "failed" => format!("{state} after {took} and rolled back{to}{all_running}"),
+            _ => format!("{state}{to} after {took}{all_running}"),
+        }
     }
 }
 
@@ -438,16 +481,21 @@ impl DerefMut for Overview {
 
 impl Overview {
     /// The status with these notices. `members` are the nodes as they are now, if they were polled.
-    pub(crate) fn screen(&self, members: (&[Member], jiff::Timestamp), notices: Vec<String>) -> Screen {
+    pub(crate) fn screen(&self, members: &[Member], now: jiff::Timestamp, notices: Vec<String>) -> Screen {
         let options = self.spec.as_ref().map(options).unwrap_or_default();
         let mut head = vec![self.headline()];
-        head.extend(self.ended_at.map(|at| at.strftime("ended: %F %T UTC").to_string()));
+        if let Some(at) = self.ended_at {
+            head.push(at.strftime("ended: %F %T UTC").to_string());
+        }
         if !options.is_empty() {
             head.push(format!("options: {}", options.join(", ")));
         }
-        head.extend(self.server_versions.line());
+        if let Some(versions) = self.server_versions.line() {
+            head.push(versions);
+        }
+
         let shown = Progress { nodes: self.shown_nodes(), ..self.progress.clone() };
-        let mut screen = shown.screen((head, self.state_word()), members);
+        let mut screen = shown.screen((head, self.state_word()), (members, now));
         screen.append(self.afterword(notices));
         screen
     }
@@ -489,9 +537,13 @@ impl Overview {
 
 impl fmt::Display for Overview {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.task_failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
-        let notices = update_notices::of_overview(self).map(|notice| notice.line(jiff::Timestamp::default()));
-        self.screen(Default::default(), notices.collect()).fmt(f)
+        if let Some(failure) = &self.task_failure {
+            write!(f, "{failure}")?;
+        }
+
+        let now = jiff::Timestamp::default();
+        let notices = update_notices::of_overview(self).into_iter().map(|notice| notice.line(now));
+        self.screen(&[], now, notices.collect()).fmt(f)
     }
 }
 

@@ -78,28 +78,46 @@ impl fmt::Display for LiveWaiver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let of = self.node.as_ref().map(|n| format!(" on {n}")).unwrap_or_default();
         let until = self.until.map(|at| format!(" until {at}")).unwrap_or_default();
-        let (by, why) =
-            (self.by.as_deref().unwrap_or("an unknown user"), self.why.as_deref().unwrap_or("no reason given"));
+        let by = self.by.as_deref().unwrap_or("an unknown user");
+        let why = self.why.as_deref().unwrap_or("no reason given");
         write!(f, "{}{of} by {by}{until}: {why}", self.check)
     }
 }
 
 /// The waivers in effect at `now`: those that the plan used or, before planning, all that were submitted.
 fn waivers(state: &State, now: jiff::Timestamp) -> Vec<LiveWaiver> {
-    let offered = state.waivers.iter().map(|w| (&w.check, &w.node, &w.by, &w.why, w.until));
-    let taken = state.plan.iter().flat_map(|plan| &plan.checks).filter(|c| c.waived_by.is_some());
-    let taken = taken.map(|c| (&c.code, &c.node, &c.waived_by, &c.why, c.until));
-    let all: Vec<_> = if state.plan.is_some() { taken.collect() } else { offered.collect() };
-    let holds = all.into_iter().filter(|(.., until)| state.end.is_none() && until.is_none_or(|until| until > now));
-    holds
-        .map(|(check, node, by, why, until)| LiveWaiver {
-            check: check.clone(),
-            node: node.clone(),
-            by: by.clone(),
-            why: why.clone(),
-            until,
-        })
-        .collect()
+    if state.end.is_some() {
+        return Vec::new();
+    }
+
+    let mut waivers: Vec<LiveWaiver> = match &state.plan {
+        Some(plan) => plan
+            .checks
+            .iter()
+            .filter(|check| check.waived_by.is_some())
+            .map(|check| LiveWaiver {
+                check: check.code.clone(),
+                node: check.node.clone(),
+                by: check.waived_by.clone(),
+                why: check.why.clone(),
+                until: check.until,
+            })
+            .collect(),
+        None => state
+            .waivers
+            .iter()
+            .map(|waiver| LiveWaiver {
+                check: waiver.check.clone(),
+                node: waiver.node.clone(),
+                by: waiver.by.clone(),
+                why: waiver.why.clone(),
+                until: waiver.until,
+            })
+            .collect(),
+    };
+
+    waivers.retain(|waiver| waiver.until.is_none_or(|until| until > now));
+    waivers
 }
 
 /// The progress of an update.
@@ -177,23 +195,13 @@ impl Progress {
         now: jiff::Timestamp,
     ) -> Self {
         let request = state.request.as_ref();
-        let running = state.accepted_at.map_or(0.0, |at| seconds_between(at, now));
-        let seconds = match &state.end {
-            Some(End::Completed(e)) => e.seconds,
-            Some(End::Failed(e)) => e.seconds,
-            Some(End::Cancelled(e)) => e.seconds,
-            Some(End::Superseded(e)) => e.seconds,
-            Some(End::Rejected(_)) => 0.0,
-            None => running,
-        };
         let failure = match &state.end {
             Some(End::Failed(e)) => Some((&e.code, &e.remedy)),
             Some(End::Completed(_) | End::Cancelled(_) | End::Superseded(_) | End::Rejected(_)) => None,
             None => state.failure.as_ref().map(|f| (&f.code, &f.remedy)),
         };
-        let (code, remedy) =
-            failure.map(|(code, remedy)| (code.clone(), failure_remedy(code, remedy, state, history))).unzip();
         let reasons = if let Some(End::Rejected(e)) = &state.end { e.reasons.clone() } else { Vec::new() };
+
         Self {
             verdict: verdict_word(state),
             update,
@@ -203,7 +211,7 @@ impl Progress {
             by: request.and_then(|r| r.by.clone()),
             why: request.and_then(|r| r.why.clone()),
             requested_at: state.requested_at,
-            seconds,
+            seconds: elapsed_seconds(state, now),
             worker: state.holder.as_ref().map(|h| h.worker.clone()),
             worker_silent_seconds: None,
             paused: state.paused.is_some(),
@@ -214,8 +222,8 @@ impl Progress {
             not_running: absence::not_running(&absence::of_update(state, history, &Heard::default(), now)),
             waivers: waivers(state, now),
             waiting: why_in(update, state, history, now),
-            code,
-            remedy,
+            code: failure.map(|(code, _)| code.clone()),
+            remedy: failure.map(|(code, remedy)| failure_remedy(code, remedy, state, history)),
             reasons,
             stuck: state.broken.is_some() || state.parked.is_some() || state.delayed.is_some(),
         }
@@ -279,19 +287,22 @@ impl Progress {
 
     /// The node counts by result, such as `2 of 4 nodes updated, 1 skipped`.
     pub(crate) fn node_counts(&self, reversible: bool) -> String {
-        let with = |result: NodeResult| self.nodes.iter().filter(|node| node.result == result).count();
-        let mut text = format!("{} of {} updated", with(NodeResult::Updated), count(self.nodes.len(), "node"));
-        let external = self.nodes.iter().filter(|node| node.is_changed_externally()).count();
+        let nodes_with = |result: NodeResult| self.nodes.iter().filter(|node| node.result == result).count();
+        let changed_externally = self.nodes.iter().filter(|node| node.is_changed_externally()).count();
+        let rolled_back = nodes_with(NodeResult::RolledBack) - changed_externally;
         let others = [
-            (
-                with(NodeResult::RolledBack) - external,
-                if reversible { "rolled back" } else { Unfinished::Abandoned.phase() },
-            ),
-            (external, CHANGED_EXTERNALLY),
-            (with(NodeResult::Failed), "failed"),
-            (with(NodeResult::Skipped), "skipped"),
+            (rolled_back, if reversible { "rolled back" } else { Unfinished::Abandoned.phase() }),
+            (changed_externally, CHANGED_EXTERNALLY),
+            (nodes_with(NodeResult::Failed), "failed"),
+            (nodes_with(NodeResult::Skipped), "skipped"),
         ];
-        text.extend(others.iter().filter(|(nodes, _)| *nodes > 0).map(|(nodes, label)| format!(", {nodes} {label}")));
+
+        let mut text = format!("{} of {} updated", nodes_with(NodeResult::Updated), count(self.nodes.len(), "node"));
+        for (nodes, label) in others {
+            if nodes > 0 {
+                text.push_str(&format!(", {nodes} {label}"));
+            }
+        }
         text
     }
 
@@ -339,8 +350,11 @@ impl NodeProgress {
 
     /// The phase for display. It avoids `pending`, which EC2 uses for an instance that is starting.
     pub(crate) fn standing(&self) -> &str {
+        if self.phase != self.result.to_string() {
+            return &self.phase;
+        }
+
         match self.result {
-            result if self.phase != result.to_string() => &self.phase,
             NodeResult::Pending => "not started",
             NodeResult::RolledBack if self.is_changed_externally() => CHANGED_EXTERNALLY,
             NodeResult::RolledBack => "rolled back",
@@ -359,12 +373,25 @@ impl NodeProgress {
     }
 }
 
+/// The seconds from acceptance to the end of the update, or to `now`.
+fn elapsed_seconds(state: &State, now: jiff::Timestamp) -> f64 {
+    match &state.end {
+        Some(End::Completed(e)) => e.seconds,
+        Some(End::Failed(e)) => e.seconds,
+        Some(End::Cancelled(e)) => e.seconds,
+        Some(End::Superseded(e)) => e.seconds,
+        Some(End::Rejected(_)) => 0.0,
+        None => state.accepted_at.map_or(0.0, |at| seconds_between(at, now)),
+    }
+}
+
 /// What the operator should do about the update's failure, after EC2's message if a failed start caused it.
 fn failure_remedy(code: &str, remedy: &str, state: &State, history: &History) -> String {
     let failure = state.failure.as_ref().filter(|failure| failure.code == code);
-    let error = failure.and_then(|failure| StartError::causing(failure, history));
-    let cause = error.map(|error| format!("EC2 error: \"{}\"", without_code(error.message)));
-    cause.into_iter().chain([remedy.to_owned()]).collect::<Vec<_>>().join("; ")
+    match failure.and_then(|failure| StartError::causing(failure, history)) {
+        Some(error) => format!("EC2 error: \"{}\"; {remedy}", without_code(error.message)),
+        None => remedy.to_owned(),
+    }
 }
 
 fn types(from: &InstanceType, to: &InstanceType) -> String {
@@ -399,6 +426,7 @@ fn current_phase(current: &InHand, state: &State, history: &History) -> String {
     let Some(CurrentNode { activity, service, .. }) = CurrentNode::of(state, history.update()) else {
         return String::new();
     };
+
     let phase = match (service, operation.task_name()) {
         (Service::Unreachable, _) => "unreachable",
         (Service::AwaitsRestart, _) => "awaiting restart",
@@ -420,27 +448,30 @@ fn node(
     now: jiff::Timestamp,
 ) -> NodeProgress {
     let name = &member.node;
-    let current = state.in_hand.as_ref().filter(|h| &h.node == name);
+    let current = state.in_hand.as_ref().filter(|current| current.node == *name);
     // A node that is selected again for a rollback is no longer done, whatever its earlier result.
-    let outcome = state.results.get(name).filter(|_| current.is_none());
-    let result = outcome.map_or(NodeResult::Pending, |o| o.result);
+    let outcome = if current.is_some() { None } else { state.results.get(name) };
+    let result = outcome.map_or(NodeResult::Pending, |outcome| outcome.result);
     let unfinished = Unfinished::of(history.update(), name, result);
-    let is_abandoned = unfinished == Some(Unfinished::Abandoned);
+
     let phase = match (current, unfinished) {
         (Some(current), _) => current_phase(current, state, history),
         (None, Some(unfinished)) => unfinished.phase().to_owned(),
         (None, None) => result.to_string(),
     };
-    // `NodeFailed` records no durations. If a failed node has any, they are from an earlier, successful pass.
-    let recorded = state.phases.get(name).filter(|_| result != NodeResult::Failed);
-    let seconds = match (current, recorded) {
+    let is_abandoned = unfinished == Some(Unfinished::Abandoned);
+    let left_in = if outcome.is_some() && !is_abandoned { state.left_in(name) } else { None };
+
+    let seconds = match (current, state.phases.get(name)) {
         (Some(current), _) => phases_so_far(current, now),
-        (None, Some(recorded)) => recorded.clone(),
-        (None, None) => {
-            let total = spans.get(name).map_or(0.0, |s| s.seconds(now));
+        // `NodeFailed` records no durations. If a failed node has any, they are from an earlier, successful pass.
+        (None, Some(recorded)) if result != NodeResult::Failed => recorded.clone(),
+        (None, _) => {
+            let total = spans.get(name).map_or(0.0, |span| span.seconds(now));
             PhaseSeconds { total, ..PhaseSeconds::default() }
         }
     };
+
     NodeProgress {
         name: name.clone(),
         role_at_selection: state.roles.get(name).copied(),
@@ -452,7 +483,7 @@ fn node(
         address: member.address.clone(),
         phase,
         result,
-        left_in: outcome.filter(|_| !is_abandoned).and_then(|_| state.left_in(name)),
+        left_in,
         seconds,
     }
 }
@@ -462,6 +493,7 @@ fn phases_so_far(current: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
     let mut phases = PhaseSeconds::default();
     let Some(selected) = current.marks.get(&Step::Selected).copied() else { return phases };
     phases.total = seconds_between(selected, current.marks.get(&Step::CaughtUp).copied().unwrap_or(now));
+
     let ends = [
         (Step::Stopping, &mut phases.prepare),
         (Step::Stopped, &mut phases.stop),
@@ -472,8 +504,12 @@ fn phases_so_far(current: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
     ];
     let mut since = selected;
     for (end, seconds) in ends {
-        // A task replaces the stop, and its time is counted as `start`.
-        match current.task_started_at().filter(|_| end < Step::Started).or(current.marks.get(&end).copied()) {
+        let ended_at = match current.task_started_at() {
+            // A task replaces the stop, and its time is counted as `start`.
+            Some(task_started) if end < Step::Started => Some(task_started),
+            Some(_) | None => current.marks.get(&end).copied(),
+        };
+        match ended_at {
             Some(at) => {
                 *seconds = seconds_between(since, at);
                 since = at;

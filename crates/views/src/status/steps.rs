@@ -22,6 +22,9 @@ use crate::{plain, quoted};
 /// For this long after a resize has ended, the new type is a suspect if a voter fails.
 const SUSPECT_FOR: SignedDuration = SignedDuration::from_hours(1);
 
+/// The codes of the notices whose remedies the update's steps replace.
+const WAITS_FOR_A_COMMAND: [&str; 3] = [reason::PAUSED, reason::APPROVAL_AWAITED, reason::NOT_WATCHED];
+
 pub(crate) const CHECK_THE_DATA: &str =
     "first check that the node's volume is mounted, and compare its database size with the others'; to approve";
 
@@ -85,20 +88,34 @@ impl Step {
 
     /// The text, and the command between two `quote` marks.
     fn words(&self, quote: &str) -> String {
-        let command = self.command.iter().filter(|command| !self.quotes(command));
-        let parts = self.text.iter().cloned().chain(command.map(|command| format!("{quote}{command}{quote}")));
-        Vec::from_iter(parts).join(": ")
+        let mut parts = Vec::new();
+        if let Some(text) = &self.text {
+            parts.push(text.clone());
+        }
+        if let Some(command) = &self.command
+            && !self.quotes(command)
+        {
+            parts.push(format!("{quote}{command}{quote}"));
+        }
+        parts.join(": ")
     }
 }
 
 /// Each step with its label, except an alternative that a stored remedy offers in its own words.
 fn labelled(steps: &[Step]) -> impl Iterator<Item = (&'static str, &Step)> {
     let is_quoted = |step: &Step| step.command.as_ref().is_some_and(|command| steps.iter().any(|s| s.quotes(command)));
-    steps.iter().enumerate().filter_map(move |(n, step)| match n {
-        _ if step.is_alternative => (!is_quoted(step)).then_some(("Or", step)),
-        0 => Some(("Next", step)),
-        _ => Some(("Then", step)),
-    })
+    let label = |index: usize, step: &Step| {
+        if step.is_alternative {
+            "Or"
+        } else if index == 0 {
+            "Next"
+        } else {
+            "Then"
+        }
+    };
+
+    let shown = steps.iter().enumerate().filter(move |(_, step)| !(step.is_alternative && is_quoted(step)));
+    shown.map(move |(index, step)| (label(index, step), step))
 }
 
 /// One line of plain text for each step.
@@ -113,11 +130,17 @@ pub fn marked_lines(steps: &[Step]) -> Vec<String> {
 
 /// The steps as one remedy.
 fn sentence(steps: &[Step]) -> String {
-    let clause = |(n, (label, step)): (usize, (&str, &Step))| {
-        let link = if n == 0 { String::new() } else { format!("; {} ", label.to_lowercase()) };
-        format!("{link}{}{}", if step.text.is_none() { "run " } else { "" }, step.words("`"))
-    };
-    labelled(steps).enumerate().map(clause).collect()
+    let mut sentence = String::new();
+    for (index, (label, step)) in labelled(steps).enumerate() {
+        if index > 0 {
+            sentence += &format!("; {} ", label.to_lowercase());
+        }
+        if step.text.is_none() {
+            sentence += "run ";
+        }
+        sentence += &step.words("`");
+    }
+    sentence
 }
 
 /// The first command that is not an alternative.
@@ -168,24 +191,25 @@ pub(crate) fn of(status: &mut Status, update: Option<Situation<'_>>, problem: Op
         status.alerts().any(|alert| alert.code == VOTER_DOWN && alert.node == problem.node && alert.command.is_some())
     };
     let uncovered = problem.filter(|problem| !(problem.code == OTHER_OFF && has_a_start(problem)));
-    let mut own = update.map(|update| update.steps(uncovered)).unwrap_or_default();
+    let mut update_steps = update.map(|update| update.steps(uncovered)).unwrap_or_default();
     let outage = most_urgent_outage(status).cloned();
     let mut repairs = outage.as_ref().map(|outage| repairs(outage, status, update)).unwrap_or_default();
+
     for notice in &mut status.notices {
-        notice.in_steps = match &outage {
-            _ if !is_of_the_cluster(&notice.code) => {
-                let holds = [reason::PAUSED, reason::APPROVAL_AWAITED, reason::NOT_WATCHED];
-                notice.in_steps || !own.is_empty() && holds.contains(&notice.code.as_str())
-            }
-            Some(outage) => !repairs.is_empty() && notice.remedy == outage.remedy,
-            None => false,
-        };
+        if is_of_the_cluster(&notice.code) {
+            notice.in_steps =
+                !repairs.is_empty() && outage.as_ref().is_some_and(|outage| notice.remedy == outage.remedy);
+        } else if !update_steps.is_empty() && WAITS_FOR_A_COMMAND.contains(&notice.code.as_str()) {
+            notice.in_steps = true;
+        }
     }
-    repairs.retain(|repair| repair.command.is_none() || own.iter().all(|step| step.command != repair.command));
+
+    repairs.retain(|repair| repair.command.is_none() || update_steps.iter().all(|step| step.command != repair.command));
     // Without a process, not even the update's own node returns.
     let is_urgent = |step: &&Step| matches!(step.action, Action::StartWorker | Action::Recover);
-    let rest = own.split_off(own.iter().take_while(is_urgent).count());
-    [own, repairs, rest].concat()
+    let urgent_count = update_steps.iter().take_while(is_urgent).count();
+    let after_repairs = update_steps.split_off(urgent_count);
+    [update_steps, repairs, after_repairs].concat()
 }
 
 /// Prefers an outage that one command repairs. That of a replica counts only if there is no alert.
@@ -199,6 +223,7 @@ fn repairs(outage: &Notice, status: &Status, update: Option<Situation<'_>>) -> V
     if let Some(command) = &outage.command {
         return vec![Step::run(Action::StartInstances, command.clone())];
     }
+
     let mut steps = Vec::from_iter(outage.remedy.as_ref().map(Step::remedy));
     match update.filter(|update| update.may_have_caused(outage, status)) {
         // The rollback restarts that node first.
@@ -212,7 +237,7 @@ fn repairs(outage: &Notice, status: &Status, update: Option<Situation<'_>>) -> V
     steps
 }
 
-impl Situation<'_> {
+impl<'a> Situation<'a> {
     fn runner(self) -> Runner {
         match (self.heard.is_foreground, self.heard.has_exited || self.heard.silent.is_some()) {
             (false, false) => Runner::Worker,
@@ -222,26 +247,30 @@ impl Situation<'_> {
         }
     }
 
-    fn is_node_out(self) -> bool {
-        CurrentNode::of(self.state, self.history.update()).is_some_and(|current| current.is_restart_expected)
+    /// The current node, if its outage is part of the update.
+    fn node_out(self) -> Option<CurrentNode<'a>> {
+        CurrentNode::of(self.state, self.history.update()).filter(|current| current.is_restart_expected)
     }
 
     /// Whether the update has just resized the voter that is down, and can still be rolled back. A failure has a
     /// remedy of its own.
     fn may_have_caused(self, outage: &Notice, status: &Status) -> bool {
-        let (state, node) = (self.state, outage.node.as_ref());
-        let instance = status.down.iter().find(|member| Some(&member.name) == node).and_then(|m| m.instance_state);
+        let Some(node) = &outage.node else { return false };
+        let state = self.state;
+        let instance_state =
+            status.down.iter().find(|member| member.name == *node).and_then(|member| member.instance_state);
+
         let is_reversible = match state.end {
-            None => {
-                state.goes_back() || state.cancelled.is_none() && state.rollback.is_none() && state.failure.is_none()
-            }
+            None if state.goes_back() => true,
+            None => state.cancelled.is_none() && state.rollback.is_none() && state.failure.is_none(),
             Some(_) => {
                 state.failure.is_none() && state.last_at.is_some_and(|end| status.at.duration_since(end) < SUSPECT_FOR)
             }
         };
+
         is_reversible
-            && state.to_roll_back().any(|resized| Some(resized) == node)
-            && instance.is_none_or(|instance| instance == InstanceState::Running)
+            && state.to_roll_back().any(|resized| resized == node)
+            && instance_state.is_none_or(|instance_state| instance_state == InstanceState::Running)
             && self.history.update().spec().rolls_back.is_none()
             && status.alerts().all(|alert| alert.code != QUORUM_LOST)
     }
@@ -255,18 +284,24 @@ impl Situation<'_> {
             // That command ends with the steps that remain.
             return vec![recovery];
         }
-        let worker = (self.runner() == Runner::DeadWorker).then(|| {
-            Step::run(Action::StartWorker, "esdb-rollout worker".to_owned())
-                .with_text("restart the worker, or start another that is configured for this cluster")
-        });
-        let remedies =
-            problem.into_iter().flat_map(|problem| self.remedy(problem).into_iter().chain(self.skip(problem)));
-        worker.into_iter().chain(remedies).chain(self.consents(problem)).chain(self.apply()).collect()
+
+        let mut steps = Vec::new();
+        if self.runner() == Runner::DeadWorker {
+            let start = Step::run(Action::StartWorker, "esdb-rollout worker".to_owned());
+            steps.push(start.with_text("restart the worker, or start another that is configured for this cluster"));
+        }
+        if let Some(problem) = problem {
+            steps.extend(self.remedy(problem));
+            steps.extend(self.skip(problem));
+        }
+        steps.extend(self.consents(problem));
+        steps.extend(self.apply());
+        steps
     }
 
     /// The step for a node that is out of service, if its `apply` cannot bring it back.
     fn recovery(self, problem: Option<&Notice>) -> Option<Step> {
-        let current = CurrentNode::of(self.state, self.history.update()).filter(|c| c.is_restart_expected)?;
+        let current = self.node_out()?;
         let text = match self.runner() {
             Runner::Nobody if self.heard.serves(self.state, current.node) => "finish the node's update",
             Runner::Nobody => "bring the node back",
@@ -276,40 +311,46 @@ impl Situation<'_> {
             }
             Runner::Apply | Runner::Worker | Runner::DeadWorker => return None,
         };
-        Some(Step::run(Action::Recover, self.recover_command()?).with_text(text))
+
+        let command = self.recover_command()?;
+        Some(Step::run(Action::Recover, command).with_text(text))
     }
 
     fn recover_command(self) -> Option<String> {
-        let cluster = quoted(self.state.request.as_ref()?.cluster.as_str());
+        let request = self.state.request.as_ref()?;
+        let cluster = quoted(request.cluster.as_str());
         Some(format!("esdb-rollout apply --recover --cluster {cluster}"))
     }
 
     /// The advice for a node that depends on an `apply`, whose death shows only once its lease has expired. It is no
     /// step, because that `apply` is usually alive.
     pub(crate) fn if_killed(self, steps: &[Step]) -> Option<String> {
-        let current = CurrentNode::of(self.state, self.history.update()).filter(|c| c.is_restart_expected)?;
+        let current = self.node_out()?;
         let is_advised = steps.iter().any(|step| step.action == Action::Recover);
         if self.state.end.is_some() || self.runner() != Runner::Apply || is_advised {
             return None;
         }
+
         let command = self.recover_command()?;
         Some(plain(&format!("If its `apply` is no longer running, bring {} back: {command}", current.node)))
     }
 
     /// The gate at which this problem has parked the update.
     fn gate(self, problem: &Notice) -> Option<GateName> {
-        self.state.parked.as_ref().filter(|parked| parked.code == problem.code).and(self.history.update().parked_gate())
+        let parked = self.state.parked.as_ref()?;
+        if parked.code == problem.code { self.history.update().parked_gate() } else { None }
     }
 
     /// The problem's remedy. A stored one assumes a standing worker, so the common ones are rebuilt.
     fn remedy(self, problem: &Notice) -> Option<Step> {
-        let Self { state, history, heard, .. } = self;
+        let Self { state, heard, .. } = self;
         let fix = format!(
             "fix the cause{}",
             if heard.is_foreground { "" } else { ", and the update continues automatically" }
         );
         let is_verifying = problem.code == reason::INSTANCE_UNSEEN && state.in_hand.is_none();
-        Some(match (problem.code.as_str(), self.gate(problem)) {
+
+        let step = match (problem.code.as_str(), self.gate(problem)) {
             (reason::PAUSED | reason::APPROVAL_AWAITED | reason::NO_WORKER, _) => return None,
             (reason::HOOK_FAILED, Some(GateName::BeforeNode)) | (_, Some(GateName::WhileOut)) => Step::remedy(fix),
             (reason::HOOK_FAILED, Some(GateName::AfterNode)) => {
@@ -321,27 +362,43 @@ impl Situation<'_> {
                 Step::remedy("renew the AWS credentials, or restore the connection to EC2")
             }
             (STORE_AWAY, _) => {
-                let by_hand = match CurrentNode::of(state, history.update()) {
-                    Some(current) => (current.activity == Activity::Restarting).then(|| {
-                        let instances = [current.instance.as_str()];
-                        Step::run(Action::StartInstances, start_command(heard.poll.as_ref(), state, &instances))
-                    }),
-                    None => unproven_leader(history.update())
-                        .filter(|_| heard.mute.is_empty() && heard.denial.is_none())
-                        .map(|canary| Step::run(Action::Resign, resign_by_hand(&canary.selected.resign_url).1)),
-                };
                 let text = problem.remedy.as_ref()?;
-                by_hand.map_or_else(|| Step::remedy(text), |step| step.with_text(text))
+                match self.manual_step_without_store() {
+                    Some(step) => step.with_text(text),
+                    None => Step::remedy(text),
+                }
             }
             _ => Step::remedy(problem.remedy.as_ref()?),
-        })
+        };
+        Some(step)
+    }
+
+    /// What an operator can do in the worker's place while the event store is unavailable.
+    fn manual_step_without_store(self) -> Option<Step> {
+        let Self { state, history, heard, .. } = self;
+        match CurrentNode::of(state, history.update()) {
+            Some(current) if current.activity == Activity::Restarting => {
+                let command = start_command(heard.poll.as_ref(), state, &[current.instance.as_str()]);
+                Some(Step::run(Action::StartInstances, command))
+            }
+            None if heard.mute.is_empty() && heard.denial.is_none() => {
+                let canary = unproven_leader(history.update())?;
+                let (_, command) = resign_by_hand(&canary.selected.resign_url);
+                Some(Step::run(Action::Resign, command))
+            }
+            Some(_) | None => None,
+        }
     }
 
     fn skip(self, problem: &Notice) -> Option<Step> {
+        let gate = self.gate(problem)?;
         // A retry could leave a node down without credentials, whereas a login continues the update by itself.
-        let gate =
-            self.gate(problem).filter(|gate| *gate != GateName::Credentials && self.state.cancelled.is_none())?;
-        let (skips, answers) = (Override::of(gate, None)?.skips, self.state.parked_at?);
+        if gate == GateName::Credentials || self.state.cancelled.is_some() {
+            return None;
+        }
+
+        let skips = Override::of(gate, None)?.skips;
+        let answers = self.state.parked_at?;
         let retry = Step::run(Action::Retry { answers }, format!("esdb-rollout retry {}", self.update));
         Some(retry.with_text(format!("to skip {skips} once")))
     }
@@ -349,29 +406,50 @@ impl Situation<'_> {
     /// The end of an operator's pause, and an approval.
     fn consents(self, problem: Option<&Notice>) -> Vec<Step> {
         let Self { update, state, .. } = self;
-        // `resume` accepts an external change, so a step names it if another problem is shown in its place.
-        let is_unshown = state.foreign.as_ref().is_some_and(|change| change.what != FOREIGN_STOP)
-            && problem.is_some_and(|problem| problem.code != reason::PAUSED);
-        let change = state.paused.as_ref().filter(|pause| is_unshown && pause.by.is_none());
-        let text = change.and_then(|pause| pause.why.clone());
-        let resume = Step::run(Action::Resume, resume_command(update, state));
-        let resume = is_paused_by_an_operator(state).then(|| text.map(Step::remedy).into_iter().chain([resume]));
-        let approve = state.awaited.as_ref().filter(|_| state.cancelled.is_none()).map(|awaited| {
-            let step = Step::run(Action::Approve { answers: awaited.revision }, approve_command(update, awaited));
-            if awaited.gate == Gate::DataUnknown { step.with_text(CHECK_THE_DATA) } else { step }
-        });
-        resume.into_iter().flatten().chain(approve).collect()
+        let mut steps = Vec::new();
+
+        if is_paused_by_an_operator(state) {
+            // `resume` accepts an external change, so a step names it if another problem is shown in its place.
+            if problem.is_some_and(|problem| problem.code != reason::PAUSED)
+                && let Some(change) = self.external_change()
+            {
+                steps.push(Step::remedy(change));
+            }
+            steps.push(Step::run(Action::Resume, resume_command(update, state)));
+        }
+
+        if let Some(awaited) = &state.awaited
+            && state.cancelled.is_none()
+        {
+            let approve = Step::run(Action::Approve { answers: awaited.revision }, approve_command(update, awaited));
+            steps.push(if awaited.gate == Gate::DataUnknown { approve.with_text(CHECK_THE_DATA) } else { approve });
+        }
+        steps
+    }
+
+    /// The description of the external change that has paused the update, unless it is an instance stop.
+    fn external_change(self) -> Option<&'a str> {
+        let change = self.state.foreign.as_ref()?;
+        let pause = self.state.paused.as_ref()?;
+        if change.what == FOREIGN_STOP || pause.by.is_some() {
+            return None;
+        }
+        pause.why.as_deref()
     }
 
     fn apply(self) -> Option<Step> {
-        let (state, step) = (self.state, Step::run(Action::Apply, apply_command(self.update)));
+        let state = self.state;
         let is_paused = state.expected_pause().is_some() && state.cancelled.is_none();
+        let step = Step::run(Action::Apply, apply_command(self.update));
+
         match self.runner() {
             Runner::Nobody => Some(step),
             // It is about to exit, unless it has `--stay` or asks at the gate.
-            Runner::Apply => ((is_paused || state.needs_a_person()) && !self.is_node_out())
-                .then(|| step.with_text("once `apply` has exited, continue the update")),
-            Runner::Worker | Runner::DeadWorker => (is_paused && !is_paused_by_an_operator(state)).then_some(step),
+            Runner::Apply if (is_paused || state.needs_a_person()) && self.node_out().is_none() => {
+                Some(step.with_text("once `apply` has exited, continue the update"))
+            }
+            Runner::Worker | Runner::DeadWorker if is_paused && !is_paused_by_an_operator(state) => Some(step),
+            Runner::Apply | Runner::Worker | Runner::DeadWorker => None,
         }
     }
 
@@ -393,11 +471,16 @@ impl Situation<'_> {
             _ => true,
         };
         let command = steps.iter().filter(resolves).find_map(|step| step.command.clone());
-        let is_replaced =
-            problem.code == reason::NO_WORKER || self.heard.is_foreground && self.remedy(problem).is_some();
+        let depends_on_runner =
+            problem.code == reason::NO_WORKER || (self.heard.is_foreground && self.remedy(problem).is_some());
+
         Notice {
             command: command.or_else(|| problem.command.clone()),
-            remedy: if is_replaced && !steps.is_empty() { Some(sentence(&steps)) } else { problem.remedy.clone() },
+            remedy: if depends_on_runner && !steps.is_empty() {
+                Some(sentence(&steps))
+            } else {
+                problem.remedy.clone()
+            },
             in_steps: !steps.is_empty(),
             ..problem.clone()
         }

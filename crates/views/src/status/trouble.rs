@@ -8,14 +8,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::aggregate::Activity;
 pub use crate::compat::down_since;
-use crate::domain::availability::ClusterPoll;
+use crate::domain::availability::{ClusterPoll, PolledNode};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::reason;
 use crate::lease::Elders;
 use crate::length;
 pub use crate::status::account::Account;
+use crate::status::nodes::current_node::under_way;
 use crate::status::notices::notice::{self, Notice};
 use crate::status::why::{NO_WORKER, Why};
 use crate::update::event::{PlannedMember, Role};
@@ -108,8 +108,15 @@ impl Heard {
     /// Adds a poll of the cluster's nodes. Only the cluster's latest update may be given one.
     #[doc(hidden)]
     pub fn with_poll(mut self, state: &State, poll: Option<&ClusterPoll>) -> Self {
-        let current = state.in_hand.as_ref().and_then(|current| poll?.node(&state.member(&current.node)?.address));
-        self.current_node_unresponsive |= current.is_some_and(|node| node.verdict().is_down());
+        if let Some(poll) = poll
+            && let Some(current) = &state.in_hand
+            && let Some(member) = state.member(&current.node)
+            && let Some(polled) = poll.node(&member.address)
+            && polled.verdict().is_down()
+        {
+            self.current_node_unresponsive = true;
+        }
+
         Self { poll: poll.cloned(), ..self.with_serving(poll) }
     }
 
@@ -125,6 +132,13 @@ impl Heard {
         state.member(node).is_some_and(|member| self.serving.contains(&member.address))
     }
 
+    /// What the poll found about this planned member.
+    pub(crate) fn polled(&self, state: &State, node: &NodeName) -> Option<&PolledNode> {
+        let poll = self.poll.as_ref()?;
+        let member = state.member(node)?;
+        poll.node(&member.address)
+    }
+
     fn with_serving(self, poll: Option<&ClusterPoll>) -> Self {
         let serving = poll.iter().flat_map(|poll| &poll.nodes).filter(|node| node.serves());
         Self { serving: serving.map(|node| node.address.clone()).collect(), ..self }
@@ -134,16 +148,16 @@ impl Heard {
     /// runs on another cluster or is unreachable, so no node is marked as unresponsive.
     pub fn answered_by(mut self, state: &State, answering: &[Address]) -> Self {
         let members = || state.plan.iter().flat_map(|plan| &plan.members);
-        let responds = |member: &&PlannedMember| answering.contains(&member.address);
-        let out_of_service =
-            state.in_hand.as_ref().filter(|current| Activity::of(current).is_under_way()).map(|current| &current.node);
-        if members().any(|member| responds(&member)) {
-            // Read-only replicas are ignored: they do not serve without a leader, and cannot restore the quorum.
-            let votes = |member: &&PlannedMember| member.role != Role::ReadOnlyReplica;
-            let unresponsive =
-                members().filter(votes).filter(|member| !responds(member) && Some(&member.node) != out_of_service);
-            self.mute = unresponsive.map(|member| member.node.clone()).collect();
+        let responds = |member: &PlannedMember| answering.contains(&member.address);
+        if !members().any(responds) {
+            return self;
         }
+
+        let out_of_service = under_way(state);
+        // Read-only replicas are ignored: they do not serve without a leader, and cannot restore the quorum.
+        let voters = members().filter(|member| member.role != Role::ReadOnlyReplica);
+        let unresponsive = voters.filter(|member| !responds(member) && Some(&member.node) != out_of_service);
+        self.mute = unresponsive.map(|member| member.node.clone()).collect();
         self
     }
 }
@@ -175,20 +189,30 @@ const STABLE_UPTIME: Duration = Duration::from_secs(60);
 impl Restarts {
     /// Detects a crash loop from the previous incarnations that a worker's latest heartbeat lists.
     pub fn of(elders: &Elders) -> Option<Self> {
-        let mut silent: Vec<Duration> = elders.iter().map(|(_, silent)| silent).collect();
-        silent.sort();
+        let mut silences: Vec<Duration> = elders.iter().map(|(_, silence)| silence).collect();
+        silences.sort();
+
         // Walk back from the current process until one is found that was stable.
-        let (mut times, mut after, mut lived) = (0, Duration::ZERO, Duration::ZERO);
-        for silent in silent.into_iter().take_while(|silent| *silent <= CRASH_LOOP_WINDOW) {
-            let apart = silent.saturating_sub(after);
-            if apart > STABLE_UPTIME {
+        let mut times = 0;
+        let mut period = Duration::ZERO;
+        let mut longest_uptime = Duration::ZERO;
+        for silence in silences.into_iter().take_while(|silence| *silence <= CRASH_LOOP_WINDOW) {
+            let uptime = silence.saturating_sub(period);
+            if uptime > STABLE_UPTIME {
                 break;
             }
-            lived = if times == 0 { lived } else { lived.max(apart) };
-            (times, after) = (times + 1, silent);
+            // The first interval belongs to the current process, which is still running.
+            if times > 0 {
+                longest_uptime = longest_uptime.max(uptime);
+            }
+            times += 1;
+            period = silence;
         }
-        let (within, lived) = (after.as_secs_f64(), lived.as_secs_f64());
-        (times >= CRASH_LOOP_RESTARTS).then_some(Self { times, within, lived })
+
+        if times < CRASH_LOOP_RESTARTS {
+            return None;
+        }
+        Some(Self { times, within: period.as_secs_f64(), lived: longest_uptime.as_secs_f64() })
     }
 }
 

@@ -37,11 +37,8 @@ pub enum UpdateState {
 impl UpdateState {
     /// The state of an update that has ended.
     pub fn of_ended(update: &Update) -> Self {
-        Self::of(
-            update.state(),
-            None,
-            update.spec().operation.is_reversible() && Rollback::of(update.state()).is_some(),
-        )
+        let has_rollback = update.spec().operation.is_reversible() && Rollback::of(update.state()).is_some();
+        Self::of(update.state(), None, has_rollback)
     }
 
     pub(crate) fn of(state: &State, waiting: Option<&Why>, has_rollback: bool) -> Self {
@@ -62,21 +59,28 @@ impl UpdateState {
 
     /// `reason` is the code of what the update waits for.
     fn of_assigned(state: &State, reason: &str) -> Self {
-        let is_wanted = state.cancelled.is_none();
-        let is_working = under_way(state).is_some();
-        let is_delayed = state.delayed.as_ref().is_some_and(|delay| delay.reason == reason);
-        match state.awaited.as_ref().filter(|_| is_wanted).map(|awaited| awaited.gate) {
-            _ if state.expected_pause().is_some() && is_wanted => Self::Paused,
-            Some(Gate::DataUnknown) => Self::Parked,
-            Some(_) => Self::Waiting,
-            None if reason == reason::NOT_BEFORE || reason == WINDOW_CLOSED && state.order.is_empty() => {
-                Self::Scheduled
+        if state.cancelled.is_none() {
+            if state.expected_pause().is_some() {
+                return Self::Paused;
             }
-            // An outage of the event store is recorded when it is over.
-            None if is_delayed && reason == STORE_AWAY => Self::Running,
-            None if is_observed(reason) || !is_working && (is_delayed || is_of_the_cluster(reason)) => Self::Waiting,
-            None => Self::Running,
+            if let Some(awaited) = &state.awaited {
+                return if awaited.gate == Gate::DataUnknown { Self::Parked } else { Self::Waiting };
+            }
         }
+
+        let awaits_first_window = reason == WINDOW_CLOSED && state.order.is_empty();
+        if reason == reason::NOT_BEFORE || awaits_first_window {
+            return Self::Scheduled;
+        }
+
+        let is_delayed = state.delayed.as_ref().is_some_and(|delay| delay.reason == reason);
+        // An outage of the event store is recorded when it is over.
+        if is_delayed && reason == STORE_AWAY {
+            return Self::Running;
+        }
+
+        let is_blocked = under_way(state).is_none() && (is_delayed || is_of_the_cluster(reason));
+        if is_observed(reason) || is_blocked { Self::Waiting } else { Self::Running }
     }
 
     pub fn word(self) -> &'static str {

@@ -214,22 +214,31 @@ pub fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Tim
     if state.end.is_some() {
         return None;
     }
+
     let context = Context { update, state, history, now };
-    let found = Source::ALL.into_iter().find_map(|source| Some((source, source.reason(context)?)));
-    let Some((source, why)) = found else { return Some(Why::of(Code::BETWEEN_NODES, "selecting the next node")) };
-    let clauses: Vec<String> = [why.detail].into_iter().chain(source.notes(state, history)).collect();
-    Some(Why { detail: clauses.join("; "), ..why })
+    for source in Source::ALL {
+        if let Some(why) = source.reason(context) {
+            let mut clauses = vec![why.detail];
+            clauses.extend(source.notes(state, history));
+            return Some(Why { detail: clauses.join("; "), ..why });
+        }
+    }
+    Some(Why::of(Code::BETWEEN_NODES, "selecting the next node"))
 }
 
 /// The park, pause, approval or delay that blocks the update, whatever it does meanwhile.
 pub fn blocker(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
+    if state.end.is_some() {
+        return None;
+    }
+
     let context = Context { update, state, history: &History::default(), now };
-    let mut blocking = Source::ALL.into_iter().filter(|source| source.blocks() && state.end.is_none());
-    blocking.find_map(|source| source.reason(context))
+    Source::ALL.into_iter().filter(|source| source.blocks()).find_map(|source| source.reason(context))
 }
 
 fn illegal_history(state: &State) -> Option<Why> {
-    Some(Why::of(Code::HISTORY_ILLEGAL, state.broken.as_deref()?).remedy(state.with_region(HISTORY_ILLEGAL_REMEDY)))
+    let problem = state.broken.as_deref()?;
+    Some(Why::of(Code::HISTORY_ILLEGAL, problem).remedy(state.with_region(HISTORY_ILLEGAL_REMEDY)))
 }
 
 /// A rollback request outdates the remedy of an earlier park, except at a gate. If the update still needs attention,
@@ -241,12 +250,20 @@ fn parked(park: &UpdateParked, state: &State, history: &History) -> Why {
 }
 
 fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {
+    let delay = state.delayed.as_ref()?;
     // A rollback ends a pause before any worker records that.
-    let delay = state.delayed.as_ref().filter(|delay| delay.reason != reason::PAUSED || state.paused.is_some())?;
+    if delay.reason == reason::PAUSED && state.paused.is_none() {
+        return None;
+    }
+
     // A closed window is described from the request, because the time until it opens changes.
-    let window = state.request.as_ref().and_then(|r| r.window.as_ref()).filter(|_| delay.reason == WINDOW_CLOSED);
-    let closed = window.and_then(|window| window::closed(window, now));
-    Some(closed.map_or_else(|| Why::of_delay(delay), |closed| Why::of(Code::WINDOW_CLOSED, closed)))
+    if delay.reason == WINDOW_CLOSED
+        && let Some(window) = state.request.as_ref().and_then(|request| request.window.as_ref())
+        && let Some(closed) = window::closed(window, now)
+    {
+        return Some(Why::of(Code::WINDOW_CLOSED, closed));
+    }
+    Some(Why::of_delay(delay))
 }
 
 fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
@@ -259,6 +276,7 @@ fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<
     if let Some(bad) = &state.bad_request {
         return Some(Why::with_stored_code(&bad.code, bad.found.as_str()).remedy(bad.remedy.as_str()));
     }
+
     let request = state.request.as_ref();
     if state.holder.is_none() {
         // Only the superseded update's own stream shows whether it has ended.
@@ -266,6 +284,7 @@ fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<
         let waits = format!("requested {} ago; starts when update {old} has ended", waited(state, now));
         return Some(Why::of(Code::WAITS_FOR_SUPERSEDED, waits).remedy(status_remedy(old)));
     }
+
     let not_before = request.and_then(|r| r.not_before).filter(|at| *at > now);
     Some(match not_before {
         Some(at) => Why::of(Code::NOT_BEFORE, format!("scheduled to start at {at}")),
@@ -311,15 +330,16 @@ pub fn awaiting_predecessor(
     active: Option<(UpdateId, &State, &History)>,
     now: jiff::Timestamp,
 ) -> Option<Why> {
-    let waits = state.holder.is_none() && state.end.is_none() && state.broken.is_none();
-    let named = state.request.as_ref().and_then(|r| r.supersedes).filter(|_| waits)?;
+    if state.holder.is_some() || state.end.is_some() || state.broken.is_some() {
+        return None;
+    }
+    let superseded = state.request.as_ref()?.supersedes?;
+
     // This request will be rejected if the active update is not the one that it names, unless that active update is
     // being cancelled.
-    let Some((old, old_state, history)) =
-        active.filter(|(old, old_state, _)| *old == named || old_state.cancelled.is_some())
-    else {
-        return Some(no_worker(&"ID", state, now));
-    };
+    let predecessor = active.filter(|(old, old_state, _)| *old == superseded || old_state.cancelled.is_some());
+    let Some((old, old_state, history)) = predecessor else { return Some(no_worker(&"ID", state, now)) };
+
     let cancellation = if old_state.cancelled.is_some() { "is being cancelled" } else { "has not been cancelled yet" };
     let (activity, remedy) = match why_in(old, old_state, history, now) {
         // A pause does not delay a cancellation, so its advice does not apply.
@@ -329,6 +349,7 @@ pub fn awaiting_predecessor(
         Some(why) => (format!("{}: {}", why.code, why.detail), why.remedy),
         None => ("it has ended, and this update starts shortly".to_owned(), None),
     };
+
     let waits = format!("update {old} must end first and {cancellation}; {activity}");
     Some(Why::of(Code::WAITS_FOR_SUPERSEDED, waits).remedy(remedy.unwrap_or_else(|| status_remedy(old))))
 }
@@ -337,26 +358,37 @@ pub fn awaiting_predecessor(
 /// `hookRuns` delay already describes that case.
 fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     let is_orphaned = state.delayed.as_ref().is_some_and(|delay| delay.reason == HOOK_RUNS);
-    let (hook, started) = history.update().running_hook().filter(|_| !is_orphaned)?;
-    let (key, elapsed) = (hook.hook.key(), short_seconds(seconds_between(started, now)));
+    if is_orphaned {
+        return None;
+    }
+
+    let (hook, started) = history.update().running_hook()?;
+    let key = hook.hook.key();
+    let elapsed = short_seconds(seconds_between(started, now));
     Some(Why::of(Code::HOOK_RUNS, format!("running {key} `{}` for {} ({elapsed})", hook.command, hook.node)))
 }
 
 /// Describes the current node from the start of its task until it rejoins, unless a recorded delay is more specific.
 fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
-    let (current, update) = (state.in_hand.as_ref()?, history.update());
-    let CurrentNode { node, activity, service, .. } =
-        CurrentNode::of(state, update).filter(|c| c.activity.is_of_a_task())?;
-    let is_running = activity == Activity::Task;
-    let operation = &update.spec().operation;
-    let since = |at: Option<jiff::Timestamp>| short_seconds(at.map_or(0.0, |at| seconds_between(at, now)));
-    let elapsed = since(current.marks.get(&current.step).copied());
-    let task = if operation.stops_the_instance() { "the task".to_owned() } else { noun(operation) };
+    let update = history.update();
+    let current = state.in_hand.as_ref()?;
+    let CurrentNode { node, activity, service, .. } = CurrentNode::of(state, update)?;
+    if !activity.is_of_a_task() {
+        return None;
+    }
+
     // These delays add nothing to the node's condition, and may be out of date.
     let is_implied = |code: &str| [NODE_SILENT, RESTART_AWAITED].contains(&code);
     if state.delayed.as_ref().is_some_and(|delay| !is_implied(&delay.reason)) {
         return None;
     }
+
+    let is_running = activity == Activity::Task;
+    let operation = &update.spec().operation;
+    let task = if operation.stops_the_instance() { "the task".to_owned() } else { noun(operation) };
+    let elapsed = short_seconds(seconds_in_step(current, now));
+    let seconds_down = || down_since(history, node).map_or(0.0, |at| seconds_between(at, now));
+
     let (code, detail) = match (service, update.awaited_restart()) {
         (Service::AwaitsRestart, Some(restart)) => {
             let what = restart.kind.name();
@@ -379,12 +411,12 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
         }
         (Service::Down, _) if *operation == Operation::Reboot => {
             let code = if is_running { Code::TASK_RUNS } else { Code::ANSWER_AWAITED };
-            let down_for = down_since(history, node).map_or(0.0, |at| seconds_between(at, now));
+            let down_for = seconds_down();
             (code, format!("{node} is rebooting ({}){}", short_seconds(down_for), boot_hint(down_for)))
         }
         (Service::Down, _) => {
             let (code, when) = if is_running { (Code::NODE_SILENT, "during") } else { (Code::ANSWER_AWAITED, "after") };
-            let down_for = down_since(history, node).map_or(0.0, |at| seconds_between(at, now));
+            let down_for = seconds_down();
             let hint = if is_running { "" } else { boot_hint(down_for) };
             (code, format!("{node} is not responding {when} {task} ({}){hint}", short_seconds(down_for)))
         }
@@ -393,9 +425,12 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
     Some(Why::of(code, detail))
 }
 
+fn seconds_in_step(current: &InHand, now: jiff::Timestamp) -> f64 {
+    current.marks.get(&current.step).map_or(0.0, |at| seconds_between(*at, now))
+}
+
 fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
     let current = state.in_hand.as_ref()?;
-    let since = current.marks.get(&current.step).map_or(0.0, |at| seconds_between(*at, now));
     let node = &current.node;
     let (code, what) = match current.step {
         Step::Selected | Step::Tagged => (Code::SAFE_TO_STOP_AWAITED, format!("running pre-stop checks for {node}")),
@@ -417,8 +452,10 @@ fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
         Step::RestoringPriority => (Code::PRIORITY_AWAITED, format!("restoring the priority of {node}")),
         Step::Untagging => (Code::TAG_AWAITED, format!("removing the update's tag from {node}")),
     };
-    let hint = if current.step == Step::Started { boot_hint(since) } else { "" };
-    Some(Why::of(code, format!("{what} ({}){hint}", short_seconds(since))))
+
+    let elapsed = seconds_in_step(current, now);
+    let hint = if current.step == Step::Started { boot_hint(elapsed) } else { "" };
+    Some(Why::of(code, format!("{what} ({}){hint}", short_seconds(elapsed))))
 }
 
 /// The note for a node that has been silent for this many seconds since its machine was started. The server's packages
@@ -433,13 +470,18 @@ fn boot_hint(seconds: f64) -> &'static str {
 
 /// The pause or pending approval that blocks the update, either between nodes or before the current node is stopped.
 fn blocking_pause_or_approval(update: UpdateId, state: &State) -> Option<Why> {
-    // After a failure or a rollback request, a node that has not been stopped is released without waiting for an
-    // operator.
-    let is_before_stop = |current: &InHand| {
-        current.step < Step::Stopping && (current.rolling_back || state.failure.is_none() && state.rollback.is_none())
-    };
-    let is_blocked = state.plan.is_some() && state.in_hand.as_ref().is_none_or(is_before_stop);
-    held_by_a_person(update, state).filter(|_| is_blocked)
+    state.plan.as_ref()?;
+
+    if let Some(current) = &state.in_hand {
+        // After a failure or a rollback request, a node that has not been stopped is released without waiting for an
+        // operator.
+        let is_released = !current.rolling_back && (state.failure.is_some() || state.rollback.is_some());
+        if current.step >= Step::Stopping || is_released {
+            return None;
+        }
+    }
+
+    held_by_a_person(update, state)
 }
 
 /// The pause that blocks the update or, if it is not paused, the approval that it is waiting for. Returns `None` if
@@ -468,19 +510,25 @@ fn paused(update: UpdateId, state: &State) -> Option<Why> {
 
 pub(crate) fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     let awaited = state.awaited.as_ref()?;
-    // Only a canary is the subject of this gate after its own update.
-    let is_canary = |node| awaited.gate == Gate::BeforeLeader && state.results.contains_key(node);
-    let before = |n| if is_canary(n) { format!(" before the canary {n} is elected") } else { format!(" before {n}") };
-    let node = awaited.node.as_ref().map(before).unwrap_or_default();
-    let unverified: Vec<NodeName> = state.data_unknown.iter().map(|(_, node)| node.clone()).collect();
-    let (doubt, check) = match awaited.gate == Gate::DataUnknown && !unverified.is_empty() {
-        true => (format!(": cannot confirm that {} kept its data", names(&unverified)), CHECK_THE_DATA),
-        false => (String::new(), "to approve"),
+    let position = match &awaited.node {
+        // Only a canary is the subject of this gate after its own update.
+        Some(node) if awaited.gate == Gate::BeforeLeader && state.results.contains_key(node) => {
+            format!(" before the canary {node} is elected")
+        }
+        Some(node) => format!(" before {node}"),
+        None => String::new(),
     };
-    Some(
-        Why::of(Code::APPROVAL_AWAITED, format!("approval required{node} (gate {}){doubt}", awaited.gate))
-            .remedy(format!("{check}: `{}`", approve_command(update, awaited))),
-    )
+
+    let unverified: Vec<NodeName> = state.data_unknown.iter().map(|(_, node)| node.clone()).collect();
+    let (doubt, check) = if awaited.gate == Gate::DataUnknown && !unverified.is_empty() {
+        (format!(": cannot confirm that {} kept its data", names(&unverified)), CHECK_THE_DATA)
+    } else {
+        (String::new(), "to approve")
+    };
+
+    let detail = format!("approval required{position} (gate {}){doubt}", awaited.gate);
+    let remedy = format!("{check}: `{}`", approve_command(update, awaited));
+    Some(Why::of(Code::APPROVAL_AWAITED, detail).remedy(remedy))
 }
 
 /// When an update that selects no further node ends.
@@ -519,11 +567,16 @@ fn ending(state: &State, operation: &Operation) -> Option<Why> {
     if state.cancelled.is_some() {
         return Some(Why::of(Code::CANCELLING, format!("the update was cancelled and ends {when}")));
     }
-    let detail = match operation.is_reversible() {
-        true => "restoring the previous instance type of the updated nodes".to_owned(),
-        false => format!("the operation cannot be undone; the update ends {when}"),
+    if !state.goes_back() {
+        return None;
+    }
+
+    let detail = if operation.is_reversible() {
+        "restoring the previous instance type of the updated nodes".to_owned()
+    } else {
+        format!("the operation cannot be undone; the update ends {when}")
     };
-    state.goes_back().then(|| Why::of(Code::ROLLING_BACK, detail))
+    Some(Why::of(Code::ROLLING_BACK, detail))
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ impl Account {
     pub fn full_screen(&self) -> Screen {
         let status = &self.status;
         let mut screen = Screen::default();
+
         // A task's failure is the root cause, so only the state of the cluster precedes it.
         if status.headline.is_none() {
             screen.append(self.task_failure());
@@ -28,12 +29,14 @@ impl Account {
         if status.headline.is_some() || !status.steps.is_empty() {
             screen.push("");
         }
+
         if status.headline.is_some() {
             screen.append(self.task_failure());
         }
         screen.push_all(self.other_problems());
-        screen.append(self.remainder().screen((self.polled_members(), status.at), self.other_notices()));
+        screen.append(self.remainder().screen(self.polled_members(), status.at, self.other_notices()));
         screen.push_all(self.upcoming_approval());
+
         if !self.operator_actions.is_empty() {
             screen.push("");
             screen.append(operator_actions::table(&self.operator_actions));
@@ -47,7 +50,7 @@ impl Account {
 
     /// The reason for a wait that needs an operator. It precedes the steps to take.
     pub(super) fn leading_problem(&self) -> Option<&Notice> {
-        self.progress.waiting.as_ref().and(self.own_problem())
+        if self.progress.waiting.is_some() { self.own_problem() } else { None }
     }
 
     /// The problem if it does not lead, and the remedies for the nodes that were left down.
@@ -60,8 +63,14 @@ impl Account {
         {
             lines.push(problem.headline(status.at));
         }
-        for left in self.absences.iter().filter(|left| !left.serves && status.outage_of(&left.node).is_none()) {
-            lines.extend(left.remedy.iter().map(|remedy| format!("{}: {remedy}", left.node)));
+
+        for absence in &self.absences {
+            if let Some(remedy) = &absence.remedy
+                && !absence.serves
+                && status.outage_of(&absence.node).is_none()
+            {
+                lines.push(format!("{}: {remedy}", absence.node));
+            }
         }
         lines
     }
@@ -73,6 +82,7 @@ impl Account {
         if self.problem.is_some() || self.status.headline.is_some() {
             progress.not_running.clear();
         }
+
         progress.waiting.take_if(|why| self.leading_problem().is_some() || is_of_the_cluster(&why.code));
         if let Some(waiting) = &mut progress.waiting
             && self.is_wait_in_steps()
@@ -87,11 +97,10 @@ impl Account {
         let waiting = self.progress.waiting.as_ref().map(|why| why.code.as_str());
         let is_shown = |notice: &&Notice| {
             let code = notice.code.as_str();
-            notice.severity == Severity::Alert
-                || is_of_the_cluster(code)
-                || code == REQUEST_QUEUED
-                || notice.severity == Severity::Info && waiting == Some(code)
+            let is_the_wait = notice.severity == Severity::Info && waiting == Some(code);
+            notice.severity == Severity::Alert || is_of_the_cluster(code) || code == REQUEST_QUEUED || is_the_wait
         };
+
         let others = self.status.notices.iter().filter(|notice| !is_shown(notice));
         others.map(|notice| notice.line(self.status.at)).collect()
     }

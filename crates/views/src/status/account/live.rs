@@ -45,13 +45,17 @@ impl Account {
     #[doc(hidden)]
     pub fn live_headline(&self) -> String {
         let progress = &self.progress;
-        let state = match self.live.continues_in {
-            _ if self.live.is_recovering && progress.is_pausing() => "recovering".to_owned(),
-            Some(left) if !left.is_zero() && progress.state() == UpdateState::Running => {
-                format!("continues in {} s", left.as_secs_f64().ceil())
-            }
-            Some(_) | None => progress.state_word().to_owned(),
+        let state = if self.live.is_recovering && progress.is_pausing() {
+            "recovering".to_owned()
+        } else if let Some(left) = self.live.continues_in
+            && !left.is_zero()
+            && progress.state() == UpdateState::Running
+        {
+            format!("continues in {} s", left.as_secs_f64().ceil())
+        } else {
+            progress.state_word().to_owned()
         };
+
         let headline = progress.headline_with(progress.spec.as_ref(), state);
         if progress.is_unfinished() && progress.rollback.is_some() {
             headline + ", rolling back"
@@ -78,6 +82,7 @@ impl Account {
         if let Some(other) = &progress.other_type {
             return Some(other.what_happened());
         }
+
         let done = match &progress.rollback {
             Some(rollback) => format!("{} of {} rolled back", rollback.done, count(rollback.of, "node")),
             None => {
@@ -93,7 +98,11 @@ impl Account {
         if self.progress.nodes.is_empty() {
             return None;
         }
+
         let leader = if self.polled_members().is_empty() { &self.short.leader } else { &self.status.leader };
-        Some(leader.as_ref().map_or("the leader is not known yet".to_owned(), |leader| format!("{leader} leads now")))
+        Some(match leader {
+            Some(leader) => format!("{leader} leads now"),
+            None => "the leader is not known yet".to_owned(),
+        })
     }
 }

@@ -56,20 +56,13 @@ struct SoldOut {
 impl ShortFacts {
     pub(super) fn of(history: &History) -> Self {
         let state = history.state();
-        let was_reached = |gate: Gate| {
-            events(history.recorded()).any(|(_, event)| matches!(event, Event::ApprovalAwaited(e) if e.gate == gate))
-        };
-        let mut gates = Vec::new();
-        if state.end.is_none() && state.awaited.is_none() && state.cancelled.is_none() && !state.goes_back() {
-            gates.extend(state.request.iter().flat_map(|request| request.gates.iter().flatten()));
-            gates.retain(|gate| *gate == Gate::EachNode || !was_reached(*gate));
-        }
         let new_leader = events(history.recorded()).rev().find_map(|(_, event)| match event {
             Event::LeadershipTransferred(transfer) => Some(transfer.new_leader.clone()),
             _ => None,
         });
+
         Self {
-            gates,
+            gates: upcoming_gates(history),
             sold_out: SoldOut::of(history),
             new_leader,
             awaits_a_requested_approval: state.requested_approval().is_some(),
@@ -78,6 +71,19 @@ impl ShortFacts {
             is_pause_announced: false,
         }
     }
+}
+
+fn upcoming_gates(history: &History) -> Vec<Gate> {
+    let state = history.state();
+    if state.end.is_some() || state.awaited.is_some() || state.cancelled.is_some() || state.goes_back() {
+        return Vec::new();
+    }
+
+    let was_reached = |gate: Gate| {
+        events(history.recorded()).any(|(_, event)| matches!(event, Event::ApprovalAwaited(e) if e.gate == gate))
+    };
+    let requested = state.request.iter().flat_map(|request| request.gates.iter().flatten());
+    requested.copied().filter(|gate| *gate == Gate::EachNode || !was_reached(*gate)).collect()
 }
 
 impl SoldOut {
@@ -89,6 +95,7 @@ impl SoldOut {
         if !is_resize || state.end.is_none() || state.rollback_failed || !lacks_capacity(&failure.code) {
             return None;
         }
+
         let mut earlier = events(history.recorded()).rev().filter(|(recorded, _)| recorded.revision < failure.revision);
         let node = earlier.find_map(|(_, event)| match event {
             Event::InstanceStartFailed(start) => Some(&start.node),
@@ -96,13 +103,14 @@ impl SoldOut {
         })?;
         let member = state.member(node)?;
         let request = state.request.as_ref()?;
-        let fallbacks =
-            if request.fallback_types.iter().flatten().next().is_some() { " or a fallback type" } else { "" };
+
+        let has_fallbacks = request.fallback_types.as_ref().is_some_and(|types| !types.is_empty());
+        let fallbacks = if has_fallbacks { " or a fallback type" } else { "" };
         let zone = member.zone.as_ref().map(|zone| format!(" in {zone}")).unwrap_or_default();
+        let with_other_types = UpdateRequested { fallback_types: Some(vec!["TYPE".into()]), ..request.clone() };
         Some(Self {
             cause: format!("EC2 had no capacity for {}{fallbacks}{zone} [{}]", member.new_type, failure.code),
-            command: spec
-                .apply_command(&UpdateRequested { fallback_types: Some(vec!["TYPE".into()]), ..request.clone() }),
+            command: spec.apply_command(&with_other_types),
         })
     }
 }
@@ -111,29 +119,34 @@ impl Account {
     /// Everything but [`Self::next_steps`]. No node that is down, warning or skipped safeguard is left out.
     #[doc(hidden)]
     pub fn short_screen(&self) -> Screen {
-        let mut progress = self.remainder();
-        let mut screen = self.short_heading();
-        screen.append(self.task_failure());
-        screen.push_all(self.sold_out().map(|sold_out| sold_out.cause.clone()));
         let gate = self.requested_gate();
         let is_pause_repeated = self.is_pause_repeated();
+        let problem = if gate.is_some() || is_pause_repeated { None } else { self.leading_problem() };
+
+        let mut progress = self.remainder();
         if is_pause_repeated {
             progress.waiting = None;
         }
-        let problem = if gate.is_some() || is_pause_repeated { None } else { self.leading_problem() };
-        screen.push_all(self.status.problem_lines(problem));
-        screen.push_all(gate);
-        screen.push_all(self.other_problems());
+        // Without steps, `next_steps` shows this remedy.
         if self.status.steps.is_empty()
             && let Some(waiting) = &mut progress.waiting
         {
             waiting.remedy = None;
         }
         let form = if self.progress.is_wait_routine() { Form::Short } else { Form::Full };
+
+        let mut screen = self.short_heading();
+        screen.append(self.task_failure());
+        screen.push_all(self.sold_out().map(|sold_out| sold_out.cause.clone()));
+        screen.push_all(self.status.problem_lines(problem));
+        screen.push_all(gate);
+        screen.push_all(self.other_problems());
         screen.push_all(progress.waiting_lines(progress.state_word(), form));
+
         screen.push_all(self.node_lines());
         screen.push_all(self.cluster_line());
         screen.push_all(progress.not_running_line());
+
         screen.push_all(progress.waiver_lines());
         screen.push_all(progress.versions_of_note());
         screen.append(progress.afterword(self.other_notices()));
@@ -153,8 +166,15 @@ impl Account {
 
     /// The cluster's health and its leader, as far as they are known.
     fn cluster_line(&self) -> Option<String> {
-        let recorded = if self.progress.is_unfinished() { self.leader_line() } else { None };
-        self.leader_change().or_else(|| self.status.headline.clone()).or(recorded)
+        if let Some(line) = self.leader_change() {
+            Some(line)
+        } else if let Some(headline) = &self.status.headline {
+            Some(headline.clone())
+        } else if self.progress.is_unfinished() {
+            self.leader_line()
+        } else {
+            None
+        }
     }
 
     /// Records that this process has said why it pauses the update.
@@ -190,7 +210,6 @@ impl Account {
     #[doc(hidden)]
     pub fn next_steps(&self, offer: bool) -> Screen {
         let progress = self.remainder();
-        let steps = &self.status.steps;
         let mut screen = Screen::of_lines(progress.rejection_lines());
         match self.sold_out() {
             Some(sold_out) => screen.push_all([
@@ -199,8 +218,12 @@ impl Account {
             ]),
             None => screen.push_all(progress.failure_line()),
         }
-        if steps.is_empty() {
-            screen.push_all(progress.waiting.iter().flat_map(|why| &why.remedy).map(|fix| format!("Next: {fix}")));
+
+        if self.status.steps.is_empty()
+            && let Some(waiting) = &progress.waiting
+            && let Some(remedy) = &waiting.remedy
+        {
+            screen.push(format!("Next: {remedy}"));
         }
         screen.push_all(self.step_lines(offer));
         screen
@@ -210,17 +233,23 @@ impl Account {
     #[doc(hidden)]
     pub fn step_lines(&self, offer: bool) -> Vec<String> {
         let is_control = |step: &Step| matches!(step.action, Action::Resume | Action::Approve { .. });
-        let mut lines = match self.status.steps.split_last() {
-            Some((Step { action: Action::Apply, text: None, .. }, earlier)) if offer => match earlier {
-                [] if self.progress.state() == UpdateState::Paused => {
-                    vec![format!("Next: esdb-rollout resume {}", self.progress.update)]
-                }
-                [_, ..] if earlier.iter().all(is_control) => steps::lines(earlier),
-                _ => steps::lines(&self.status.steps),
-            },
-            _ => steps::lines(&self.status.steps),
+        let mut lines = match self.status.steps.as_slice() {
+            [Step { action: Action::Apply, text: None, .. }]
+                if offer && self.progress.state() == UpdateState::Paused =>
+            {
+                vec![format!("Next: esdb-rollout resume {}", self.progress.update)]
+            }
+            [earlier @ .., Step { action: Action::Apply, text: None, .. }]
+                if offer && !earlier.is_empty() && earlier.iter().all(is_control) =>
+            {
+                steps::lines(earlier)
+            }
+            all => steps::lines(all),
         };
-        lines.extend(self.if_killed.clone());
+
+        if let Some(advice) = &self.if_killed {
+            lines.push(advice.clone());
+        }
         lines
     }
 
@@ -238,28 +267,19 @@ impl Account {
     }
 
     fn node_cells(&self, node: &NodeProgress, columns: Columns) -> Vec<String> {
-        let progress = &self.progress;
-        let mark = match node.result {
-            NodeResult::Updated | NodeResult::Skipped => '✓',
-            NodeResult::RolledBack if progress.state() != UpdateState::Failed && progress.rollback.is_some() => '✓',
-            NodeResult::RolledBack | NodeResult::Failed => '✗',
-            NodeResult::Pending if progress.in_hand.as_ref() == Some(&node.name) => '▶',
-            NodeResult::Pending => '·',
-        };
-        let is_due = node.result == NodeResult::Pending && progress.is_unfinished();
-        let has_changed = node.instance_type != node.from_type;
-        let is_falling_back = progress.other_type.as_ref().is_some_and(|other| other.node == node.name);
-        let types = if let Some(returning) = progress.returning_type(&node.name) {
-            returning
-        } else if has_changed && !is_falling_back && (is_due || mark == '✓') {
-            format!("{} → {}", node.from_type, node.instance_type)
-        } else if is_due && node.from_type != node.to_type {
-            format!("{} → {}", node.from_type, node.to_type)
+        let mark = if self.has_succeeded(node) {
+            '✓'
+        } else if node.result != NodeResult::Pending {
+            '✗'
+        } else if self.progress.in_hand.as_ref() == Some(&node.name) {
+            '▶'
         } else {
-            node.instance_type.to_string()
+            '·'
         };
+
         let time = if node.seconds.total > 0.0 { short_seconds(node.seconds.total) } else { String::new() };
         let time = if columns == Columns::Steady { format!("{time:>TIME_WIDTH$}") } else { time };
+
         let mut phase = match &node.left_in {
             Some(left) => format!("{}: {left}", node.phase),
             None if ["updated", "not started"].contains(&node.phase.as_str()) => String::new(),
@@ -269,7 +289,33 @@ impl Account {
         if let Some(condition) = condition {
             phase = if phase.is_empty() { condition } else { format!("{phase}, {condition}") };
         }
-        vec![format!("{mark} {}", node.name), role, types, time, phase]
+
+        vec![format!("{mark} {}", node.name), role, self.types_cell(node), time, phase]
+    }
+
+    fn has_succeeded(&self, node: &NodeProgress) -> bool {
+        match node.result {
+            NodeResult::Updated | NodeResult::Skipped => true,
+            NodeResult::RolledBack => self.progress.state() != UpdateState::Failed && self.progress.rollback.is_some(),
+            NodeResult::Failed | NodeResult::Pending => false,
+        }
+    }
+
+    fn types_cell(&self, node: &NodeProgress) -> String {
+        let progress = &self.progress;
+        let is_due = node.result == NodeResult::Pending && progress.is_unfinished();
+        let has_changed = node.instance_type != node.from_type;
+        let is_falling_back = progress.other_type.as_ref().is_some_and(|other| other.node == node.name);
+
+        if let Some(returning) = progress.returning_type(&node.name) {
+            returning
+        } else if has_changed && !is_falling_back && (is_due || self.has_succeeded(node)) {
+            format!("{} → {}", node.from_type, node.instance_type)
+        } else if is_due && node.from_type != node.to_type {
+            format!("{} → {}", node.from_type, node.to_type)
+        } else {
+            node.instance_type.to_string()
+        }
     }
 
     /// The node's role, and what is wrong with it unless that replaces the role.
@@ -283,8 +329,10 @@ impl Account {
             None if members.is_empty() => is_down.then(|| "DOWN".to_owned()),
             None => Some("no member".to_owned()),
         };
+
         if columns == Columns::PresentRoles {
-            (member.and_then(Member::role_word).map(str::to_owned).or(condition).unwrap_or_default(), None)
+            let role = member.and_then(Member::role_word).map(str::to_owned);
+            (role.or(condition).unwrap_or_default(), None)
         } else {
             (role_word(node.planned_role).to_owned(), condition)
         }
@@ -299,23 +347,30 @@ impl Account {
         if self.progress.is_unfinished() {
             return None;
         }
+
         let former = self.progress.nodes.iter().find(|node| node.planned_role == Role::Leader)?;
         let cluster = self.progress.cluster.as_ref()?;
         let moved = |leader: &NodeName| format!("the leader moved from {} to {leader}", former.name);
+
         if self.status.headline.is_none() && !self.has_canary() {
             let leader = self.short.new_leader.as_ref().filter(|leader| **leader != former.name)?;
             return Some(format!("{cluster}: {}", moved(leader)));
         }
+
         let (serving, all) = self.status.in_service?;
         let leader = self.status.members.iter().find(|member| self.status.leader.as_ref() == Some(&member.name))?;
-        (leader.address != former.address && leader.name != former.name)
-            .then(|| format!("{cluster}: {serving} of {} in service; {}", count(all, "node"), moved(&leader.name)))
+        if leader.address == former.address || leader.name == former.name {
+            return None;
+        }
+        Some(format!("{cluster}: {serving} of {} in service; {}", count(all, "node"), moved(&leader.name)))
     }
 
     /// The state and the request, and who made that request.
     #[doc(hidden)]
     pub fn short_heading(&self) -> Screen {
-        Screen::of_lines([self.short_headline()].into_iter().chain(self.requested_by()))
+        let mut screen = Screen::of_lines([self.short_headline()]);
+        screen.push_all(self.requested_by());
+        screen
     }
 
     /// Says where the update will wait for an approval.
@@ -328,6 +383,7 @@ impl Account {
         let progress = &self.progress;
         let mut line = format!("{}: {}", progress.state_word(), progress.subject(progress.spec.as_ref()));
         line[..1].make_ascii_uppercase();
+
         if !progress.is_unfinished() && progress.seconds > 0.0 {
             line.push_str(&format!(", after {}", short_seconds(progress.seconds)));
         } else if progress.is_unfinished() && progress.rollback.is_some() {
@@ -335,6 +391,7 @@ impl Account {
         } else if progress.is_being_cancelled() && progress.state() != UpdateState::Cancelled {
             line.push_str(", cancelling");
         }
+
         Text::from(line + &progress.other_types_text() + &progress.time_left())
             .then(" (")
             .then(Text::id(progress.update))
@@ -361,7 +418,7 @@ impl Account {
         for (number, action) in self.operator_actions.iter().enumerate() {
             let is_last = number + 1 == self.operator_actions.len();
             let is_repeated = action.is_pause && shows_the_pause;
-            if action.skips_a_safeguard || is_last && !is_repeated && !action.is_by_apply() {
+            if action.skips_a_safeguard || (is_last && !is_repeated && !action.is_by_apply()) {
                 lines.push(action.line(self.status.at));
             }
         }

@@ -12,6 +12,7 @@ impl Account {
     pub fn without_remedies(mut self, update: &Update) -> Self {
         self.status.steps.clear();
         self.if_killed = None;
+
         let verdict = canary::notice(update);
         for notice in self.status.notices.iter_mut().chain(&mut self.problem) {
             notice.remedy = None;
@@ -21,9 +22,11 @@ impl Account {
                 notice.message.clone_from(&verdict.message);
             }
         }
+
         for absence in &mut self.absences {
             absence.remedy = None;
         }
+
         for why in self.progress.waiting.iter_mut().chain(self.trouble.as_mut().map(|trouble| &mut trouble.why)) {
             why.remedy = None;
             // The stored description of a freeze ends with a `thaw`.

@@ -31,6 +31,7 @@ impl Status {
             screen.append(self.table());
             return screen;
         }
+
         let mut screen = Screen::of_lines(self.headline.clone());
         screen.push_all(self.problem_lines(None));
         screen.append(self.table());
@@ -81,12 +82,19 @@ impl Status {
         let is_title_implied =
             matches!(problem.title.as_deref(), Some(AWAITS_APPROVAL | IS_PAUSED)) || self.has_title_of(problem);
         let why = problem.why();
-        match is_title_implied {
-            true if why.quotes_a_pause() => why.text(),
-            true if problem.message.starts_with(&problem.code) => problem.message.as_str().into(),
-            true => why.what().into(),
-            false if why.quotes_a_pause() => Text::from(problem.headline(self.at)).then(": ").then(why.text()),
-            false => problem.line(self.at).into(),
+
+        if why.quotes_a_pause() {
+            if is_title_implied {
+                why.text()
+            } else {
+                Text::from(problem.headline(self.at)).then(": ").then(why.text())
+            }
+        } else if !is_title_implied {
+            problem.line(self.at).into()
+        } else if problem.message.starts_with(&problem.code) {
+            problem.message.as_str().into()
+        } else {
+            why.what().into()
         }
     }
 

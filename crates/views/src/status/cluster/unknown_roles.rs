@@ -1,6 +1,6 @@
 //! Without gossip or a plan, a member may be a voter or a replica. These notices hold for every assignment of the roles.
 
-use super::{Facts, NO_QUORUM, QUORUM_DELAY};
+use super::{Facts, NO_QUORUM, QUORUM_DELAY, Repair};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::names;
@@ -12,8 +12,7 @@ const MIN_CLUSTER_SIZE: usize = 3;
 
 impl Facts<'_> {
     pub(super) fn lost_quorum_with_any_roles(&self) -> Option<Notice> {
-        let spare = self.voters().saturating_sub(1) / 2;
-        if self.fewest_voters_down() <= spare {
+        if self.fewest_voters_down() <= self.spare_voters() {
             return None;
         }
         let notice = self.about_the_down(Code::QUORUM_LOST, NO_QUORUM, "too many voters, so it accepts no writes");
@@ -54,7 +53,7 @@ impl Facts<'_> {
         let down = self.candidates_down();
         let nodes: Vec<NodeName> = down.iter().map(|member| member.name.clone()).collect();
         let message = format!("{} are down, and whatever their roles, that includes {included}", names(&nodes));
-        let (remedy, command) = self.repair(&down);
+        let Repair { remedy, command } = self.repair(&down);
         let notice = Notice::new(Severity::Alert, code, None, message);
         Notice { title: Some(title.to_owned()), remedy: Some(remedy), command, ..notice }
     }

@@ -20,10 +20,11 @@ pub(crate) fn under_way(state: &State) -> Option<&NodeName> {
 pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
     let is_selected = |event: &Event| matches!(event, Event::NodeSelected(e) if e.node == *node);
     let node_events = || events(history).rev().take_while(|(_, event)| !is_selected(event));
-    let stop =
+
+    let first_stop =
         node_events().filter(|(_, event)| matches!(event, Event::InstanceStopRequested(e) if e.node == *node)).last();
-    let task = || node_events().find(|(_, event)| matches!(event, Event::TaskStarted(e) if e.node == *node));
-    stop.or_else(task).map(|(recorded, _)| recorded.at)
+    let last_task = || node_events().find(|(_, event)| matches!(event, Event::TaskStarted(e) if e.node == *node));
+    first_stop.or_else(last_task).map(|(recorded, _)| recorded.at)
 }
 
 /// The time since which this update has had a node out of service.
@@ -31,12 +32,20 @@ pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timesta
 /// A node may keep serving during a command or scavenge. For those operations, the result is the time at which the
 /// worker found the node down or, failing that, the end of the task.
 pub fn down_since(history: &History, node: &NodeName) -> Option<Timestamp> {
-    let (state, operation) = (history.state(), &history.update().spec().operation);
+    let operation = &history.update().spec().operation;
     let may_have_served = !operation.stops_the_instance() && *operation != Operation::Reboot;
-    let current = state.in_hand.as_ref().filter(|current| may_have_served && current.node == *node);
-    let silent_since = history.update().current_node().and_then(|current| current.silent_since);
-    let found_down = current.and_then(|current| silent_since.or(current.marks.get(&Step::Started).copied()));
-    found_down.or_else(|| out_since(history.recorded(), node))
+
+    if may_have_served
+        && let Some(current) = &history.state().in_hand
+        && current.node == *node
+    {
+        let silent_since = history.update().current_node().and_then(|current| current.silent_since);
+        let task_ended = current.marks.get(&Step::Started).copied();
+        if let Some(since) = silent_since.or(task_ended) {
+            return Some(since);
+        }
+    }
+    out_since(history.recorded(), node)
 }
 
 /// What the stream shows about a node that a worker has yet to return to service.

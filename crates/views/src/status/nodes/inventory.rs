@@ -97,6 +97,26 @@ pub struct NodeRow {
 }
 
 impl NodeRow {
+    fn of(member: &Member, poll: &ClusterPoll, instances: &Instances, reported: &NodeStatistics) -> Self {
+        let instance = instances.at(&member.address).map(|(_, surveyed)| &surveyed.instance);
+        Self {
+            name: member.name.clone(),
+            address: member.address.clone(),
+            role: member.role_word(),
+            state: member.state,
+            availability: member.availability,
+            instance: member.instance.clone(),
+            instance_type: instance.map(|instance| instance.instance_type.clone()),
+            zone: instance.and_then(|instance| instance.zone.clone()),
+            version: poll.node(&member.address).and_then(|node| node.version.clone()),
+            uptime_seconds: reported.uptime.map(|uptime| uptime.as_secs()),
+            memory_used_bytes: reported.memory_bytes,
+            memory_total_bytes: instance.and_then(|i| instances.memory_bytes.get(&i.instance_type).copied()),
+            disk_used_bytes: reported.disk.as_ref().map(|disk| disk.total.saturating_sub(disk.available)),
+            disk_total_bytes: reported.disk.as_ref().map(|disk| disk.total),
+        }
+    }
+
     fn cells(&self) -> Vec<String> {
         let role = match (self.role, self.state, self.availability) {
             (Some(role), ..) => role.to_owned(),
@@ -104,6 +124,7 @@ impl NodeRow {
             (None, None, Availability::Down) => "DOWN".to_owned(),
             (None, None, _) => "unreachable".to_owned(),
         };
+
         let memory = percent(self.memory_used_bytes, self.memory_total_bytes);
         let values = [
             self.instance_type.as_ref().map(ToString::to_string),
@@ -118,8 +139,26 @@ impl NodeRow {
     }
 }
 
+/// One line for each reason why nodes have not reported a value, with the names of those nodes.
+fn unknown_value_lines(nodes: &[NodeRow], statistics: &BTreeMap<Address, NodeStatistics>) -> Vec<String> {
+    let mut by_cause: BTreeMap<&str, Vec<NodeName>> = BTreeMap::new();
+    for node in nodes {
+        if let Some(cause) = statistics.get(&node.address).and_then(NodeStatistics::problem) {
+            by_cause.entry(cause).or_default().push(node.name.clone());
+        }
+        if node.state.is_some() && node.version.is_none() {
+            by_cause.entry("gossip has no version before 23.10").or_default().push(node.name.clone());
+        }
+    }
+
+    by_cause.iter().map(|(cause, nodes)| format!("{}: {cause}", names(nodes))).collect()
+}
+
 fn percent(used: Option<u64>, total: Option<u64>) -> Option<String> {
-    Some(format!("{}%", (u128::from(used?) * 100).checked_div(u128::from(total?))?))
+    let used = u128::from(used?);
+    let total = u128::from(total?);
+    let percent = (used * 100).checked_div(total)?;
+    Some(format!("{percent}%"))
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -155,25 +194,10 @@ impl Inventory {
             }
         }
         let status = Status::of(cluster, Some(&poll), &History::default(), now);
+
         let row = |member: &Member| {
-            let instance = instances.at(&member.address).map(|(_, surveyed)| &surveyed.instance);
             let reported = statistics.get(&member.address).cloned().unwrap_or_default();
-            NodeRow {
-                name: member.name.clone(),
-                address: member.address.clone(),
-                role: member.role_word(),
-                state: member.state,
-                availability: member.availability,
-                instance: member.instance.clone(),
-                instance_type: instance.map(|instance| instance.instance_type.clone()),
-                zone: instance.and_then(|instance| instance.zone.clone()),
-                version: poll.node(&member.address).and_then(|node| node.version.clone()),
-                uptime_seconds: reported.uptime.map(|uptime| uptime.as_secs()),
-                memory_used_bytes: reported.memory_bytes,
-                memory_total_bytes: instance.and_then(|i| instances.memory_bytes.get(&i.instance_type).copied()),
-                disk_used_bytes: reported.disk.as_ref().map(|disk| disk.total.saturating_sub(disk.available)),
-                disk_total_bytes: reported.disk.as_ref().map(|disk| disk.total),
-            }
+            NodeRow::of(member, &poll, instances, &reported)
         };
         // Without gossip, a seed is known to be a member only by its instance.
         let members = status.members.iter().filter(|member| poll.has_a_response() || member.instance.is_some());
@@ -181,16 +205,8 @@ impl Inventory {
 
         let mut problems: Vec<String> = status.notices.iter().map(|notice| instances.explain(notice, now)).collect();
         problems.extend(instances.problems.iter().map(|problem| format!("EC2: {problem}")));
-        let mut by_cause: BTreeMap<&str, Vec<NodeName>> = BTreeMap::new();
-        for node in &nodes {
-            if let Some(cause) = statistics.get(&node.address).and_then(NodeStatistics::problem) {
-                by_cause.entry(cause).or_default().push(node.name.clone());
-            }
-            if node.state.is_some() && node.version.is_none() {
-                by_cause.entry("gossip has no version before 23.10").or_default().push(node.name.clone());
-            }
-        }
-        problems.extend(by_cause.iter().map(|(cause, nodes)| format!("{}: {cause}", names(nodes))));
+        problems.extend(unknown_value_lines(&nodes, statistics));
+
         Self { cluster: cluster.clone(), headline: status.headline.unwrap_or_default(), nodes, problems }
     }
 

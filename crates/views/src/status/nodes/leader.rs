@@ -7,7 +7,9 @@ use crate::update::state::Body;
 
 /// The last recorded leader. `None` from its resignation or its failure until a successor is recorded.
 pub(crate) fn last_recorded(history: &History) -> Option<&NodeName> {
-    let planned = history.state().plan.as_ref()?.members.iter().find(|member| member.role == Role::Leader);
+    let plan = history.state().plan.as_ref()?;
+    let planned = plan.members.iter().find(|member| member.role == Role::Leader);
+
     let mut leader = planned.map(|member| &member.node);
     for recorded in history.recorded() {
         if let Body::Event(event) = &recorded.body {
@@ -20,6 +22,7 @@ pub(crate) fn last_recorded(history: &History) -> Option<&NodeName> {
                 _ => {}
             }
         }
+
         match history.extension(recorded.revision) {
             Some(Extension::ElectionEnded(end)) if end.outcome == Outcome::Succeeded => leader = Some(&end.node),
             Some(Extension::CanaryStarted(canary)) => leader = Some(&canary.node),

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::aggregate::{History, Service};
+use crate::aggregate::{History, Outage, Service};
 use crate::domain::availability::{Availability, ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
@@ -73,9 +73,14 @@ impl Member {
         self.availability == Availability::Down
     }
 
+    /// Whether it is down although no update has taken it out of service.
+    pub(crate) fn is_unexpectedly_down(&self) -> bool {
+        self.is_down() && !self.restart_expected
+    }
+
     /// Whether it is down although no update has taken it out of service, or cannot be verified.
     pub fn needs_attention(&self) -> bool {
-        self.is_down() && !self.restart_expected || self.tls_error.is_some()
+        self.is_unexpectedly_down() || self.tls_error.is_some()
     }
 
     /// Its state in a word or two, such as `Follower` or `DOWN 1m05s`.
@@ -100,83 +105,175 @@ pub(crate) fn expected_voters(poll: Option<&ClusterPoll>, history: &History) -> 
 
 /// The members, by name. Without a poll, they are the members of an unfinished update, and none is known to be up.
 pub(crate) fn of(poll: Option<&ClusterPoll>, history: &History) -> Vec<Member> {
-    let state = history.state();
-    let (planned, is_unfinished) = (state.plan.as_ref().map_or(&[][..], |plan| &plan.members), state.end.is_none());
-    let has_a_response = poll.is_some_and(ClusterPoll::has_a_response);
-    let member = |polled: &PolledNode| {
-        let planned = planned.iter().find(|member| member.address == polled.address);
-        // If no node responds, a seed may be only another name for a member.
-        let is_listed = has_a_response || state.plan.is_none() || planned.is_some();
-        let is_former = is_unfinished && state.plan.is_some() && planned.is_none() && polled.by_peers != Some(true);
-        (is_listed && !is_former).then(|| combine(polled, planned, history, has_a_response))
+    let sources = Sources {
+        poll,
+        history,
+        planned: history.state().plan.as_ref().map_or(&[], |plan| &plan.members),
+        expected_voters: expected_voters(poll, history),
+        has_a_response: poll.is_some_and(ClusterPoll::has_a_response),
+        is_unfinished: history.state().end.is_none(),
     };
-    let mut members: Vec<Member> = poll.iter().flat_map(|poll| &poll.nodes).filter_map(member).collect();
 
-    // Gossip drops a dead node after a while. After the update, only a missing voter is certainly not a retired node.
-    let voters = expected_voters(poll, history);
-    let absent = || poll.iter().flat_map(|poll| &poll.absent);
-    for forgotten in planned.iter().filter(|member| poll.is_none_or(|poll| poll.node(&member.address).is_none())) {
-        let lacks_voters = Some(members.iter().filter(|member| member.voter).count()) < voters;
-        if is_unfinished || poll.is_some() && lacks_voters && forgotten.role != Role::ReadOnlyReplica {
-            let polled = absent().find(|node| node.address == forgotten.address).cloned();
-            let mut polled = polled.unwrap_or_else(|| PolledNode::silent(forgotten.address.clone()));
-            polled.by_peers = has_a_response.then_some(false);
-            members.push(combine(&polled, Some(forgotten), history, has_a_response));
+    let mut members = sources.polled_members();
+    sources.add_planned_members(&mut members);
+    sources.add_only_missing_voter(&mut members);
+    sources.remove_former_voters(&mut members);
+
+    // With exactly as many candidates as voters, each of them is one.
+    if sources.expected_voters == Some(count_voters(&members)) {
+        for member in &mut members {
+            member.is_role_unknown = false;
         }
     }
-    // As in a plan, the only configured node that is absent is the only voter that is missing.
-    let configured = absent().filter(|node| node.name.is_some() && planned.iter().all(|m| m.address != node.address));
-    if let [dropped] = Vec::from_iter(configured)[..]
-        && Some(members.iter().filter(|member| member.voter).count() + 1) == voters
-    {
-        members.push(combine(dropped, None, history, has_a_response));
-    }
-    let is_alive = |m: &Member| m.serves || has_a_response && m.availability == Availability::Unreachable;
-    if Some(members.iter().filter(|member| member.voter && is_alive(member)).count()) == voters {
-        // A dead voter is then a former one, unless an update is still waiting for it.
-        let is_awaited = |member: &Member| is_unfinished && state.member(&member.name).is_some();
-        members.retain(|member| !(member.voter && member.is_down()) || is_awaited(member));
-    }
-    // With exactly as many candidates as voters, each of them is one.
-    if Some(members.iter().filter(|member| member.voter).count()) == voters {
-        members.iter_mut().for_each(|member| member.is_role_unknown = false);
-    }
+
     members.sort_by(|a, b| a.name.cmp(&b.name));
     members
 }
 
-fn combine(polled: &PolledNode, planned: Option<&PlannedMember>, history: &History, has_a_response: bool) -> Member {
-    let (update, is_unfinished) = (history.update(), history.state().end.is_none());
-    let name = planned.map(|member| member.node.clone()).or_else(|| polled.name.clone());
-    let name = name.unwrap_or_else(|| NodeName(polled.address.to_string()));
-    let recorded = update.open_outage(Some(&name)).filter(|outage| !outage.is_flapping);
-    let current = update.current_node().filter(|current| *current.node == name);
-    let restart_expected = current.is_some_and(|current| current.is_restart_expected) && recorded.is_none();
-    let is_recorded_down = recorded.is_some() || current.is_some_and(|current| current.service == Service::Down);
-    let availability = match polled.verdict() {
-        MemberVerdict::Unknown(_) if !has_a_response && is_unfinished && is_recorded_down => Availability::Down,
-        verdict => verdict.into(),
-    };
-    let is_down = availability == Availability::Down;
-    // A node may have been up since the update ended.
-    let recorded = recorded.filter(|_| is_unfinished);
-    let since = recorded.map(|outage| outage.since).or_else(|| down_since(history, &name).filter(|_| restart_expected));
-    let instance = planned.map(|member| &member.instance).filter(|instance| instance.is_known());
-    let is_voter = polled.is_voter.or(planned.map(|member| member.role != Role::ReadOnlyReplica));
-    Member {
-        address: polled.address.clone(),
-        instance: polled.instance.as_ref().or(instance).cloned(),
-        voter: is_voter != Some(false),
-        // With a response, a node that gossip omits is listed only as the missing voter.
-        is_role_unknown: is_voter.is_none() && !has_a_response,
-        availability,
-        state: polled.state,
-        serves: polled.serves(),
-        restart_expected,
-        since: since.or(polled.silent_since).filter(|_| is_down),
-        or_earlier: is_down && recorded.is_some_and(|outage| began_unwatched(outage, history)),
-        instance_state: polled.instance_state.or(recorded.and_then(|outage| outage.instance_state)).filter(|_| is_down),
-        tls_error: polled.tls_error.clone(),
-        name,
+fn count_voters(members: &[Member]) -> usize {
+    members.iter().filter(|member| member.voter).count()
+}
+
+/// What the list of members is derived from.
+struct Sources<'a> {
+    poll: Option<&'a ClusterPoll>,
+    history: &'a History,
+    planned: &'a [PlannedMember],
+    expected_voters: Option<usize>,
+    has_a_response: bool,
+    is_unfinished: bool,
+}
+
+impl Sources<'_> {
+    fn planned_at(&self, address: &Address) -> Option<&PlannedMember> {
+        self.planned.iter().find(|member| member.address == *address)
+    }
+
+    fn absent_nodes(&self) -> impl Iterator<Item = &PolledNode> {
+        self.poll.iter().flat_map(|poll| &poll.absent)
+    }
+
+    fn polled_members(&self) -> Vec<Member> {
+        let nodes = self.poll.iter().flat_map(|poll| &poll.nodes).filter(|node| self.is_member(node));
+        nodes.map(|node| self.combine(node, self.planned_at(&node.address))).collect()
+    }
+
+    fn is_member(&self, polled: &PolledNode) -> bool {
+        if self.history.state().plan.is_none() || self.planned_at(&polled.address).is_some() {
+            return true;
+        }
+
+        // If no node responds, a seed may be only another name for a member.
+        if !self.has_a_response {
+            return false;
+        }
+
+        let is_former = self.is_unfinished && polled.by_peers != Some(true);
+        !is_former
+    }
+
+    /// Adds the planned members that the poll lacks, because gossip drops a dead node after a while.
+    fn add_planned_members(&self, members: &mut Vec<Member>) {
+        for planned in self.planned {
+            if self.poll.is_some_and(|poll| poll.node(&planned.address).is_some()) {
+                continue;
+            }
+
+            // After the update, only a missing voter is certainly not a retired node.
+            let lacks_voters = self.expected_voters.is_some_and(|expected| count_voters(members) < expected);
+            let is_missing_voter = self.poll.is_some() && lacks_voters && planned.role != Role::ReadOnlyReplica;
+            if !self.is_unfinished && !is_missing_voter {
+                continue;
+            }
+
+            let absent = self.absent_nodes().find(|node| node.address == planned.address).cloned();
+            let mut polled = absent.unwrap_or_else(|| PolledNode::silent(planned.address.clone()));
+            polled.by_peers = self.has_a_response.then_some(false);
+            members.push(self.combine(&polled, Some(planned)));
+        }
+    }
+
+    /// As in a plan, the only configured node that is absent is the only voter that is missing.
+    fn add_only_missing_voter(&self, members: &mut Vec<Member>) {
+        let configured =
+            self.absent_nodes().filter(|node| node.name.is_some() && self.planned_at(&node.address).is_none());
+        if let [absent] = Vec::from_iter(configured)[..]
+            && self.expected_voters == Some(count_voters(members) + 1)
+        {
+            members.push(self.combine(absent, None));
+        }
+    }
+
+    /// If all expected voters are alive, a dead voter is a former one, unless an update is still waiting for it.
+    fn remove_former_voters(&self, members: &mut Vec<Member>) {
+        let is_alive = |m: &Member| m.serves || (self.has_a_response && m.availability == Availability::Unreachable);
+        let voters_alive = members.iter().filter(|member| member.voter && is_alive(member)).count();
+        if self.expected_voters != Some(voters_alive) {
+            return;
+        }
+
+        members.retain(|member| {
+            let is_dead_voter = member.voter && member.is_down();
+            let is_awaited = self.is_unfinished && self.history.state().member(&member.name).is_some();
+            !is_dead_voter || is_awaited
+        });
+    }
+
+    fn combine(&self, polled: &PolledNode, planned: Option<&PlannedMember>) -> Member {
+        let name = match (planned, &polled.name) {
+            (Some(planned), _) => planned.node.clone(),
+            (None, Some(name)) => name.clone(),
+            (None, None) => NodeName(polled.address.to_string()),
+        };
+        let planned_instance = planned.map(|member| &member.instance).filter(|instance| instance.is_known());
+        let is_voter = polled.is_voter.or(planned.map(|member| member.role != Role::ReadOnlyReplica));
+
+        let update = self.history.update();
+        let outage = update.open_outage(Some(&name)).filter(|outage| !outage.is_flapping);
+        let current = update.current_node().filter(|current| *current.node == name);
+        let restart_expected = current.is_some_and(|current| current.is_restart_expected) && outage.is_none();
+        let is_recorded_down = outage.is_some() || current.is_some_and(|current| current.service == Service::Down);
+        let availability = match polled.verdict() {
+            MemberVerdict::Unknown(_) if !self.has_a_response && self.is_unfinished && is_recorded_down => {
+                Availability::Down
+            }
+            verdict => verdict.into(),
+        };
+
+        let member = Member {
+            name,
+            address: polled.address.clone(),
+            instance: polled.instance.as_ref().or(planned_instance).cloned(),
+            voter: is_voter != Some(false),
+            // With a response, a node that gossip omits is listed only as the missing voter.
+            is_role_unknown: is_voter.is_none() && !self.has_a_response,
+            availability,
+            state: polled.state,
+            serves: polled.serves(),
+            restart_expected,
+            since: None,
+            or_earlier: false,
+            instance_state: None,
+            tls_error: polled.tls_error.clone(),
+        };
+        if member.is_down() { self.with_outage(member, polled, outage) } else { member }
+    }
+
+    /// Adds the start of its outage and the state of its instance to a member that is down.
+    fn with_outage(&self, member: Member, polled: &PolledNode, recorded: Option<&Outage>) -> Member {
+        // A node may have been up since the update ended.
+        let recorded = if self.is_unfinished { recorded } else { None };
+        let recorded_since = match recorded {
+            Some(outage) => Some(outage.since),
+            None if member.restart_expected => down_since(self.history, &member.name),
+            None => None,
+        };
+
+        Member {
+            since: recorded_since.or(polled.silent_since),
+            or_earlier: recorded.is_some_and(|outage| began_unwatched(outage, self.history)),
+            instance_state: polled.instance_state.or(recorded.and_then(|outage| outage.instance_state)),
+            ..member
+        }
     }
 }

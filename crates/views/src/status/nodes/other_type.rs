@@ -38,17 +38,22 @@ impl OtherType {
         }
 
         let instance_type = type_to_return_with(current, state)?;
-        if instance_type == current.return_types.first()? || *instance_type == current.wanted_type {
+        let first_choice = current.return_types.first()?;
+        if instance_type == first_choice || *instance_type == current.wanted_type {
             return None;
         }
 
         let changed = Vec::from_iter(state.left_changed().filter(|node| **node != current.node).cloned());
-        let afterwards = match state.on_failure() {
-            _ if *instance_type != current.old_type && state.failure.is_none() => Afterwards::Continues,
-            OnFailure::Hold => Afterwards::Holds,
-            OnFailure::RollBackAll if !changed.is_empty() => Afterwards::RollsBack(changed),
-            _ => Afterwards::Ends(changed),
+        let afterwards = if *instance_type != current.old_type && state.failure.is_none() {
+            Afterwards::Continues
+        } else {
+            match state.on_failure() {
+                OnFailure::Hold => Afterwards::Holds,
+                OnFailure::RollBackAll if !changed.is_empty() => Afterwards::RollsBack(changed),
+                _ => Afterwards::Ends(changed),
+            }
         };
+
         let cause = cause(current, instance_type, state);
         Some(Self { node: current.node.clone(), instance_type: instance_type.clone(), cause, afterwards })
     }

@@ -15,6 +15,7 @@ use crate::status::cluster::{QUORUM_LOST, Status, VOTER_DOWN};
 use crate::status::nodes::absence::Absence;
 use crate::status::nodes::current_node;
 use crate::status::progress::Progress;
+use crate::status::steps::Situation;
 use crate::status::trouble::{Heard, Restarts, STORE_AWAY, WORKER_KEEPS_ENDING};
 use crate::status::why::{NO_WORKER, Why, held_by_a_person};
 use crate::text::canary::unproven_leader;
@@ -34,88 +35,151 @@ const CHECK_THE_STORE: &str = "check the network, such as a VPN, and that a majo
 /// Diagnoses an update. Returns `None` if it needs no attention.
 pub(crate) fn of(
     progress: &Progress,
-    state: &State,
-    history: &History,
-    heard: &Heard,
-    (status, absences): (&Status, &[Absence]),
+    situation: Situation<'_>,
+    status: &Status,
+    absences: &[Absence],
     now: Timestamp,
 ) -> Option<Notice> {
-    let current = CurrentNode::of(state, history.update());
+    let Situation { state, history, heard, .. } = situation;
     // A node that the stream records as down may be back in service.
-    let still_down = || absences.iter().filter(|absence| absence.is_down && !absence.serves);
-    let mut down: Vec<NodeName> = still_down().map(|absence| absence.node.clone()).collect();
-    if state.end.is_some() && down.is_empty() {
-        return None;
+    let mut down: Vec<&Absence> = absences.iter().filter(|absence| absence.is_down && !absence.serves).collect();
+
+    let Cause { mut why, lasted } = cause(progress, situation, &down)?;
+    add_context(&mut why, situation, status);
+    let node = affected_node(progress, situation, status, &down, &why);
+    let is_observed = lasted.is_some();
+
+    // An outage has its own notice, and neither an approval nor a requested pause is its cause.
+    let is_requested = [reason::PAUSED, reason::APPROVAL_AWAITED].contains(&&*why.code) && state.foreign.is_none();
+    if is_requested {
+        down.retain(|absence| status.outage_of(&absence.node).is_none());
     }
-    let observed = worker_problem(progress, state, heard).or_else(|| store_problem(history, state, current, heard));
-    let (mut why, lasted) = match observed {
-        Some((why, seconds)) => (why, Duration::try_from_secs_f64(seconds).ok()),
-        None if state.end.is_some() => (left_down(progress, still_down().next()?), None),
-        None => (update_problem(progress, state)?, None),
+
+    // The notice about the node's outage, or else a new one, supplies the title and the times.
+    let outage = node.as_ref().and_then(|node| status.outage_of(node));
+    let heading = match outage {
+        Some(outage) if why.code == OTHER_OFF && !status.down.is_empty() => outage.clone(),
+        Some(_) | None => Notice {
+            title: Some(title(progress, history, &down, heard, node.as_ref(), &why)),
+            since: down.first().and_then(|absence| down_since(absence, state, history)),
+            next_try: if is_observed { None } else { next_try(state, history.recorded(), now) },
+            lasted: lasted.unwrap_or_default(),
+            ..Notice::with_stored_code(Severity::Alert, &why.code, node.as_ref(), String::new())
+        },
     };
+
+    Some(Notice {
+        severity: Severity::Alert,
+        key: alert_key(&why, node.as_ref(), is_observed, situation),
+        // A lifted suspension never clears by itself, and the group may be about to terminate a node.
+        delay: if why.code == GROUP_SUSPENSION_LIFTED { Duration::ZERO } else { ALERT_DELAY },
+        command: outage.and_then(|outage| outage.command.clone()),
+        code: why.code,
+        message: why.detail,
+        numbers: why.numbers,
+        remedy: why.remedy,
+        ..heading
+    })
+}
+
+/// Why an update needs attention.
+struct Cause {
+    why: Why,
+    /// How long an observed problem has lasted. `None` for one that the stream records.
+    lasted: Option<Duration>,
+}
+
+impl Cause {
+    fn observed(why: Why, seconds: f64) -> Self {
+        Self { why, lasted: Duration::try_from_secs_f64(seconds).ok() }
+    }
+
+    fn recorded(why: Why) -> Self {
+        Self { why, lasted: None }
+    }
+}
+
+/// The most urgent cause. After the update has ended, that can only be a node that is still `down`.
+fn cause(progress: &Progress, situation: Situation<'_>, down: &[&Absence]) -> Option<Cause> {
+    let Situation { state, heard, .. } = situation;
+    if state.end.is_some() {
+        return down.first().map(|absence| Cause::recorded(left_down(progress, absence)));
+    }
+
+    if let Some(cause) = worker_problem(progress, heard) {
+        return Some(cause);
+    }
+    if let Some(cause) = store_problem(situation) {
+        return Some(cause);
+    }
+    update_problem(progress, state).map(Cause::recorded)
+}
+
+/// Completes the description with a failed hook, or with the present state of an instance that was stopped from outside.
+fn add_context(why: &mut Why, situation: Situation<'_>, status: &Status) {
     if why.code == NO_WORKER
-        && let Some(node) = history.update().hook_node()
+        && let Some(node) = situation.history.update().hook_node()
     {
         why.detail += &format!("; {node} may still be drained, because its hook has failed");
     }
     if why.code == reason::PAUSED
-        && let Some(cause) = external_stop(state, status)
+        && let Some(cause) = external_stop(situation.state, status)
     {
         why.detail = cause;
     }
-    let unresponsive = heard.mute.first().filter(|_| why.code == STORE_AWAY).cloned();
-    let hooked = history.update().hook_node().filter(|_| why.code == HOOK_FAILED).cloned();
-    let stopped = status.down.first().filter(|_| why.code == OTHER_OFF).map(|member| member.name.clone());
-    let left = down.first().filter(|_| state.end.is_some()).cloned();
-    let node = unresponsive.or(hooked).or(stopped.clone()).or(left).or_else(|| node(progress, state, &why));
-    let park = last_park(state, history.recorded()).filter(|_| lasted.is_none());
-    let code = park.map_or(why.code.as_str(), |(parked, _)| parked.code.as_str());
-    let of = match &state.awaited {
+}
+
+/// Identifies the problem across retries: by its code, or that of the last park, and by its approval or its node.
+fn alert_key(why: &Why, node: Option<&NodeName>, is_observed: bool, situation: Situation<'_>) -> String {
+    let Situation { state, history, .. } = situation;
+    let park = if is_observed { None } else { last_park(state, history.recorded()) };
+    let code = park.as_ref().map_or(why.code.as_str(), |park| park.event.code.as_str());
+
+    let subject = if code == GROUP_SUSPENSION_LIFTED {
         // It remains the same problem after its node has returned.
-        _ if code == GROUP_SUSPENSION_LIFTED => String::new(),
+        String::new()
+    } else if let Some(awaited) = &state.awaited
+        && !is_observed
+        && park.is_none()
+    {
         // Each approval is a separate problem.
-        Some(awaited) if lasted.is_none() && park.is_none() => awaited.revision.to_string(),
-        Some(_) | None => node.as_ref().map(ToString::to_string).unwrap_or_default(),
+        awaited.revision.to_string()
+    } else {
+        node.map(ToString::to_string).unwrap_or_default()
     };
-    let key = format!("{code} {of}").trim_end().to_owned();
-    let next_try = if lasted.is_none() { next_try(state, history.recorded(), now) } else { None };
-    // An outage has its own notice, and neither an approval nor a requested pause is its cause.
-    let is_requested = [reason::PAUSED, reason::APPROVAL_AWAITED].contains(&&*why.code) && state.foreign.is_none();
-    down.retain(|node| !is_requested || status.outage_of(node).is_none());
-    let since = match still_down().find(|absence| down.contains(&absence.node)) {
-        Some(Absence { node, .. }) if current.is_some_and(|current| current.node == node) => {
-            current_node::down_since(history, node)
-        }
-        Some(absence) if state.end.is_none() => absence.since,
+
+    format!("{code} {subject}").trim_end().to_owned()
+}
+
+fn down_since(absence: &Absence, state: &State, history: &History) -> Option<Timestamp> {
+    let is_current = CurrentNode::of(state, history.update()).is_some_and(|current| *current.node == absence.node);
+    if is_current {
+        current_node::down_since(history, &absence.node)
+    } else if state.end.is_none() {
+        absence.since
+    } else {
         // After the update has ended, an operator may have started the node.
-        Some(_) | None => None,
-    };
-    let outage = node.as_ref().and_then(|node| status.outage_of(node));
-    let command = outage.and_then(|outage| outage.command.clone());
-    let subject = outage.filter(|_| stopped.is_some()).cloned().unwrap_or_else(|| Notice {
-        title: Some(title(progress, history, &down, heard, node.as_ref(), &why)),
-        since,
-        next_try,
-        lasted: lasted.unwrap_or_default(),
-        ..Notice::with_stored_code(Severity::Alert, code, node.as_ref(), String::new())
-    });
-    // A lifted suspension never clears by itself, and the group may be about to terminate a node.
-    let delay = if why.code == GROUP_SUSPENSION_LIFTED { Duration::ZERO } else { ALERT_DELAY };
-    let Why { code, detail: message, numbers, remedy } = why;
-    Some(Notice { severity: Severity::Alert, code, message, numbers, remedy, command, key, delay, ..subject })
+        None
+    }
 }
 
 /// The cause of a pause for an instance that was stopped from outside. It replaces the stored message, which says how
 /// to start the instance, if that has been done or the node's own alert says it.
 fn external_stop(state: &State, status: &Status) -> Option<String> {
-    let change = state.foreign.as_ref().filter(|change| change.what == FOREIGN_STOP)?;
-    state.paused.as_ref().filter(|paused| paused.by.is_none())?;
+    let change = state.foreign.as_ref()?;
+    let pause = state.paused.as_ref()?;
+    if change.what != FOREIGN_STOP || pause.by.is_some() {
+        return None;
+    }
+
     let cause = format!("{}: {}", change.node, describe_change(&change.what, &change.found));
     let member = status.members.iter().chain(&status.down).find(|member| member.name == change.node)?;
-    if member.state.is_some() || matches!(member.instance_state, Some(InstanceState::Pending | InstanceState::Running))
-    {
+    let is_started = member.state.is_some()
+        || matches!(member.instance_state, Some(InstanceState::Pending | InstanceState::Running));
+    if is_started {
         return Some(format!("{cause}; it has been started since"));
     }
+
     let outage = status.outage_of(&change.node)?;
     (outage.severity == Severity::Alert && outage.command.is_some()).then_some(cause)
 }
@@ -138,81 +202,93 @@ fn start_command(current: &CurrentNode<'_>, state: &State, heard: &Heard) -> Str
     crate::status::cluster::start_command(heard.poll.as_ref(), state, &[current.instance.as_str()])
 }
 
-/// A problem with the lease holder, and its duration in seconds.
-fn worker_problem(progress: &Progress, state: &State, heard: &Heard) -> Option<(Why, f64)> {
-    let worker = progress.worker.as_ref().filter(|_| state.end.is_none())?;
+/// A problem with the lease holder.
+fn worker_problem(progress: &Progress, heard: &Heard) -> Option<Cause> {
+    let worker = progress.worker.as_ref()?;
+
     if let Some(Restarts { times, within, lived }) = heard.restarts {
-        let (in_all, each) = (short_seconds(within), short_seconds(lived));
-        let found =
-            format!("worker {worker} restarted {times} times in {in_all}, running for at most {each} each time");
-        let why = Why::of(Code::WORKER_KEEPS_ENDING, found);
-        return Some((why.remedy("check the log on the worker's host: `journalctl -u esdb-rollout -n 200`"), within));
+        let period = short_seconds(within);
+        let uptime = short_seconds(lived);
+        let detail =
+            format!("worker {worker} restarted {times} times in {period}, running for at most {uptime} each time");
+        let why = Why::of(Code::WORKER_KEEPS_ENDING, detail)
+            .remedy("check the log on the worker's host: `journalctl -u esdb-rollout -n 200`");
+        return Some(Cause::observed(why, within));
     }
+
     let silent = heard.silent?;
-    let found = match heard.has_exited {
-        true => format!("no process has run the update for {}", short_seconds(silent)),
-        false => format!("worker {worker} has sent no heartbeat for {}", short_seconds(silent)),
+    let detail = if heard.has_exited {
+        format!("no process has run the update for {}", short_seconds(silent))
+    } else {
+        format!("worker {worker} has sent no heartbeat for {}", short_seconds(silent))
     };
-    Some((Why::of(Code::NO_WORKER, found), silent))
+    Some(Cause::observed(Why::of(Code::NO_WORKER, detail), silent))
 }
 
-/// A denial by the event store or its outage, and the duration in seconds. An outage is reported only while the
-/// operation may be under way on the current node, a canary may lead, or other voters or all nodes are unresponsive.
-fn store_problem(
-    history: &History,
-    state: &State,
-    current: Option<CurrentNode<'_>>,
-    heard: &Heard,
-) -> Option<(Why, f64)> {
-    let outage = heard.store_outage()?;
-    let current = current.filter(|current| current.activity.is_under_way() || current.is_restart_expected);
-    if state.end.is_some() {
-        return None;
-    }
-    if let Some(error) = &heard.denial {
-        let found = format!("the worker has had no access to the update for {}: {error}", short_seconds(outage));
-        let mut remedy = "correct the worker's credentials or permissions, which `esdb-rollout doctor` checks, and \
-            restart the worker or repeat the `apply` command"
-            .to_owned();
-        if let Some(current) = current.filter(is_stopped) {
-            let (node, start) = (current.node, start_command(&current, state, heard));
-            remedy += &format!(
-                ". The worker starts {node} automatically after a minute; if it is still not running, start it \
-                 manually: `{start}`"
-            );
-        }
-        return Some((Why::of(Code::STORE_AWAY, found).remedy(remedy), outage));
-    }
-    let lasted = format!("at least {}", short_seconds(outage));
-    if current.is_none() && heard.mute.is_empty() {
-        let Some(canary) = unproven_leader(history.update()) else {
-            return Some((unknown_state(history, heard, &lasted)?, outage));
-        };
-        let CanarySelected { node, resign_url, .. } = &canary.selected;
-        let found = format!("the event store has been unavailable for {lasted} with the canary {node}");
-        let remedy =
-            format!("the worker cannot replace the canary without recording that; {}", resign_by_hand(resign_url).0);
-        return Some((Why::of(Code::STORE_AWAY, found).remedy(remedy), outage));
-    }
-    let out = current.map_or_else(String::new, |CurrentNode { node, service, is_restart_expected, .. }| {
-        let is_out = is_restart_expected && service != Service::InTask;
-        if is_out { format!(" while {node} is out of service") } else { format!(" during the task on {node}") }
-    });
-    // Only another member's response shows that the fault is not the observer's, unless it reports the node alive.
-    let polled = |node: &NodeName| heard.poll.as_ref()?.node(&state.member(node)?.address);
-    let is_only_unreachable = |node| polled(node).is_some_and(|polled| polled.by_peers == Some(true));
-    let mute = if heard.mute.iter().all(is_only_unreachable) { &[] } else { heard.mute.as_slice() };
-    let how = if mute.is_empty() { "unreachable or unavailable" } else { "unavailable" };
-    let unavailable = format!("the event store has been {how} for {lasted}{out}");
-    let (found, repair) = match mute {
-        [] => (unavailable, CHECK_THE_STORE),
-        unresponsive => {
-            let them = if unresponsive.len() == 1 { "it" } else { "them" };
-            let found = format!("{}, although no update stopped {them}; {unavailable}", not_responding(unresponsive));
-            (found, "check that the instance is running, and check the node's log")
-        }
+/// A denial by the event store or its outage. An outage is reported only while the operation may be under way on the
+/// current node, a canary may lead, or other voters or all nodes are unresponsive.
+fn store_problem(situation: Situation<'_>) -> Option<Cause> {
+    let Situation { state, history, heard, .. } = situation;
+    let seconds = heard.store_outage()?;
+    let lasted = format!("at least {}", short_seconds(seconds));
+    let under_way = CurrentNode::of(state, history.update())
+        .filter(|current| current.activity.is_under_way() || current.is_restart_expected);
+
+    let why = if let Some(error) = &heard.denial {
+        store_denial(situation, under_way, error, seconds)
+    } else if under_way.is_some() || !heard.mute.is_empty() {
+        store_outage_with_nodes(situation, under_way, &lasted)
+    } else if let Some(canary) = unproven_leader(history.update()) {
+        store_outage_with_canary(&canary.selected, &lasted)
+    } else {
+        unknown_state(history, heard, &lasted)?
     };
-    let remedy = match current.filter(is_stopped) {
+    Some(Cause::observed(why, seconds))
+}
+
+fn store_denial(situation: Situation<'_>, under_way: Option<CurrentNode<'_>>, error: &str, seconds: f64) -> Why {
+    let detail = format!("the worker has had no access to the update for {}: {error}", short_seconds(seconds));
+
+    let mut remedy = "correct the worker's credentials or permissions, which `esdb-rollout doctor` checks, and \
+        restart the worker or repeat the `apply` command"
+        .to_owned();
+    if let Some(current) = under_way.filter(is_stopped) {
+        let node = current.node;
+        let start = start_command(&current, situation.state, situation.heard);
+        remedy += &format!(
+            ". The worker starts {node} automatically after a minute; if it is still not running, start it \
+             manually: `{start}`"
+        );
+    }
+
+    Why::of(Code::STORE_AWAY, detail).remedy(remedy)
+}
+
+/// An outage of the event store while the operation is under way on a node, or other voters are unresponsive.
+fn store_outage_with_nodes(situation: Situation<'_>, under_way: Option<CurrentNode<'_>>, lasted: &str) -> Why {
+    let Situation { state, heard, .. } = situation;
+    // Only another member's response shows that the fault is not the observer's, unless it reports the node alive.
+    let is_only_unreachable = |node| heard.polled(state, node).is_some_and(|polled| polled.by_peers == Some(true));
+    let unresponsive = if heard.mute.iter().all(is_only_unreachable) { &[] } else { heard.mute.as_slice() };
+
+    let during = match under_way {
+        Some(current) if current.is_restart_expected && current.service != Service::InTask => {
+            format!(" while {} is out of service", current.node)
+        }
+        Some(current) => format!(" during the task on {}", current.node),
+        None => String::new(),
+    };
+    let how = if unresponsive.is_empty() { "unreachable or unavailable" } else { "unavailable" };
+    let unavailable = format!("the event store has been {how} for {lasted}{during}");
+    let (detail, repair) = if unresponsive.is_empty() {
+        (unavailable, CHECK_THE_STORE)
+    } else {
+        let them = if unresponsive.len() == 1 { "it" } else { "them" };
+        let detail = format!("{}, although no update stopped {them}; {unavailable}", not_responding(unresponsive));
+        (detail, "check that the instance is running, and check the node's log")
+    };
+
+    let remedy = match under_way.filter(is_stopped) {
         Some(current) => format!(
             "{repair}. The worker starts {} automatically after 10 s without a leader, or after a minute \
              without writes; if it is still not running, start it manually: `{}`",
@@ -221,20 +297,29 @@ fn store_problem(
         ),
         None => repair.to_owned(),
     };
-    Some((Why::of(Code::STORE_AWAY, found).remedy(remedy), outage))
+    Why::of(Code::STORE_AWAY, detail).remedy(remedy)
+}
+
+fn store_outage_with_canary(canary: &CanarySelected, lasted: &str) -> Why {
+    let CanarySelected { node, resign_url, .. } = canary;
+    let (advice, _) = resign_by_hand(resign_url);
+    Why::of(Code::STORE_AWAY, format!("the event store has been unavailable for {lasted} with the canary {node}"))
+        .remedy(format!("the worker cannot replace the canary without recording that; {advice}"))
 }
 
 /// An outage of the event store during which a node may be down, although the last read showed none.
 fn unknown_state(history: &History, heard: &Heard, lasted: &str) -> Option<Why> {
     let unavailable = format!("the event store has been unreachable or unavailable for {lasted}");
     if let Some(current) = possibly_stopped(history, heard) {
-        let found = format!("{unavailable}, and the update was about to take {} out of service", current.node);
+        let detail = format!("{unavailable}, and the update was about to take {} out of service", current.node);
         let start = start_command(&current, history.state(), heard);
         let remedy = format!("{CHECK_THE_STORE}. If {} stays stopped, start it manually: `{start}`", current.node);
-        return Some(Why::of(Code::STORE_AWAY, found).remedy(remedy));
+        return Some(Why::of(Code::STORE_AWAY, detail).remedy(remedy));
     }
-    let why = Why::of(Code::STORE_AWAY, format!("{unavailable}, and no node responds")).remedy(CHECK_THE_STORE);
-    has_no_response(heard).then_some(why)
+    if has_no_response(heard) {
+        return Some(Why::of(Code::STORE_AWAY, format!("{unavailable}, and no node responds")).remedy(CHECK_THE_STORE));
+    }
+    None
 }
 
 fn has_no_response(heard: &Heard) -> bool {
@@ -263,7 +348,7 @@ fn update_problem(progress: &Progress, state: &State) -> Option<Why> {
     if state.broken.is_some() || state.parked.is_some() || state.was_parked_for_its_node() {
         return progress.waiting.clone();
     }
-    held_by_a_person(progress.update, state).filter(|_| state.needs_a_person())
+    if state.needs_a_person() { held_by_a_person(progress.update, state) } else { None }
 }
 
 fn left_down(progress: &Progress, left: &Absence) -> Why {
@@ -272,17 +357,26 @@ fn left_down(progress: &Progress, left: &Absence) -> Why {
     Why { remedy: progress.remedy.clone().or_else(|| left.remedy.clone()), ..why }
 }
 
-/// The last park that occurred while the current node was down. The flag is true if the cause of that park has been
-/// resolved, although the node is still down.
-fn last_park<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdateParked, bool)> {
+struct Park<'a> {
+    event: &'a UpdateParked,
+    /// Whether its cause has been resolved, although the node is still down.
+    is_resolved: bool,
+}
+
+/// The last park that occurred while the current node was down.
+fn last_park<'a>(state: &State, history: &'a [Recorded]) -> Option<Park<'a>> {
     if !state.was_parked_for_its_node() {
         return None;
     }
+
     let mut is_resolved = false;
     for (_, event) in events(history).rev() {
         match event {
             Event::UpdateParked(parked) => {
-                return Some((parked, is_resolved && parked.code != GROUP_SUSPENSION_LIFTED));
+                return Some(Park {
+                    event: parked,
+                    is_resolved: is_resolved && parked.code != GROUP_SUSPENSION_LIFTED,
+                });
             }
             Event::NodeSelected(_) => return None,
             // The stop or start succeeded, so a different cause keeps the node down from here on.
@@ -295,66 +389,102 @@ fn last_park<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdatePa
 
 /// The last park, if its cause still keeps the current node down.
 pub(crate) fn ongoing_park<'a>(state: &State, history: &'a History) -> Option<&'a UpdateParked> {
-    let (parked, is_resolved) = last_park(state, history.recorded())?;
-    (!is_resolved).then_some(parked)
+    let park = last_park(state, history.recorded())?;
+    (!park.is_resolved).then_some(park.event)
 }
 
 /// The node that a problem affects.
-fn node(progress: &Progress, state: &State, why: &Why) -> Option<NodeName> {
-    let awaited = || state.awaited.as_ref()?.node.clone();
-    let foreign = || state.foreign.as_ref().map(|change| change.node.clone());
-    let delayed = || state.delayed.as_ref().filter(|delayed| delayed.reason == why.code)?.node.clone();
-    let down = progress.not_running.first().cloned();
-    down.or_else(awaited).or_else(foreign).or_else(delayed).or_else(|| progress.in_hand.clone())
+fn affected_node(
+    progress: &Progress,
+    situation: Situation<'_>,
+    status: &Status,
+    down: &[&Absence],
+    why: &Why,
+) -> Option<NodeName> {
+    let Situation { state, history, heard, .. } = situation;
+    let specific_to_code = match why.code.as_str() {
+        STORE_AWAY => heard.mute.first(),
+        HOOK_FAILED => history.update().hook_node(),
+        OTHER_OFF => status.down.first().map(|member| &member.name),
+        _ => None,
+    };
+    let left_down = if state.end.is_some() { down.first().map(|absence| &absence.node) } else { None };
+    let delay = state.delayed.as_ref().filter(|delay| delay.reason == why.code);
+
+    let by_precedence = [
+        specific_to_code,
+        left_down,
+        progress.not_running.first(),
+        state.awaited.as_ref().and_then(|awaited| awaited.node.as_ref()),
+        state.foreign.as_ref().map(|change| &change.node),
+        delay.and_then(|delay| delay.node.as_ref()),
+        progress.in_hand.as_ref(),
+    ];
+    by_precedence.into_iter().flatten().next().cloned()
 }
 
 /// When a failed instance start is retried.
 fn next_try(state: &State, history: &[Recorded], now: Timestamp) -> Option<Timestamp> {
-    let current =
-        state.in_hand.as_ref().filter(|current| !current.failed_starts.is_empty() && current.step < Step::Started)?;
+    let current = state.in_hand.as_ref()?;
+    if current.failed_starts.is_empty() || current.step >= Step::Started {
+        return None;
+    }
     if current.step != Step::StartFailed {
         return Some(now);
     }
-    let mut failures = events(history).rev().filter(|(_, event)| matches!(event, Event::InstanceStartFailed(_)));
-    failures.next()?.0.at.checked_add(next_start_after(current)?).ok()
+
+    let (last_failure, _) = events(history).rfind(|(_, event)| matches!(event, Event::InstanceStartFailed(_)))?;
+    let backoff = next_start_after(current)?;
+    last_failure.at.checked_add(backoff).ok()
 }
 
 fn title(
     progress: &Progress,
     history: &History,
-    down: &[NodeName],
+    down: &[&Absence],
     heard: &Heard,
     node: Option<&NodeName>,
     why: &Why,
 ) -> String {
-    let unresponsive = &heard.mute[..];
-    let node = node.map_or("a node", NodeName::as_str);
+    let down: Vec<NodeName> = down.iter().map(|absence| absence.node.clone()).collect();
+    if down.is_empty() {
+        return title_without_outage(history, heard, node, why);
+    }
+
     let (is, was) = if down.len() == 1 { ("is", "was") } else { ("are", "were") };
-    match (why.code.as_str(), unresponsive.is_empty(), down.is_empty()) {
-        (STORE_AWAY, true, true) if possibly_stopped(history, heard).is_some() => format!("{node} may be DOWN"),
-        (STORE_AWAY, true, true) if has_no_response(heard) => "the cluster may be DOWN".to_owned(),
-        (STORE_AWAY, false, true) => not_responding(unresponsive),
-        (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", not_responding(unresponsive), names(down)),
-        (NO_WORKER, _, true) if heard.has_exited => "the update is waiting for the next apply".to_owned(),
-        (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update's worker is down".to_owned(),
-        (reason::APPROVAL_AWAITED, _, true) => AWAITS_APPROVAL.to_owned(),
-        (reason::PAUSED, _, true) => IS_PAUSED.to_owned(),
-        (RESTART_NOT_SEEN, _, true) => format!("the restart of {node} is not confirmed"),
-        (GROUP_NOT_SUSPENDED, _, true) => "the Auto Scaling group is not suspended".to_owned(),
-        (LEAVING_CHECK, _, true) => "a voter is leaving its Auto Scaling group".to_owned(),
-        (GROUP_NOT_RESUMED, _, true) => "the Auto Scaling group cannot be resumed".to_owned(),
-        (GROUP_SUSPENSION_LIFTED, _, true) => "the Auto Scaling group was resumed during the update".to_owned(),
-        (REPLICA_FAILED, _, true) => "a read-only replica has failed".to_owned(),
-        (TLS_FAILED, _, true) => format!("TLS error with {node}"),
-        (HOOKS_MISSING, _, true) => "a required hook is not configured on the worker".to_owned(),
-        (HOOK_FAILED, _, true) => match history.update().parked_gate() {
+    if why.code == STORE_AWAY && !heard.mute.is_empty() {
+        format!("{}, and {} {is} DOWN", not_responding(&heard.mute), names(&down))
+    } else if progress.waiting.is_none() {
+        // The update has ended, and an operator may have started the nodes since.
+        format!("{} {was} left DOWN", names(&down))
+    } else {
+        format!("{} {is} DOWN", names(&down))
+    }
+}
+
+fn title_without_outage(history: &History, heard: &Heard, node: Option<&NodeName>, why: &Why) -> String {
+    let node = node.map_or("a node", NodeName::as_str);
+    match why.code.as_str() {
+        STORE_AWAY if !heard.mute.is_empty() => not_responding(&heard.mute),
+        STORE_AWAY if possibly_stopped(history, heard).is_some() => format!("{node} may be DOWN"),
+        STORE_AWAY if has_no_response(heard) => "the cluster may be DOWN".to_owned(),
+        NO_WORKER if heard.has_exited => "the update is waiting for the next apply".to_owned(),
+        NO_WORKER | WORKER_KEEPS_ENDING => "the update's worker is down".to_owned(),
+        reason::APPROVAL_AWAITED => AWAITS_APPROVAL.to_owned(),
+        reason::PAUSED => IS_PAUSED.to_owned(),
+        RESTART_NOT_SEEN => format!("the restart of {node} is not confirmed"),
+        GROUP_NOT_SUSPENDED => "the Auto Scaling group is not suspended".to_owned(),
+        LEAVING_CHECK => "a voter is leaving its Auto Scaling group".to_owned(),
+        GROUP_NOT_RESUMED => "the Auto Scaling group cannot be resumed".to_owned(),
+        GROUP_SUSPENSION_LIFTED => "the Auto Scaling group was resumed during the update".to_owned(),
+        REPLICA_FAILED => "a read-only replica has failed".to_owned(),
+        TLS_FAILED => format!("TLS error with {node}"),
+        HOOKS_MISSING => "a required hook is not configured on the worker".to_owned(),
+        HOOK_FAILED => match history.update().parked_gate() {
             Some(gate) => format!("the {} hook is failing", gate_name(gate)),
             None => "a hook is failing".to_owned(),
         },
-        (_, _, true) => "operator action is required".to_owned(),
-        // The update has ended, and an operator may have started the nodes since.
-        (_, _, false) if progress.waiting.is_none() => format!("{} {was} left DOWN", names(down)),
-        (_, _, false) => format!("{} {is} DOWN", names(down)),
+        _ => "operator action is required".to_owned(),
     }
 }
 

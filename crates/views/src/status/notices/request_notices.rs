@@ -10,7 +10,7 @@ use crate::update::state::Body;
 
 pub(crate) fn of(history: &History) -> impl Iterator<Item = Notice> {
     let update = history.update();
-    ignored_fields(update).into_iter().chain(unreadable_command(history)).chain(unmeasured_writes(update))
+    [ignored_fields(update), unreadable_command(history), unmeasured_writes(update)].into_iter().flatten()
 }
 
 /// The latest unreadable event that no valid one of its intended type has followed.
@@ -19,7 +19,9 @@ fn unreadable_command(history: &History) -> Option<Notice> {
     // An unreadable request has its rejection.
     for recorded in history.recorded().iter().skip(1).rev() {
         match &recorded.body {
-            Body::Event(event) => _ = later.insert(event.type_name()),
+            Body::Event(event) => {
+                later.insert(event.type_name());
+            }
             Body::Unreadable { type_name, problem }
                 if intended_command(type_name).is_none_or(|meant| !later.contains(meant)) =>
             {
@@ -35,10 +37,14 @@ fn unreadable_command(history: &History) -> Option<Notice> {
 
 fn ignored_fields(update: &Update) -> Option<Notice> {
     let fields = update.ignored_fields();
+    if fields.is_empty() {
+        return None;
+    }
+
     let names: Vec<String> = fields.iter().map(|field| format!("{:?}", field.path)).collect();
     let severity = if fields.iter().any(|field| field.mistake.is_some()) { Severity::Warning } else { Severity::Info };
     let message = format!("these fields of the request have no effect: {}", names.join(", "));
-    (!names.is_empty()).then(|| Notice::new(severity, Code::FIELDS_IGNORED, None, message))
+    Some(Notice::new(severity, Code::FIELDS_IGNORED, None, message))
 }
 
 fn unmeasured_writes(update: &Update) -> Option<Notice> {

@@ -30,27 +30,35 @@ const FIRST_POLL_SECONDS: f64 = 5.0;
 
 pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Vec<Notice> {
     let update = history.update();
-    let outages = update.outages().iter().filter_map(|outage| past_outage(outage, history));
-    let held = paused(overview.update, state).into_iter().chain(approval_after_a_pause(overview.update, state));
-    let kept = held.chain(kept_node(state)).chain(reservations(update));
-    outages
-        .chain(kept)
-        .chain(scheduled(overview))
-        .chain(of_overview(overview))
-        .chain(erasure(state, update))
-        .chain(super::workloads::notes(update))
-        .chain(canary::notice_with_rollback(overview.update, update))
-        .chain(super::request_notices::of(history))
-        .collect()
+    let id = overview.update;
+
+    let mut notices = Vec::from_iter(update.outages().iter().filter_map(|outage| past_outage(outage, history)));
+    notices.extend(paused(id, state));
+    notices.extend(approval_after_a_pause(id, state));
+    notices.extend(kept_node(state));
+    notices.extend(reservations(update));
+    notices.extend(scheduled(overview));
+    notices.extend(of_overview(overview));
+    notices.extend(erasure(state, update));
+    notices.extend(super::workloads::notes(update));
+    notices.extend(canary::notice_with_rollback(id, update));
+    notices.extend(super::request_notices::of(history));
+    notices
 }
 
-pub(crate) fn of_overview(overview: &Overview) -> impl Iterator<Item = Notice> {
-    let warning = |w: &Warning| Notice::with_stored_code(Severity::Warning, w.code, Some(&w.node), w.message.clone());
-    let suspended =
-        |group| info(Code::GROUP_SUSPENDED, format!("Auto Scaling group {group} is suspended until the update ends"));
-    let space =
-        overview.reclaimed_in_words().map(|totals| info(Code::SPACE_RECLAIMED, format!("disk space: {totals}")));
-    overview.warnings.iter().map(warning).chain(overview.suspended_groups.iter().map(suspended)).chain(space)
+pub(crate) fn of_overview(overview: &Overview) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    for Warning { code, node, message, .. } in &overview.warnings {
+        notices.push(Notice::with_stored_code(Severity::Warning, code, Some(node), message.clone()));
+    }
+    for group in &overview.suspended_groups {
+        let message = format!("Auto Scaling group {group} is suspended until the update ends");
+        notices.push(info(Code::GROUP_SUSPENDED, message));
+    }
+    if let Some(totals) = overview.reclaimed_in_words() {
+        notices.push(info(Code::SPACE_RECLAIMED, format!("disk space: {totals}")));
+    }
+    notices
 }
 
 fn info(code: Code, message: String) -> Notice {
@@ -59,9 +67,15 @@ fn info(code: Code, message: String) -> Notice {
 
 /// An outage that has ended, or that outlasted the update.
 fn past_outage(outage: &Outage, history: &History) -> Option<Notice> {
-    let notice = Notice::new(Severity::Info, Code::OUTAGE, outage.node.as_ref(), outage_in_words(outage, history));
-    let notice = Notice { since: Some(outage.since), or_earlier: began_unwatched(outage, history), ..notice };
-    (outage.until.is_some() || history.state().end.is_some()).then_some(notice)
+    if outage.until.is_none() && history.state().end.is_none() {
+        return None;
+    }
+
+    Some(Notice {
+        since: Some(outage.since),
+        or_earlier: began_unwatched(outage, history),
+        ..Notice::new(Severity::Info, Code::OUTAGE, outage.node.as_ref(), outage_in_words(outage, history))
+    })
 }
 
 fn is_first_poll(at: Timestamp, assigned_at: Timestamp) -> bool {
@@ -80,14 +94,18 @@ pub fn began_unwatched(outage: &Outage, history: &History) -> bool {
 /// Whether a later worker found the outage over with its first poll, so that it may have ended earlier than recorded.
 #[doc(hidden)]
 pub fn ended_unwatched(outage: &Outage, history: &History) -> bool {
+    let Some(until) = outage.until else { return false };
     let mut takeovers = events(history.recorded())
         .filter(|(recorded, event)| matches!(event, Event::WorkerAssigned(_)) && recorded.at > outage.since);
-    outage.until.is_some_and(|until| takeovers.any(|(recorded, _)| is_first_poll(until, recorded.at)))
+    takeovers.any(|(recorded, _)| is_first_poll(until, recorded.at))
 }
 
 /// States an outage with its start and, if that is known, its length.
 pub fn outage_in_words(outage: &Outage, history: &History) -> String {
-    let (state, or_earlier) = (history.state(), began_unwatched(outage, history));
+    let state = history.state();
+    let update_ended_at = if state.end.is_some() { state.last_at } else { None };
+    let or_earlier = began_unwatched(outage, history);
+
     let what = match (&outage.node, outage.is_flapping) {
         (Some(node), false) => format!("{node} was down"),
         (Some(node), true) => format!("{node} kept going down"),
@@ -96,7 +114,8 @@ pub fn outage_in_words(outage: &Outage, history: &History) -> String {
     };
     let length = |until| length(outage.since, or_earlier, until);
     let from = format!("{}{}", outage.since.strftime("%F %T UTC"), if or_earlier { " or earlier" } else { "" });
-    match (outage.until, state.end.as_ref().and(state.last_at)) {
+
+    match (outage.until, update_ended_at) {
         (Some(until), _) if ended_unwatched(outage, history) => {
             format!("{what} from {from}, until {} at the latest", until.strftime("%F %T UTC"))
         }
@@ -106,8 +125,16 @@ pub fn outage_in_words(outage: &Outage, history: &History) -> String {
     }
 }
 
+/// Whether the update is paused, and has neither ended nor been cancelled.
+fn is_pause_in_effect(state: &State) -> bool {
+    state.paused.is_some() && state.end.is_none() && state.cancelled.is_none()
+}
+
 fn paused(id: UpdateId, state: &State) -> Option<Notice> {
-    state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none() && state.foreign.is_none())?;
+    if !is_pause_in_effect(state) || state.foreign.is_some() {
+        return None;
+    }
+
     let message = match under_way(state) {
         Some(node) => format!("the update pauses once it has finished {node}"),
         None => "the update is paused".to_owned(),
@@ -117,7 +144,10 @@ fn paused(id: UpdateId, state: &State) -> Option<Notice> {
 
 /// The approval that a paused update also needs.
 fn approval_after_a_pause(id: UpdateId, state: &State) -> Option<Notice> {
-    state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none())?;
+    if !is_pause_in_effect(state) {
+        return None;
+    }
+
     let why = awaited(id, state)?;
     Some(Notice {
         command: state.requested_approval().map(|awaited| approve_command(id, awaited)),
@@ -138,8 +168,8 @@ pub(crate) fn unwatched(id: UpdateId) -> Notice {
 }
 
 fn scheduled(overview: &Overview) -> Option<Notice> {
-    overview.waiting.as_ref().filter(|why| why.code == reason::NOT_BEFORE)?;
-    Some(info(Code::NOT_WATCHED, "no member is watched until the update starts".to_owned()))
+    let is_scheduled = overview.waiting.as_ref().is_some_and(|why| why.code == reason::NOT_BEFORE);
+    is_scheduled.then(|| info(Code::NOT_WATCHED, "no member is watched until the update starts".to_owned()))
 }
 
 /// The cut-off of a scavenge that has completed or may still do so.
@@ -150,8 +180,11 @@ fn erasure(state: &State, update: &Update) -> Option<Notice> {
         None if state.cancelled.is_none() && state.failure.is_none() && !skips_a_node => "erases",
         Some(_) | None => return None,
     };
-    let cut_off =
-        planned_erasure(&update.spec().operation, state.request.as_ref()?, state.plan.as_ref(), state.requested_at?)?;
+
+    let request = state.request.as_ref()?;
+    let requested_at = state.requested_at?;
+    let cut_off = planned_erasure(&update.spec().operation, request, state.plan.as_ref(), requested_at)?;
+
     let checks = state.plan.iter().flat_map(|plan| &plan.checks).filter(|check| check.code == INDEXES_CHECK);
     let indexes = match Vec::from_iter(checks.filter_map(|check| check.node.clone())).as_slice() {
         [] => String::new(),
@@ -162,10 +195,14 @@ fn erasure(state: &State, update: &Update) -> Option<Notice> {
 }
 
 fn kept_node(state: &State) -> Option<Notice> {
-    let current = state.in_hand.as_ref().filter(|current| Activity::of(current) == Activity::Preparing)?;
+    let current = state.in_hand.as_ref()?;
+    if Activity::of(current) != Activity::Preparing || !state.stands_still() {
+        return None;
+    }
+
     let tag = if current.fence.is_some() { " and keeps its tag" } else { "" };
     let message = format!("{} stays selected{tag} while the update waits", current.node);
-    state.stands_still().then(|| Notice::new(Severity::Info, Code::NODE_KEPT, Some(&current.node), message))
+    Some(Notice::new(Severity::Info, Code::NODE_KEPT, Some(&current.node), message))
 }
 
 fn reservations(update: &Update) -> Option<Notice> {
@@ -177,10 +214,11 @@ fn reservations(update: &Update) -> Option<Notice> {
 
 /// The notice for another request, which will run whenever a worker picks it up.
 pub fn queued(overview: &Overview, history: &History, now: Timestamp) -> Notice {
-    let (id, by) = (overview.update, overview.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default());
+    let by = overview.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
     let age = short_seconds(history.state().requested_at.map_or(0.0, |at| seconds_between(at, now)));
     let message = format!("{}, requested{by} {age} ago, runs when a worker picks it up", overview.what());
-    let command = format!("esdb-rollout cancel {id}");
+
+    let command = format!("esdb-rollout cancel {}", overview.update);
     Notice {
         remedy: Some(format!("to withdraw it: `{command}`")),
         command: Some(command),
@@ -190,7 +228,11 @@ pub fn queued(overview: &Overview, history: &History, now: Timestamp) -> Notice 
 
 /// The notice for a planned update, if the unfinished updates of other clusters reach the concurrency `limit`.
 pub fn behind(ahead: &[Overview], limit: usize) -> Option<Notice> {
-    let first = ahead.first().filter(|_| ahead.len() >= limit)?;
+    if ahead.len() < limit {
+        return None;
+    }
+
+    let first = ahead.first()?;
     let reason = first.waiting.as_ref().map(|why| format!("; {}", why.detail)).unwrap_or_default();
     let more = if ahead.len() > 1 { format!(" and {} more", ahead.len() - 1) } else { String::new() };
     let message = format!("this update would wait for update {} ({}{reason}){more}", first.update, first.headline());

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::notice::{Notice, Severity};
-use crate::aggregate::{History, InterruptedWorkloads, Update, Warning, WorkloadKind, WorkloadState};
+use crate::aggregate::{History, InterruptedWorkloads, Update, Warning, WorkloadKind, WorkloadState, Workloads};
+use crate::domain::ids::ClusterName;
 use crate::domain::reason::Code;
 use crate::domain::words::{comma_list, without_code};
 use crate::update::event::{Event, PlannedMember};
@@ -19,10 +20,14 @@ const NAMES_MAX: usize = 20;
 
 /// `uses_tls` is `None` without a poll, because the stream does not record it.
 pub(crate) fn warnings(history: &History, uses_tls: Option<bool>) -> Vec<Warning> {
-    let (mut leader, mut warnings, mut reported) = (None::<&PlannedMember>, Vec::new(), BTreeSet::new());
+    let state = history.state();
+    let mut warnings = Vec::new();
+
+    let mut leader: Option<&PlannedMember> = None;
+    let mut reported = BTreeSet::new();
     for (_, event) in events(history.recorded()) {
         match (event, leader) {
-            (Event::LeadershipTransferred(e), _) => leader = history.state().member(&e.new_leader),
+            (Event::LeadershipTransferred(e), _) => leader = state.member(&e.new_leader),
             (Event::ForeignChangeSeen(e), Some(leader)) if e.what == PROJECTIONS_STOPPED => {
                 let names: Vec<&str> = e.found.split(", ").collect();
                 warnings.push(stopped_projections(&names, leader, uses_tls));
@@ -31,60 +36,76 @@ pub(crate) fn warnings(history: &History, uses_tls: Option<bool>) -> Vec<Warning
             _ => {}
         }
     }
-    let Some((workloads, request)) = history.update().workloads().zip(history.state().request.as_ref()) else {
-        return warnings;
-    };
+
+    let Some(workloads) = history.update().workloads() else { return warnings };
+    let Some(request) = &state.request else { return warnings };
+
     let mut stopped = in_state(&workloads.projections, WorkloadState::Stopped);
     stopped.retain(|name| !reported.contains(name));
-    let leader = history.state().member(&workloads.leader).filter(|_| !stopped.is_empty());
-    warnings.extend(leader.map(|leader| stopped_projections(&stopped, leader, uses_tls)));
-    let restart = format!("esdb-rollout apply --cluster {} --strategy restart", quoted(request.cluster.as_str()));
-    for kind in WorkloadKind::ALL {
-        let is_stuck = workloads.of(kind).stuck == Some(true);
-        let (code, found, remedy) = match kind {
-            WorkloadKind::Projections if is_stuck => (
-                Code::PROJECTIONS_MISSING,
-                "projections have not run",
-                format!(
-                    "the leader ignores requests for them, which only its restart cures: `{restart}`. A \
-                     projection's maxAllowedWritesInFlight above 0 can cause this"
-                ),
-            ),
-            WorkloadKind::Projections => (
-                Code::PROJECTIONS_MISSING,
-                "projections have not run",
-                format!("check RunProjections on every voter, then run a rolling restart: `{restart}`"),
-            ),
-            WorkloadKind::Subscriptions => (
-                Code::CONSUMERS_MISSING,
-                "subscription groups have had no consumer",
-                "restart their consumers, and make them resubscribe when they are disconnected".to_owned(),
-            ),
-        };
-        let missing = in_state(workloads.of(kind), WorkloadState::Missing);
-        if is_stuck || !missing.is_empty() {
-            let names = if missing.is_empty() { "all of them".to_owned() } else { listed(&missing) };
-            let message = format!("{found} since the leader changed: {names}; {remedy}");
-            warnings.push(Warning::new(code, workloads.leader.clone(), message));
-        }
+    if !stopped.is_empty()
+        && let Some(leader) = state.member(&workloads.leader)
+    {
+        warnings.push(stopped_projections(&stopped, leader, uses_tls));
     }
+
+    warnings.extend(WorkloadKind::ALL.into_iter().filter_map(|kind| not_continued(workloads, kind, &request.cluster)));
     warnings
+}
+
+/// The warning about the workloads of one kind that are stuck or missing on the new leader.
+fn not_continued(workloads: &Workloads, kind: WorkloadKind, cluster: &ClusterName) -> Option<Warning> {
+    let is_stuck = workloads.of(kind).stuck == Some(true);
+    let missing = in_state(workloads.of(kind), WorkloadState::Missing);
+    if !is_stuck && missing.is_empty() {
+        return None;
+    }
+
+    let (code, symptom) = match kind {
+        WorkloadKind::Projections => (Code::PROJECTIONS_MISSING, "projections have not run"),
+        WorkloadKind::Subscriptions => (Code::CONSUMERS_MISSING, "subscription groups have had no consumer"),
+    };
+    let restart = format!("esdb-rollout apply --cluster {} --strategy restart", quoted(cluster.as_str()));
+    let remedy = match kind {
+        WorkloadKind::Projections if is_stuck => format!(
+            "the leader ignores requests for them, which only its restart cures: `{restart}`. A \
+             projection's maxAllowedWritesInFlight above 0 can cause this"
+        ),
+        WorkloadKind::Projections => {
+            format!("check RunProjections on every voter, then run a rolling restart: `{restart}`")
+        }
+        WorkloadKind::Subscriptions => {
+            "restart their consumers, and make them resubscribe when they are disconnected".to_owned()
+        }
+    };
+
+    let names = if missing.is_empty() { "all of them".to_owned() } else { listed(&missing) };
+    let message = format!("{symptom} since the leader changed: {names}; {remedy}");
+    Some(Warning::new(code, workloads.leader.clone(), message))
 }
 
 /// What an update that has ended could not check.
 pub(crate) fn notes(update: &Update) -> impl Iterator<Item = Notice> {
-    WorkloadKind::ALL.into_iter().filter_map(|kind| {
-        let open = update.workloads().filter(|_| update.state().end.is_some())?.of(kind);
-        if open.stuck == Some(true) {
-            return None;
-        }
-        let awaited = in_state(open, WorkloadState::Awaited);
-        let why = open.unverified.as_deref().or((!awaited.is_empty()).then_some("the update ended too soon"))?;
-        let check = if awaited.is_empty() { "them".to_owned() } else { listed(&awaited) };
-        let (noun, why) = (kind.noun(), without_code(why));
-        let message = format!("{noun}s were not verified after the leader change ({why}); check {check}");
-        Some(Notice::new(Severity::Info, Code::WORKLOADS_NOT_VERIFIED, None, message))
-    })
+    WorkloadKind::ALL.into_iter().filter_map(|kind| not_verified(update, kind))
+}
+
+fn not_verified(update: &Update, kind: WorkloadKind) -> Option<Notice> {
+    let interrupted = update.workloads()?.of(kind);
+    if update.state().end.is_none() || interrupted.stuck == Some(true) {
+        return None;
+    }
+
+    let awaited = in_state(interrupted, WorkloadState::Awaited);
+    let why = match interrupted.unverified.as_deref() {
+        Some(why) => why,
+        None if !awaited.is_empty() => "the update ended too soon",
+        None => return None,
+    };
+
+    let noun = kind.noun();
+    let why = without_code(why);
+    let check = if awaited.is_empty() { "them".to_owned() } else { listed(&awaited) };
+    let message = format!("{noun}s were not verified after the leader change ({why}); check {check}");
+    Some(Notice::new(Severity::Info, Code::WORKLOADS_NOT_VERIFIED, None, message))
 }
 
 fn in_state(open: &InterruptedWorkloads, state: WorkloadState) -> Vec<&str> {
@@ -105,9 +126,10 @@ fn stopped_projections(names: &[&str], leader: &PlannedMember, uses_tls: Option<
         Some(true) => ("curl -u admin", "https", "; add --cacert FILE for a private CA"),
         None => ("curl -u admin", "https", "; add --cacert FILE for a private CA, or use http without TLS"),
     };
-    let (node, address) = (&leader.node, &leader.address);
+    let PlannedMember { node, address, .. } = leader;
     let encoded = names.iter().map(|name| utf8_percent_encode(name, PATH_SEGMENT));
     let urls = encoded.map(|name| quoted(&format!("{scheme}://{address}/projection/{name}/command/enable")));
+
     let message = format!(
         "projections stopped when {node} became the leader: {}; to start them: `{curl} -X POST -d '' {}`{hint}",
         listed(names),

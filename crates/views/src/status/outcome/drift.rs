@@ -58,6 +58,7 @@ impl Drift {
             })
         };
         let nodes: Vec<DriftedNode> = update.managed_nodes().iter().filter_map(drifted).collect();
+
         let was_to_change = |node: &NodeName| {
             state.plan.as_ref().is_some_and(|plan| plan.order.contains(node))
                 && state.member(node).is_some_and(|member| member.new_type != member.old_type)
@@ -65,6 +66,7 @@ impl Drift {
         if !nodes.iter().any(|node| node.instance_type != node.from_type || was_to_change(&node.managed.node)) {
             return None;
         }
+
         let message = match &state.end {
             None => while_running(&nodes)?,
             Some(End::Superseded(end)) => {
@@ -99,22 +101,28 @@ fn while_running(nodes: &[DriftedNode]) -> Option<String> {
 }
 
 fn after_the_end(nodes: &[DriftedNode]) -> String {
-    let (in_stacks, nodes): (Vec<_>, Vec<_>) = nodes.iter().cloned().partition(|node| node.managed.is_in_a_stack());
-    let stacks = tools(in_stacks.iter().map(|node| &node.managed)).map(|tool| {
-        format!("{tool} manages these instances, and gives a replacement the type in its template. But {STACK_ADVICE}.")
-    });
-    // Any other tool never stops the members of an Auto Scaling group. It manages only the group and
-    // its launch template.
-    let separate = nodes.iter().filter(|node| node.managed.auto_scaling_group.is_none());
-    let tool = tools(separate.map(|node| &node.managed)).map(|tool| {
-        format!(
+    let (in_stacks, others): (Vec<_>, Vec<_>) = nodes.iter().cloned().partition(|node| node.managed.is_in_a_stack());
+    let mut advice = Vec::new();
+
+    // Outside a stack, a tool never stops the members of an Auto Scaling group. It manages only the group and its
+    // launch template.
+    let ungrouped = others.iter().filter(|node| node.managed.auto_scaling_group.is_none());
+    if let Some(tool) = tools(ungrouped.map(|node| &node.managed)) {
+        advice.push(format!(
             "{tool} manages these instances. Before the next apply, make sure that its code has the types below, or \
              ignores the instance type. Otherwise it stops all instances that differ at once."
-        )
-    });
-    let groups: BTreeSet<&str> = nodes.iter().filter_map(|node| node.managed.auto_scaling_group.as_deref()).collect();
-    let templates = groups.into_iter().map(|group| template_advice(group, &nodes));
-    Vec::from_iter(tool.into_iter().chain(templates).chain(stacks)).join(" ")
+        ));
+    }
+
+    let groups: BTreeSet<&str> = others.iter().filter_map(|node| node.managed.auto_scaling_group.as_deref()).collect();
+    advice.extend(groups.into_iter().map(|group| template_advice(group, &others)));
+
+    if let Some(tool) = tools(in_stacks.iter().map(|node| &node.managed)) {
+        advice.push(format!(
+            "{tool} manages these instances, and gives a replacement the type in its template. But {STACK_ADVICE}."
+        ));
+    }
+    advice.join(" ")
 }
 
 /// Says which type to set in the launch template of `group`. A template has only one, even if the members differ.
@@ -126,6 +134,7 @@ fn template_advice(group: &str, nodes: &[DriftedNode]) -> String {
              template for this update, change it back."
         );
     }
+
     let types: BTreeSet<&str> = members().map(|node| node.instance_type.as_str()).collect();
     let action = match Vec::from_iter(types).as_slice() {
         [only] => format!("Set {only} in the launch template of Auto Scaling group {group}"),
@@ -139,6 +148,7 @@ fn template_advice(group: &str, nodes: &[DriftedNode]) -> String {
         Some(tool) => format!("the {tool} code that manages it"),
         None => "any code that manages it, such as Terraform".to_owned(),
     };
+
     format!(
         "{action} (or in the overrides of its mixed instances policy, if it has one) and in {code}. A new member gets \
          that type. Do not start an instance refresh: it replaces the members."

@@ -37,34 +37,43 @@ impl Findings {
     pub fn of(history: &History, account: &Account) -> Self {
         let down = account.absences.iter().filter(|absence| absence.is_down).map(|absence| &absence.node);
         // The name of a voter that the plan lacks may be an address, or that of a retired node.
-        let known = |node: &NodeName| history.state().member(node).map_or(UNIDENTIFIED_VOTER.into(), |_| node.clone());
-        let mut found = Self {
-            alert_key: final_alerts(history, account).into_iter().find_map(|(key, applies)| applies.then_some(key)),
+        let known = |node: &NodeName| match history.state().member(node) {
+            Some(_) => node.clone(),
+            None => UNIDENTIFIED_VOTER.into(),
+        };
+        let mut findings = Self {
+            alert_key: final_alerts(history, account).into_iter().find(|(_, applies)| *applies).map(|(key, _)| key),
             down: down.map(known).collect(),
             serving: serving(history, &account.status),
             has_lost_data: history.state().failure.as_ref().is_some_and(|failure| failure.code == DATA_LOST),
             ..Self::default()
         };
-        if found.has_every_voter(history, &account.status) {
-            found.serving.insert(UNIDENTIFIED_VOTER.into());
+
+        if findings.has_every_voter(history, &account.status) {
+            findings.serving.insert(UNIDENTIFIED_VOTER.into());
         }
+        findings.add_groups(history);
+        findings
+    }
+
+    /// Adds what the update has recorded about Auto Scaling groups.
+    fn add_groups(&mut self, history: &History) {
         for extension in history.recorded().iter().filter_map(|event| history.extension(event.revision)) {
             match extension {
-                Extension::Planned(e) => found.adopted.extend(e.adopted_groups.iter().map(|a| a.group.clone())),
+                Extension::Planned(e) => self.adopted.extend(e.adopted_groups.iter().map(|a| a.group.clone())),
                 Extension::GroupObserved(e) => {
                     let active = REPLACING_PROCESSES.map(String::from).into_iter().filter(|p| !e.suspended.contains(p));
-                    found.active.entry(e.group.clone()).or_default().extend(active);
+                    self.active.entry(e.group.clone()).or_default().extend(active);
                 }
                 Extension::GroupResumed(e) => {
-                    found.active.entry(e.group.clone()).or_default().extend(e.processes.clone())
+                    self.active.entry(e.group.clone()).or_default().extend(e.processes.clone());
                 }
                 Extension::GroupLeftSuspended(e) => {
-                    found.left_suspended.entry(e.group.clone()).or_default().extend(e.processes.clone());
+                    self.left_suspended.entry(e.group.clone()).or_default().extend(e.processes.clone());
                 }
                 _ => {}
             }
         }
-        found
     }
 
     fn serves(&self, node: &NodeName) -> bool {
@@ -104,28 +113,43 @@ pub struct FinalIncident {
 impl FinalIncident {
     /// The incident that an update's end opens, with the `id` for its key. `None` after a data loss, which only an
     /// operator resolves.
-    pub fn of(found: &Findings, id: impl FnOnce(&str) -> Uuid) -> Option<Self> {
-        let key = found.alert_key.filter(|key| *key != DATA_LOST && !found.has_lost_data)?;
-        Some(Self { id: id(key), down: found.down.clone(), suspended: found.left_suspended.clone() })
+    pub fn of(findings: &Findings, id: impl FnOnce(&str) -> Uuid) -> Option<Self> {
+        let key = findings.alert_key?;
+        if key == DATA_LOST || findings.has_lost_data {
+            return None;
+        }
+        Some(Self { id: id(key), down: findings.down.clone(), suspended: findings.left_suspended.clone() })
     }
 
     /// What a later update leaves of this incident. `None` if it is resolved.
-    pub fn after(&self, found: &Findings) -> Option<Self> {
+    pub fn after(&self, later: &Findings) -> Option<Self> {
         let mut rest = self.clone();
-        rest.suspended.retain(|group, processes| {
-            processes.retain(|process| found.active.get(group).is_none_or(|active| !active.contains(process)));
-            // An incident about a node does not wait for a group for which the later update is responsible.
-            !processes.is_empty() && (self.down.is_empty() || !found.adopted.contains(group))
-        });
-        Some(rest).filter(|rest| !(rest.suspended.is_empty() && rest.down.iter().all(|node| found.serves(node))))
+        for (group, processes) in &mut rest.suspended {
+            if let Some(active) = later.active.get(group) {
+                processes.retain(|process| !active.contains(process));
+            }
+        }
+        rest.suspended.retain(|_, processes| !processes.is_empty());
+
+        // An incident about a node does not wait for a group for which the later update is responsible.
+        if !self.down.is_empty() {
+            rest.suspended.retain(|group, _| !later.adopted.contains(group));
+        }
+
+        let is_resolved = rest.suspended.is_empty() && rest.down.iter().all(|node| later.serves(node));
+        if is_resolved { None } else { Some(rest) }
     }
 
     /// The nodes that the incident is about, or else its groups.
     pub fn subjects(&self) -> impl Iterator<Item = String> {
-        let groups = self.suspended.keys().filter(|_| self.down.is_empty());
         let name = |node: &NodeName| {
             if node.as_str() == UNIDENTIFIED_VOTER { "the missing voter".into() } else { node.to_string() }
         };
-        self.down.iter().map(name).chain(groups.map(|group| format!("Auto Scaling group {group}")))
+        let subjects: Vec<String> = if self.down.is_empty() {
+            self.suspended.keys().map(|group| format!("Auto Scaling group {group}")).collect()
+        } else {
+            self.down.iter().map(name).collect()
+        };
+        subjects.into_iter()
     }
 }

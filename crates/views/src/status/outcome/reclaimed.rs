@@ -6,9 +6,15 @@ use crate::aggregate::{Extension, History, Outcome};
 use crate::domain::ids::NodeName;
 use crate::domain::scavenge::reclaimed;
 
-/// Describes the totals of the cluster and of each node, over all runs that have ended, and returns the
-/// cluster's bytes. `None` if no run has ended.
-pub(crate) fn totals(history: &History) -> Option<(String, Option<i64>)> {
+pub(crate) struct Totals {
+    /// The totals of the cluster and of each node, in words.
+    pub description: String,
+    /// `None` if a run did not report its bytes.
+    pub cluster_bytes: Option<i64>,
+}
+
+/// The totals over all runs that have ended. `None` if no run has ended.
+pub(crate) fn totals(history: &History) -> Option<Totals> {
     // A node's total is `None` if one of its runs did not report its bytes.
     let mut nodes: BTreeMap<&NodeName, Option<i64>> = BTreeMap::new();
     for recorded in history.recorded() {
@@ -21,11 +27,14 @@ pub(crate) fn totals(history: &History) -> Option<(String, Option<i64>)> {
     if nodes.is_empty() {
         return None;
     }
+
     // Workers of earlier releases did not record their runs.
     nodes.extend(history.update().unverified_scavenges().map(|node| (node, None)));
 
     let amount = |bytes: Option<i64>| bytes.map_or_else(|| "reclaimed an unknown amount".to_owned(), reclaimed);
-    let cluster = nodes.values().try_fold(0_i64, |sum, bytes| Some(sum.saturating_add((*bytes)?.max(0))));
-    let each: Vec<String> = nodes.iter().map(|(node, bytes)| format!("{node} {}", amount(*bytes))).collect();
-    Some((format!("the cluster {} ({})", amount(cluster), each.join(", ")), cluster))
+    let cluster_bytes =
+        nodes.values().try_fold(0_i64, |sum, bytes| bytes.map(|bytes| sum.saturating_add(bytes.max(0))));
+    let per_node: Vec<String> = nodes.iter().map(|(node, bytes)| format!("{node} {}", amount(*bytes))).collect();
+    let description = format!("the cluster {} ({})", amount(cluster_bytes), per_node.join(", "));
+    Some(Totals { description, cluster_bytes })
 }

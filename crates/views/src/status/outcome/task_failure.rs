@@ -27,21 +27,32 @@ impl TaskFailure {
     /// Returns the failure of the current node's task, or else that of the most recent node whose task failed. A new
     /// run on a node replaces its earlier failure.
     pub(crate) fn of(update: &Update) -> Option<Self> {
-        let (state, operation) = (update.state(), &update.spec().operation);
+        let state = update.state();
         let current = state.in_hand.as_ref().map(|current| &current.node);
-        let has_failed = |node: &NodeName| state.results.get(node).is_some_and(|r| r.result == NodeResult::Failed);
-        let ended = state.order.iter().rev().filter(|node| Some(*node) != current);
-        current.filter(|_| !update.task_is_running()).into_iter().chain(ended).find_map(|node| {
-            let run = update.last_run(node)?;
-            let verb = match run.outcome {
-                Outcome::Failed => "failed",
-                Outcome::Unknown if has_failed(node) => "ended with an unknown outcome",
-                _ => return None,
-            };
-            let reason = run.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            let message = format!("{} {} {node} {verb}{reason}", noun(operation), preposition(operation));
-            Some(Self { node: node.clone(), message, output: run.output.clone() })
-        })
+        if let Some(node) = current
+            && !update.task_is_running()
+            && let Some(failure) = Self::of_node(update, node)
+        {
+            return Some(failure);
+        }
+
+        let mut earlier_nodes = state.order.iter().rev().filter(|node| Some(*node) != current);
+        earlier_nodes.find_map(|node| Self::of_node(update, node))
+    }
+
+    fn of_node(update: &Update, node: &NodeName) -> Option<Self> {
+        let run = update.last_run(node)?;
+        let has_failed = update.state().results.get(node).is_some_and(|outcome| outcome.result == NodeResult::Failed);
+        let verb = match run.outcome {
+            Outcome::Failed => "failed",
+            Outcome::Unknown if has_failed => "ended with an unknown outcome",
+            _ => return None,
+        };
+
+        let operation = &update.spec().operation;
+        let reason = run.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let message = format!("{} {} {node} {verb}{reason}", noun(operation), preposition(operation));
+        Some(Self { node: node.clone(), message, output: run.output.clone() })
     }
 
     pub(crate) fn screen(&self) -> Screen {

@@ -36,12 +36,14 @@ impl Progress {
             (None, Some(worker)) => screen.push(format!("worker: {worker}")),
             (None, None) => {}
         }
+
         if !self.nodes.is_empty() {
             let role = if members.is_empty() { "ROLE BEFORE" } else { "NOW" };
             let recorded_type = if self.is_unfinished() { "CURRENT" } else { "LEFT AS" };
             let rows = self.nodes.iter().map(|node| node.cells(members, now));
             screen.append(Screen::of_table(&["NODE", role, "TYPE", recorded_type, "PHASE", "TIME"], rows));
         }
+
         screen.push_all(self.waiver_lines());
         screen.push_all(self.waiting_lines(state, Form::Full));
         screen.push_all(self.rejection_lines());
@@ -57,9 +59,8 @@ impl Progress {
     /// Whether the present wait is part of a healthy run, so that a terminal omits its code.
     #[doc(hidden)]
     pub fn is_wait_routine(&self) -> bool {
-        self.waiting
-            .as_ref()
-            .is_some_and(|why| why.remedy.is_none() && (!self.stuck || ROUTINE_DELAYS.contains(&&*why.code)))
+        let Some(why) = &self.waiting else { return false };
+        why.remedy.is_none() && (!self.stuck || ROUTINE_DELAYS.contains(&why.code.as_str()))
     }
 
     /// What the update waits for, and any remedy.
@@ -74,8 +75,12 @@ impl Progress {
         } else {
             format!("{state}: {}", waiting.progress()).into()
         };
-        let remedy = waiting.remedy.as_ref().map(|remedy| format!("         {remedy}").into());
-        [reason].into_iter().chain(remedy).collect()
+
+        let mut lines = vec![reason];
+        if let Some(remedy) = &waiting.remedy {
+            lines.push(format!("         {remedy}").into());
+        }
+        lines
     }
 
     pub(crate) fn rejection_lines(&self) -> Vec<String> {
@@ -97,17 +102,24 @@ impl Progress {
 
 impl NodeProgress {
     fn cells(&self, members: &[Member], now: jiff::Timestamp) -> Vec<String> {
+        let role = match members.iter().find(|member| member.address == self.address) {
+            Some(member) => member.summary(now),
+            None if members.is_empty() => self.role_at_selection.unwrap_or(self.planned_role).to_string(),
+            None => "no member".to_owned(),
+        };
+        let phase = match &self.left_in {
+            Some(left) => format!("{}: {left}", self.phase),
+            None => self.standing().to_owned(),
+        };
+        let time = if self.seconds.total > 0.0 { short_seconds(self.seconds.total) } else { String::new() };
+
         vec![
             self.name.to_string(),
-            match members.iter().find(|member| member.address == self.address) {
-                Some(member) => member.summary(now),
-                None if members.is_empty() => self.role_at_selection.unwrap_or(self.planned_role).to_string(),
-                None => "no member".to_owned(),
-            },
+            role,
             types(&self.from_type, &self.to_type),
             self.instance_type.to_string(),
-            self.left_in.as_ref().map_or(self.standing().to_owned(), |left| format!("{}: {left}", self.phase)),
-            if self.seconds.total > 0.0 { short_seconds(self.seconds.total) } else { String::new() },
+            phase,
+            time,
         ]
     }
 }

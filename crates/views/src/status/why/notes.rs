@@ -13,17 +13,27 @@ pub(super) fn rollback_request(state: &State) -> Option<String> {
 
 /// EC2's message, while the current node has failed to start.
 pub(super) fn start_error(state: &State, history: &History) -> Option<String> {
-    state.in_hand.as_ref().filter(|current| !current.failed_starts.is_empty() && current.step < Step::Started)?;
-    Some(format!("EC2 error: \"{}\"", StartError::last(history)?.message))
+    let current = state.in_hand.as_ref()?;
+    if current.failed_starts.is_empty() || current.step >= Step::Started {
+        return None;
+    }
+
+    let error = StartError::last(history)?;
+    Some(format!("EC2 error: \"{}\"", error.message))
 }
 
 /// The current node's interrupted task and its drain.
 pub(super) fn unfinished_work(state: &State, history: &History) -> Vec<String> {
-    let (Some(InHand { node, .. }), update) = (&state.in_hand, history.update()) else { return Vec::new() };
-    let is_interrupted = update.last_run(node).is_some_and(|run| run.reason.as_deref() == Some(INTERRUPTED));
-    let task = noun(&update.spec().operation);
-    let task = is_interrupted.then(|| format!("the outcome of {task} on {node} is unknown, so it will be run again"));
-    let is_drained = update.before_node_ran(node) && !update.before_node_is_undone(node);
-    let drain = is_drained.then(|| format!("before_node has run for {node}, so it may be drained"));
-    task.into_iter().chain(drain).collect()
+    let Some(InHand { node, .. }) = &state.in_hand else { return Vec::new() };
+    let update = history.update();
+
+    let mut notes = Vec::new();
+    if update.last_run(node).is_some_and(|run| run.reason.as_deref() == Some(INTERRUPTED)) {
+        let task = noun(&update.spec().operation);
+        notes.push(format!("the outcome of {task} on {node} is unknown, so it will be run again"));
+    }
+    if update.before_node_ran(node) && !update.before_node_is_undone(node) {
+        notes.push(format!("before_node has run for {node}, so it may be drained"));
+    }
+    notes
 }
