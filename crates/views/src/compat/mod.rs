@@ -94,7 +94,8 @@ impl Progress {
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.screen((vec![self.headline()], "waiting"), Default::default()).fmt(f)
+        // Without polled members, the time is not used.
+        self.screen(vec![self.headline()], "waiting", &[], Timestamp::default()).fmt(f)
     }
 }
 
@@ -114,7 +115,7 @@ impl Line {
     /// The row for an event from the released `codec::decode`. It omits what [`Recorded`] cannot hold: the full
     /// operation ([`Spec`]) and any added fields ([`Extension`](crate::aggregate::Extension)). [`Line::in_history`] includes both.
     pub fn of(recorded: &Recorded) -> Self {
-        Self::with(recorded, None, essence)
+        Self::described_by(recorded, None, essence)
     }
 }
 

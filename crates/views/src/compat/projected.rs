@@ -58,9 +58,9 @@ fn get<T: DeserializeOwned>(object: &Value, name: &str) -> Option<T> {
 }
 
 /// Parses an optional field with `read`. Returns `Some(None)` if the field is absent, and `None` if it is invalid.
-fn part<T>(object: &Value, name: &str, read: impl Fn(&Value) -> Option<T>) -> Option<Option<T>> {
-    let part = &object[name];
-    if part.is_null() { Some(None) } else { read(part).map(Some) }
+fn optional_field<T>(object: &Value, name: &str, read: impl Fn(&Value) -> Option<T>) -> Option<Option<T>> {
+    let field = &object[name];
+    if field.is_null() { Some(None) } else { read(field).map(Some) }
 }
 
 impl Projected {
@@ -95,23 +95,23 @@ impl Projected {
             phases: get(stored, "phases")?,
             types: get(stored, "types")?,
             paused,
-            foreign: part(stored, "foreign", foreign_change)?,
+            foreign: optional_field(stored, "foreign", foreign_change)?,
             waivers: waivers(stored)?,
             cancelled: get(stored, "cancelled")?,
             rollback,
             rollback_at: get(stored, "rollbackAt")?,
             rollback_failed: get(stored, "rollbackFailed")?,
-            awaited: part(stored, "awaited", awaited_approval)?,
+            awaited: optional_field(stored, "awaited", awaited_approval)?,
             data_unknown: stored["doubts"].as_array().into_iter().flatten().map(doubt).collect::<Option<_>>()?,
             parked: get(stored, "parked")?,
             parked_at: get(stored, "parkedAt")?,
             delayed: get(stored, "delayed")?,
-            failure: part(stored, "failure", first_failure)?,
+            failure: optional_field(stored, "failure", first_failure)?,
             elections: get(stored, "elections")?,
-            end: part(stored, "end", end)?,
+            end: optional_field(stored, "end", end)?,
             ..State::default()
         };
-        state.in_hand = part(stored, "inHand", |current| in_hand(&state, current))?;
+        state.in_hand = optional_field(stored, "inHand", |current| current_node(&state, current))?;
 
         if state.parked.is_none() && state.was_parked_for_its_node() {
             // The reason why it was parked is only in the events.
@@ -220,7 +220,7 @@ fn end(stored: &Value) -> Option<End> {
     }
 }
 
-fn in_hand(state: &State, stored: &Value) -> Option<InHand> {
+fn current_node(state: &State, stored: &Value) -> Option<InHand> {
     let node: NodeName = get(stored, "node")?;
     let member = state.member(&node)?;
     let role = *state.roles.get(&node)?;

@@ -379,7 +379,7 @@ impl PlanView {
 
         if self.shows_steps(verbose) {
             screen.push("");
-            screen.push_all(self.account().map(|fact| fact.sentence));
+            screen.push_all(self.aws_account_fact().map(|fact| fact.sentence));
             screen.append(self.table(wording, verbose));
             if self.has_work() {
                 screen.push_all(wording.details.iter().map(|fact| fact.sentence.as_str()));
@@ -416,7 +416,7 @@ impl PlanView {
     /// The labelled lines below the steps, for a terminal.
     fn short_facts(&self, wording: &Wording, usage: &Usage) -> Vec<Fact> {
         let mut facts = Vec::new();
-        if let Some(account) = self.account() {
+        if let Some(account) = self.aws_account_fact() {
             facts.push(account);
         }
         if let Some(capacity) = &usage.capacity {
@@ -441,7 +441,7 @@ impl PlanView {
         self.verdict == "refused" && !self.only_frozen() && !self.only_lacks_a_worker()
     }
 
-    fn account(&self) -> Option<Fact> {
+    fn aws_account_fact(&self) -> Option<Fact> {
         let is_account = |c: &&PlannedCheck| c.code == ACCOUNT_DIFFERS && CheckStatus::of(c) == CheckStatus::Passed;
         let check = self.checks.iter().find(is_account)?;
         Some(Fact::new("AWS account", &check.found, &passed_line(check)))
@@ -610,7 +610,7 @@ impl PlanView {
                 let out_of_service = match &step.already {
                     Some(_) => "skipped".into(),
                     None if wording.keeps_serving => "no".into(),
-                    None => about(step.out_of_service_seconds),
+                    None => approximate_duration(step.out_of_service_seconds),
                 };
                 let zone = step.zone.clone().unwrap_or_else(|| "?".into());
                 row.extend([out_of_service, step.elections.to_string(), zone, step.address.to_string()]);
@@ -650,7 +650,7 @@ impl PlanView {
             return nodes("all stay in service", "Every node stays in service.");
         }
         if self.exposure_seconds.is_some() {
-            let total = about(self.exposure_seconds);
+            let total = approximate_duration(self.exposure_seconds);
             return nodes(
                 &format!("are out of service one at a time, for {total} in total"),
                 &format!("One node at a time is out of service, for {total} in total."),
@@ -669,7 +669,7 @@ impl PlanView {
     }
 }
 
-fn about(seconds: Option<f64>) -> String {
+fn approximate_duration(seconds: Option<f64>) -> String {
     seconds.map_or_else(|| "unknown".into(), |s| format!("about {}", short_seconds(s)))
 }
 

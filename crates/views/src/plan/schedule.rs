@@ -31,8 +31,9 @@ pub(super) fn line(request: &UpdateRequested, now: Timestamp) -> Option<String> 
     let window = describe_window(request, now);
     let gates: Vec<String> = request.gates.iter().flatten().map(ToString::to_string).collect();
     let gates = (!gates.is_empty()).then(|| format!("waits for approval at {}", gates.join(", ")));
-    let dwell = request.dwell_seconds.map(|seconds| format!("{} between nodes", exactly(seconds)));
-    let timeout = request.node_timeout_seconds.map(|seconds| format!("each node times out after {}", exactly(seconds)));
+    let dwell = request.dwell_seconds.map(|seconds| format!("{} between nodes", exact_duration(seconds)));
+    let timeout =
+        request.node_timeout_seconds.map(|seconds| format!("each node times out after {}", exact_duration(seconds)));
 
     let parts: Vec<String> = [start, window, gates, dwell, timeout].into_iter().flatten().collect();
     (!parts.is_empty()).then(|| parts.join("; "))
@@ -53,12 +54,12 @@ fn describe_window(request: &UpdateRequested, now: Timestamp) -> Option<String> 
     let opening = next_opening(window, earliest)?;
 
     let opens = if is_open(window, earliest) { "is open at the start, and next opens" } else { "opens" };
-    let length = exactly(f64::from(window.minutes) * 60.0);
+    let length = exact_duration(f64::from(window.minutes) * 60.0);
     Some(format!("the window of {length} {opens} {}", in_words(&opening, now)))
 }
 
 /// Formats a duration without rounding it: `2m 30s`.
-fn exactly(seconds: f64) -> String {
+fn exact_duration(seconds: f64) -> String {
     format!("{:#}", SignedDuration::from_millis((seconds * 1000.0).round() as i64))
 }
 

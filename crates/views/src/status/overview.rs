@@ -194,8 +194,8 @@ fn seconds_left(
 
     let updated = progress.nodes.iter().filter(|node| node.result == NodeResult::Updated && node.seconds.total > 0.0);
     let durations: Vec<f64> = updated.map(|node| node.seconds.total).collect();
-    let per_node =
-        if durations.is_empty() { estimate? } else { durations.iter().sum::<f64>() / durations.len() as f64 };
+    let average = (!durations.is_empty()).then(|| durations.iter().sum::<f64>() / durations.len() as f64);
+    let per_node = average.or(estimate)?;
 
     let dwell = state.request.as_ref().and_then(|request| request.dwell_seconds).unwrap_or(0.0);
     let seconds_for = |node: &NodeProgress| {
@@ -495,7 +495,7 @@ impl Overview {
         }
 
         let shown = Progress { nodes: self.shown_nodes(), ..self.progress.clone() };
-        let mut screen = shown.screen((head, self.state_word()), (members, now));
+        let mut screen = shown.screen(head, self.state_word(), members, now);
         screen.append(self.afterword(notices));
         screen
     }

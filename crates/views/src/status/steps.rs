@@ -390,10 +390,14 @@ impl<'a> Situation<'a> {
         }
     }
 
+    /// The `retry` that skips the gate at which the update is parked.
     fn skip(self, problem: &Notice) -> Option<Step> {
         let gate = self.gate(problem)?;
         // A retry could leave a node down without credentials, whereas a login continues the update by itself.
-        if gate == GateName::Credentials || self.state.cancelled.is_some() {
+        if gate == GateName::Credentials {
+            return None;
+        }
+        if self.state.cancelled.is_some() {
             return None;
         }
 

@@ -330,7 +330,8 @@ pub fn awaiting_predecessor(
     active: Option<(UpdateId, &State, &History)>,
     now: jiff::Timestamp,
 ) -> Option<Why> {
-    if state.holder.is_some() || state.end.is_some() || state.broken.is_some() {
+    let is_waiting_to_start = state.holder.is_none() && state.end.is_none() && state.broken.is_none();
+    if !is_waiting_to_start {
         return None;
     }
     let superseded = state.request.as_ref()?.supersedes?;
@@ -379,7 +380,8 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
 
     // These delays add nothing to the node's condition, and may be out of date.
     let is_implied = |code: &str| [NODE_SILENT, RESTART_AWAITED].contains(&code);
-    if state.delayed.as_ref().is_some_and(|delay| !is_implied(&delay.reason)) {
+    let has_specific_delay = state.delayed.as_ref().is_some_and(|delay| !is_implied(&delay.reason));
+    if has_specific_delay {
         return None;
     }
 

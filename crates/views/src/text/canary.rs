@@ -40,7 +40,8 @@ pub(crate) fn low_priority(plan: &UpdatePlanned) -> Option<Fact> {
     let canary = expected_canary(plan)?;
     let voters = plan.members.iter().filter(|member| member.role != Role::ReadOnlyReplica);
     let preferred = voters.max_by_key(|member| member.priority)?;
-    if canary.role == Role::Leader || canary.priority >= preferred.priority {
+    let moves_to_lower_priority = canary.role != Role::Leader && canary.priority < preferred.priority;
+    if !moves_to_lower_priority {
         return None;
     }
 

@@ -23,7 +23,7 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::HookSkipped(e) => format!("WARNING: {} was skipped: {}", e.hook.key(), e.reason),
         Extension::HealthChanged(e) => {
             let health = if e.healthy { "healthy" } else { "UNHEALTHY" };
-            format!("{}: {health}{}", hook(Hook::WhileOut, &e.command), because(&e.reason))
+            format!("{}: {health}{}", hook(Hook::WhileOut, &e.command), reason_suffix(&e.reason))
         }
         Extension::RestartAwaited(_) => "serving; only a later restart ends the wait".to_owned(),
         Extension::RestartSeen(_) => "restarted: a new process is responding".to_owned(),
@@ -33,7 +33,7 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::ScavengeRequested(e) => run_name(e.step).to_owned(),
         Extension::ScavengeStarted(e) => format!("scavenge {}", e.scavenge_id),
         Extension::ScavengeEnded(e) => {
-            let ended = format!("{} {}{}", run_name(e.step), outcome(e.outcome), because(&e.reason));
+            let ended = format!("{} {}{}", run_name(e.step), outcome(e.outcome), reason_suffix(&e.reason));
             join([ended, optional(&e.bytes_freed, |bytes| reclaimed(*bytes))])
         }
         Extension::TaskStopRequested(e) => {
@@ -63,7 +63,7 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::ElectionEnded(e) if e.outcome == Outcome::Succeeded => {
             format!("is the leader{}", optional(&e.seconds, |seconds| format!(" after {seconds:.1} s")))
         }
-        Extension::ElectionEnded(e) => format!("no new leader{}", because(&e.reason)),
+        Extension::ElectionEnded(e) => format!("no new leader{}", reason_suffix(&e.reason)),
         Extension::CanaryStarted(e) => format!("leads in epoch {}", e.epoch),
         Extension::CanaryPassed(_) => "stays the leader".to_owned(),
         Extension::CanaryFailed(e) => format!("FAILED: {}", e.found),
@@ -75,7 +75,7 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::GroupObserved(e) => group(&e.group, "already suspended:", &e.suspended),
         Extension::GroupSuspendRequested(e) => group(&e.group, "suspend", &e.processes),
         Extension::GroupSuspended(e) => {
-            group(&e.group, &format!("suspension {}{}", outcome(e.outcome), because(&e.reason)), &[])
+            group(&e.group, &format!("suspension {}{}", outcome(e.outcome), reason_suffix(&e.reason)), &[])
         }
         Extension::GroupSuspensionLifted(e) => {
             format!("WARNING: {}", group(&e.group, "resumed outside this update:", &e.processes))
@@ -83,11 +83,15 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::GroupSuspensionRestored(e) => {
             let at = e.called_at.strftime("%T");
             let result = outcome(e.outcome);
-            group(&e.group, &format!("suspension without the event store at {at} {result}{}", because(&e.reason)), &[])
+            group(
+                &e.group,
+                &format!("suspension without the event store at {at} {result}{}", reason_suffix(&e.reason)),
+                &[],
+            )
         }
         Extension::GroupResumeRequested(e) => group(&e.group, "all members are healthy; resume", &e.processes),
         Extension::GroupResumed(e) => {
-            group(&e.group, &format!("resume {}{}", outcome(e.outcome), because(&e.reason)), &[])
+            group(&e.group, &format!("resume {}{}", outcome(e.outcome), reason_suffix(&e.reason)), &[])
         }
         Extension::GroupLeftSuspended(e) => {
             format!("WARNING: {}: {}", group(&e.group, "left suspended:", &e.processes), e.reason)
@@ -110,7 +114,7 @@ pub(super) fn essence(extension: &Extension) -> String {
 }
 
 /// The details for a released event with added fields.
-pub(super) fn extended(event: &Event, extension: &Extension) -> String {
+pub(super) fn essence_with_fields(event: &Event, extension: &Extension) -> String {
     let released = || super::essence(event);
     match (event, extension) {
         (_, Extension::Accepted(e)) => {
@@ -171,7 +175,7 @@ fn group(name: &str, what: &str, processes: &[String]) -> String {
     format!("Auto Scaling group {name}: {what} {}", processes.join(", ")).trim_end().to_owned()
 }
 
-fn because(reason: &Option<String>) -> String {
+fn reason_suffix(reason: &Option<String>) -> String {
     optional(reason, |reason| format!(": {reason}"))
 }
 
@@ -190,7 +194,7 @@ fn hook_ended(e: &HookEnded) -> String {
         Some(line) if e.outcome != Outcome::Succeeded => line.clone(),
         _ => String::new(),
     };
-    join([format!("{} {}{}", hook(e.hook, &e.command), outcome(e.outcome), because(&e.reason)), last_line])
+    join([format!("{} {}{}", hook(e.hook, &e.command), outcome(e.outcome), reason_suffix(&e.reason)), last_line])
 }
 
 pub(super) fn task_ended(e: &TaskEnded, result: &TaskResult, declares_a_restart: bool) -> String {
@@ -232,5 +236,5 @@ fn capacity(e: &CapacityReserved) -> String {
         _ => "NOT RESERVED",
     };
     let id = optional(&e.reservation_id, |id| format!(" as {id}"));
-    format!("{} {result}{id}{}", e.instance_type, because(&e.reason))
+    format!("{} {result}{id}{}", e.instance_type, reason_suffix(&e.reason))
 }

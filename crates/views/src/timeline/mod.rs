@@ -36,7 +36,7 @@ impl Line {
     /// The row for an event of `history`.
     pub fn in_history(recorded: &Recorded, history: &History) -> Self {
         let extension = history.extension(recorded.revision);
-        Self::with(recorded, extension, |event| match (event, extension) {
+        Self::described_by(recorded, extension, |event| match (event, extension) {
             (Event::UpdateRequested(e), _) if recorded.revision == Revision(0) => request(e, history.update().spec()),
             // Only the first request has a known operation.
             (Event::UpdateRequested(e), _) => {
@@ -54,7 +54,7 @@ impl Line {
     }
 
     /// The row for an event. `describe` gives the details if the event has a released type.
-    pub(crate) fn with(
+    pub(crate) fn described_by(
         recorded: &Recorded,
         extension: Option<&Extension>,
         describe: impl Fn(&Event) -> String,
@@ -221,7 +221,7 @@ fn reasons(reasons: &[Reason]) -> String {
     reasons.iter().map(Reason::to_string).collect::<Vec<_>>().join("; ")
 }
 
-fn or(types: &[InstanceType]) -> String {
+fn alternatives(types: &[InstanceType]) -> String {
     types.iter().map(InstanceType::as_str).collect::<Vec<_>>().join(" or ")
 }
 
@@ -285,7 +285,7 @@ fn end(what: String, seconds: f64, elections: u32, not_running: &[NodeName]) -> 
 /// The details of a row, for a released event with its added fields or for an event of an added type.
 pub fn extended_essence(event: Option<&Event>, extension: Option<&Extension>) -> String {
     match (event, extension) {
-        (Some(event), Some(fields)) => added::extended(event, fields),
+        (Some(event), Some(fields)) => added::essence_with_fields(event, fields),
         (Some(event), None) => essence(event),
         (None, added) => added.map(added::essence).unwrap_or_default(),
     }
@@ -329,7 +329,7 @@ pub fn essence(event: &Event) -> String {
         Event::ResignationRequested(e) => with_attempt(e.attempt, String::new()),
         Event::LeadershipTransferred(e) => format!("new leader {}, epoch {}", e.new_leader, e.epoch),
         Event::InstanceStopRequested(e) => {
-            with_attempt(e.attempt, format!("{}, may be started as {}", e.instance, or(&e.return_types)))
+            with_attempt(e.attempt, format!("{}, may be started as {}", e.instance, alternatives(&e.return_types)))
         }
         Event::InstanceStopped(e) => format!("{}, {}", e.instance, e.instance_type),
         Event::TypeModificationRequested(e) => with_attempt(e.attempt, format!("{} → {}", e.instance, e.instance_type)),

@@ -92,7 +92,8 @@ impl SoldOut {
         let spec = history.update().spec();
         let failure = state.failure.as_ref()?;
         let is_resize = spec.operation == Operation::Resize && spec.rolls_back.is_none();
-        if !is_resize || state.end.is_none() || state.rollback_failed || !lacks_capacity(&failure.code) {
+        let ended_without_capacity = state.end.is_some() && lacks_capacity(&failure.code);
+        if !is_resize || !ended_without_capacity || state.rollback_failed {
             return None;
         }
 
@@ -359,7 +360,8 @@ impl Account {
 
         let (serving, all) = self.status.in_service?;
         let leader = self.status.members.iter().find(|member| self.status.leader.as_ref() == Some(&member.name))?;
-        if leader.address == former.address || leader.name == former.name {
+        let is_same_leader = leader.address == former.address || leader.name == former.name;
+        if is_same_leader {
             return None;
         }
         Some(format!("{cluster}: {serving} of {} in service; {}", count(all, "node"), moved(&leader.name)))

@@ -168,7 +168,8 @@ impl Sources<'_> {
             return false;
         }
 
-        let is_former = self.is_unfinished && polled.by_peers != Some(true);
+        let is_reported_alive = polled.by_peers == Some(true);
+        let is_former = self.is_unfinished && !is_reported_alive;
         !is_former
     }
 
@@ -244,7 +245,8 @@ impl Sources<'_> {
             name,
             address: polled.address.clone(),
             instance: polled.instance.as_ref().or(planned_instance).cloned(),
-            voter: is_voter != Some(false),
+            // A node of unknown role counts as a voter.
+            voter: is_voter.unwrap_or(true),
             // With a response, a node that gossip omits is listed only as the missing voter.
             is_role_unknown: is_voter.is_none() && !self.has_a_response,
             availability,

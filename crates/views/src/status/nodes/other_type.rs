@@ -39,7 +39,8 @@ impl OtherType {
 
         let instance_type = type_to_return_with(current, state)?;
         let first_choice = current.return_types.first()?;
-        if instance_type == first_choice || *instance_type == current.wanted_type {
+        let is_expected_type = instance_type == first_choice || *instance_type == current.wanted_type;
+        if is_expected_type {
             return None;
         }
 

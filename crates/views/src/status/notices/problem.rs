@@ -168,7 +168,8 @@ fn down_since(absence: &Absence, state: &State, history: &History) -> Option<Tim
 fn external_stop(state: &State, status: &Status) -> Option<String> {
     let change = state.foreign.as_ref()?;
     let pause = state.paused.as_ref()?;
-    if change.what != FOREIGN_STOP || pause.by.is_some() {
+    let is_paused_for_the_stop = change.what == FOREIGN_STOP && pause.by.is_none();
+    if !is_paused_for_the_stop {
         return None;
     }
 
@@ -181,7 +182,8 @@ fn external_stop(state: &State, status: &Status) -> Option<String> {
     }
 
     let outage = status.outage_of(&change.node)?;
-    (outage.severity == Severity::Alert && outage.command.is_some()).then_some(cause)
+    let alert_has_start_command = outage.severity == Severity::Alert && outage.command.is_some();
+    if alert_has_start_command { Some(cause) } else { None }
 }
 
 /// Whether a notice about the cluster reports the same problem.
@@ -426,10 +428,13 @@ fn affected_node(
 /// When a failed instance start is retried.
 fn next_try(state: &State, history: &[Recorded], now: Timestamp) -> Option<Timestamp> {
     let current = state.in_hand.as_ref()?;
-    if current.failed_starts.is_empty() || current.step >= Step::Started {
+    let is_failing_to_start = !current.failed_starts.is_empty() && current.step < Step::Started;
+    if !is_failing_to_start {
         return None;
     }
-    if current.step != Step::StartFailed {
+
+    let is_backing_off = current.step == Step::StartFailed;
+    if !is_backing_off {
         return Some(now);
     }
 

@@ -90,7 +90,14 @@ pub(crate) fn notes(update: &Update) -> impl Iterator<Item = Notice> {
 
 fn not_verified(update: &Update, kind: WorkloadKind) -> Option<Notice> {
     let interrupted = update.workloads()?.of(kind);
-    if update.state().end.is_none() || interrupted.stuck == Some(true) {
+    let has_ended = update.state().end.is_some();
+    if !has_ended {
+        return None;
+    }
+
+    // `not_continued` warns about stuck workloads instead.
+    let is_stuck = interrupted.stuck == Some(true);
+    if is_stuck {
         return None;
     }
 
@@ -98,6 +105,7 @@ fn not_verified(update: &Update, kind: WorkloadKind) -> Option<Notice> {
     let why = match interrupted.unverified.as_deref() {
         Some(why) => why,
         None if !awaited.is_empty() => "the update ended too soon",
+        // Nothing is left to verify.
         None => return None,
     };
 

@@ -68,11 +68,11 @@ impl Drift {
         }
 
         let message = match &state.end {
-            None => while_running(&nodes)?,
+            None => advice_while_running(&nodes)?,
             Some(End::Superseded(end)) => {
-                format!("{} Update {} may change the types again.", after_the_end(&nodes), end.superseded_by)
+                format!("{} Update {} may change the types again.", advice_after_end(&nodes), end.superseded_by)
             }
-            Some(_) => after_the_end(&nodes),
+            Some(_) => advice_after_end(&nodes),
         };
         Some(Self { message, nodes })
     }
@@ -89,7 +89,7 @@ pub(crate) fn tools<'a>(nodes: impl IntoIterator<Item = &'a ManagedNode>) -> Opt
     distinct(nodes.into_iter().map(|node| node.tool.as_deref()))
 }
 
-fn while_running(nodes: &[DriftedNode]) -> Option<String> {
+fn advice_while_running(nodes: &[DriftedNode]) -> Option<String> {
     let tool = tools(nodes.iter().map(|node| &node.managed))?;
     if nodes.iter().all(|node| node.managed.is_in_a_stack()) {
         return Some(format!("{tool} manages these instances. Do not update their stack until the update has ended."));
@@ -100,7 +100,7 @@ fn while_running(nodes: &[DriftedNode]) -> Option<String> {
     ))
 }
 
-fn after_the_end(nodes: &[DriftedNode]) -> String {
+fn advice_after_end(nodes: &[DriftedNode]) -> String {
     let (in_stacks, others): (Vec<_>, Vec<_>) = nodes.iter().cloned().partition(|node| node.managed.is_in_a_stack());
     let mut advice = Vec::new();
 

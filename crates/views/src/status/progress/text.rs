@@ -21,11 +21,7 @@ const ROUTINE_DELAYS: [&str; 7] = [
 
 impl Progress {
     /// `members` are the nodes as they are at `now`, if they were polled. Their states then replace the recorded roles.
-    pub(crate) fn screen(
-        &self,
-        (head, state): (Vec<String>, &str),
-        (members, now): (&[Member], jiff::Timestamp),
-    ) -> Screen {
+    pub(crate) fn screen(&self, head: Vec<String>, state: &str, members: &[Member], now: jiff::Timestamp) -> Screen {
         let mut screen = Screen::of_lines([format!("update {}", self.update)]);
         screen.push_all(head);
         for (label, text) in [("by: ", &self.by), ("why: ", &self.why)] {
