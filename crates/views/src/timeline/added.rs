@@ -108,7 +108,7 @@ pub(super) fn essence(extension: &Extension) -> String {
             format!("WARNING: NO QUORUM since {}; down: {}", e.since.strftime("%T"), crate::names(&e.nodes))
         }
         Extension::QuorumRestored(e) => format!("a majority has had a leader since {}", e.until.strftime("%T")),
-        // The other variants are fields added to released types, which `extended` handles.
+        // The other variants are fields added to released types, which `essence_with_fields` handles.
         _ => String::new(),
     }
 }
