@@ -45,13 +45,17 @@ pub(super) async fn check_nodes(
     now: Timestamp,
     findings: &mut Findings,
 ) -> Result<Vec<Address>, Reported> {
-    let ca_file = tls.ca_file.filter(|_| tls.enabled);
+    let ca_file = if tls.enabled { tls.ca_file } else { None };
     let probe = TransportProbe::with_cluster_dns(ca_file, tls.cluster_dns).map_err(|error| {
         findings.fail("certificates", without_remedy(&error), error.remedy);
         Reported
     })?;
-    let (mut usable, mut by_name, mut certificates) = (Vec::new(), Vec::new(), Vec::new());
-    for (node, response) in nodes.iter().zip(join_all(nodes.iter().map(|node| probe.detect(node))).await) {
+    let responses = join_all(nodes.iter().map(|node| probe.detect(node))).await;
+
+    let mut usable = Vec::new();
+    let mut verified_by_name = Vec::new();
+    let mut certificates = Vec::new();
+    for (node, response) in nodes.iter().zip(responses) {
         match response {
             Err(error) => {
                 findings.fail("connection", error, CHECK_ROUTE);
@@ -61,11 +65,13 @@ pub(super) async fn check_nodes(
                 let uses = if tls.enabled { "does not use" } else { "uses" };
                 findings.fail("connection", format!("{node} {uses} TLS"), format!("set `tls` to {}", !tls.enabled));
             }
-            Ok(transport) => match explain_rejection(node, &transport, tls.remedies).filter(|_| tls.verified) {
-                Some((problem, fix)) => findings.fail("certificates", problem, fix),
-                None => {
+            Ok(transport) => match explain_rejection(node, &transport, tls.remedies) {
+                Some((problem, fix)) if tls.verified => findings.fail("certificates", problem, fix),
+                _ => {
                     usable.push(node.clone());
-                    by_name.extend(transport.needs_cluster_dns.then_some(node));
+                    if transport.needs_cluster_dns {
+                        verified_by_name.push(node);
+                    }
                     certificates.push((format!("the certificate of {node}"), Certificate::of_node(&transport)));
                 }
             },
@@ -74,14 +80,16 @@ pub(super) async fn check_nodes(
     if usable.is_empty() {
         return Err(Reported);
     }
+
     findings.ok("connection", format!("{} {} TLS", list(&usable), if tls.enabled { "with" } else { "without" }));
-    if !by_name.is_empty() {
-        findings.ok("certificates", format!("`cluster_dns` verifies {}; {PROBE_CANNOT_CONNECT}", list(by_name)));
+    if !verified_by_name.is_empty() {
+        let detail = format!("`cluster_dns` verifies {}; {PROBE_CANNOT_CONNECT}", list(verified_by_name));
+        findings.ok("certificates", detail);
     }
     if tls.enabled {
-        let issuers: Vec<String> = certificates.iter().flat_map(|(_, found)| found).map(|c| c.issuer.clone()).collect();
-        let authorities = ca_file.and_then(|file| text::read(file).ok()).map(|pem| Certificate::all_in(&pem));
-        let authorities = relevant_authorities(&authorities.unwrap_or_default(), &issuers);
+        let parsed = certificates.iter().filter_map(|(_, certificate)| certificate.as_ref());
+        let issuers: Vec<String> = parsed.map(|certificate| certificate.issuer.clone()).collect();
+        let authorities = relevant_authorities(&read_authorities(ca_file), &issuers);
         certificates.extend(authorities.into_iter().map(|ca| (format!("the CA {}", ca.subject), Some(ca))));
         check_expiry(&certificates, now, findings);
     }
@@ -101,6 +109,14 @@ pub(super) async fn check_store_voters(store: &StoreConfig, findings: &mut Findi
     Err(Reported)
 }
 
+/// The certificates in the CA file, or none if it cannot be read.
+fn read_authorities(ca_file: Option<&Path>) -> Vec<Certificate> {
+    match ca_file.map(text::read) {
+        Some(Ok(pem)) => Certificate::all_in(&pem),
+        Some(Err(_)) | None => Vec::new(),
+    }
+}
+
 /// Selects the CAs whose expiry matters: those that issued a node's certificate. If the file has only one CA, that CA
 /// is always selected, because it may be the root above an intermediate issuer. If a CA is listed twice during a
 /// rotation, only the newer entry counts.
@@ -115,22 +131,30 @@ fn relevant_authorities(authorities: &[Certificate], issuers: &[String]) -> Vec<
 
 /// Reports each certificate that expires soon, or else the one that expires first. `None` is an unparsable certificate.
 fn check_expiry(certificates: &[(String, Option<Certificate>)], now: Timestamp, findings: &mut Findings) {
+    let fix = "renew it; the nodes reload their certificates without a restart (docs/how-to/rotate-certificates.md)";
     let mut all_current = true;
     for (name, certificate) in certificates {
-        let fix =
-            "renew it; the nodes reload their certificates without a restart (docs/how-to/rotate-certificates.md)";
-        match certificate.as_ref().map(|found| (found.not_after.duration_since(now), date(found.not_after))) {
-            Some((left, _)) if left >= EXPIRY_NOTICE => continue,
-            Some((left, end)) if left.is_negative() => {
-                findings.fail("certificates", format!("{name} expired on {end}"), fix);
-            }
-            Some((_, end)) => findings.warn("certificates", format!("{name} expires on {end}"), fix),
-            None => findings.warn("certificates", format!("cannot parse {name}"), "check its expiry with openssl"),
+        let Some(certificate) = certificate else {
+            findings.warn("certificates", format!("cannot parse {name}"), "check its expiry with openssl");
+            all_current = false;
+            continue;
+        };
+        let time_left = certificate.not_after.duration_since(now);
+        if time_left >= EXPIRY_NOTICE {
+            continue;
         }
+
         all_current = false;
+        let end = date(certificate.not_after);
+        if time_left.is_negative() {
+            findings.fail("certificates", format!("{name} expired on {end}"), fix);
+        } else {
+            findings.warn("certificates", format!("{name} expires on {end}"), fix);
+        }
     }
-    let first = certificates.iter().flat_map(|(_, found)| found).map(|found| found.not_after).min();
-    if let Some(first) = first.filter(|_| all_current) {
+
+    let parsed = certificates.iter().filter_map(|(_, certificate)| certificate.as_ref());
+    if all_current && let Some(first) = parsed.map(|certificate| certificate.not_after).min() {
         findings.ok("certificates", format!("the first expires on {}", date(first)));
     }
 }

@@ -23,11 +23,16 @@ pub(super) async fn check(name: &ClusterName, settings: &Settings, clock: &dyn C
     let cluster = &settings.config.clusters[name];
     let database = check_database(cluster, settings.cluster_dns(name), clock.wall(), &mut findings).await;
     let (nodes, admin) = database.ok().unzip();
+
     let fleet = ec2::connect(cluster, settings, &mut findings).await;
     if let Some(fleet) = fleet.clone() {
         ec2::check(name, settings, fleet, nodes, &mut findings).await;
     }
-    match ClockOffset::of(clock.wall(), fleet.and_then(|f| f.aws_time()), admin.and_then(|a| a.node_time())) {
+
+    let now = clock.wall();
+    let aws_time = fleet.and_then(|fleet| fleet.aws_time());
+    let node_time = admin.and_then(|admin| admin.node_time());
+    match ClockOffset::of(now, aws_time, node_time) {
         Some(offset) if offset.is_excessive() => {
             findings.warn("clock", format!("this machine's clock is {offset}"), SET_THE_CLOCK);
         }
@@ -63,6 +68,7 @@ async fn check_database(
         findings.fail("certificates", without_remedy(&error), error.remedy);
         Reported
     })?;
+
     let members = read_members(&admin, cluster).await;
     let nodes: BTreeSet<Address> =
         members.iter().flat_map(Members::certain_addresses).chain(cluster.seeds.iter().cloned()).collect();
@@ -74,27 +80,30 @@ async fn check_database(
         remedies: CLUSTER_REMEDIES,
     };
     let responsive = check_nodes(&Vec::from_iter(nodes), &tls, now, findings).await?;
+
     credentials?;
     let allowed = check_user(&admin, &responsive, user.as_deref(), findings).await;
-    match members {
-        Ok(members) => {
-            check_members(&members, cluster.voters, findings);
-            note_stale_seeds(&members, cluster, findings);
-            match members.version_warning() {
-                Some((problem, fix)) => findings.warn("versions", problem, fix),
-                None => findings.ok("versions", list(members.versions())),
-            }
-            let voters = members.all().filter(|member| !member.is_read_only_replica);
-            let voters = voters.map(|member| member.address.clone()).collect();
-            allowed.map(|()| (Nodes { responsive, voters }, admin))
-        }
+
+    let members = match members {
+        Ok(members) => members,
         // Gossip can require authentication, and the problem with the user has already been reported.
-        Err(NodeError::Status { status: 401 | 403, .. }) if allowed.is_err() => Err(Reported),
+        Err(NodeError::Status { status: 401 | 403, .. }) if allowed.is_err() => return Err(Reported),
         Err(error) => {
             findings.fail("members", error, "check that `seeds` lists nodes, and that gossip over HTTP is enabled");
-            Err(Reported)
+            return Err(Reported);
         }
+    };
+    check_members(&members, cluster.voters, findings);
+    note_stale_seeds(&members, cluster, findings);
+    match members.version_warning() {
+        Some((problem, fix)) => findings.warn("versions", problem, fix),
+        None => findings.ok("versions", list(members.versions())),
     }
+
+    allowed?;
+    let voters = members.all().filter(|member| !member.is_read_only_replica);
+    let voters = voters.map(|member| member.address.clone()).collect();
+    Ok((Nodes { responsive, voters }, admin))
 }
 
 /// Reads the members from the first seed that responds.
@@ -103,8 +112,10 @@ async fn read_members(admin: &HttpAdmin, cluster: &Cluster) -> Result<Members, N
     // The configuration has at least one seed.
     let (seed, _) = select_ok(attempts).await?;
     let mut members = Members::read(admin, seed).await?;
+
     // A failure of this request is reported by the checks of the user and the instances.
-    if let Some(voters) = admin.cluster_size(seed).await.ok().flatten().or(cluster.voters) {
+    let reported_voters = admin.cluster_size(seed).await.ok().flatten();
+    if let Some(voters) = reported_voters.or(cluster.voters) {
         members.leave_out_replaced_voters(voters);
     }
     Ok(members)
@@ -119,6 +130,7 @@ async fn check_user(
     let responses = join_all(nodes.iter().map(|node| access(admin, node))).await;
     let any = |access: NodeAccess| responses.contains(&Ok(access));
     let who = user.map_or("an anonymous user".to_owned(), |user| format!("user `{user}`"));
+
     if any(NodeAccess::WrongPassword) {
         findings.fail("user", format!("the name or password of {who} is wrong"), "correct the `credentials_file`");
         return Err(Reported);
@@ -128,6 +140,7 @@ async fn check_user(
         findings.fail("user", format!("{who} cannot manage nodes"), fix);
         return Err(Reported);
     }
+
     if any(NodeAccess::Operator) {
         findings.ok("user", format!("{who} can manage nodes"));
     } else {
@@ -150,7 +163,9 @@ fn check_members(members: &Members, configured: Option<u32>, findings: &mut Find
             );
             findings.mark_unresponsive(&member.address);
         }
-    } else if let Some(configured) = configured.filter(|configured| *configured != voters) {
+    } else if let Some(configured) = configured
+        && configured != voters
+    {
         let detail = format!("`voters` is {configured}, but gossip lists {voters}");
         findings.fail("members", detail, "start the missing nodes; `voters` must equal the servers' ClusterSize");
     } else {
@@ -160,14 +175,16 @@ fn check_members(members: &Members, configured: Option<u32>, findings: &mut Find
 
 /// Notes the seeds that are not members. While a member is missing or down, such a seed may be another name of it.
 fn note_stale_seeds(members: &Members, cluster: &Cluster, findings: &mut Findings) {
-    if members.certain().any(|member| !member.is_alive) || cluster.voters > Some(members.voters()) {
+    let has_dead_member = members.certain().any(|member| !member.is_alive);
+    let lacks_a_voter = cluster.voters.is_some_and(|configured| configured > members.voters());
+    if has_dead_member || lacks_a_voter {
         return;
     }
+
     let addresses = members.certain_addresses();
-    let others = match list(addresses.iter().filter(|address| !cluster.seeds.contains(address))) {
-        none if none.is_empty() => none,
-        unlisted => format!(", but lists {unlisted}, which `seeds` lacks"),
-    };
+    let unlisted = list(addresses.iter().filter(|address| !cluster.seeds.contains(address)));
+    let others =
+        if unlisted.is_empty() { String::new() } else { format!(", but lists {unlisted}, which `seeds` lacks") };
     for seed in cluster.seeds.iter().filter(|seed| !members.addresses().contains(seed)) {
         let fix = "if that node was replaced or retired, correct `seeds` and the event store's `connection`";
         findings.note_cause(seed, format!("gossip does not list it as a member{others}"), fix);

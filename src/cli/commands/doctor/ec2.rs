@@ -12,8 +12,10 @@ use crate::domain::environment::{AwsAccount, UNTRUSTED_CERTIFICATE};
 use crate::domain::ids::{Address, ClusterName};
 use crate::domain::inspection::{IamAction, Inspection, Right, UPGRADE_THE_PLAN, Unanswered, is_free_plan_restriction};
 use crate::domain::instance::Instance;
+use crate::domain::membership::StaleEntry;
 use crate::ec2::Ec2Fleet;
 use crate::ports::{CallClass, Fleet};
+use crate::update::observed::{Survey, SurveyedMember};
 use crate::worker::{ClusterHandle, instance_at, survey_with_stale_entries};
 
 const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints, with any options that you used before";
@@ -64,6 +66,7 @@ pub(super) async fn check(
         Ok(handle) => note_instance_states(handle, &region, findings).await,
         Err(_) => Vec::new(),
     };
+
     let Some(Nodes { responsive, voters }) = nodes else {
         return findings.warn(
             "instances",
@@ -75,9 +78,33 @@ pub(super) async fn check(
         Ok(handle) => handle,
         Err(error) => return findings.fail("instances", error, "correct the cluster's section"),
     };
+
     // Unresponsive seeds are already reported, and each would delay the survey.
     handle.seeds = responsive;
     let (survey, stale) = survey_with_stale_entries(&handle, &neighbours(config, name)).await;
+    report_survey(&survey, stale, findings);
+    let instances: Vec<&Instance> = survey.members.values().map(|member| &member.instance).collect();
+    if instances.is_empty() {
+        return;
+    }
+
+    check_account(name, handle.fleet.account(), findings);
+    // The region and account are right if EC2 has the other members' private addresses.
+    if survey.members.values().all(is_matched_by_address) {
+        for node in without_instance {
+            let cause = "EC2 has no instance with that address, so it appears to be terminated";
+            findings.note_cause(&node, cause.into(), REPLACE_NODE);
+        }
+    }
+    let matches = survey.members.iter().map(|(node, member)| format!("{node} on {}", member.instance.id));
+    findings.ok("instances", list(matches));
+
+    check_zones(&voters, &survey, findings);
+    check_groups(&instances, settings.group_access.get(name), findings);
+    check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;
+}
+
+fn report_survey(survey: &Survey, stale: Vec<StaleEntry>, findings: &mut Findings) {
     for reason in &survey.reasons {
         findings.fail("instances", &reason.found, &reason.remedy);
     }
@@ -88,35 +115,39 @@ pub(super) async fn check(
         findings.warn("instances", absent, "start the node, or remove it from the configuration");
     }
     for entry in stale {
-        entry.former_member().into_iter().for_each(|address| findings.withdraw_unresponsive("members", address));
+        if let Some(address) = entry.former_member() {
+            findings.withdraw_unresponsive("members", address);
+        }
         findings.ok("members", entry.note());
     }
-    let instances: Vec<&Instance> = survey.members.values().map(|member| &member.instance).collect();
-    if instances.is_empty() {
-        return;
-    }
-    check_account(name, handle.fleet.account(), findings);
-    // The region and account are right if EC2 has the other members' private addresses.
-    if survey.members.values().all(|m| m.resolved.iter().any(|ip| m.instance.has_address(*ip))) {
-        for node in without_instance {
-            let cause = "EC2 has no instance with that address, so it appears to be terminated";
-            findings.note_cause(&node, cause.into(), REPLACE_NODE);
-        }
-    }
-    findings.ok("instances", list(survey.members.iter().map(|(node, m)| format!("{node} on {}", m.instance.id))));
-    let zone_of = |voter: &Address| survey.members.values().find(|m| m.address == *voter)?.instance.zone.as_deref();
-    if let Some(note) = shared_zone(&Vec::from_iter(voters.iter().map(zone_of))) {
+}
+
+fn is_matched_by_address(member: &SurveyedMember) -> bool {
+    member.resolved.iter().any(|ip| member.instance.has_address(*ip))
+}
+
+fn check_zones(voters: &[Address], survey: &Survey, findings: &mut Findings) {
+    let zone_of = |voter: &Address| {
+        let member = survey.members.values().find(|member| member.address == *voter)?;
+        member.instance.zone.as_deref()
+    };
+    let zones: Vec<Option<&str>> = voters.iter().map(zone_of).collect();
+    if let Some(note) = shared_zone(&zones) {
         findings.note("zones", note);
     }
-    let groups: BTreeSet<&str> = instances.iter().filter_map(|i| i.auto_scaling_group.as_deref()).collect();
-    if !groups.is_empty() && settings.group_access.get(name).is_none_or(|access| *access == GroupAccess::Refuse) {
+}
+
+fn check_groups(instances: &[&Instance], access: Option<&GroupAccess>, findings: &mut Findings) {
+    let groups: BTreeSet<&str> =
+        instances.iter().filter_map(|instance| instance.auto_scaling_group.as_deref()).collect();
+    let refuses_groups = access.is_none_or(|access| *access == GroupAccess::Refuse);
+    if !groups.is_empty() && refuses_groups {
         findings.warn(
             "instances",
             format!("updates are refused for members of Auto Scaling group {}", list(groups)),
             format!("set auto_scaling_groups = \"suspend\" (docs/how-to/auto-scaling.md), then {APPLY_POLICY}"),
         );
     }
-    check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;
 }
 
 /// The survey has already refused a wrong account.
@@ -155,12 +186,11 @@ async fn check_permissions(fleet: &dyn Fleet, instances: &[&Instance], fence: bo
     // pass the current type twice.
     let resize = |instance: &&Instance| (instance.id.clone(), vec![instance.instance_type.clone(); 2]);
     let inspection = fleet.inspect(&instances.iter().map(resize).collect::<BTreeMap<_, _>>()).await;
-    let types = match instances.first() {
-        Some(instance) => fleet.type_info(&instance.instance_type).await.err().map(Unanswered::from),
-        None => None,
-    };
-    if let Some(error) = types {
-        findings.fail("iam", error.why, APPLY_POLICY);
+
+    if let Some(instance) = instances.first()
+        && let Err(error) = fleet.type_info(&instance.instance_type).await
+    {
+        findings.fail("iam", Unanswered::from(error).why, APPLY_POLICY);
     }
     report_inspection(&inspection, fence, findings);
 }
@@ -181,6 +211,7 @@ fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findin
             }
         }
     }
+
     // These failures are only warnings. An update can run without these queries, although its plan then warns about the
     // checks that need them.
     let attributes = inspection.attributes.values().find_map(|attributes| attributes.stop_protected.as_ref().err());
@@ -189,6 +220,7 @@ fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findin
     for error in [attributes, events, volumes].into_iter().flatten() {
         findings.warn("iam", &error.why, if error.may_pass() { "run `doctor` again" } else { APPLY_POLICY });
     }
+
     if !allowed.is_empty() {
         findings.ok("iam", format!("allowed: {}", list(allowed)));
     }

@@ -3,6 +3,7 @@
 use super::findings::{Findings, list};
 use crate::cli::args::global::{Global, overrides};
 use crate::config::{Cluster, Config, DEFAULT_FILE, Problem, Settings, Store};
+use crate::domain::ids::ClusterName;
 use crate::ec2::check_region;
 use crate::esdb::{ClientConfigError, ConnectionString};
 
@@ -23,6 +24,7 @@ pub(super) fn check(global: &Global) -> (Findings, Option<Settings>) {
             return (findings, None);
         }
     };
+
     let Config { file, store, clusters } = &settings.config;
     match file {
         None if store.is_none() => {
@@ -34,9 +36,10 @@ pub(super) fn check(global: &Global) -> (Findings, Option<Settings>) {
         }
         _ => findings.warn(CHECK, "no cluster is configured, so this machine cannot plan or run updates", RUN_SETUP),
     }
+
     findings.extend(check_store(store.as_ref()));
     for (name, cluster) in clusters {
-        findings.extend(check_cluster(cluster, Findings::of(format!("clusters.{name}"))));
+        findings.extend(check_cluster(name, cluster));
     }
     (findings, Some(settings))
 }
@@ -54,6 +57,7 @@ fn check_store(store: Option<&Store>) -> Findings {
             return findings;
         }
     };
+
     if connection.credentials().is_some() {
         let fix = "move it to a `credentials_file` with mode 0600";
         findings.warn(CHECK, "the connection string contains a password", fix);
@@ -69,10 +73,12 @@ fn check_store(store: Option<&Store>) -> Findings {
     findings
 }
 
-fn check_cluster(cluster: &Cluster, mut findings: Findings) -> Findings {
+fn check_cluster(name: &ClusterName, cluster: &Cluster) -> Findings {
+    let mut findings = Findings::of(format!("clusters.{name}"));
     if !cluster.tls && cluster.login.is_some() {
         findings.warn(CHECK, UNENCRYPTED, "set tls = true, or remove `credentials_file`");
     }
+
     // The result depends only on the file, so an endpoint in the environment does not excuse the region.
     match (cluster.aws.region.as_deref().map(check_region), &cluster.aws.endpoint) {
         (None, _) => findings.warn(CHECK, "no region is set, so it depends on the environment", "set `aws.region`"),

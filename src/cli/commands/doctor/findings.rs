@@ -34,13 +34,31 @@ struct DoctorFinding {
     unresponsive: Option<Address>,
 }
 
+impl DoctorFinding {
+    fn reports_unresponsive(&self, node: &Address) -> bool {
+        self.unresponsive.as_ref() == Some(node)
+    }
+
+    /// Whether the two findings read the same, apart from their subjects.
+    fn has_same_result(&self, other: &Self) -> bool {
+        self.status == other.status && self.check == other.check && self.detail == other.detail && self.fix == other.fix
+    }
+}
+
 /// A list of results. New ones are recorded for the list's current subject.
 #[derive(Debug)]
 pub(super) struct Findings {
     subject: String,
     all: Vec<DoctorFinding>,
-    /// The known reasons why nodes do not respond, each with its fix.
-    causes: Vec<(Address, String, String)>,
+    causes: Vec<KnownCause>,
+}
+
+/// The reason why a node does not respond.
+#[derive(Debug)]
+struct KnownCause {
+    node: Address,
+    cause: String,
+    fix: String,
 }
 
 impl Findings {
@@ -66,8 +84,14 @@ impl Findings {
     }
 
     fn push(&mut self, status: FindingStatus, check: &'static str, detail: impl Display, fix: Option<String>) {
-        let (subject, detail) = (self.subject.clone(), detail.to_string());
-        self.all.push(DoctorFinding { status, subject, check, detail, fix, unresponsive: None });
+        self.all.push(DoctorFinding {
+            status,
+            subject: self.subject.clone(),
+            check,
+            detail: detail.to_string(),
+            fix,
+            unresponsive: None,
+        });
     }
 
     /// Records that the latest problem is that `node` does not respond.
@@ -79,7 +103,7 @@ impl Findings {
 
     /// Removes a check's finding that `node` does not respond.
     pub fn withdraw_unresponsive(&mut self, check: &str, node: &Address) {
-        self.all.retain(|finding| finding.check != check || finding.unresponsive.as_ref() != Some(node));
+        self.all.retain(|finding| finding.check != check || !finding.reports_unresponsive(node));
     }
 
     /// Removes a check's finding, and returns its text.
@@ -94,7 +118,7 @@ impl Findings {
 
     /// Adds the known cause to every finding that `node` does not respond, and replaces its fix.
     pub fn explain_unresponsive(&mut self, node: &Address, cause: &str, fix: &str) {
-        for finding in self.all.iter_mut().filter(|finding| finding.unresponsive.as_ref() == Some(node)) {
+        for finding in self.all.iter_mut().filter(|finding| finding.reports_unresponsive(node)) {
             finding.detail = format!("{}; {cause}", finding.detail);
             finding.fix = Some(fix.to_owned());
         }
@@ -102,20 +126,24 @@ impl Findings {
 
     /// Records why a node does not respond, unless a cause is known. The event store may have that address too.
     pub fn note_cause(&mut self, node: &Address, cause: String, fix: impl Display) {
-        if self.causes.iter().all(|(known, ..)| known != node) {
-            self.causes.push((node.clone(), cause, fix.to_string()));
+        if self.causes.iter().all(|known| known.node != *node) {
+            self.causes.push(KnownCause { node: node.clone(), cause, fix: fix.to_string() });
         }
     }
 
     /// Explains every finding that such a node does not respond.
     pub fn explain_causes(&mut self) {
         // If its peers report a member as down, this machine's network is not the cause.
-        let down = self.all.iter().filter(|finding| finding.check == "members");
-        for (node, fix) in Vec::from_iter(down.filter_map(|down| down.unresponsive.clone().zip(down.fix.clone()))) {
-            let of_node = self.all.iter_mut().filter(|finding| finding.unresponsive.as_ref() == Some(&node));
-            of_node.for_each(|finding| finding.fix = Some(fix.clone()));
+        let of_members = self.all.iter().filter(|finding| finding.check == "members");
+        let down_members: Vec<(Address, String)> =
+            of_members.filter_map(|finding| finding.unresponsive.clone().zip(finding.fix.clone())).collect();
+        for (node, fix) in down_members {
+            for finding in self.all.iter_mut().filter(|finding| finding.reports_unresponsive(&node)) {
+                finding.fix = Some(fix.clone());
+            }
         }
-        for (node, cause, fix) in std::mem::take(&mut self.causes) {
+
+        for KnownCause { node, cause, fix } in std::mem::take(&mut self.causes) {
             self.explain_unresponsive(&node, &cause, &fix);
         }
     }
@@ -124,12 +152,11 @@ impl Findings {
     pub fn merge_repetitions_of(&mut self, subject: &str) {
         let mut merged: Vec<DoctorFinding> = Vec::new();
         for new in std::mem::take(&mut self.all) {
-            let is_same = |old: &&mut DoctorFinding| {
-                old.subject == subject
-                    && new.subject != subject
-                    && (old.status, old.check, &old.detail, &old.fix) == (new.status, new.check, &new.detail, &new.fix)
-            };
-            match merged.iter_mut().find(is_same) {
+            if new.subject == subject {
+                merged.push(new);
+                continue;
+            }
+            match merged.iter_mut().find(|old| old.subject == subject && old.has_same_result(&new)) {
                 Some(old) => old.subject = format!("{subject}, {}", new.subject),
                 None => merged.push(new),
             }
@@ -162,7 +189,8 @@ impl Findings {
     }
 
     pub fn json_lines(&self) -> serde_json::Result<String> {
-        Ok(self.all.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?.join("\n"))
+        let lines = self.all.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?;
+        Ok(lines.join("\n"))
     }
 }
 

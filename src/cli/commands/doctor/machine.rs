@@ -25,12 +25,15 @@ pub(super) fn check(settings: &Settings) -> Findings {
         }
         all.extend(findings);
     }
+
     for channel in &settings.notify.receivers {
         let mut findings = Findings::of(format!("notify.{}", channel.name));
         match &channel.way {
             Way::Command(line) => {
                 let path = std::env::var_os("PATH").unwrap_or_default();
-                line.iter().take(1).for_each(|program| check_program(program, &path, &mut findings));
+                if let Some(program) = line.first() {
+                    check_program(program, &path, &mut findings);
+                }
             }
             Way::Webhook { secret_file: None, .. } => {}
             Way::Webhook { secret_file: Some(file), .. }
@@ -77,7 +80,7 @@ fn check_secret(file: &Path, findings: &mut Findings) {
 /// Warns if every user of the machine can read a file. Group access is accepted, because the packaged worker needs it.
 fn check_private(check: &'static str, file: &Path, findings: &mut Findings) {
     let shown = file.display();
-    if file.metadata().is_ok_and(|found| found.permissions().mode() & 0o004 != 0) {
+    if file.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o004 != 0) {
         findings.warn(
             check,
             format!("every user can read {shown}"),
@@ -97,14 +100,18 @@ pub(super) fn load_credentials(
     findings: &mut Findings,
 ) -> Result<Option<Credentials>, Reported> {
     let Some(source) = source else { return Ok(None) };
-    let login = source.load().map_err(|error| {
-        for problem in error.problems {
-            let file = problem.file.unwrap_or_default();
-            let detail = format!("{}: expected {}, found {}", file.display(), problem.expected, problem.found);
-            findings.fail("credentials", detail, problem.remedy);
+    let login = match source.load() {
+        Ok(login) => login,
+        Err(error) => {
+            for problem in error.problems {
+                let file = problem.file.unwrap_or_default();
+                let detail = format!("{}: expected {}, found {}", file.display(), problem.expected, problem.found);
+                findings.fail("credentials", detail, problem.remedy);
+            }
+            return Err(Reported);
         }
-        Reported
-    })?;
+    };
+
     if let LoginSource::File(file) = source {
         check_private("credentials", file, findings);
     }

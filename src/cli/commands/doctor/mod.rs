@@ -60,9 +60,12 @@ pub(crate) struct DoctorArgs {
 /// Runs the checks and prints their results.
 pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -> Result<Exit, Failure> {
     let (mut findings, settings) = file::check(global);
-    if let Some(settings) = settings.as_ref().filter(|_| !args.offline) {
+    if !args.offline
+        && let Some(settings) = &settings
+    {
         findings.extend(check_environment(settings, clock).await);
     }
+
     // In a terminal, the last column is too narrow for this note.
     let first_write = if form() == Form::Short { findings.take(store::FIRST_WRITE) } else { None };
     let text = match args.format.output {
@@ -77,7 +80,9 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
     if let Some(text) = first_write {
         note(&format!("note: {text}"));
     }
-    let (failed, warnings) = (findings.count(FindingStatus::Failed), findings.count(FindingStatus::Warning));
+
+    let failed = findings.count(FindingStatus::Failed);
+    let warnings = findings.count(FindingStatus::Warning);
     note(&format!("\n{} failed, {}.", count(failed, "check"), count(warnings, "warning")));
     Ok(match settings {
         None => Exit::Usage,
@@ -92,8 +97,13 @@ async fn check_environment(settings: &Settings, clock: &dyn Clock) -> Findings {
     let clusters = stream::iter(config.clusters.keys()).map(|name| cluster::check(name, settings, clock));
     let (store, clusters) =
         tokio::join!(store::check(settings, clock), clusters.buffered(CONCURRENT_CLUSTERS).collect::<Vec<_>>());
+
     let mut findings = machine::check(settings);
-    [store].into_iter().chain(clusters).for_each(|more| findings.extend(more));
+    findings.extend(store);
+    for cluster in clusters {
+        findings.extend(cluster);
+    }
+
     findings.explain_causes();
     stopped::explain(config, clock, &mut findings).await;
     findings

@@ -11,6 +11,7 @@ use crate::cli::wire;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
+use crate::update::event::PlannedMember;
 
 /// The time limit for reading a cluster's update. It is reached if the event store is unreachable too.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,19 +23,27 @@ pub(super) async fn explain(config: &Config, clock: &dyn Clock, findings: &mut F
         return;
     }
     let Ok(log) = wire::store(config, "esdb-rollout doctor") else { return };
+
     let reads = config.clusters.keys().map(|name| tokio::time::timeout(TIMEOUT, active_update(&log, clock, name)));
     for (cluster, read) in config.clusters.keys().zip(join_all(reads).await) {
         let Ok(Some(tracked)) = read else { continue };
-        let (update, node) = (tracked.update, tracked.history.update().node_out_of_service());
-        let mut members = tracked.state().plan.iter().flat_map(|plan| &plan.members);
-        let Some(member) = members.find(|member| Some(&member.node) == node) else { continue };
+        let Some(member) = member_out_of_service(&tracked) else { continue };
+
+        let update = tracked.update;
         let cause = format!("the unfinished update {update} has taken {} out of service", member.node);
         let fix = format!("if `esdb-rollout status {update}` reports noWorker, run: {}", recover_command(cluster));
         findings.explain_unresponsive(&member.address, &cause, &fix);
     }
 }
 
+fn member_out_of_service(tracked: &Tracked) -> Option<&PlannedMember> {
+    let node = tracked.history.update().node_out_of_service()?;
+    let plan = tracked.state().plan.as_ref()?;
+    plan.members.iter().find(|member| member.node == *node)
+}
+
 async fn active_update(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterName) -> Option<Tracked> {
     let unfinished = unfinished_update(log, clock, cluster).await.ok()??;
-    Some(superseded_update(log, clock, &unfinished).await.ok()?.unwrap_or(unfinished))
+    let superseded = superseded_update(log, clock, &unfinished).await.ok()?;
+    Some(superseded.unwrap_or(unfinished))
 }

@@ -39,6 +39,7 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
         remedies: STORE_REMEDIES,
     };
     check_nodes(connection.hosts(), &tls, clock.wall(), findings).await?;
+
     let credentials = credentials?;
     let user = credentials.as_ref().or(connection.credentials()).map(|credentials| credentials.user.as_str());
     let mut invalid = |error| {
@@ -46,12 +47,14 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
         Reported
     };
     let log = wire::store(&settings.config, "esdb-rollout doctor").map_err(&mut invalid)?;
-    check_store_voters(&wire::store_config(&settings.config, "").map_err(invalid)?, findings).await?;
+    let store_config = wire::store_config(&settings.config, "").map_err(invalid)?;
+    check_store_voters(&store_config, findings).await?;
 
     if let Some(text) = first_write::text(settings, &log).await {
         findings.note(FIRST_WRITE, text);
     }
     note_shared_store(settings, &log, findings).await;
+
     let position = match checkpoint(&log).await {
         Ok((_, position)) => position,
         Err(ReadError::Denied { .. }) => {
@@ -70,6 +73,7 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
         (None, false) => findings.ok("initialisation", "not needed yet: the first `apply` initialises the event store"),
         (None, true) => findings.fail("initialisation", "the event store is not initialised", "esdb-rollout init"),
     }
+
     for cluster in settings.config.clusters.keys() {
         for notice in queued_requests(&log, clock, cluster, note).await {
             findings.warn(
