@@ -45,33 +45,54 @@ impl Destination {
         instances: &Instances,
     ) -> Result<Vec<PathBuf>, Failure> {
         let mut secrets = BTreeMap::new();
-        let mut access = |ca_file: &Option<PathBuf>, login: &Option<LoginSource>| {
-            let credentials_file = match login {
-                None => None,
-                Some(LoginSource::File(path)) => Some(path.clone()),
-                Some(LoginSource::Given(given)) => {
-                    let path = self.config.with_extension(if *login == nodes.login { "cred" } else { "store.cred" });
-                    secrets.insert(path.clone(), secret_line(given)?);
-                    Some(path)
-                }
-            };
-            let mut lines = String::new();
-            for (key, path) in [("ca_file", ca_file), ("credentials_file", &credentials_file)] {
-                if let Some(path) = path {
-                    lines += &format!("{key} = {}\n", self.path_value(path)?);
-                }
-            }
-            Ok::<_, Failure>(lines)
-        };
-        let text = preamble(store, &access(&store.ca_file, &store.login)?)
-            + &cluster_section(name, nodes, instances, &access(&nodes.ca_file, &nodes.login)?);
+        let store_credentials = self.credentials_file(store.login.as_ref(), nodes, &mut secrets)?;
+        let store_access = self.access_lines(store.ca_file.as_deref(), store_credentials.as_deref())?;
+        let cluster_credentials = self.credentials_file(nodes.login.as_ref(), nodes, &mut secrets)?;
+        let cluster_access = self.access_lines(nodes.ca_file.as_deref(), cluster_credentials.as_deref())?;
+        let text = preamble(store, &store_access) + &cluster_section(name, nodes, instances, &cluster_access);
+
         create(&self.config, &text, 0o666)?;
         let mut written = vec![self.config.clone()];
         for (path, secret) in secrets {
-            create(&path, &secret, 0o600).inspect_err(|_| written.iter().for_each(|path| remove(path)))?;
+            if let Err(failure) = create(&path, &secret, 0o600) {
+                for file in &written {
+                    remove(file);
+                }
+                return Err(failure);
+            }
             written.push(path);
         }
         Ok(written)
+    }
+
+    /// The path of a login's credentials file. If that file has yet to be written, its contents are added to `secrets`.
+    fn credentials_file(
+        &self,
+        login: Option<&LoginSource>,
+        nodes: &Nodes,
+        secrets: &mut BTreeMap<PathBuf, String>,
+    ) -> Result<Option<PathBuf>, Failure> {
+        match login {
+            None => Ok(None),
+            Some(LoginSource::File(path)) => Ok(Some(path.clone())),
+            Some(LoginSource::Given(given)) => {
+                let extension = if login == nodes.login.as_ref() { "cred" } else { "store.cred" };
+                let path = self.config.with_extension(extension);
+                secrets.insert(path.clone(), secret_line(given)?);
+                Ok(Some(path))
+            }
+        }
+    }
+
+    /// Formats a section's lines for its CA and credentials.
+    fn access_lines(&self, ca_file: Option<&Path>, credentials_file: Option<&Path>) -> Result<String, Failure> {
+        let mut lines = String::new();
+        for (key, path) in [("ca_file", ca_file), ("credentials_file", credentials_file)] {
+            if let Some(path) = path {
+                lines += &format!("{key} = {}\n", self.path_value(path)?);
+            }
+        }
+        Ok(lines)
     }
 
     /// Formats a path for the configuration: relative if the file is in the configuration's directory or below it, so
@@ -79,8 +100,10 @@ impl Destination {
     fn path_value(&self, path: &Path) -> Result<Value, Failure> {
         let absolute = std::path::absolute(path).map_err(|error| write_failure(&self.config, &error))?;
         // Only the directory is resolved: the file may not exist yet, or may be a link that changes on rotation.
-        let resolved = absolute.parent().and_then(|parent| Some(parent.canonicalize().ok()?.join(path.file_name()?)));
+        let directory = absolute.parent().and_then(|parent| parent.canonicalize().ok());
+        let resolved = directory.zip(path.file_name()).map(|(directory, name)| directory.join(name));
         let relative = resolved.as_deref().and_then(|resolved| resolved.strip_prefix(&self.directory).ok());
+
         let text = relative.unwrap_or(&absolute).to_str();
         text.map(Value::from).ok_or_else(|| Failure::usage(format!("{} is not a UTF-8 path; move it", path.display())))
     }
@@ -97,9 +120,13 @@ fn secret_line(Login { user, password }: &Login) -> Result<String, Failure> {
 
 /// Creates a file with these permissions (less the umask), unless it exists.
 fn create(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
-    let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
-    let written = file.and_then(|mut file| file.write_all(text.as_bytes()).inspect_err(|_| remove(path)));
-    written.map_err(|error| write_failure(path, &error))
+    let opened = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
+    let mut file = opened.map_err(|error| write_failure(path, &error))?;
+    if let Err(error) = file.write_all(text.as_bytes()) {
+        remove(path);
+        return Err(write_failure(path, &error));
+    }
+    Ok(())
 }
 
 /// Removes a file that this command created before it failed.
@@ -141,15 +168,22 @@ connection = {connection}
 
 /// Formats the cluster's section. `access` holds the lines for its CA and credentials.
 fn cluster_section(name: &ClusterName, nodes: &Nodes, instances: &Instances, access: &str) -> String {
-    let (addresses, tls, voters) = (nodes.members.addresses(), nodes.tls, nodes.voters);
-    let cluster_dns = nodes.cluster_dns.as_deref().map(Value::from).map_or_else(String::new, |name| {
-        format!("# A certificate may cover this name instead of the node's address.\ncluster_dns = {name}\n")
-    });
+    let Nodes { tls, voters, .. } = nodes;
+    let addresses = nodes.members.addresses();
+    let cluster_dns = match nodes.cluster_dns.as_deref().map(Value::from) {
+        Some(name) => {
+            format!("# A certificate may cover this name instead of the node's address.\ncluster_dns = {name}\n")
+        }
+        None => String::new(),
+    };
     let seeds = Value::from(addresses.iter().map(ToString::to_string).collect::<Vec<_>>());
     let mut aws = format!("region = {}", Value::from(instances.region.as_str()));
     for (key, value) in [("profile", &instances.profile), ("role_arn", &instances.role_arn)] {
-        aws.extend(value.as_deref().map(|value| format!(", {key} = {}", Value::from(value))));
+        if let Some(value) = value.as_deref() {
+            aws += &format!(", {key} = {}", Value::from(value));
+        }
     }
+
     let mut text = format!(
         "\
 [clusters.{name}]
@@ -169,6 +203,7 @@ tls = {tls}
                  # Read docs/how-to/auto-scaling.md first.\n\
                  #auto_scaling_groups = \"suspend\"\n";
     }
+
     let is_matched = |address: &Address| instances.matched.values().any(|member| member.address == *address);
     for (number, address) in (1..).zip(&addresses).filter(|(_, address)| !is_matched(address)) {
         text += &format!(

@@ -36,11 +36,10 @@ pub(super) struct Instances {
 /// Asks for a region until EC2 has an instance with an address of at least one member.
 pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instances, Failure> {
     let seeds = nodes.members.certain_addresses();
-    let region = args
-        .region
-        .as_ref()
-        .map(|region| region.trim().to_lowercase())
-        .or_else(|| seeds.iter().find_map(region_in_host_name));
+    let region = match &args.region {
+        Some(region) => Some(region.trim().to_lowercase()),
+        None => seeds.iter().find_map(region_in_host_name),
+    };
     // Each node needs an instance of its own, so EC2 cannot match such nodes in any region.
     let share_a_host = seeds.len() > 1 && seeds.iter().all(|node| node.has_host(&seeds[0].host));
     let mut cluster = Cluster {
@@ -56,20 +55,19 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
         aws: Aws { region, profile: args.profile.clone(), role_arn: args.role_arn.clone(), endpoint: None },
         nodes: BTreeMap::new(),
     };
+
     loop {
         let (problem, remedy) = match fleet(&cluster, &Settings::default()).await {
             Ok(fleet) => {
                 let region = fleet.region().unwrap_or_default().to_owned();
                 load_credentials(&fleet).await;
                 fleet.check_credentials().await.map_err(|error| ec2_failure(&error, &region))?;
+
                 let handle = handle(&cluster, nodes.cluster_dns.as_deref(), fleet)?;
                 let (survey, stale) = survey_with_stale_entries(&handle, &Neighbours::new()).await;
                 let account = handle.fleet.account().found;
-                // A wrong region gives one reason in all. If EC2 knows the peers' addresses, each node has its own.
-                let unmatched = survey.reasons.iter().filter(|reason| reason.code == reason::NO_INSTANCE).count();
-                // The remedy for that is in the configuration, which must therefore be written.
-                let is_ambiguous = survey.reasons.iter().any(|reason| reason.code == reason::SEVERAL_INSTANCES);
-                if !survey.members.is_empty() || unmatched > 1 || is_ambiguous {
+
+                if is_right_region(&survey) {
                     return Ok(Instances::of(survey, stale, region, account, cluster.aws));
                 }
                 check_only_instances_are_missing(&survey)?;
@@ -89,8 +87,19 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
                 _ => (error.message, SET_REGION),
             },
         };
-        cluster.aws.region = Some(prompt::ask(&problem, "AWS region of the instances", remedy)?.to_lowercase());
+
+        let answer = prompt::ask(&problem, "AWS region of the instances", remedy)?;
+        cluster.aws.region = Some(answer.to_lowercase());
     }
+}
+
+/// Whether EC2 knows any of the nodes in the surveyed region.
+fn is_right_region(survey: &Survey) -> bool {
+    // A wrong region gives one reason in all. If EC2 knows the peers' addresses, each node has its own.
+    let unmatched = survey.reasons.iter().filter(|reason| reason.code == reason::NO_INSTANCE).count();
+    // The remedy for several matches is in the configuration, which must therefore be written.
+    let is_ambiguous = survey.reasons.iter().any(|reason| reason.code == reason::SEVERAL_INSTANCES);
+    !survey.members.is_empty() || unmatched > 1 || is_ambiguous
 }
 
 impl Instances {

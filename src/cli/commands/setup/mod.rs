@@ -16,7 +16,7 @@ use clap::{Args, ValueHint};
 use self::files::Destination;
 use self::instances::Instances;
 use self::nodes::Nodes;
-use self::store::GivenStore;
+use self::store::{ChosenStore, GivenStore};
 use self::target::GivenCluster;
 use crate::app::failure::Failure;
 use crate::cli::args::global::Global;
@@ -89,14 +89,16 @@ pub(crate) struct SetupArgs {
 fn cluster_name(text: &str) -> Result<ClusterName, String> {
     let name = text.trim();
     let is_valid = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-    is_valid.then(|| name.into()).ok_or_else(|| "expected letters, digits, - and _, such as prod".to_owned())
+    if is_valid { Ok(name.into()) } else { Err("expected letters, digits, - and _, such as prod".to_owned()) }
 }
 
 /// Discovers the cluster and writes its configuration.
 pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failure> {
     let file = global.config.as_deref().map_or_else(|| DEFAULT_FILE.into(), shortened);
     let destination = Destination::new(file.clone())?;
-    let (cluster, given_store) = (GivenCluster::of(args)?, GivenStore::of(global)?);
+    let cluster = GivenCluster::of(args)?;
+    let given_store = GivenStore::of(global)?;
+
     let mut nodes = nodes::discover(&cluster, args.voters).await?;
     let store = store::choose(given_store, &cluster, &nodes).await?;
     let instances = instances::discover(args, &nodes).await?;
@@ -104,12 +106,23 @@ pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
     let name = args.cluster.clone().unwrap_or_else(|| suggested_name(&instances));
     let written = destination.write(&name, &nodes, &store, &instances)?;
 
+    ignore_broken_pipe(print_screen(&summary(&name, &nodes, &instances)))?;
+    note_warnings(&nodes, &store, &instances);
+    check_store(file.clone(), store.tls).await;
+    note_next_steps(&file, &written);
+    Ok(Exit::Completed)
+}
+
+fn summary(name: &ClusterName, nodes: &Nodes, instances: &Instances) -> Screen {
     let tls = if nodes.tls { "TLS" } else { "no TLS" };
     let account = instances.account.as_ref().map(|id| format!(", AWS account {id}")).unwrap_or_default();
     let heading = format!("Cluster {name} in {} (voters: {}, {tls}){account}", instances.region, nodes.voters);
     let mut screen = Screen::of_lines([heading.as_str(), ""]);
-    screen.append(table(&nodes, &instances));
-    ignore_broken_pipe(print_screen(&screen))?;
+    screen.append(table(nodes, instances));
+    screen
+}
+
+fn note_warnings(nodes: &Nodes, store: &ChosenStore, instances: &Instances) {
     for warning in nodes.warnings.iter().chain(&store.warnings).chain(&instances.warnings) {
         note(&plain(&format!("warning: {warning}")));
     }
@@ -122,7 +135,9 @@ pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
              `auto_scaling_groups` in the configuration (docs/how-to/auto-scaling.md)"
         )));
     }
-    check_store(file.clone(), store.tls).await;
+}
+
+fn note_next_steps(file: &Path, written: &[PathBuf]) {
     let written: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
     let config = if file == Path::new(DEFAULT_FILE) {
         String::new()
@@ -134,13 +149,17 @@ pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
          esdb-rollout{config} plan --target-type TYPE",
         written.join(" and ")
     ));
-    Ok(Exit::Completed)
 }
 
 /// Makes a path below the working directory relative.
 fn shortened(file: &Path) -> PathBuf {
-    let relative = std::env::current_dir().ok().and_then(|directory| file.strip_prefix(directory).ok());
-    relative.filter(|path| path.file_name().is_some()).unwrap_or(file).to_owned()
+    if let Ok(directory) = std::env::current_dir()
+        && let Ok(relative) = file.strip_prefix(directory)
+        && relative.file_name().is_some()
+    {
+        return relative.to_owned();
+    }
+    file.to_owned()
 }
 
 /// Reports what to settle before the first write, with the written configuration. Any other problem is left to `doctor`.
@@ -148,21 +167,32 @@ async fn check_store(file: PathBuf, has_tls: bool) {
     let Ok(settings) = Settings::load(&Overrides { file: Some(file), ..Overrides::default() }) else { return };
     let Ok(log) = wire::store(&settings.config, "esdb-rollout setup") else { return };
     // An event store without TLS has no users, and therefore no permissions.
-    if has_tls {
-        read_all::warning(&settings.config, &log).await.iter().for_each(|warning| note(warning));
+    if has_tls && let Some(warning) = read_all::warning(&settings.config, &log).await {
+        note(&warning);
     }
     first_write::announce(&settings, &log).await;
 }
 
 /// Derives a name that is the same for everyone who sets up this cluster, because its updates are stored by name.
 fn suggested_name(instances: &Instances) -> ClusterName {
-    let shared_tag = |key: &str, shorten: fn(&str) -> &str| {
-        let tags = instances.matched.values().map(|member| member.instance.details.tags.get(key));
-        let values: BTreeSet<Option<&str>> = tags.map(|value| value.map(|value| shorten(value))).collect();
-        values.first().copied().flatten().filter(|_| values.len() == 1).and_then(|value| cluster_name(value).ok())
-    };
-    let from_names = || shared_tag("Name", |name| name.trim_end_matches(|c: char| !c.is_ascii_alphabetic()));
-    shared_tag("Cluster", str::trim).or_else(from_names).unwrap_or_else(|| DEFAULT_NAME.into())
+    if let Some(name) = name_in_shared_tag(instances, "Cluster", str::trim) {
+        return name;
+    }
+    name_in_shared_tag(instances, "Name", without_node_number).unwrap_or_else(|| DEFAULT_NAME.into())
+}
+
+/// A tag's shortened value, if it is the same on every instance and is a valid cluster name.
+fn name_in_shared_tag(instances: &Instances, key: &str, shorten: fn(&str) -> &str) -> Option<ClusterName> {
+    let tags = instances.matched.values().map(|member| member.instance.details.tags.get(key));
+    let values: BTreeSet<Option<&str>> = tags.map(|value| value.map(|value| shorten(value))).collect();
+    match Vec::from_iter(values)[..] {
+        [Some(value)] => cluster_name(value).ok(),
+        _ => None,
+    }
+}
+
+fn without_node_number(name: &str) -> &str {
+    name.trim_end_matches(|c: char| !c.is_ascii_alphabetic())
 }
 
 fn table(nodes: &Nodes, instances: &Instances) -> Screen {

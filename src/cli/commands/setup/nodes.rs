@@ -40,14 +40,17 @@ pub(super) struct Nodes {
 
 /// Connects to the first host that responds, and reads the members from its gossip.
 pub(super) async fn discover(target: &GivenCluster, given_voters: Option<u32>) -> Result<Nodes, Failure> {
-    let (seed, transport, probe, ca_file) = connect(target).await?;
+    let Seed { address: seed, transport, probe, ca_file } = connect(target).await?;
     let tls = transport.certificate.is_some();
     let mut warnings = Vec::new();
     if !tls && target.login.is_some() {
         warnings.push("the cluster does not use TLS, so the credentials were neither sent nor saved".to_owned());
     }
-    let (ca_file, login) = if tls { (ca_file, target.login.clone()) } else { (None, None) };
-    let (admin, login) = log_in(&seed, AdminConfig { tls, ca_file: ca_file.clone(), credentials: None }, login).await?;
+    let ca_file = if tls { ca_file } else { None };
+    let login = if tls { target.login.clone() } else { None };
+    let anonymous = AdminConfig { tls, ca_file: ca_file.clone(), credentials: None };
+    let (admin, login) = log_in(&seed, anonymous, login).await?;
+
     let mut members = Members::read(&admin, &seed).await.map_err(not_a_node)?;
     let reported = admin.cluster_size(&seed).await.map_err(not_a_node)?;
     let voters = voters::determine(&members, reported, given_voters, &mut warnings)?;
@@ -58,20 +61,28 @@ pub(super) async fn discover(target: &GivenCluster, given_voters: Option<u32>) -
             members.voters()
         ));
     }
+
     let needs_name = check_members(&members, &probe, &mut warnings).await?;
-    let cluster_dns = target.dns_name().filter(|_| needs_name);
-    warnings.extend(
-        cluster_dns.iter().map(|name| {
-            format!("the certificates cover {name} and not the nodes' addresses, so {PROBE_CANNOT_CONNECT}")
-        }),
-    );
-    warnings.extend(members.version_warning().map(|(problem, remedy)| format!("{problem}; {remedy}")));
+    let cluster_dns = if needs_name { target.dns_name() } else { None };
+    if let Some(name) = &cluster_dns {
+        warnings.push(format!("the certificates cover {name} and not the nodes' addresses, so {PROBE_CANNOT_CONNECT}"));
+    }
+    if let Some((problem, remedy)) = members.version_warning() {
+        warnings.push(format!("{problem}; {remedy}"));
+    }
     Ok(Nodes { members, voters, tls, ca_file, cluster_dns, login, warnings })
 }
 
-/// Finds a host that responds, and asks for a CA until the host's certificate is trusted. Returns the host, its
-/// transport, and the probe and CA file that accept it.
-async fn connect(target: &GivenCluster) -> Result<(Address, Transport, TransportProbe, Option<PathBuf>), Failure> {
+/// A host that has responded, and the probe and CA file that accept it.
+struct Seed {
+    address: Address,
+    transport: Transport,
+    probe: TransportProbe,
+    ca_file: Option<PathBuf>,
+}
+
+/// Finds a host that responds, and asks for a CA until the host's certificate is trusted.
+async fn connect(target: &GivenCluster) -> Result<Seed, Failure> {
     let ask_for_ca = |problem: &str, remedy: &str| prompt::ask_path(problem, "CA certificate file", remedy).map(Some);
     let mut ca_file = target.ca_file.clone();
     loop {
@@ -84,31 +95,35 @@ async fn connect(target: &GivenCluster) -> Result<(Address, Transport, Transport
                 continue;
             }
         };
+
         let (seed, transport) = first_response(&target.hosts, &probe).await?;
-        match (target.tls, transport.certificate.is_some()) {
-            (Some(true), false) => {
-                return Err(Failure::usage(format!(
-                    "{seed} does not use TLS, but ADDRESS requires it; if the cluster is meant to be insecure, run: \
-                     esdb-rollout setup {}",
-                    quoted(&seed.to_string())
-                )));
-            }
-            (Some(false), true) => {
-                return Err(Failure::usage(format!(
-                    "{seed} uses TLS, but ADDRESS disables it; run: esdb-rollout setup {}",
-                    quoted(&seed.to_string())
-                )));
-            }
-            _ => {}
-        }
+        check_tls_setting(&seed, &transport, target.tls)?;
+
         let Some((problem, remedy)) = explain_rejection(&seed, &transport, REMEDIES) else {
-            return Ok((seed, transport, probe, ca_file));
+            return Ok(Seed { address: seed, transport, probe, ca_file });
         };
         if transport.rejection != Some(CertificateRejection::UnknownIssuer) {
             return Err(Failure::usage(plain(&format!("{problem}; {remedy}"))));
         }
         let tried = ca_file.map(|path| format!(", and {} {}", path.display(), why_insufficient(&path, &transport)));
         ca_file = ask_for_ca(&format!("{problem}{}", tried.unwrap_or_default()), &remedy)?;
+    }
+}
+
+/// Fails if the host contradicts the TLS setting that `ADDRESS` states.
+fn check_tls_setting(seed: &Address, transport: &Transport, stated_tls: Option<bool>) -> Result<(), Failure> {
+    let uses_tls = transport.certificate.is_some();
+    match stated_tls {
+        Some(true) if !uses_tls => Err(Failure::usage(format!(
+            "{seed} does not use TLS, but ADDRESS requires it; if the cluster is meant to be insecure, run: \
+             esdb-rollout setup {}",
+            quoted(&seed.to_string())
+        ))),
+        Some(false) if uses_tls => Err(Failure::usage(format!(
+            "{seed} uses TLS, but ADDRESS disables it; run: esdb-rollout setup {}",
+            quoted(&seed.to_string())
+        ))),
+        _ => Ok(()),
     }
 }
 
@@ -124,11 +139,20 @@ fn why_insufficient(ca_file: &Path, transport: &Transport) -> &'static str {
 }
 
 async fn first_response(hosts: &[Address], probe: &TransportProbe) -> Result<(Address, Transport), Failure> {
-    let attempts = hosts.iter().map(|host| Box::pin(async move { Ok((host.clone(), probe.detect(host).await?)) }));
-    select_ok(attempts).await.map(|(first, _)| first).map_err(|error: NodeError| {
-        let others = if hosts.len() > 1 { ", and no other host responded" } else { "" };
-        Failure::unreachable(plain(&format!("{error}{others}; {CHECK_ROUTE}")))
-    })
+    let attempts = hosts.iter().map(|host| {
+        Box::pin(async move {
+            let transport = probe.detect(host).await?;
+            Ok::<_, NodeError>((host.clone(), transport))
+        })
+    });
+
+    match select_ok(attempts).await {
+        Ok((first, _)) => Ok(first),
+        Err(error) => {
+            let others = if hosts.len() > 1 { ", and no other host responded" } else { "" };
+            Err(Failure::unreachable(plain(&format!("{error}{others}; {CHECK_ROUTE}"))))
+        }
+    }
 }
 
 /// Asks for a user until the node accepts one as an operator. Returns the client and the credentials that it uses.
@@ -141,7 +165,9 @@ async fn log_in(
         let credentials = credentials(login.as_ref())?;
         let user = credentials.as_ref().map(|credentials| credentials.user.clone());
         let admin = HttpAdmin::new(AdminConfig { credentials, ..anonymous.clone() }).map_err(Failure::usage)?;
-        let problem = match (access(&admin, seed).await.map_err(not_a_node)?, user) {
+        let access = access(&admin, seed).await.map_err(not_a_node)?;
+
+        let problem = match (access, user) {
             (NodeAccess::Operator | NodeAccess::Unknown, _) => return Ok((admin, login)),
             _ if !anonymous.tls => {
                 return Err(Failure::usage(format!(
@@ -179,8 +205,11 @@ fn not_a_node(error: NodeError) -> Failure {
 /// Fails if a certificate is rejected, or if no member responds.
 async fn check_members(members: &Members, probe: &TransportProbe, warnings: &mut Vec<String>) -> Result<bool, Failure> {
     let addresses = members.certain_addresses();
-    let (mut unreachable, mut needs_name) = (Vec::new(), false);
-    for (node, response) in addresses.iter().zip(join_all(addresses.iter().map(|node| probe.detect(node))).await) {
+    let responses = join_all(addresses.iter().map(|node| probe.detect(node))).await;
+
+    let mut unreachable = Vec::new();
+    let mut needs_name = false;
+    for (node, response) in addresses.iter().zip(responses) {
         match response {
             Ok(transport) => match explain_rejection(node, &transport, REMEDIES) {
                 Some((problem, remedy)) => return Err(Failure::usage(plain(&format!("{problem}; {remedy}")))),
@@ -189,6 +218,7 @@ async fn check_members(members: &Members, probe: &TransportProbe, warnings: &mut
             Err(error) => unreachable.push(error.to_string()),
         }
     }
+
     if unreachable.len() == addresses.len()
         && let Some((found, remedy)) = unreachable_clients_address(members.membership())
     {

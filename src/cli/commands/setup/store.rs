@@ -60,11 +60,12 @@ impl GivenStore {
             apply_overrides(&mut config, &overrides(global))?;
         }
         let Some(store) = config.store else { return Ok(None) };
+
         let connection =
             ConnectionString::of_application(&store.connection).map_err(|e| Failure::usage(e).during("--store"))?;
         warn_about_login("--store", &store.connection);
-        let own = connection.credentials().map(|c| Login { user: c.user.clone(), password: c.password.clone() });
-        Ok(Some(Self { login: store.login.or(own.map(LoginSource::Given)), connection }))
+        let embedded = connection.credentials().map(|c| Login { user: c.user.clone(), password: c.password.clone() });
+        Ok(Some(Self { login: store.login.or(embedded.map(LoginSource::Given)), connection }))
     }
 }
 
@@ -86,18 +87,20 @@ fn own_store(cluster: &GivenCluster, nodes: &Nodes) -> Result<ChosenStore, Failu
     if addresses.len() > 1 && addresses.iter().any(is_ipv6) {
         return Err(Failure::usage(format!("the cluster can be updated, but cannot be its own event store: {IPV6}")));
     }
-    let verify = match &nodes.cluster_dns {
-        Some(name) if cluster.verifies_store => return Err(ways_out(name, cluster)),
-        name => name.is_none(),
-    };
-    let connection = connection_string(&addresses, false, nodes.tls, verify);
+    if let Some(name) = &nodes.cluster_dns
+        && cluster.verifies_store
+    {
+        return Err(ways_out(name, cluster));
+    }
+
+    let verify = nodes.cluster_dns.is_none();
     Ok(ChosenStore {
-        connection,
+        connection: connection_string(&addresses, false, nodes.tls, verify),
         tls: nodes.tls,
         is_cluster: true,
         ca_file: nodes.ca_file.clone(),
         login: nodes.login.clone(),
-        warnings: Vec::from_iter((!verify).then(|| UNVERIFIED.to_owned())),
+        warnings: if verify { Vec::new() } else { vec![UNVERIFIED.to_owned()] },
     })
 }
 
@@ -118,20 +121,31 @@ fn ways_out(name: &str, cluster: &GivenCluster) -> Failure {
 
 async fn given_store(given: GivenStore, cluster: &GivenCluster, nodes: &Nodes) -> Result<ChosenStore, Failure> {
     let GivenStore { connection, mut login } = given;
-    let (hosts, tls, verify) = (connection.hosts(), connection.tls(), connection.verifies_certificates());
+    let hosts = connection.hosts();
+    let tls = connection.tls();
+    let verify = connection.verifies_certificates();
     let mut ca_file = connection.ca_file().map(PathBuf::from);
+
     // The cluster's password is never sent to another store.
-    let own = nodes.members.addresses();
-    let is_cluster = hosts.iter().all(|host| own.contains(host) || cluster.hosts.contains(host));
+    let members = nodes.members.addresses();
+    let is_cluster = hosts.iter().all(|host| members.contains(host) || cluster.hosts.contains(host));
     if is_cluster {
-        (ca_file, login) = (ca_file.or(nodes.ca_file.clone()), login.or(nodes.login.clone()));
+        ca_file = ca_file.or(nodes.ca_file.clone());
+        login = login.or(nodes.login.clone());
     }
-    let mut warnings = Vec::from_iter((tls && !verify).then(|| UNVERIFIED.to_owned()));
+
+    let mut warnings = Vec::new();
     if !tls {
-        let dropped = "the event store does not use TLS, so its credentials were neither sent nor saved";
-        warnings.extend(login.take().map(|_| dropped.to_owned()));
+        if login.is_some() {
+            let dropped = "the event store does not use TLS, so its credentials were neither sent nor saved";
+            warnings.push(dropped.to_owned());
+        }
+        login = None;
         ca_file = None;
+    } else if !verify {
+        warnings.push(UNVERIFIED.to_owned());
     }
+
     let text = connection_string(hosts, connection.discovers(), tls, verify);
     let config = StoreConfig {
         connection: text.clone(),
@@ -150,19 +164,26 @@ async fn check(connection: &ConnectionString, config: &StoreConfig) -> Result<()
     let ((host, transport), _) = select_ok(attempts)
         .await
         .map_err(|error: NodeError| Failure::unreachable(plain(&format!("{error}; {CHECK_ROUTE}"))))?;
+
     let tls = transport.certificate.is_some();
     if tls != connection.tls() {
         let uses = if tls { "uses" } else { "does not use" };
         return Err(Failure::usage(format!("{host} {uses} TLS; set tls={tls} in its connection string")));
     }
-    if config.advertised_voters().await.map_err(Failure::usage)?.iter().any(is_ipv6) {
+
+    let voters = config.advertised_voters().await.map_err(Failure::usage)?;
+    if voters.iter().any(is_ipv6) {
         return Err(Failure::usage(IPV6));
     }
+
     let rejection = match explain_rejection(host, &transport, REMEDIES) {
         Some(rejection) if connection.verifies_certificates() => Some(rejection),
         _ => rejected_store_voter(config, REMEDIES).await.map_err(Failure::usage)?,
     };
-    rejection.map_or(Ok(()), |(problem, remedy)| Err(Failure::usage(plain(&format!("{problem}; {remedy}")))))
+    match rejection {
+        Some((problem, remedy)) => Err(Failure::usage(plain(&format!("{problem}; {remedy}")))),
+        None => Ok(()),
+    }
 }
 
 fn connection_string(hosts: &[Address], discover: bool, tls: bool, verify: bool) -> String {

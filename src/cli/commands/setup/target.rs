@@ -1,6 +1,6 @@
 //! Combines the address or connection string with the options into what `setup` knows before it connects.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::SetupArgs;
 use crate::app::failure::Failure;
@@ -34,8 +34,10 @@ fn without_variable_name(text: &str) -> &str {
 /// because it explains a rejection.
 pub(super) fn warn_about_login(source: &str, connection: &str) {
     let (authority, query) = connection.split_once('?').unwrap_or((connection, ""));
-    let login = authority.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@')).map_or("", |(login, _)| login);
-    if login.contains(['%', '+']) {
+    if let Some((_, after_scheme)) = authority.split_once("://")
+        && let Some((login, _)) = after_scheme.rsplit_once('@')
+        && login.contains(['%', '+'])
+    {
         note(&format!(
             "warning: the credentials in {source} are percent-decoded, and a + stays a +. The .NET client decodes \
              nothing, and the Java client reads a + as a space. Write a literal % as %25, and a space as %20"
@@ -48,6 +50,21 @@ pub(super) fn warn_about_login(source: &str, connection: &str) {
     }
 }
 
+/// Checks the file of `--credentials-file`. If it is a regular file, the configuration can refer to it. A pipe can be
+/// read only once, so its contents are kept instead.
+fn login_from_file(path: &Path) -> Result<LoginSource, Failure> {
+    let login = LoginSource::File(path.to_owned()).load().map_err(|error| {
+        let found = error.problems.iter().map(|problem| problem.found.as_str()).collect::<Vec<_>>().join(", ");
+        let path = path.display();
+        Failure::usage(format!("--credentials-file {path}: expected one line `user:password`, found {found}"))
+    })?;
+
+    match path.canonicalize() {
+        Ok(file) if file.is_file() => Ok(LoginSource::File(file)),
+        _ => Ok(LoginSource::Given(login)),
+    }
+}
+
 impl GivenCluster {
     /// Parses `ADDRESS`. The options override the CA and the credentials in a connection string.
     pub fn of(args: &SetupArgs) -> Result<Self, Failure> {
@@ -56,18 +73,10 @@ impl GivenCluster {
         if args.credentials_file.is_none() {
             warn_about_login("ADDRESS", address);
         }
+
         target.ca_file = args.ca_file.clone().or(target.ca_file);
         if let Some(path) = &args.credentials_file {
-            let source = LoginSource::File(path.clone());
-            let login = source.load().map_err(|error| {
-                let found = error.problems.iter().map(|problem| problem.found.as_str()).collect::<Vec<_>>().join(", ");
-                let path = path.display();
-                Failure::usage(format!("--credentials-file {path}: expected one line `user:password`, found {found}"))
-            })?;
-            // If the path is a regular file, the configuration can refer to it. A pipe can be read only once, so save
-            // its contents instead.
-            let regular = path.canonicalize().ok().filter(|path| path.is_file());
-            target.login = Some(regular.map_or(LoginSource::Given(login), LoginSource::File));
+            target.login = Some(login_from_file(path)?);
         }
         Ok(target)
     }
@@ -89,20 +98,28 @@ impl GivenCluster {
                 "ADDRESS looks like the settings of a TCP client; specify a node's HTTP address, such as HOST:2113",
             ));
         }
-        if scheme.is_some() && !is_url {
-            let parsed = ConnectionString::of_application(text).map_err(Failure::usage)?;
-            let login = parsed.credentials().map(|c| Login { user: c.user.clone(), password: c.password.clone() });
-            return Ok(Self {
-                hosts: parsed.hosts().to_vec(),
-                tls: Some(parsed.tls()),
-                verifies_store: parsed.verifies_certificates(),
-                ca_file: parsed.ca_file().map(PathBuf::from),
-                login: login.map(LoginSource::Given),
-            });
-        }
+
+        if scheme.is_some() && !is_url { Self::parse_connection_string(text) } else { Self::parse_hosts(text) }
+    }
+
+    fn parse_connection_string(text: &str) -> Result<Self, Failure> {
+        let parsed = ConnectionString::of_application(text).map_err(Failure::usage)?;
+        let login = parsed.credentials().map(|c| Login { user: c.user.clone(), password: c.password.clone() });
+        Ok(Self {
+            hosts: parsed.hosts().to_vec(),
+            tls: Some(parsed.tls()),
+            verifies_store: parsed.verifies_certificates(),
+            ca_file: parsed.ca_file().map(PathBuf::from),
+            login: login.map(LoginSource::Given),
+        })
+    }
+
+    /// Parses a list of addresses or HTTP URLs.
+    fn parse_hosts(text: &str) -> Result<Self, Failure> {
         if text.contains('@') {
             return Err(Failure::usage("ADDRESS contains credentials; pass them with --credentials-file instead"));
         }
+
         let invalid = |found: &str| {
             Failure::usage(format!("ADDRESS: expected HOST, HOST:PORT or esdb://HOST:PORT?…, found {found}"))
         };
@@ -114,6 +131,7 @@ impl GivenCluster {
         if parsed.is_empty() {
             return Err(invalid("no host"));
         }
+
         let tls = parsed.iter().filter_map(|host| host.tls).max();
         let hosts = parsed.into_iter().map(|host| host.address).collect();
         Ok(Self { hosts, tls, verifies_store: true, ca_file: None, login: None })

@@ -15,13 +15,16 @@ pub(super) fn determine(
     warnings: &mut Vec<String>,
 ) -> Result<u32, Failure> {
     if let Some(size) = reported {
-        return match given.filter(|given| *given != size) {
-            Some(given) => Err(Failure::usage(format!(
+        if let Some(given) = given
+            && given != size
+        {
+            return Err(Failure::usage(format!(
                 "--voters is {given}, but the nodes' ClusterSize is {size}; omit the option"
-            ))),
-            None => Ok(size),
-        };
+            )));
+        }
+        return Ok(size);
     }
+
     let membership = members.membership();
     let doubtful = membership.placeholders().iter().chain(membership.dead_voters()).map(ToString::to_string);
     let doubtful: Vec<String> = doubtful.collect();
@@ -31,6 +34,7 @@ pub(super) fn determine(
         warnings.push(warning.to_owned());
         return Ok(members.voters());
     }
+
     let alive =
         members.all().filter(|member| !member.is_read_only_replica && !membership.verdict(member).is_down()).count();
     let mut problem = format!(
@@ -46,6 +50,7 @@ pub(super) fn determine(
             }
             None => {}
         }
+
         let answer = prompt::ask(&problem, "Number of voters (ClusterSize)", SET_VOTERS)?;
         problem = format!("`{answer}` is not a number");
         given = answer.parse().ok();
