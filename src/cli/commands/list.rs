@@ -76,16 +76,10 @@ pub(crate) async fn execute(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let clusters: Vec<ClusterName> = match &args.cluster {
-        Some(name) => vec![cluster_named(name, config)],
-        None if config.clusters.is_empty() => {
-            return Err(Failure::usage(
-                "no cluster is configured; add --cluster NAME, or specify a configuration file with --config",
-            ));
-        }
-        None => config.clusters.keys().cloned().collect(),
-    };
-    let total_limit = args.limit.saturating_mul(clusters.len());
+    let clusters = selected_clusters(&args, config)?;
+    let limit = args.limit;
+
+    let total_limit = limit.saturating_mul(clusters.len());
     // One more than the limit is read, to tell whether the list is cut.
     let (unassigned, mut rejected) = tokio::try_join!(
         unassigned_requests(log, clock, &clusters, note),
@@ -93,7 +87,8 @@ pub(crate) async fn execute(
     )?;
     let mut listed = UpdateList { is_cut: rejected.len() > total_limit, ..UpdateList::default() };
     rejected.truncate(total_limit);
-    let (unassigned, limit) = (&unassigned, args.limit);
+
+    let unassigned = &unassigned;
     let of_cluster = |cluster| async move {
         let mut part = UpdateList::default();
         part.add(cluster, unassigned, limit, log, clock).await.map(|()| part)
@@ -105,47 +100,66 @@ pub(crate) async fn execute(
         listed.is_incomplete |= part.is_incomplete;
         listed.is_cut |= part.is_cut;
     }
+
     let mut accounts = listed.accounts(&ClusterPolls { config, clients, clock }, log).await?;
     for tracked in rejected {
         if accounts.iter().all(|known| known.progress.update != tracked.update) {
             insert(tracked.account(&Heard::default(), clock), &mut accounts);
         }
     }
+
+    let has_no_updates = accounts.is_empty() && !listed.is_incomplete;
     let unknown = match &clusters[..] {
-        [cluster] if accounts.is_empty() && !listed.is_incomplete => {
-            unknown_cluster(log, clock, config, cluster).await?
-        }
+        [cluster] if has_no_updates => unknown_cluster(log, clock, config, cluster).await?,
         _ => None,
     };
     if let Some(message) = &unknown {
         note(message);
     }
+
     let freezes = ActiveFreezes::read(&clusters, log, clock).await;
     match args.output {
-        Output::Json if accounts.is_empty() => freezes.lines(clock.wall()).for_each(|line| note(&line)),
+        Output::Json if accounts.is_empty() => note_each(freezes.lines(clock.wall())),
         Output::Json => {
             for account in &accounts {
                 ignore_broken_pipe(print(&freezes.status_json(account)?))?;
             }
         }
-        Output::Table if accounts.is_empty() && !listed.is_incomplete => {
+        Output::Table if has_no_updates => {
             if unknown.is_none() {
                 note("no updates");
             }
-            freezes.lines(clock.wall()).for_each(|line| note(&line));
-            scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
+            note_each(freezes.lines(clock.wall()));
+            note_each(scheduled_events(log, clock, &clusters).await);
         }
         Output::Table => {
             let mut screen = screen(&accounts, form(), offers_to_run(), clock.wall());
             screen.push_all(freezes.lines(clock.wall()));
             ignore_broken_pipe(print_screen(&screen))?;
-            scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
+            note_each(scheduled_events(log, clock, &clusters).await);
         }
     }
+
     if listed.is_cut {
         note(&format!("the list is cut at --limit {limit}; raise that limit to see older updates"));
     }
     Ok(if listed.is_incomplete { Exit::Other } else { Exit::Completed })
+}
+
+fn selected_clusters(args: &ListArgs, config: &Config) -> Result<Vec<ClusterName>, Failure> {
+    match &args.cluster {
+        Some(name) => Ok(vec![cluster_named(name, config)]),
+        None if config.clusters.is_empty() => Err(Failure::usage(
+            "no cluster is configured; add --cluster NAME, or specify a configuration file with --config",
+        )),
+        None => Ok(config.clusters.keys().cloned().collect()),
+    }
+}
+
+fn note_each(lines: impl IntoIterator<Item = String>) {
+    for line in lines {
+        note(&line);
+    }
 }
 
 /// The updates that have been read for the list.
@@ -160,7 +174,7 @@ struct UpdateList {
 
 impl UpdateList {
     /// Adds a cluster's updates, newest first: unassigned requests, then the request that supersedes the active update,
-    /// then the admitted updates. One that was released and then deleted is left out.
+    /// then the admitted updates.
     async fn add(
         &mut self,
         cluster: &ClusterName,
@@ -180,10 +194,13 @@ impl UpdateList {
                 .map_err(|e| Failure::from(e).during(format!("reading update {active}")))?,
             None => None,
         };
-        let is_unassigned =
-            |f: &&Tracked| f.is_for(cluster) && superseding != Some(f.update) && !ever.contains(&f.update);
+
+        let is_unassigned = |request: &&Tracked| {
+            request.is_for(cluster) && superseding != Some(request.update) && !ever.contains(&request.update)
+        };
         self.updates.extend(unassigned.iter().rev().filter(is_unassigned).take(limit).cloned());
         self.is_cut |= unassigned.iter().filter(is_unassigned).count() > limit || ever.len() >= admissions_max;
+
         let admitted = ever.into_iter().rev().filter(|update| superseding != Some(*update));
         let mut candidates = Vec::from_iter(superseding.into_iter().chain(admitted)).into_iter();
         let mut wanted = limit;
@@ -193,6 +210,7 @@ impl UpdateList {
             while let Some((update, read)) = reads.next().await {
                 match read {
                     Ok(tracked) if !tracked.is_empty() => self.updates.push(tracked),
+                    // It was released and then deleted, so the next candidate takes its place.
                     Ok(_) if active != Some(update) => wanted += 1,
                     Ok(_) => {
                         self.is_incomplete = true;
@@ -228,11 +246,13 @@ impl UpdateList {
             note(&plain(&format!("cannot determine what the queued updates are waiting for: {error}")));
             BTreeMap::new()
         });
-        let (mut accounts, mut to_poll) = (Vec::new(), BTreeMap::new());
+
+        let mut accounts = Vec::new();
+        let mut to_poll = BTreeMap::new();
         for (tracked, heard) in self.updates.iter().zip(&mut liveness) {
             heard.held_back = match queued.remove(&tracked.update) {
+                Some(wait) => Some(wait),
                 None => supersede_wait(log, clock, tracked.update, tracked.state()).await?,
-                queued => queued,
             };
             let account = tracked.account(heard, clock);
             if account.problem().is_some()
@@ -242,12 +262,14 @@ impl UpdateList {
             }
             accounts.push(account);
         }
+
         let polled =
             concurrently(to_poll.iter().map(|(cluster, planned)| polls.poll(cluster, planned)).collect()).await;
         let polled = BTreeMap::from_iter(to_poll.keys().zip(polled));
         for ((account, tracked), heard) in accounts.iter_mut().zip(&self.updates).zip(&liveness) {
             if account.problem().is_some()
-                && let Some(poll) = account.progress.cluster.as_ref().and_then(|name| polled.get(name))
+                && let Some(cluster) = &account.progress.cluster
+                && let Some(poll) = polled.get(cluster)
             {
                 *account = tracked.account_checked_by(heard, poll.as_ref(), clock);
             }
@@ -257,25 +279,33 @@ impl UpdateList {
 }
 
 /// Inserts an update among those of its cluster, keeping them ordered newest first.
-fn insert(update: Account, found: &mut Vec<Account>) {
+fn insert(update: Account, accounts: &mut Vec<Account>) {
     let same_cluster = |other: &Account| other.progress.cluster == update.progress.cluster;
     let is_earlier = |other: &Account| other.progress.requested_at < update.progress.requested_at;
-    let earlier = found.iter().position(|other| same_cluster(other) && is_earlier(other));
-    let after_all = || found.iter().rposition(same_cluster).map_or(found.len(), |last| last + 1);
-    let index = earlier.unwrap_or_else(after_all);
-    found.insert(index, update);
+
+    if let Some(first_earlier) = accounts.iter().position(|other| same_cluster(other) && is_earlier(other)) {
+        accounts.insert(first_earlier, update);
+    } else if let Some(last_of_cluster) = accounts.iter().rposition(same_cluster) {
+        accounts.insert(last_of_cluster + 1, update);
+    } else {
+        accounts.push(update);
+    }
 }
 
 /// Formats the state column, which also shows an unfinished rollback or cancellation, and the number of warnings.
 fn state(update: &Overview) -> String {
-    let ending = match update.state() {
-        UpdateState::Cancelled => None,
-        _ if update.waiting.is_none() => None,
-        _ if update.cancelling => Some("cancelling".to_owned()),
-        _ => update.rollback.as_ref().map(|_| "rolling back".to_owned()),
-    };
-    let warnings = (!update.warnings.is_empty()).then(|| count(update.warnings.len(), "warning"));
-    [update.state_word().to_owned()].into_iter().chain(ending).chain(warnings).collect::<Vec<_>>().join(", ")
+    let mut parts = vec![update.state_word().to_owned()];
+    if update.state() != UpdateState::Cancelled && update.waiting.is_some() {
+        if update.cancelling {
+            parts.push("cancelling".to_owned());
+        } else if update.rollback.is_some() {
+            parts.push("rolling back".to_owned());
+        }
+    }
+    if !update.warnings.is_empty() {
+        parts.push(count(update.warnings.len(), "warning"));
+    }
+    parts.join(", ")
 }
 
 /// The table, and below it the updates that need attention. A terminal gets one step if control commands `offer` to run
@@ -292,22 +322,34 @@ pub(crate) fn screen(accounts: &[Account], form: Form, offer: bool, now: Timesta
             updates.map(|update| short_row(update, now)),
         ),
     };
+
     for account in accounts {
-        let problem = account.problem();
-        let Account { progress, status, .. } = account;
-        let failure = progress.task_failure.as_ref().map(|failure| Text::from(failure.message.as_str()));
-        let alerts = match account.requested_gate() {
-            Some(gate) if form == Form::Short => vec![gate.into()],
-            Some(_) | None => status.alert_lines(problem),
-        };
-        let steps = at_keyboard(account).step_lines(offer && form == Form::Short).into_iter().map(Text::from);
-        for (n, line) in problem.and(failure).into_iter().chain(alerts).chain(steps).enumerate() {
+        for (n, line) in attention_lines(account, form, offer).into_iter().enumerate() {
             // A pipe gets the id on every line, for `grep`.
-            let label = if n > 0 && form == Form::Short { "  ".into() } else { Text::id(progress.update).then(": ") };
+            let label =
+                if n > 0 && form == Form::Short { "  ".into() } else { Text::id(account.progress.update).then(": ") };
             screen.push(label.then(line));
         }
     }
     screen
+}
+
+/// An update's lines below the table: its task's failure, its alerts, and the next steps.
+fn attention_lines(account: &Account, form: Form, offer: bool) -> Vec<Text> {
+    let problem = account.problem();
+    let mut lines = Vec::new();
+    if problem.is_some()
+        && let Some(failure) = &account.progress.task_failure
+    {
+        lines.push(Text::from(failure.message.as_str()));
+    }
+    match account.requested_gate() {
+        Some(gate) if form == Form::Short => lines.push(gate.into()),
+        Some(_) | None => lines.extend(account.status.alert_lines(problem)),
+    }
+    let steps = at_keyboard(account).step_lines(offer && form == Form::Short);
+    lines.extend(steps.into_iter().map(Text::from));
+    lines
 }
 
 fn full_row(update: &Overview) -> Vec<Text> {

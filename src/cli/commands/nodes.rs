@@ -14,7 +14,7 @@ use crate::cli::output::format::Output;
 use crate::cli::output::print::{print, print_screen};
 use crate::cli::service;
 use crate::cli::wire::{aws_settings, fleet, handle, load_credentials};
-use crate::config::{Cluster, Settings};
+use crate::config::{Cluster, Config, Settings};
 use crate::domain::ids::ClusterName;
 use crate::ec2::may_prompt;
 use crate::exit::Exit;
@@ -49,23 +49,14 @@ pub(crate) struct NodesArgs {
 }
 
 pub(crate) async fn run(args: &NodesArgs, settings: &Settings, clock: &SystemClock) -> Result<Exit, Failure> {
-    let config = &settings.config;
-    if config.clusters.is_empty() {
-        return Err(service::unconfigured(config, "cluster", "[clusters.NAME] with `seeds`"));
-    }
-    let mut clusters = Vec::from_iter(&config.clusters);
-    if let Some(typed) = &args.cluster {
-        let wanted = cluster_named(typed, config);
-        clusters.retain(|(name, _)| **name == wanted);
-        if clusters.is_empty() {
-            return Err(Failure::usage(format!("cluster {wanted} is not configured"))
-                .with_remedy(format!("use --cluster with one of {}", configured_clusters(config))));
-        }
-    }
+    let clusters = selected_clusters(args, &settings.config)?;
+
     let shared = Arc::new((settings.clone(), Mutex::new(()), clock.clone()));
     // The clients of each cluster cost CPU time, so each has its own task.
     let reads = clusters.into_iter().map(|(name, cluster)| {
-        let (name, cluster, shared) = (name.clone(), cluster.clone(), shared.clone());
+        let name = name.clone();
+        let cluster = cluster.clone();
+        let shared = shared.clone();
         let task = async move {
             let (settings, prompt, clock) = &*shared;
             read(&name, &cluster, settings, prompt, clock).await
@@ -74,14 +65,30 @@ pub(crate) async fn run(args: &NodesArgs, settings: &Settings, clock: &SystemClo
     });
     let inventories: Result<Vec<Inventory>, _> = concurrently(reads.collect()).await.into_iter().collect();
     let inventories = inventories.map_err(Failure::other)?;
+
     for (n, inventory) in inventories.iter().enumerate() {
-        ignore_broken_pipe(match args.output {
+        let printed = match args.output {
             Output::Table if n == 0 => print_screen(&inventory.screen()),
             Output::Table => print("").and_then(|()| print_screen(&inventory.screen())),
             Output::Json => print(&serde_json::to_string(inventory).map_err(Failure::other)?),
-        })?;
+        };
+        ignore_broken_pipe(printed)?;
     }
     Ok(if inventories.iter().all(Inventory::has_a_response) { Exit::Completed } else { Exit::Unreachable })
+}
+
+fn selected_clusters<'a>(args: &NodesArgs, config: &'a Config) -> Result<Vec<(&'a ClusterName, &'a Cluster)>, Failure> {
+    if config.clusters.is_empty() {
+        return Err(service::unconfigured(config, "cluster", "[clusters.NAME] with `seeds`"));
+    }
+    let Some(typed) = &args.cluster else { return Ok(config.clusters.iter().collect()) };
+
+    let wanted = cluster_named(typed, config);
+    match config.clusters.get_key_value(&wanted) {
+        Some(cluster) => Ok(vec![cluster]),
+        None => Err(Failure::usage(format!("cluster {wanted} is not configured"))
+            .with_remedy(format!("use --cluster with one of {}", configured_clusters(config)))),
+    }
 }
 
 /// `prompt` lets only one credentials helper at a time use the terminal.
@@ -102,9 +109,13 @@ async fn read(
         }
         Err(error) => Err(error.message),
     };
-    let admin = match ec2.as_ref().map(|handle| handle.admin.clone()).or_else(|_| settings.admin(name, cluster)) {
-        Ok(admin) => admin,
-        Err(failure) => return Inventory::unreadable(name, failure.to_string()),
+
+    let admin = match &ec2 {
+        Ok(handle) => handle.admin.clone(),
+        Err(_) => match settings.admin(name, cluster) {
+            Ok(admin) => admin,
+            Err(failure) => return Inventory::unreadable(name, failure.to_string()),
+        },
     };
     read_inventory(name, poller(cluster, admin.clone()), &*admin, ec2.as_ref().map_err(String::clone), clock).await
 }

@@ -44,14 +44,13 @@ pub(crate) async fn execute(args: ReportArgs, polls: &ClusterPolls<'_>, log: &dy
         let text = format!("the report is an HTML file; redirect it: esdb-rollout report {} > update.html", args.id);
         return Err(Failure::usage(text));
     }
+
     let observed = observe(log, clock, config, args.id).await?;
     let poll = polls.during(&observed.tracked).await;
-    ignore_broken_pipe(print(&render(
-        &observed.tracked.account_with(&observed.heard, poll.as_ref(), clock),
-        &observed.tracked.history,
-        clock.wall(),
-        Some(&TimeZone::system()),
-    )))?;
+    let account = observed.tracked.account_with(&observed.heard, poll.as_ref(), clock);
+    let html = render(&account, &observed.tracked.history, clock.wall(), Some(&TimeZone::system()));
+    ignore_broken_pipe(print(&html))?;
+
     observed.require_leader()?;
     Ok(Exit::Completed)
 }

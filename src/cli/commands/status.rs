@@ -27,6 +27,7 @@ use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::cli::queries::heard::{ObservedUpdate, observe, of_worker, scheduled_events};
 use crate::cli::queries::kept_nodes::note_kept_nodes;
+use crate::codec::Admissions;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::{self, Exit};
@@ -111,11 +112,16 @@ pub(crate) async fn execute(
     let clients = if args.output == StatusOutput::Article { None } else { clients };
     let polls = ClusterPolls { config, clients, clock };
     let sources = Sources { config, polls, log, clock, output: args.output, has_an_update: AtomicBool::default() };
+
     let named = cluster_or_only(args.cluster.as_deref(), config);
     let (named, selection) = match args.id {
         Some(id) => (named.ok(), Selection::Id(id)),
-        None => named.map(|name| (Some(name.clone()), Selection::DefaultOf(name)))?,
+        None => {
+            let name = named?;
+            (Some(name.clone()), Selection::DefaultOf(name))
+        }
     };
+
     let mut queued = Vec::new();
     let read = tokio::select! {
         read = sources.read(&selection, &mut queued) => read,
@@ -126,7 +132,8 @@ pub(crate) async fn execute(
         Ok(Found::Nothing(cluster)) => return sources.show_without_update(cluster).await,
         Err(failure) => {
             // An unknown id says nothing about which cluster was meant.
-            let name = named.filter(|_| args.id.is_none() || failure.exit() == Exit::Unreachable);
+            let shows_cluster = args.id.is_none() || failure.exit() == Exit::Unreachable;
+            let name = if shows_cluster { named } else { None };
             // With an id, stdout has that update or nothing.
             sources.show_cluster(name.as_ref(), args.id.is_none()).await?;
             return Err(failure);
@@ -134,6 +141,7 @@ pub(crate) async fn execute(
     };
     let state = observed.tracked.state();
     account.status.add(queued);
+
     match args.output {
         StatusOutput::Table => {
             ignore_broken_pipe(show_summary(&account, Output::Table))?;
@@ -143,7 +151,9 @@ pub(crate) async fn execute(
                     ignore_broken_pipe(print(&line))?;
                 }
             }
-            scheduled.iter().for_each(|line| note(line));
+            for line in &scheduled {
+                note(line);
+            }
             if observed.is_led() {
                 note_kept_nodes(&observed.tracked, log, clock).await;
             }
@@ -152,9 +162,11 @@ pub(crate) async fn execute(
         StatusOutput::Json => ignore_broken_pipe(print(&freezes.status_json(&account)?))?,
         StatusOutput::Article => {
             let document = status_document(&observed.tracked.history, clock.wall());
-            ignore_broken_pipe(print(&serde_json::to_string_pretty(&document).map_err(Failure::other)?))?;
+            let json = serde_json::to_string_pretty(&document).map_err(Failure::other)?;
+            ignore_broken_pipe(print(&json))?;
         }
     }
+
     observed.require_leader()?;
     Ok(if args.exit_code { Exit::of(state).unwrap_or(Exit::Other) } else { Exit::Completed })
 }
@@ -197,11 +209,13 @@ impl Sources<'_> {
             Selection::Id(id) => return self.read_update(*id, false).await.map(Found::Update),
             Selection::DefaultOf(cluster) => cluster,
         };
+
         // The search needs a second connection, so the likely update is read meanwhile.
         let likely = async {
             let admitted = recent_admissions(log, cluster, 1).await.ok()?;
-            let update = admitted.active.or(admitted.ever.last().copied())?;
-            Some((self.read_update(update, true).await.ok()?, admitted))
+            let update = active_or_latest(&admitted)?;
+            let shown = self.read_update(update, true).await.ok()?;
+            Some((shown, admitted))
         };
         let waiting = async {
             let unassigned = unassigned_requests(log, clock, std::slice::from_ref(cluster), note).await;
@@ -210,21 +224,27 @@ impl Sources<'_> {
             (unassigned, last.flatten().map(|event| event.revision))
         };
         let ((unassigned, last_admission), likely) = tokio::join!(waiting, likely);
-        queued.extend(unassigned.iter().flat_map(|unassigned| queued_notices(unassigned, clock)));
-        if let Some((shown, admitted)) = likely.filter(|_| unassigned.is_ok())
-            && (admitted.active.is_some() || queued.is_empty() && last_admission == admitted.last)
-        {
-            return Ok(Found::Update(shown));
+
+        if let Ok(unassigned) = &unassigned {
+            queued.extend(queued_notices(unassigned, clock));
+            if let Some((shown, admitted)) = likely {
+                let has_nothing_newer = queued.is_empty() && last_admission == admitted.last;
+                if admitted.active.is_some() || has_nothing_newer {
+                    return Ok(Found::Update(shown));
+                }
+            }
         }
+
         let search = async { default_update(cluster, &unassigned?, log).await };
         let update = match search.await {
+            Ok(Some(update)) => update,
+            Ok(None) => return Ok(Found::Nothing(cluster)),
             Err(failure) if failure.exit() == Exit::Unreachable => {
                 let admissions = admissions_without_leader(log, cluster).await;
-                Some(admissions.active.or(admissions.ever.last().copied()).ok_or(failure)?)
+                active_or_latest(&admissions).ok_or(failure)?
             }
-            result => result?,
+            Err(failure) => return Err(failure),
         };
-        let Some(update) = update else { return Ok(Found::Nothing(cluster)) };
         self.read_update(update, false).await.map(Found::Update)
     }
 
@@ -232,13 +252,18 @@ impl Sources<'_> {
         let Self { config, log, clock, output, .. } = *self;
         let observed = ObservedUpdate { is_latest, ..observe(log, clock, config, update).await? };
         self.has_an_update.store(true, Ordering::Relaxed);
+
         // The cluster's other streams can be read only from a leader.
-        let request = observed.tracked.state().request.as_ref().filter(|_| observed.is_led());
-        let cluster = request.map(|request| &request.cluster);
+        let cluster = match &observed.tracked.state().request {
+            Some(request) if observed.is_led() => Some(&request.cluster),
+            _ => None,
+        };
+        let freeze_cluster = if output == StatusOutput::Article { None } else { cluster };
+        let events_cluster = if output == StatusOutput::Table { cluster } else { None };
         let (account, freezes, scheduled) = tokio::join!(
             self.account(&observed),
-            ActiveFreezes::read(cluster.filter(|_| output != StatusOutput::Article), log, clock),
-            scheduled_events(log, clock, cluster.filter(|_| output == StatusOutput::Table))
+            ActiveFreezes::read(freeze_cluster, log, clock),
+            scheduled_events(log, clock, events_cluster)
         );
         Ok(Box::new(Shown { observed, account, freezes, scheduled }))
     }
@@ -246,10 +271,11 @@ impl Sources<'_> {
     /// Having no update is an error only for a cluster that cannot be shown, whose name may be wrong.
     async fn show_without_update(&self, cluster: &ClusterName) -> Result<Exit, Failure> {
         const START: &str = "`esdb-rollout apply` (or `start`, if a standing worker runs)";
-        ActiveFreezes::read([cluster], self.log, self.clock)
-            .await
-            .lines(self.clock.wall())
-            .for_each(|line| note(&line));
+        let freezes = ActiveFreezes::read([cluster], self.log, self.clock).await;
+        for line in freezes.lines(self.clock.wall()) {
+            note(&line);
+        }
+
         if let Some(message) = unknown_cluster(self.log, self.clock, self.config, cluster).await? {
             return Err(Failure::other(anyhow::anyhow!(message)));
         }
@@ -266,11 +292,16 @@ impl Sources<'_> {
     /// Prints the cluster's headline if it has no leader, because the event store may then take long to respond.
     async fn show_in_advance(&self, cluster: Option<&ClusterName>) -> std::convert::Infallible {
         tokio::time::sleep(SLOW_STORE).await;
-        if let Some((name, Ok(mut poller))) = cluster.and_then(|name| Some((name, self.polls.poller(name)?))) {
-            let status =
-                Status::of(name, Some(poller.poll(&[], self.clock).await), &History::default(), self.clock.wall());
+        if let Some(name) = cluster
+            && let Some(Ok(mut poller)) = self.polls.poller(name)
+        {
+            let poll = poller.poll(&[], self.clock).await;
+            let status = Status::of(name, Some(poll), &History::default(), self.clock.wall());
             let is_waiting = !self.has_an_update.load(Ordering::Relaxed);
-            if let Some(headline) = status.headline.filter(|_| is_waiting && status.leader.is_none()) {
+            if is_waiting
+                && status.leader.is_none()
+                && let Some(headline) = status.headline
+            {
                 note(&format!("{headline}; waiting for the event store"));
             }
         }
@@ -284,7 +315,10 @@ impl Sources<'_> {
         let Some(poll) = self.polls.poll(name, &[]).await else { return Ok(false) };
         let mut status = Status::of(name, Some(&poll), &History::default(), self.clock.wall());
         // The seeds alone do not show who the members are.
-        status.members.retain(|_| poll.has_a_response());
+        if !poll.has_a_response() {
+            status.members.clear();
+        }
+
         if self.output == StatusOutput::Json {
             let json = serde_json::to_string(&ClusterOnly { cluster: name, status }).map_err(Failure::other)?;
             if is_data {
@@ -294,6 +328,7 @@ impl Sources<'_> {
             }
             return Ok(true);
         }
+
         let screen = if poll.has_a_response() { status.screen_with_members(form()) } else { status.screen() };
         if is_data {
             ignore_broken_pipe(print_screen(&screen))?
@@ -305,29 +340,45 @@ impl Sources<'_> {
 
     /// The update's status, after the state of its cluster. Only the cluster's latest plan explains that state.
     async fn account(&self, observed: &ObservedUpdate) -> Account {
-        let (ObservedUpdate { tracked, heard, .. }, clock) = (observed, self.clock);
-        let request = tracked.state().request.as_ref().filter(|_| self.polls.clients.is_some());
-        let Some(cluster) = request.map(|request| &request.cluster) else { return observed.account(clock) };
-        let Some(latest) = self.other_latest_plan(cluster, observed).await else {
-            return tracked.account_with(heard, self.polls.poll(cluster, tracked.members()).await.as_ref(), clock);
+        let ObservedUpdate { tracked, heard, .. } = observed;
+        let clock = self.clock;
+        let cluster = match &tracked.state().request {
+            Some(request) if self.polls.clients.is_some() => &request.cluster,
+            _ => return observed.account(clock),
         };
-        let (poll, heard) =
+
+        let Some(latest) = self.other_latest_plan(cluster, observed).await else {
+            let poll = self.polls.poll(cluster, tracked.members()).await;
+            return tracked.account_with(heard, poll.as_ref(), clock);
+        };
+
+        let (poll, heard_of_latest) =
             tokio::join!(self.polls.poll(cluster, latest.members()), of_worker(self.log, clock, latest.state()));
-        let mut account = tracked.account_checked_by(&observed.heard, poll.as_ref(), clock);
-        account.set_cluster(latest.account_with(&heard, poll.as_ref(), clock).status);
+        let mut account = tracked.account_checked_by(heard, poll.as_ref(), clock);
+        account.set_cluster(latest.account_with(&heard_of_latest, poll.as_ref(), clock).status);
         account
     }
 
     /// The cluster's latest planned update, unless it is the one that is shown or cannot be read.
     async fn other_latest_plan(&self, cluster: &ClusterName, shown: &ObservedUpdate) -> Option<Tracked> {
         let state = shown.tracked.state();
-        if !shown.is_led() || state.plan.is_some() && (state.end.is_none() || shown.is_latest) {
+        let has_latest_plan = state.plan.is_some() && (state.end.is_none() || shown.is_latest);
+        if !shown.is_led() || has_latest_plan {
             return None;
         }
-        let latest = latest_planned_update(self.log, self.clock, cluster, Some(&shown.tracked)).await;
-        let latest = latest.inspect_err(|error| tracing::debug!(%error, "cannot read the cluster's latest update"));
-        latest.ok()?.filter(|latest| latest.update != shown.tracked.update)
+
+        match latest_planned_update(self.log, self.clock, cluster, Some(&shown.tracked)).await {
+            Ok(latest) => latest.filter(|latest| latest.update != shown.tracked.update),
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the cluster's latest update");
+                None
+            }
+        }
     }
+}
+
+fn active_or_latest(admissions: &Admissions) -> Option<UpdateId> {
+    admissions.active.or(admissions.ever.last().copied())
 }
 
 /// The JSON output if no update can be shown.

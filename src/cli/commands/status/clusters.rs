@@ -43,25 +43,28 @@ impl ClusterRow<'_> {
             Err(_) => UNKNOWN.to_owned(),
         };
         let update = match &self.update {
-            Ok(Some(account)) => {
-                let overview = &account.progress;
-                let state = overview.state_word();
-                let problem = match account.own_problem() {
-                    Some(_) if form() == Form::Short && account.requested_gate().is_some() => ", needs approval".into(),
-                    Some(problem) if problem.code != state => format!(" [{}]", problem.code),
-                    _ => String::new(),
-                };
-                let summary = Text::from(format!("{}: {state}{problem}", overview.what()));
-                match form() {
-                    Form::Full => summary.then(", update ").then(Text::id(overview.update)),
-                    Form::Short => summary,
-                }
-            }
+            Ok(Some(account)) => update_cell(account),
             Ok(None) => "none".into(),
             Err(_) => UNKNOWN.into(),
         };
         let nodes = self.status.brief().unwrap_or_else(|| UNKNOWN.to_owned());
         vec![self.name.as_str().into(), nodes.into(), freeze.into(), update]
+    }
+}
+
+fn update_cell(account: &Account) -> Text {
+    let overview = &account.progress;
+    let state = overview.state_word();
+    let problem = match account.own_problem() {
+        Some(_) if form() == Form::Short && account.requested_gate().is_some() => ", needs approval".into(),
+        Some(problem) if problem.code != state => format!(" [{}]", problem.code),
+        _ => String::new(),
+    };
+
+    let summary = Text::from(format!("{}: {state}{problem}", overview.what()));
+    match form() {
+        Form::Full => summary.then(", update ").then(Text::id(overview.update)),
+        Form::Short => summary,
     }
 }
 
@@ -78,6 +81,7 @@ pub(crate) async fn show(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result
 
     let cells = rows.iter().map(|row| row.cells(polls.clock.wall()));
     ignore_broken_pipe(print_screen(&Screen::of_table(&["CLUSTER", "NODES", "FROZEN", "UPDATE"], cells)))?;
+
     unassigned?;
     let errors = rows.iter().flat_map(|row| [row.freeze.as_ref().err(), row.update.as_ref().err()]).flatten();
     for error in BTreeSet::from_iter(errors) {
@@ -89,7 +93,8 @@ pub(crate) async fn show(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result
 /// The update that a terminal shows below those lines. If there is no single one, it gets the next command instead.
 pub(crate) async fn select(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Option<UpdateId>, Failure> {
     let names = Vec::from_iter(polls.config.clusters.keys().cloned());
-    if let [only] = &ShortId::Latest.candidates(&names, log, polls.clock).await?[..] {
+    let candidates = ShortId::Latest.candidates(&names, log, polls.clock).await?;
+    if let [only] = &candidates[..] {
         return Ok(Some(only.update));
     }
     note("For details: esdb-rollout status --cluster NAME");
@@ -111,9 +116,16 @@ async fn read<'a>(
         }
         Err(outage) => (Err(outage.clone()), Err(outage)),
     };
+
     let Updates { shown, planned } = updates.clone().unwrap_or_default();
-    let heard = async { Some(of_worker(log, clock, shown.as_ref()?.state()).await) };
+    let heard = async {
+        match &shown {
+            Some(shown) => Some(of_worker(log, clock, shown.state()).await),
+            None => None,
+        }
+    };
     let (poll, heard) = tokio::join!(polls.poll(name, planned.as_ref().map_or(&[], Tracked::members)), heard);
+
     let history = planned.map_or_else(History::default, |planned| planned.history);
     let account = shown.zip(heard).map(|(shown, heard)| shown.account_checked_by(&heard, poll.as_ref(), clock));
     let status = Status::of(name, poll.as_ref(), &history, clock.wall());
