@@ -160,7 +160,8 @@ impl Args for SharedOptions {
 impl FromArgMatches for SharedOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut options = Self::default();
-        options.update_from_arg_matches(matches).map(|()| options)
+        options.update_from_arg_matches(matches)?;
+        Ok(options)
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -252,24 +253,10 @@ pub(crate) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
         print_screen(&faults())?;
         return Ok(Exit::Completed);
     }
+
     let spec = added.spec(args.strategy)?;
     let options = Options {
-        wishes: Wishes {
-            seed: args.seed.unwrap_or_else(fresh_seed),
-            speed: args.speed,
-            voters: args.nodes,
-            replicas: args.replicas,
-            version: args.server_version.clone(),
-            target_type: InstanceType::from(args.target_type.trim().to_lowercase().as_str()),
-            fallback_types: args
-                .fallback_types
-                .iter()
-                .map(|t| InstanceType::from(t.trim().to_lowercase().as_str()))
-                .collect(),
-            faults: current_fault_names(&args.fault),
-            tls: args.tls.then_some(Folder::Temporary),
-            atom_pub: false,
-        },
+        wishes: wishes(args),
         strategy: spec.operation.lifecycle_strategy(),
         on_failure: args.on_failure,
         on_silent_node: args.on_silent_node,
@@ -278,20 +265,43 @@ pub(crate) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
     };
     let GroupArgs { auto_scaling_group } = added.group;
     let beside = Beside { hooks: added.hooks, freeze: added.freeze, auto_scaling_group, ..Beside::default() };
+
     let form = added.form(args.output);
     terminal::abbreviate_ids(form == Form::Short);
     let mut display = RehearsalDisplay::new(form, args.output, beside.asides.clone());
-    let mut shown = |progress: RehearsalProgress<'_>, reading: &Reading| display.show(progress, reading, &options);
-    let rehearsed = crate::rehearsal::rehearse(&options, &spec, &beside, &mut shown).await;
+    let mut show_progress =
+        |progress: RehearsalProgress<'_>, reading: &Reading| display.show(progress, reading, &options);
+    let rehearsed = crate::rehearsal::rehearse(&options, &spec, &beside, &mut show_progress).await;
     let displayed = display.finish();
+
     let (report, status) = rehearsed.map_err(failure)?;
-    ignore_broken_pipe(match (args.output, form) {
+    let printed = match (args.output, form) {
         (Output::Table, Form::Short) => print_screen(&screens::result(&status, &report)),
         (Output::Table, Form::Full) => print("").and_then(|()| print_screen(&report.screen())),
         (Output::Json, _) => print(&report.json().map_err(Failure::other)?.to_string()),
-    })?;
+    };
+    ignore_broken_pipe(printed)?;
     ignore_broken_pipe(displayed)?;
     Ok(report.exit)
+}
+
+fn wishes(args: &RehearseArgs) -> Wishes {
+    Wishes {
+        seed: args.seed.unwrap_or_else(fresh_seed),
+        speed: args.speed,
+        voters: args.nodes,
+        replicas: args.replicas,
+        version: args.server_version.clone(),
+        target_type: instance_type(&args.target_type),
+        fallback_types: args.fallback_types.iter().map(|typed| instance_type(typed)).collect(),
+        faults: current_fault_names(&args.fault),
+        tls: args.tls.then_some(Folder::Temporary),
+        atom_pub: false,
+    }
+}
+
+fn instance_type(typed: &str) -> InstanceType {
+    InstanceType::from(typed.trim().to_lowercase().as_str())
 }
 
 fn failure(error: RehearsalError) -> Failure {

@@ -4,11 +4,11 @@ mod shell;
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::app::failure::Failure;
 use crate::cli::args::simulator::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
@@ -163,21 +163,11 @@ pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
         let remedy = "create the group in the emulator at --ec2-endpoint instead";
         return Err(Failure::usage(format!("--auto-scaling-group needs the built-in EC2; {remedy}")));
     }
-    let listen =
-        |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-    let wishes = Wishes {
-        seed: args.seed.unwrap_or_else(fresh_seed),
-        speed: args.speed,
-        voters: args.nodes,
-        replicas: args.replicas,
-        version: args.server_version.clone(),
-        target_type: InstanceType::from(args.target_type.trim().to_lowercase().as_str()),
-        fallback_types: Vec::new(),
-        faults: current_fault_names(&args.fault),
-        tls: args.tls.then(|| args.tls_folder.clone().map_or(Folder::Temporary, Folder::Named)),
-        atom_pub: args.enable_atom_pub_over_http || aws.shell,
-    };
+
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
+
+    let wishes = wishes(args, aws);
     let addresses = addresses(args.base_ip, args.port, args.nodes.saturating_add(args.replicas))?;
     let ec2 = match &args.ec2_endpoint {
         None => Ec2Of::World(Some(SocketAddr::from((args.ec2_ip, args.ec2_port)))),
@@ -185,33 +175,16 @@ pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
     };
     let hardening =
         Hardening { gossip_for_users_alone: added.hardened, no_admin_page: added.hardened, no_gossip_on_http: false };
-    let stage =
-        Stage::open_hardened_at(&wishes, addresses.clone(), ec2, hardening).await.map_err(|error| match error {
-            StageError::Wish(error) => Failure::usage(error),
-            StageError::Instances(text) => Failure::usage(text),
-            StageError::Ec2(error) => Failure::unreachable(error).during("describing the instances at --ec2-endpoint"),
-            StageError::Serve(error) if error.kind() == ErrorKind::AddrNotAvailable => {
-                missing_addresses(args, &addresses)
-            }
-            other @ StageError::Serve(_) => Failure::other(other),
-        })?;
-    if aws.just_started {
-        stage.world.with(|world| world.has_run_for(Duration::ZERO));
-    }
-    if aws.group.auto_scaling_group {
-        stage.add_auto_scaling_group();
-    }
-    if let Some(number) = aws.retire {
-        retire(&stage, number)?;
-    }
+    let stage = Stage::open_hardened_at(&wishes, addresses.clone(), ec2, hardening)
+        .await
+        .map_err(|error| stage_failure(error, args, &addresses))?;
+    set_initial_state(&stage, aws)?;
+
     let config = stage.config_file(&args.tls_user);
     if let Some(path) = &args.write_config {
-        std::fs::write(path, &config).map_err(|e| {
-            Failure::other(
-                anyhow::Error::new(e).context(format!("cannot write the configuration to {}", path.display())),
-            )
-        })?;
+        write_config(path, &config)?;
     }
+
     if aws.shell {
         let mut hangup = listen(SignalKind::hangup())?;
         // Ctrl-C is meant for the shell's command, so `interrupt` is not read.
@@ -225,6 +198,7 @@ pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
         stage.close().await;
         return ended.map_err(Failure::other);
     }
+
     print(&startup_message(&stage, &wishes, &config))?;
     tokio::select! {
         _ = interrupt.recv() => {}
@@ -235,6 +209,54 @@ pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
     Ok(Exit::Completed)
 }
 
+fn listen(kind: SignalKind) -> Result<Signal, Failure> {
+    signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))
+}
+
+fn wishes(args: &SimArgs, aws: AwsArgs) -> Wishes {
+    Wishes {
+        seed: args.seed.unwrap_or_else(fresh_seed),
+        speed: args.speed,
+        voters: args.nodes,
+        replicas: args.replicas,
+        version: args.server_version.clone(),
+        target_type: InstanceType::from(args.target_type.trim().to_lowercase().as_str()),
+        fallback_types: Vec::new(),
+        faults: current_fault_names(&args.fault),
+        tls: args.tls.then(|| args.tls_folder.clone().map_or(Folder::Temporary, Folder::Named)),
+        atom_pub: args.enable_atom_pub_over_http || aws.shell,
+    }
+}
+
+fn set_initial_state(stage: &Stage, aws: AwsArgs) -> Result<(), Failure> {
+    if aws.just_started {
+        stage.world.with(|world| world.has_run_for(Duration::ZERO));
+    }
+    if aws.group.auto_scaling_group {
+        stage.add_auto_scaling_group();
+    }
+    if let Some(number) = aws.retire {
+        retire(stage, number)?;
+    }
+    Ok(())
+}
+
+fn write_config(path: &Path, config: &str) -> Result<(), Failure> {
+    std::fs::write(path, config).map_err(|e| {
+        Failure::other(anyhow::Error::new(e).context(format!("cannot write the configuration to {}", path.display())))
+    })
+}
+
+fn stage_failure(error: StageError, args: &SimArgs, nodes: &[Address]) -> Failure {
+    match error {
+        StageError::Wish(error) => Failure::usage(error),
+        StageError::Instances(text) => Failure::usage(text),
+        StageError::Ec2(error) => Failure::unreachable(error).during("describing the instances at --ec2-endpoint"),
+        StageError::Serve(error) if error.kind() == ErrorKind::AddrNotAvailable => missing_addresses(args, nodes),
+        other @ StageError::Serve(_) => Failure::other(other),
+    }
+}
+
 /// The error for addresses that this machine lacks. Of the loopback addresses, a Mac has only 127.0.0.1.
 fn missing_addresses(args: &SimArgs, nodes: &[Address]) -> Failure {
     let mut missing: Vec<Ipv4Addr> = nodes.iter().filter_map(|node| node.host.parse().ok()).collect();
@@ -242,6 +264,7 @@ fn missing_addresses(args: &SimArgs, nodes: &[Address]) -> Failure {
         missing.push(args.ec2_ip);
     }
     missing.retain(|ip| TcpListener::bind((*ip, 0)).is_err());
+
     let list = missing.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     let remedy = if missing.iter().all(Ipv4Addr::is_loopback) {
         format!(
@@ -291,8 +314,9 @@ fn tls_user(name: &str) -> Result<String, String> {
 /// Returns `count` consecutive addresses, starting at `first`.
 fn addresses(first: Ipv4Addr, port: u16, count: usize) -> Result<Vec<Address>, Failure> {
     let nth = |n: usize| {
-        let ip = u32::try_from(n).ok().and_then(|n| first.to_bits().checked_add(n)).map(Ipv4Addr::from_bits)?;
-        Some(Address::new(ip.to_string(), port))
+        let offset = u32::try_from(n).ok()?;
+        let bits = first.to_bits().checked_add(offset)?;
+        Some(Address::new(Ipv4Addr::from_bits(bits).to_string(), port))
     };
     let too_many =
         || Failure::usage(format!("--base-ip: fewer than {count} addresses follow {first}; choose a lower one"));
@@ -303,29 +327,30 @@ fn startup_message(stage: &Stage, wishes: &Wishes, config: &str) -> String {
     let Wishes { seed, speed, voters, replicas, .. } = wishes;
     let environment: Vec<String> =
         stage.environment().iter().map(|(name, value)| format!("# export {name}={}", quoted(value))).collect();
-    let secure = stage.secrets().map_or_else(String::new, |secrets| {
-        let users: Vec<&str> = secrets.users().collect();
-        let folder = secrets.folder().display();
-        let lifetime = if secrets.is_temporary() { " (removed on exit)" } else { "" };
-        format!(
-            "# TLS is enabled, with the users {}. Their files are in {folder}{lifetime}. Run once, as admin:\n\
-             #   esdb-rollout init --worker-user {WORKER} --credentials-file {}\n",
-            users.join(", "),
-            quoted(&secrets.credentials_file("admin").to_string_lossy())
-        )
-    });
+    let secure = stage.secrets().map(tls_lines).unwrap_or_default();
+    let ec2 = if stage.ec2_is_ours() {
+        let instance_type = stage.world.with(|world| world.config().instance_type.clone());
+        format!(" runs them on {instance_type} and accepts any access key")
+    } else {
+        String::new()
+    };
+
     format!(
-        "# A simulated cluster `{CLUSTER}`: {voters} voting and {replicas} read-only nodes, seed {seed}, speed {speed}.\n# EC2{}:\n{}\n\
+        "# A simulated cluster `{CLUSTER}`: {voters} voting and {replicas} read-only nodes, seed {seed}, speed {speed}.\n# EC2{ec2}:\n{}\n\
          {secure}\n{config}",
-        if stage.ec2_is_ours() {
-            format!(
-                " runs them on {} and accepts any access key",
-                stage.world.with(|w| w.config().instance_type.clone())
-            )
-        } else {
-            String::new()
-        },
         environment.join("\n")
+    )
+}
+
+fn tls_lines(secrets: &Secrets) -> String {
+    let users: Vec<&str> = secrets.users().collect();
+    let folder = secrets.folder().display();
+    let lifetime = if secrets.is_temporary() { " (removed on exit)" } else { "" };
+    format!(
+        "# TLS is enabled, with the users {}. Their files are in {folder}{lifetime}. Run once, as admin:\n\
+         #   esdb-rollout init --worker-user {WORKER} --credentials-file {}\n",
+        users.join(", "),
+        quoted(&secrets.credentials_file("admin").to_string_lossy())
     )
 }
 

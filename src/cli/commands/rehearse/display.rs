@@ -64,12 +64,16 @@ impl RehearsalDisplay {
             self.print_line(&Line::in_history(recorded, &reading.tracked.history).to_string());
         }
         self.shown = snapshot.history.len();
+
         if let Some(holder) = &snapshot.state.holder
-            && let Some((_, killed_at)) = self.killed.take_if(|(worker, _)| *worker != holder.worker)
+            && let Some((killed_worker, killed_at)) = &self.killed
+            && *killed_worker != holder.worker
         {
-            let gap = short_seconds(snapshot.at.duration_since(killed_at).as_secs_f64());
+            let gap = short_seconds(snapshot.at.duration_since(*killed_at).as_secs_f64());
             note(&format!("The other worker continued after {gap}."));
+            self.killed = None;
         }
+
         if stderr().is_terminal() {
             console::draw_live(terminal::fit_screen(&screens::live(snapshot, reading), &stderr()));
         }

@@ -24,6 +24,7 @@ pub(super) fn opening(form: Form, stage: &Stage, options: &Options, link: anyhow
     if form == Form::Full {
         return Screen::of_lines([startup_message(stage, options), page]);
     }
+
     let size = stage.addresses.len();
     let title = format!("Rehearsal on a simulated {size}-node cluster, under constant writes. No AWS is used.");
     let mut screen = Screen::of_lines([title, page]);
@@ -78,9 +79,12 @@ pub(super) fn live(snapshot: &Look<'_>, Reading { tracked, outage }: &Reading) -
 /// The result of `apply`, the report's remarks, and the evidence on the writes.
 pub(super) fn result(status: &Account, report: &Report) -> Screen {
     let mut screen = status.short_screen();
-    screen
-        .push_all(status.progress.reasons.iter().map(|reason| format!("rejected: {}: {}", reason.code, reason.found)));
-    screen.push_all(status.progress.code.iter().map(|code| format!("failed: {code}; see docs/troubleshooting.md")));
+    for reason in &status.progress.reasons {
+        screen.push(format!("rejected: {}: {}", reason.code, reason.found));
+    }
+    if let Some(code) = &status.progress.code {
+        screen.push(format!("failed: {code}; see docs/troubleshooting.md"));
+    }
     for remark in &report.remarks {
         if !status.status.notices.iter().any(|notice| notice.message == *remark) {
             screen.push(format!("note: {remark}"));
@@ -91,6 +95,7 @@ pub(super) fn result(status: &Account, report: &Report) -> Screen {
         Exit::TimedOut => screen.push("The rehearsal ends here, because its --timeout has passed."),
         _ => {}
     }
+
     let Writes { acknowledged, lost, duplicated, longest_gap_ms, .. } = report.writes;
     let longest = longest_wait(Duration::from_millis(longest_gap_ms));
     screen.push(format!("Writes: {acknowledged} acknowledged, {lost} lost, {duplicated} duplicated; {longest}"));

@@ -59,6 +59,7 @@ pub(super) async fn run(
     let home = home.context("cannot create the shell's directory; check TMPDIR")?;
     let mut bash = prepare(home.path(), stage.ec2_url()).context("cannot prepare the shell's directory")?;
     note_screen(&greeting(stage, wishes, user)?);
+
     let mut shell = bash.spawn().context("--shell needs `bash` on the PATH, and cannot start it")?;
     let exit = tokio::select! {
         status = shell.wait() => {
@@ -70,6 +71,7 @@ pub(super) async fn run(
             Exit::Completed
         }
     };
+
     home.close().context("cannot remove the shell's directory")?;
     note("The simulation has ended. Commands use your real configuration and AWS again.");
     Ok(exit)
@@ -84,6 +86,7 @@ fn prepare(home: &Path, aws_endpoint: &str) -> anyhow::Result<Command> {
     );
     fs::write(home.join("aws.conf"), profile)?;
     fs::write(home.join(".init"), INIT_SCRIPT)?;
+
     // This program may not be installed, or another version of it may be.
     let programs = home.join(".bin");
     fs::create_dir(&programs)?;
@@ -127,6 +130,7 @@ fn greeting(stage: &Stage, wishes: &Wishes, user: &str) -> anyhow::Result<Screen
     screen.push_all(wishes.fault_lines());
     screen.push("This shell is in a temporary directory, and its AWS is simulated too.");
     screen.push("`exit` stops everything, and removes that directory.");
+
     let setup = format!("Next: esdb-rollout setup {first} --cluster prod");
     let Some(secrets) = stage.secrets() else {
         screen.push(setup);
