@@ -15,6 +15,7 @@ use crate::cli::args::request::moment;
 use crate::cli::output::print::note;
 use crate::cli::queries::freezes::warn_unreadable;
 use crate::config::Config;
+use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, SystemClock};
 use crate::views::{plain, quoted};
@@ -63,10 +64,13 @@ pub struct ThawArgs {
 /// Parses `--until`. A duration needs a unit, because a bare number could be an incomplete date.
 fn end_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     let text = text.trim();
-    match span(text).and_then(|span| Timestamp::from_second(now.checked_add(span).ok()?.as_second()).ok()) {
-        Some(end) => Ok(end),
-        None => moment(text).map_err(|error| format!("{error}; or a duration, such as 90m, 2h or 3d")),
+    if let Some(span) = span(text)
+        && let Ok(end) = now.checked_add(span)
+        && let Ok(end_in_whole_seconds) = Timestamp::from_second(end.as_second())
+    {
+        return Ok(end_in_whole_seconds);
     }
+    moment(text).map_err(|error| format!("{error}; or a duration, such as 90m, 2h or 3d"))
 }
 
 /// Sets a change freeze on a cluster, replacing any active one.
@@ -76,19 +80,25 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
         return Err(Failure::usage(format!("--until {} is in the past; specify a future time", args.until)));
     }
     require_known_cluster(log, clock, config, &cluster, |warning| note(&plain(warning))).await?;
+
     let freeze = Freeze::until(args.until, args.asked.by, args.asked.why);
     let shortened = replace_freeze(log, clock, &cluster, &freeze, |error| warn_unreadable(&cluster, error)).await?;
-    if let Some(Freeze { until, by, why, .. }) = &shortened {
-        let by = by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
-        let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        note(&plain(&format!(
-            "warning: this shortens the freeze set{by} until {until}{why}; to restore its end time: \
-             esdb-rollout freeze --cluster {} --until {until}",
-            quoted(cluster.as_str())
-        )));
+    if let Some(previous) = &shortened {
+        warn_of_shortening(&cluster, previous);
     }
     note(&plain(&freeze.told(&cluster, clock.wall())));
     Ok(Exit::Completed)
+}
+
+fn warn_of_shortening(cluster: &ClusterName, previous: &Freeze) {
+    let Freeze { until, by, why, .. } = previous;
+    let by = by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
+    let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+    note(&plain(&format!(
+        "warning: this shortens the freeze set{by} until {until}{why}; to restore its end time: \
+         esdb-rollout freeze --cluster {} --until {until}",
+        quoted(cluster.as_str())
+    )));
 }
 
 /// Ends a cluster's change freeze early.
@@ -101,6 +111,7 @@ pub async fn thaw(args: ThawArgs, config: &Config, log: &dyn EventLog, clock: &d
         }
         return Ok(Exit::Completed);
     }
+
     let thaw = Thaw::new(args.asked.by, args.asked.why);
     lift_freeze(log, clock, &cluster, &thaw).await?;
     note(&format!("{cluster} is no longer frozen; its updates continue automatically"));

@@ -130,6 +130,7 @@ pub(crate) async fn show(
 ) -> Result<Exit, Failure> {
     commands.narrow_waivers(&mut submission);
     let request = &submission.request;
+
     let no_worker = async { if standing_worker { unattended(log, &*clock, &request.cluster).await } else { None } };
     let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
     let planning =
@@ -139,7 +140,10 @@ pub(crate) async fn show(
         note_queued(&request.cluster, log, &*clock),
         first_write
     );
-    commands.local_warnings(&spec, &request.cluster).iter().for_each(|warning| note(warning));
+
+    for warning in commands.local_warnings(&spec, &request.cluster) {
+        note(&warning);
+    }
     plan.is_strict = args.strict;
     let view = plan.view();
     if let Some(text) = first_write
@@ -148,30 +152,39 @@ pub(crate) async fn show(
         let gap = if form() == Form::Short { "\n" } else { "" };
         note(&format!("note: {text}{gap}"));
     }
-    let is_ready = view.verdict == "ready" || view.verdict == "readyWithWarnings" && !args.strict;
-    ignore_broken_pipe(match args.output {
+
+    let is_ready = view.verdict == "ready" || (view.verdict == "readyWithWarnings" && !args.strict);
+    let printed = match args.output {
         Output::Table => {
             let mut screen = screen(&plan, &sizes, verbose);
-            let digest = view.digest.as_ref().filter(|_| is_ready && view.has_work());
             let next = if standing_worker { "start" } else { "apply" };
-            if let Some(line) = digest.and_then(|digest| start_line(typed, next, digest)) {
+            if is_ready
+                && let Some(digest) = &view.digest
+                && view.has_work()
+                && let Some(line) = start_line(typed, next, digest)
+            {
                 screen.push_all(["", "To start exactly this plan:", &format!("  {line}")]);
             }
             print_screen(&screen)
         }
         Output::Json => print(&serde_json::to_string(&JsonPlan { plan: &plan, sizes }).map_err(Failure::other)?),
-    })?;
+    };
+    ignore_broken_pipe(printed)?;
     Ok(if is_ready { Exit::Completed } else { Exit::Refused })
 }
 
 /// Warns of the cluster's waiting requests, which would run besides the planned update.
 pub(crate) async fn note_queued(cluster: &ClusterName, log: &dyn EventLog, clock: &dyn Clock) {
-    queued_requests(log, clock, cluster, note).await.iter().for_each(|notice| note(&notice.advice(clock.wall())));
+    for notice in queued_requests(log, clock, cluster, note).await {
+        note(&notice.advice(clock.wall()));
+    }
 }
 
 /// Warns of the other clusters' updates that the planned one would wait for.
 pub(crate) async fn note_ahead(cluster: &ClusterName, config: &Config, log: &dyn EventLog, clock: &dyn Clock) {
-    updates_ahead(log, clock, config, cluster).await.iter().for_each(|notice| note(&notice.advice(clock.wall())));
+    if let Some(notice) = updates_ahead(log, clock, config, cluster).await {
+        note(&notice.advice(clock.wall()));
+    }
 }
 
 /// Formats a plan with the nodes' sizes.
@@ -180,8 +193,10 @@ pub(crate) fn screen(plan: &OperationPlan, sizes: &[sizes::Size], verbose: bool)
     let is_viable = view.verdict != "refused" || view.only_lacks_a_worker();
     let compares_sizes = is_viable && sizes::scales_down(sizes);
     if form() == Form::Short && !verbose {
-        return plan.short_screen(&if compares_sizes { sizes::usage(sizes) } else { Usage::default() });
+        let usage = if compares_sizes { sizes::usage(sizes) } else { Usage::default() };
+        return plan.short_screen(&usage);
     }
+
     let mut screen = plan.screen(verbose);
     if verbose || compares_sizes {
         screen.append(sizes::screen(sizes));
@@ -194,10 +209,12 @@ fn start_line(typed: &[String], next: &str, digest: &str) -> Option<String> {
     let takes_value = |word: &String| ["--config", "--store"].contains(&word.as_str());
     let subcommand =
         typed.iter().enumerate().position(|(at, word)| at > 0 && word == "plan" && !takes_value(&typed[at - 1]))?;
+
     let mut line: Vec<String> = Vec::new();
     let mut words = typed.iter().enumerate();
     while let Some((at, word)) = words.next() {
-        match word.split_once('=').map_or(word.as_str(), |(option, _)| option) {
+        let option = word.split_once('=').map_or(word.as_str(), |(option, _)| option);
+        match option {
             _ if at == subcommand => line.push(next.into()),
             "--strict" | "--verbose" => {}
             "--output" | "--plan-digest" => {
@@ -210,12 +227,15 @@ fn start_line(typed: &[String], next: &str, digest: &str) -> Option<String> {
                 Some((_, store)) => line.push(format!("--store={}", without_password(store))),
                 None => {
                     line.push(word.clone());
-                    line.extend(words.next().map(|(_, store)| without_password(store)));
+                    if let Some((_, store)) = words.next() {
+                        line.push(without_password(store));
+                    }
                 }
             },
             _ => line.push(word.clone()),
         }
     }
+
     line.extend(["--plan-digest".into(), digest.into()]);
     Some(line.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "))
 }
@@ -224,18 +244,20 @@ fn start_line(typed: &[String], next: &str, digest: &str) -> Option<String> {
 pub(crate) async fn with_progress<T>(
     mut planning: impl Future<Output = T> + Unpin,
     cluster: &ClusterName,
-    mut first: Duration,
+    first: Duration,
     needs_a_worker: bool,
 ) -> T {
     let or_worker = if needs_a_worker { " or for a worker" } else { "" };
+    let mut interval = first;
     loop {
-        match tokio::time::timeout(std::mem::replace(&mut first, PROGRESS_INTERVAL), &mut planning).await {
-            Ok(found) => return found,
+        match tokio::time::timeout(interval, &mut planning).await {
+            Ok(planned) => return planned,
             Err(_) => note(&format!(
                 "still waiting for the nodes of {cluster}{or_worker} (timeout: {} s)",
                 SURVEY_TIMEOUT.as_secs()
             )),
         }
+        interval = PROGRESS_INTERVAL;
     }
 }
 

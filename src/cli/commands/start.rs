@@ -108,12 +108,10 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     let commands = KnownCommands::of_client(settings);
     commands.narrow_waivers(&mut submission);
     refuse_if_invalid(&submission, &spec, &commands, log, clock).await?;
+
     let cluster = submission.request.cluster.clone();
     if is_planned_later(&submission.request, clock) {
-        let risk = match submission.request.supersedes {
-            Some(old) => format!("update {old} ends even if it is rejected"),
-            None => "it may be rejected at its start time, so run `plan` with the same options".to_owned(),
-        };
+        let risk = risk_if_unchecked(&submission.request);
         let checked = match connect(cluster.clone()).await {
             Ok((handle, clock)) => lasting_refusals(&submission, &spec, &commands, &handle, log, &clock).await,
             Err(error) => Err(error),
@@ -123,6 +121,7 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
             Err(error) => note(&plain(&format!("the request was not checked against the cluster ({error}); {risk}"))),
         }
     }
+
     if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {
         let known: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
         note(&format!(
@@ -134,11 +133,15 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
             note(&format!("{}; {}", reason.found, reason.remedy));
         }
     }
+
     let initialized = is_initialized(log, note).await;
-    past_start(&submission.request, clock.wall()).iter().for_each(|check| note(&format!("warning: {}", check.found)));
+    if let Some(check) = past_start(&submission.request, clock.wall()) {
+        note(&format!("warning: {}", check.found));
+    }
     if let Some(keyboard) = keyboard {
         confirm_past_start(&submission.request, keyboard, clock.wall()).await?;
     }
+
     let mut delays = Vec::from_iter(not_yet(&submission.request, clock.wall()));
     let update = submit(&submission, &spec, log, clock).await?;
     if args.output == Output::Table {
@@ -147,6 +150,7 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     if let Ok(Some(freeze)) = frozen(log, &cluster, clock.wall()).await {
         delays.push(plain(&format!("no node will be updated yet: {}", freeze.told(&cluster, clock.wall()))));
     }
+
     if args.wait {
         let StartArgs { timeout, stay, output, .. } = args;
         let polls = ClusterPolls { config, clients: None, clock };
@@ -157,18 +161,29 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
             exit = follow_with(&polls, log, Follow { update, timeout, stay, output, events_are_data: false }) => exit,
         };
     }
+
     let response = if initialized {
         report_response_with(&delays, log, clock, config, update).await
     } else {
-        delays.iter().for_each(|delay| note(delay));
+        for delay in &delays {
+            note(delay);
+        }
         note(&format!("update requested. Follow it with: esdb-rollout watch {update}"));
         Ok(())
     };
     if args.output == Output::Json {
-        let account = Tracked::read(log, clock, update).await?.account(&Heard::default(), clock);
+        let tracked = Tracked::read(log, clock, update).await?;
+        let account = tracked.account(&Heard::default(), clock);
         ignore_broken_pipe(show_account(&account, Output::Json))?;
     }
     response.map(|()| Exit::Completed)
+}
+
+fn risk_if_unchecked(request: &UpdateRequested) -> String {
+    match request.supersedes {
+        Some(old) => format!("update {old} ends even if it is rejected"),
+        None => "it may be rejected at its start time, so run `plan` with the same options".to_owned(),
+    }
 }
 
 /// Asks before a mistyped date starts an update at once. A command in a pasted block is not asked.
@@ -177,6 +192,7 @@ async fn confirm_past_start(request: &UpdateRequested, keyboard: &Keyboard, now:
     if now.duration_since(start) <= MISTYPED_AFTER || !keyboard.is_idle() {
         return Ok(());
     }
+
     let context = format!("That was {}. Today is {} (UTC).", ago(start, now), now.strftime("%Y-%m-%d"));
     if keyboard.offer(&Screen::of_lines([context]), "Start the update anyway?").await {
         return Ok(());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::aggregate::Activity;
+use crate::aggregate::{Activity, History};
 use crate::app::admissions::admissions;
 use crate::app::failure::Failure;
 pub use crate::cli::args::worker::WorkerArgs;
@@ -27,6 +27,7 @@ pub(crate) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn
         |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
+
     let (stop, stopped) = watch::channel(Stop::No);
     let shutdown = ShutdownReporter {
         worker: worker.writer.worker.clone(),
@@ -35,6 +36,7 @@ pub(crate) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn
         clock: worker.clock.clone(),
     };
     let mut running = tokio::spawn(worker.run_with(commands, start, stopped));
+
     let mut stopping = false;
     loop {
         let signalled = tokio::select! {
@@ -50,6 +52,7 @@ pub(crate) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
+
         if stopping {
             tracing::warn!(
                 signal = signalled,
@@ -58,6 +61,7 @@ pub(crate) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn
             running.abort();
             return Ok(Exit::Other);
         }
+
         stopping = true;
         note(
             "stopping once every node that this worker stopped is back in service; a second signal exits immediately \
@@ -118,6 +122,34 @@ struct BusyNode {
     in_service: bool,
 }
 
+impl BusyNode {
+    fn of(cluster: &ClusterName, history: &History) -> Option<Self> {
+        let update = history.update();
+        let state = history.state();
+        let holder = state.holder.as_ref()?;
+        let current = state.in_hand.as_ref()?;
+
+        let is_busy = Activity::of(current).is_under_way() || update.awaited_restart().is_some();
+        let is_only_unreached = state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
+        if !is_busy || is_only_unreached {
+            return None;
+        }
+
+        let step = match update.spec().operation.task_name() {
+            Some(task) if update.task_is_running() => format!("running {task}"),
+            Some(_) if update.awaited_restart().is_some() => "expected to restart".to_owned(),
+            _ => current.step.to_string(),
+        };
+        Some(Self {
+            cluster: cluster.clone(),
+            holder: holder.worker.clone(),
+            node: current.node.clone(),
+            step,
+            in_service: !update.node_is_out_of_service(),
+        })
+    }
+}
+
 impl ShutdownReporter {
     /// Prints the nodes that this worker must return to service before it stops.
     async fn report_own_nodes(self) {
@@ -149,29 +181,19 @@ impl ShutdownReporter {
     /// Returns the busy nodes of all clusters. Logs a warning and returns none if the event store fails or times out.
     async fn busy_nodes(&self) -> Vec<BusyNode> {
         let lookup = async {
-            let mut found = Vec::new();
+            let mut busy = Vec::new();
             for cluster in &self.clusters {
                 let Some(id) = admissions(&*self.log, cluster).await?.active else { continue };
                 let history = read_history(&*self.log, id, self.clock.now()).await?;
-                let (update, state) = (history.update(), history.state());
-                let is_only_unreached = state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
-                if let (Some(holder), Some(current)) = (&state.holder, &state.in_hand)
-                    && (Activity::of(current).is_under_way() || update.awaited_restart().is_some())
-                    && !is_only_unreached
-                {
-                    let step = match update.spec().operation.task_name() {
-                        Some(task) if update.task_is_running() => format!("running {task}"),
-                        Some(_) if update.awaited_restart().is_some() => "expected to restart".to_owned(),
-                        _ => current.step.to_string(),
-                    };
-                    let (cluster, holder, node) = (cluster.clone(), holder.worker.clone(), current.node.clone());
-                    found.push(BusyNode { cluster, holder, node, step, in_service: !update.node_is_out_of_service() });
+                if let Some(node) = BusyNode::of(cluster, &history) {
+                    busy.push(node);
                 }
             }
-            Ok::<_, Failure>(found)
+            Ok::<_, Failure>(busy)
         };
+
         match tokio::time::timeout(BUSY_NODES_TIMEOUT, lookup).await {
-            Ok(Ok(found)) => return found,
+            Ok(Ok(busy)) => return busy,
             Ok(Err(error)) => tracing::warn!(%error, "cannot determine which nodes are down"),
             Err(_) => tracing::warn!("cannot determine which nodes are down: the event store timed out"),
         }

@@ -29,6 +29,7 @@ pub(crate) async fn freeze_and_compare(
 ) -> Result<Exit, Failure> {
     let cluster = cluster_or_only(args.cluster.as_deref(), &settings.config)?;
     let result = freeze(args, &settings.config, log, clock).await;
+
     let (aws, node) = tokio::join!(tokio::time::timeout(AWS_TIMEOUT, aws_time(&cluster, settings)), log.node_time());
     match ClockOffset::of(clock.wall(), aws.ok().flatten(), node) {
         Some(offset) if offset.is_excessive() => note(&format!(
@@ -46,7 +47,14 @@ async fn aws_time(name: &ClusterName, settings: &Settings) -> Option<Timestamp> 
     if may_prompt(&aws_settings(cluster)).await {
         return None;
     }
-    let fleet = fleet(cluster, settings).await.inspect_err(|error| tracing::debug!(%error, "no EC2 client")).ok()?;
+
+    let fleet = match fleet(cluster, settings).await {
+        Ok(fleet) => fleet,
+        Err(error) => {
+            tracing::debug!(%error, "no EC2 client");
+            return None;
+        }
+    };
     // A denial has a `Date` header too.
     if let Err(error) = fleet.check_credentials().await {
         tracing::debug!(%error, "cannot describe the instances");
