@@ -15,7 +15,7 @@ use crate::config::{Config, LoginSource};
 use crate::domain::ids::ClusterName;
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::exit::Exit;
-use crate::ports::Clock;
+use crate::ports::{Clock, EventLog};
 use crate::views::plain;
 
 const CONNECTION_NAME: &str = "esdb-rollout";
@@ -62,13 +62,16 @@ pub(crate) async fn init(args: &InitArgs, config: &Config, clock: &dyn Clock) ->
         grant_to(user, Scope { default_acl: false, dry_run: args.dry_run }, &log, config).await?;
         return init::execute(args, &log, clock).await;
     }
+
     let result = init::execute(args, &log, clock).await;
     if args.credentials_file.is_some() {
         return result;
     }
     match result {
         Ok(exit) => {
-            read_all::warning(config, &log).await.iter().for_each(|warning| note(warning));
+            if let Some(warning) = read_all::warning(config, &log).await {
+                note(&warning);
+            }
             Ok(exit)
         }
         Err(failure) if failure.exit() == Exit::Other => {
@@ -111,8 +114,9 @@ async fn grant_to(name: &str, scope: Scope, admin: &EventStoreLog, config: &Conf
              first (docs/how-to/database-user.md)"
         ))));
     }
+
     let is_configured = read_all::store_user(config).is_some_and(|user| user == name);
-    let as_user = is_configured.then(|| connect(config, None)).transpose()?;
+    let as_user = if is_configured { Some(connect(config, None)?) } else { None };
     if let Some(log) = &as_user
         && log.rejects_credentials().await
     {
@@ -120,18 +124,28 @@ async fn grant_to(name: &str, scope: Scope, admin: &EventStoreLog, config: &Conf
             "{WRONG_CREDENTIALS}; create user {name} (docs/how-to/database-user.md), or correct `credentials_file`"
         ))));
     }
-    let user = Grantee { name, groups: account.as_ref().map(|account| account.groups.as_slice()) };
-    let (Scope { default_acl, dry_run }, as_user) = (scope, as_user.as_ref().map(|log| log as _));
-    Grant { user, as_user, supports_policies, default_acl, dry_run }.execute(admin, config).await
+
+    let grant = Grant {
+        user: Grantee { name, groups: account.as_ref().map(|account| account.groups.as_slice()) },
+        as_user: as_user.as_ref().map(|log| log as &dyn EventLog),
+        supports_policies,
+        default_acl: scope.default_acl,
+        dry_run: scope.dry_run,
+    };
+    grant.execute(admin, config).await
 }
 
 /// The configured cluster that is the event store itself, if `user` also manages its nodes.
 fn cluster_managed_as<'a>(user: &str, config: &'a Config) -> Option<&'a ClusterName> {
-    let store = ConnectionString::parse(&config.store.as_ref()?.connection).ok()?;
-    let mut clusters = config.clusters.iter();
-    let (name, cluster) =
-        clusters.find(|(_, cluster)| cluster.seeds.iter().any(|seed| store.hosts().contains(seed)))?;
-    (wire::credentials(cluster.login.as_ref()).ok()??.user == user).then_some(name)
+    let store = config.store.as_ref()?;
+    let connection = ConnectionString::parse(&store.connection).ok()?;
+    let is_store_host = |seed| connection.hosts().contains(seed);
+    let (name, cluster) = config.clusters.iter().find(|(_, cluster)| cluster.seeds.iter().any(is_store_host))?;
+
+    match wire::credentials(cluster.login.as_ref()) {
+        Ok(Some(credentials)) if credentials.user == user => Some(name),
+        _ => None,
+    }
 }
 
 fn can_manage_nodes(user: &str, groups: &[String]) -> bool {

@@ -29,9 +29,11 @@ pub(crate) fn run(args: &CompletionsArgs) -> Result<Exit, Failure> {
     // The bash generator escapes a hyphen in the program's name inconsistently, which breaks the completion of every
     // option. So generate the bash script for a name without hyphens, then put the real name into its `complete` lines.
     let name = if args.shell == Shell::Bash { program.replace('-', "_") } else { program.clone() };
+
     // The generator panics on a write error, so it must not write to stdout directly.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut definition, &name, &mut script);
-    print(&String::from_utf8_lossy(&script).replace(&format!(" {name}\n"), &format!(" {program}\n")))?;
+    let script = String::from_utf8_lossy(&script).replace(&format!(" {name}\n"), &format!(" {program}\n"));
+    print(&script)?;
     Ok(Exit::Completed)
 }

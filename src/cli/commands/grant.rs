@@ -37,6 +37,7 @@ impl Grant<'_> {
         if denied.as_ref().is_some_and(Vec::is_empty) {
             return print(&format!("User {name} can already {ABILITIES}."));
         }
+
         let all = changes(admin, config, &self.user, denied, self.supports_policies).await?;
         let (changes, withheld): (Vec<Change>, Vec<Change>) =
             all.into_iter().partition(|change| self.default_acl || !change.is_to_default_acl());
@@ -44,6 +45,7 @@ impl Grant<'_> {
         if !withheld.is_empty() {
             self.report_default_acl(withheld.clone(), config)?;
         }
+
         for change in &changes {
             if !self.dry_run {
                 change.apply(admin).await.map_err(|failure| failure.during(format!("granting {name} permissions")))?;
@@ -56,8 +58,10 @@ impl Grant<'_> {
         if self.dry_run && !changes.is_empty() {
             return Ok(());
         }
+
         self.verify(&withheld, config).await?;
-        print(&format!("User {name} can {} {ABILITIES}.", if changes.is_empty() { "already" } else { "now" }))
+        let when = if changes.is_empty() { "already" } else { "now" };
+        print(&format!("User {name} can {when} {ABILITIES}."))
     }
 
     async fn check_name(&self, admin: &dyn EventLog) -> Result<(), Failure> {
@@ -65,12 +69,14 @@ impl Grant<'_> {
         if name.contains(':') {
             return Err(Failure::usage("a login name cannot contain a colon; specify the user without its password"));
         }
+
         // Spaces usually separate several names, but a user that exists can have them too.
         let is_valid = |c: char| !c.is_control() && (!c.is_whitespace() || self.user.groups.is_some());
         if name.is_empty() || name.starts_with('$') || !name.chars().all(is_valid) {
             let found = name.escape_default();
             return Err(Failure::usage(format!("`{found}` is not a valid login name; specify a single user")));
         }
+
         if self.user.groups.is_some() || self.as_user.is_some() {
             return Ok(());
         }
@@ -101,6 +107,7 @@ impl Grant<'_> {
             note(&format!("warning: {}", denial.explain(config)));
             return Ok(());
         }
+
         let doubt = match (self.user.groups, self.as_user) {
             (None, None) => {
                 " The user's groups are unknown: if one of them has access, set `credentials_file` to this user, so \
@@ -132,6 +139,7 @@ impl Grant<'_> {
             if denied.is_empty() {
                 return Ok(());
             }
+
             attempts += 1;
             if attempts == VERIFY_ATTEMPTS {
                 return Err(Failure::other(anyhow::anyhow!(plain(&format!(

@@ -15,7 +15,7 @@ use crate::config::default_worker_name;
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, StreamName, UPDATE_PREFIX, UpdateId};
 use crate::domain::words::count;
 use crate::exit::Exit;
-use crate::ports::{AppendError, Clock, EventLog, Expected, Position};
+use crate::ports::{AppendError, Clock, EventLog, Expected, Position, StoredEvent};
 use crate::views::screen::Screen;
 use crate::views::trouble::Heard;
 use crate::worker::checkpoint;
@@ -60,11 +60,13 @@ pub struct InitArgs {
 /// Initialises the event store, unless it already has a checkpoint. Does not handle `--worker-user`.
 pub(crate) async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let is_new = set_checkpoint(args.dry_run, log, clock).await?;
-    print_screen(&Screen::of_lines([match (is_new, args.dry_run) {
+    let outcome = match (is_new, args.dry_run) {
         (false, _) => "The event store is already initialised.",
         (true, true) => "Would initialise the event store. Workers would process later requests.",
         (true, false) => "The event store is ready, and keeps its data. Workers process later requests.",
-    }]))?;
+    };
+    print_screen(&Screen::of_lines([outcome]))?;
+
     finish_initialisation(is_new, args.dry_run, args.look_back, print_screen, log, clock).await?;
     Ok(Exit::Completed)
 }
@@ -100,12 +102,13 @@ async fn set_checkpoint(dry_run: bool, log: &dyn EventLog, clock: &dyn Clock) ->
         if existing.is_some() {
             return Ok(false);
         }
-        let position = log.end_of_log().await.map_err(may_not_read_all)?.unwrap_or(Position { commit: 0, prepare: 0 });
+        let end_of_log = log.end_of_log().await.map_err(may_not_read_all)?;
         if dry_run {
             return Ok(true);
         }
+
         let writer = Writer { worker: default_worker_name(), incarnation: Incarnation(fresh_id()) };
-        let record = CheckpointMoved::from(position);
+        let record = CheckpointMoved::from(end_of_log.unwrap_or(Position { commit: 0, prepare: 0 }));
         let event =
             encode_record(&stream, CHECKPOINT, &record, revision, &writer, clock.wall()).map_err(Failure::other)?;
         match log.append(&stream, Expected::after(revision), vec![event]).await {
@@ -126,8 +129,10 @@ async fn finish_initialisation(
     clock: &dyn Clock,
 ) -> Result<(), Failure> {
     // The limit is part of an initialisation, and is worth a line only if it is added later.
+    let report_limit: Report = if is_new { |_| Ok(()) } else { report };
     let stream = StreamName::from(CHECKPOINT_STREAM);
-    limit_checkpoint_stream(dry_run, &stream, if is_new { |_| Ok(()) } else { report }, log).await?;
+    limit_checkpoint_stream(dry_run, &stream, report_limit, log).await?;
+
     if is_new {
         list_unprocessed(look_back, report, log, clock).await?;
     }
@@ -179,34 +184,16 @@ async fn list_unprocessed(
             return Ok(());
         }
     };
-    let mut updates: Vec<UpdateId> = Vec::new();
-    for update in events.iter().filter_map(|e| UpdateId::from_stream(&e.stream)) {
-        if !updates.contains(&update) {
-            updates.push(update);
-        }
-    }
+
     let mut rows = Vec::new();
-    for update in updates {
-        let tracked = match Tracked::read_if_any(log, clock, update).await {
-            Ok(tracked) => tracked,
-            Err(failure) => {
-                note(&failure.to_string());
-                continue;
-            }
-        };
-        let state = tracked.state();
-        if state.holder.is_some() || state.end.is_some() || state.last.is_none() {
-            continue;
+    for update in distinct_updates(&events) {
+        match Tracked::read_if_any(log, clock, update).await {
+            Ok(tracked) if is_unprocessed(&tracked) => rows.push(unprocessed_row(update, &tracked, clock)),
+            Ok(_) => {}
+            Err(failure) => note(&failure.to_string()),
         }
-        let request = state.request.as_ref();
-        rows.push(vec![
-            update.to_string(),
-            state.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
-            request.map_or("unreadable".into(), |r| r.cluster.to_string()),
-            tracked.account(&Heard::default(), clock).progress.what(),
-            request.and_then(|r| r.by.clone()).unwrap_or_default(),
-        ]);
     }
+
     if rows.is_empty() {
         if searched >= look_back {
             note(&format!("No unprocessed requests in the last {}.", count(searched, "event")));
@@ -217,4 +204,32 @@ async fn list_unprocessed(
     report(&Screen::of_table(&["UNPROCESSED", "REQUESTED", "CLUSTER", "OPERATION", "BY"], rows))?;
     note("Workers ignore these requests. Resubmit any that you still want with `esdb-rollout start`.");
     Ok(())
+}
+
+/// The updates that the events belong to, in the order of their first appearance.
+fn distinct_updates(events: &[StoredEvent]) -> Vec<UpdateId> {
+    let mut updates = Vec::new();
+    for update in events.iter().filter_map(|event| UpdateId::from_stream(&event.stream)) {
+        if !updates.contains(&update) {
+            updates.push(update);
+        }
+    }
+    updates
+}
+
+fn is_unprocessed(tracked: &Tracked) -> bool {
+    let state = tracked.state();
+    state.last.is_some() && state.holder.is_none() && state.end.is_none()
+}
+
+fn unprocessed_row(update: UpdateId, tracked: &Tracked, clock: &dyn Clock) -> Vec<String> {
+    let state = tracked.state();
+    let request = state.request.as_ref();
+    vec![
+        update.to_string(),
+        state.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
+        request.map_or("unreadable".into(), |request| request.cluster.to_string()),
+        tracked.account(&Heard::default(), clock).progress.what(),
+        request.and_then(|request| request.by.clone()).unwrap_or_default(),
+    ]
 }

@@ -62,31 +62,27 @@ pub struct TestArgs {
 pub(crate) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn Clock) -> Result<Exit, Failure> {
     let NotifyVerb::Test(args) = &args.verb;
     let Settings { config, notify, .. } = settings;
-    let all = addressees(notify).map_err(Failure::other)?;
-    let heartbeat = notify.heartbeat.as_ref().map(|_| HEARTBEAT);
-    let names: Vec<&str> = all.iter().map(|to| to.name.as_str()).chain(heartbeat).collect();
-    if names.is_empty() {
-        return Err(Failure::usage(
-            "no notification channel is configured; add [[notify]] to the configuration file \
-             (see docs/how-to/alerts.md)",
-        ));
+    let channels = addressees(notify).map_err(Failure::other)?;
+    let mut names: Vec<&str> = channels.iter().map(|channel| channel.name.as_str()).collect();
+    if notify.heartbeat.is_some() {
+        names.push(HEARTBEAT);
     }
-    if let Some(unknown) = args.receivers.iter().find(|name| !names.contains(&name.as_str())) {
-        return Err(Failure::usage(format!("unknown channel `{unknown}`; choose from {}", names.join(", "))));
-    }
-    let is_wanted = |name: &str| args.receivers.is_empty() || args.receivers.iter().any(|wanted| wanted == name);
-    let wanted: Vec<&str> = names.iter().copied().filter(|name| is_wanted(name)).collect();
+    let wanted = selected_channels(&names, &args.receivers)?;
+
     let responses = send_from_workers(config, clock, &wanted).await;
     let mut outcomes = responses.as_ref().map(|(_, outcomes)| outcomes.clone()).unwrap_or_default();
     let is_untested = |name: &str| wanted.contains(&name) && outcomes.iter().all(|outcome| outcome.receiver != name);
-    let (local, heartbeat_untested) =
-        (all.iter().filter(|to| is_untested(&to.name)).collect::<Vec<_>>(), is_untested(HEARTBEAT));
-    if !local.is_empty() {
-        note(&fallback_reason(&responses, &local.iter().map(|to| to.name.as_str()).collect::<Vec<_>>()));
+    let untested: Vec<_> = channels.iter().filter(|channel| is_untested(&channel.name)).collect();
+    let heartbeat_untested = is_untested(HEARTBEAT);
+
+    if !untested.is_empty() {
+        let untested_names: Vec<&str> = untested.iter().map(|channel| channel.name.as_str()).collect();
+        note(&fallback_reason(&responses, &untested_names));
         let clusters: Vec<ClusterName> = config.clusters.keys().cloned().collect();
-        outcomes.extend(join_all(local.into_iter().map(|to| try_out(to, &clusters, None, clock.wall()))).await);
+        let trials = untested.into_iter().map(|channel| try_out(channel, &clusters, None, clock.wall()));
+        outcomes.extend(join_all(trials).await);
     }
-    if heartbeat_untested && all.iter().all(|to| to.name != HEARTBEAT) {
+    if heartbeat_untested && channels.iter().all(|channel| channel.name != HEARTBEAT) {
         // A heartbeat from this command would suppress the alert for a dead worker.
         note(
             "The [heartbeat] URL was not tested, because only a worker may request it. Start a worker and test again.",
@@ -95,12 +91,29 @@ pub(crate) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn 
             return Ok(Exit::Other);
         }
     }
+
     outcomes.sort_by_key(|outcome| names.iter().position(|name| *name == outcome.receiver));
     ignore_broken_pipe(show(&outcomes, args.output))?;
     if outcomes.iter().any(|outcome| !outcome.taken && outcome.worker.is_some()) {
         note("A worker uses the configuration that it started with. If you have changed it since, restart the worker.");
     }
     Ok(if outcomes.iter().all(|outcome| outcome.taken) { Exit::Completed } else { Exit::Other })
+}
+
+/// The configured channels that were requested, or all of them if none was.
+fn selected_channels<'a>(names: &[&'a str], requested: &[String]) -> Result<Vec<&'a str>, Failure> {
+    if names.is_empty() {
+        return Err(Failure::usage(
+            "no notification channel is configured; add [[notify]] to the configuration file \
+             (see docs/how-to/alerts.md)",
+        ));
+    }
+    if let Some(unknown) = requested.iter().find(|name| !names.contains(&name.as_str())) {
+        return Err(Failure::usage(format!("unknown channel `{unknown}`; choose from {}", names.join(", "))));
+    }
+
+    let is_wanted = |name: &str| requested.is_empty() || requested.iter().any(|wanted| wanted == name);
+    Ok(names.iter().copied().filter(|name| is_wanted(name)).collect())
 }
 
 /// The workers that responded, and the outcome of each delivery.
@@ -147,8 +160,10 @@ fn fallback_reason(responses: &Result<WorkerResponses, String>, untested: &[&str
 fn show(outcomes: &[TrialOutcome], output: Output) -> Result<(), Failure> {
     if output == Output::Json {
         let lines: Result<Vec<String>, _> = outcomes.iter().map(serde_json::to_string).collect();
-        return print(&lines.map_err(Failure::other)?.join("\n"));
+        let lines = lines.map_err(Failure::other)?;
+        return print(&lines.join("\n"));
     }
+
     let mut rows = Vec::new();
     for TrialOutcome { receiver, taken, answer, worker, .. } in outcomes {
         let by = worker.as_ref().map_or("this command".to_owned(), ToString::to_string);

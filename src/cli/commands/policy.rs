@@ -74,14 +74,15 @@ fn tag(text: &str) -> Result<Tag, String> {
 
 fn account(text: &str) -> Result<String, String> {
     let is_id = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
-    is_id.then(|| text.to_owned()).ok_or_else(|| "expected the 12 digits of an AWS account ID".into())
+    if is_id { Ok(text.to_owned()) } else { Err("expected the 12 digits of an AWS account ID".into()) }
 }
 
 fn key_arn(text: &str) -> Result<String, String> {
     let parts: Vec<&str> = text.split(':').collect();
-    let is_key = matches!(parts[..], ["arn", _, "kms", _, _, resource] if resource.starts_with("key/"));
-    let expected = || "expected the ARN of a key, such as arn:aws:kms:REGION:ACCOUNT:key/ID, and not an alias".into();
-    is_key.then(|| text.to_owned()).ok_or_else(expected)
+    match parts[..] {
+        ["arn", _, "kms", _, _, resource] if resource.starts_with("key/") => Ok(text.to_owned()),
+        _ => Err("expected the ARN of a key, such as arn:aws:kms:REGION:ACCOUNT:key/ID, and not an alias".into()),
+    }
 }
 
 impl PolicyArgs {
@@ -113,6 +114,7 @@ impl PolicyArgs {
 pub(crate) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, Failure> {
     let clusters = selected(args, settings)?;
     let roles: BTreeSet<String> = clusters.iter().filter_map(|(_, cluster)| cluster.aws.role_arn.clone()).collect();
+
     let policy = if args.assume_roles {
         if roles.is_empty() {
             return Err(Failure::usage("no selected cluster has `aws.role_arn`; omit --assume-roles"));
@@ -122,19 +124,15 @@ pub(crate) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, 
         if args.hold_capacity && !args.stops_instances() {
             return Err(Failure::usage("--hold-capacity needs `resize` or `restart` in --operations"));
         }
-        let identities: BTreeSet<_> = clusters.iter().map(|(_, c)| (&c.aws.profile, &c.aws.role_arn)).collect();
-        if identities.len() > 1 {
-            return Err(Failure::usage(
-                "the clusters use different AWS profiles or roles, and each needs its own policy; select the clusters \
-                 of one role with --cluster",
-            ));
-        }
+        require_one_identity(&clusters)?;
+
         let mut all = Vec::new();
         for &(name, cluster) in &clusters {
             let features = args.features(cluster, settings.group_access.get(name).copied().unwrap_or_default());
             let access = access(args, name, cluster, settings, features).await;
             all.push(access.map_err(|e| e.during(format!("cluster {name}")))?);
         }
+
         if !args.ssm {
             warn_if_ssm_is_needed(&clusters, settings);
         }
@@ -143,6 +141,7 @@ pub(crate) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, 
         }
         PolicyDocument::for_clusters(&all)
     };
+
     let size = serde_json::to_string(&policy).map_err(Failure::other)?.chars().count();
     if size > INLINE_POLICY_MAX {
         note(&format!(
@@ -154,11 +153,24 @@ pub(crate) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, 
     Ok(Exit::Completed)
 }
 
+fn require_one_identity(clusters: &[(&ClusterName, &Cluster)]) -> Result<(), Failure> {
+    let identities: BTreeSet<_> =
+        clusters.iter().map(|(_, cluster)| (&cluster.aws.profile, &cluster.aws.role_arn)).collect();
+    if identities.len() > 1 {
+        return Err(Failure::usage(
+            "the clusters use different AWS profiles or roles, and each needs its own policy; select the clusters \
+             of one role with --cluster",
+        ));
+    }
+    Ok(())
+}
+
 fn selected<'a>(args: &PolicyArgs, settings: &'a Settings) -> Result<Vec<(&'a ClusterName, &'a Cluster)>, Failure> {
     let configured = &settings.config.clusters;
     if configured.is_empty() {
         return Err(Failure::usage("no cluster is configured; run `esdb-rollout setup`, or pass --config"));
     }
+
     let mut names = BTreeSet::new();
     for typed in &args.cluster {
         let name = cluster_or_only(Some(typed), &settings.config)?;
@@ -179,9 +191,11 @@ async fn access(
     features: BTreeSet<Feature>,
 ) -> Result<ClusterAccess, Failure> {
     let fleet = wire::fleet(cluster, settings).await.map_err(|error| Failure::usage(error.message))?;
-    let region: String =
-        fleet.region().ok_or_else(|| Failure::usage("no AWS region is configured; set `aws.region`"))?.into();
+    let Some(region) = fleet.region().map(str::to_owned) else {
+        return Err(Failure::usage("no AWS region is configured; set `aws.region`"));
+    };
     let mut keys: BTreeSet<String> = args.kms_key.iter().cloned().collect();
+
     if let (Some(tag), Some(account)) = (args.tag.clone(), args.account.clone()) {
         if keys.is_empty() && features.contains(&Feature::StopAndStart) {
             note(&format!(
@@ -189,12 +203,19 @@ async fn access(
                  again; `aws ec2 get-ebs-default-kms-key-id --region {region}` shows the default key"
             ));
         }
-        // The policy must allow the current types, for a rollback. They are unknown here, so allow every type instead
-        // of only `allowed_types`.
-        let (instances, groups) = (Selection::Tagged(tag.clone()), Selection::Tagged(tag));
-        let instance_types = BTreeSet::new();
-        return Ok(ClusterAccess { features, region, account, instances, groups, instance_types, keys });
+        return Ok(ClusterAccess {
+            features,
+            region,
+            account,
+            instances: Selection::Tagged(tag.clone()),
+            groups: Selection::Tagged(tag),
+            // The policy must allow the current types, for a rollback. They are unknown here, so allow every type
+            // instead of only `allowed_types`.
+            instance_types: BTreeSet::new(),
+            keys,
+        });
     }
+
     let members = discover(name, cluster, settings.cluster_dns(name), &fleet).await?;
     let ids: BTreeSet<InstanceId> = members.iter().map(|instance| instance.id.clone()).collect();
     let first = ids.first().ok_or_else(|| Failure::refused(format!("no instance was found; {WITHOUT_DISCOVERY}")))?;
@@ -202,6 +223,7 @@ async fn access(
     if features.contains(&Feature::StopAndStart) {
         keys.extend(volume_keys(&fleet, &ids).await?);
     }
+
     let groups: BTreeSet<String> = members.iter().filter_map(|instance| instance.auto_scaling_group.clone()).collect();
     let instances = match &args.tag {
         Some(tag) => {
@@ -216,6 +238,7 @@ async fn access(
             Selection::Listed(ids.into_iter().chain(cluster.nodes.values().map(|node| node.instance.clone())).collect())
         }
     };
+
     let mut instance_types: BTreeSet<String> = cluster.allowed_types.iter().cloned().collect();
     if !instance_types.is_empty() {
         // A rollback needs the current types.
@@ -232,17 +255,19 @@ async fn discover(
     fleet: &Ec2Fleet,
 ) -> Result<Vec<Instance>, Failure> {
     wire::load_credentials(fleet).await;
-    let found = survey_members(&wire::handle(cluster, cluster_dns, fleet.clone())?, &Neighbours::new()).await;
-    if let Some(reason) = found.reasons.first() {
+    let handle = wire::handle(cluster, cluster_dns, fleet.clone())?;
+    let survey = survey_members(&handle, &Neighbours::new()).await;
+
+    if let Some(reason) = survey.reasons.first() {
         return Err(Failure::refused(format!("{}; {}; or, {WITHOUT_DISCOVERY}", reason.found, reason.remedy)));
     }
-    if let Some(missing) = found.missing.first() {
+    if let Some(missing) = survey.missing.first() {
         return Err(Failure::unreachable(format!("{missing}; {WITHOUT_DISCOVERY}")));
     }
-    for absent in &found.absent {
+    for absent in &survey.absent {
         note(&plain(&format!("{name}: the policy may miss a node: {absent}")));
     }
-    Ok(found.members.into_values().map(|member| member.instance).collect())
+    Ok(survey.members.into_values().map(|member| member.instance).collect())
 }
 
 /// The KMS keys of the instances' encrypted volumes.
@@ -253,6 +278,7 @@ async fn volume_keys(fleet: &Ec2Fleet, ids: &BTreeSet<InstanceId>) -> Result<Vec
         let text = format!("cannot find the keys of the volumes: {}; {WITHOUT_DISCOVERY}", error.why);
         if error.may_pass() { Failure::unreachable(text) } else { Failure::refused(text) }
     })?;
+
     let mut keys = Vec::new();
     for volume in volumes.unwrap_or_default() {
         match volume.kms_key.as_deref().map(key_arn) {

@@ -80,22 +80,27 @@ impl Reporter {
                 return;
             }
         }
+
         loop {
-            let ends = timeout(REPORT_EVERY, stopped.wait_for(|stop| *stop)).await.is_ok();
+            let is_final = timeout(REPORT_EVERY, stopped.wait_for(|stop| *stop)).await.is_ok();
             self.unreported.add(&self.probe.news());
-            let report = ProbeReport::new(&self.name, self.unreported.clone(), ends);
+            let report = ProbeReport::new(&self.name, self.unreported.clone(), is_final);
             match append_event(&*self.store, &*self.clock, &stream, PROBE_REPORTED, &report).await {
-                Ok(()) => (self.unreported, self.last_report_ok) = (ProbedWrites::default(), true),
+                Ok(()) => {
+                    self.unreported = ProbedWrites::default();
+                    self.last_report_ok = true;
+                }
                 Err(error) => self.warn_once(&error.to_string()),
             }
-            if ends {
+            if is_final {
                 return;
             }
         }
     }
 
     fn warn_once(&mut self, error: &str) {
-        if std::mem::take(&mut self.last_report_ok) {
+        if self.last_report_ok {
+            self.last_report_ok = false;
             note(&plain(&format!("cannot report the probe's results to the event store, retrying: {error}")));
         }
     }
@@ -110,6 +115,11 @@ fn line(seen: &ProbedWrites) -> String {
     )
 }
 
+fn spinner() -> ProgressBar {
+    let style = ProgressStyle::with_template("{spinner} {wide_msg}");
+    ProgressBar::new_spinner().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
+}
+
 /// Writes to a cluster until `--for` expires or a signal arrives, then prints the results.
 pub async fn run(
     args: &ProbeArgs,
@@ -120,28 +130,35 @@ pub async fn run(
 ) -> Result<Exit, Failure> {
     let listen =
         |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
+
     let name = args.name.clone().unwrap_or_else(|| default_worker_name().0);
     let probe = Arc::new(Probe::start(client, clock.clone(), &name, fresh_id()));
     let (stop, stopped) = watch::channel(false);
-    let (unreported, last_report_ok) = (ProbedWrites::default(), true);
-    let reporter =
-        Reporter { store, clock: clock.clone(), cluster, name, probe: probe.clone(), unreported, last_report_ok };
+    let reporter = Reporter {
+        store,
+        clock: clock.clone(),
+        cluster,
+        name,
+        probe: probe.clone(),
+        unreported: ProbedWrites::default(),
+        last_report_ok: true,
+    };
     let reporting = tokio::spawn(reporter.run(stopped));
-    let live = std::io::stderr().is_terminal().then(|| {
-        let style = ProgressStyle::with_template("{spinner} {wide_msg}");
-        ProgressBar::new_spinner().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
-    });
+
+    let live = std::io::stderr().is_terminal().then(spinner);
     let started = clock.now();
     loop {
-        let left = args
-            .time
-            .map_or(REFRESH_INTERVAL, |time| time.saturating_sub(clock.now().since(started)).min(REFRESH_INTERVAL));
-        if left.is_zero() {
+        let pause = match args.time {
+            Some(time) => time.saturating_sub(clock.now().since(started)).min(REFRESH_INTERVAL),
+            None => REFRESH_INTERVAL,
+        };
+        if pause.is_zero() {
             break;
         }
         tokio::select! {
-            () = sleep(left) => {}
+            () = sleep(pause) => {}
             Some(()) = interrupt.recv() => break,
             Some(()) = terminate.recv() => break,
         }
@@ -151,16 +168,23 @@ pub async fn run(
             live.tick();
         }
     }
-    live.iter().for_each(ProgressBar::finish_and_clear);
-    let (seen, problem) = (probe.seen(), probe.trouble());
+    if let Some(live) = &live {
+        live.finish_and_clear();
+    }
+
+    let seen = probe.seen();
+    let problem = probe.trouble();
     stop.send_replace(true);
     if timeout(FINAL_REPORT_TIMEOUT, reporting).await.is_err() {
         note("timed out writing the final report to the event store; a running update may wait for this probe");
     }
-    match args.output {
-        Output::Table => ignore_broken_pipe(print(&line(&seen)))?,
-        Output::Json => ignore_broken_pipe(print(&serde_json::to_string(&seen).map_err(Failure::other)?))?,
-    }
+
+    let results = match args.output {
+        Output::Table => line(&seen),
+        Output::Json => serde_json::to_string(&seen).map_err(Failure::other)?,
+    };
+    ignore_broken_pipe(print(&results))?;
+
     if seen.acknowledged == 0 {
         let why = problem.unwrap_or_else(|| "no response yet".into());
         return Err(Failure::unreachable(format!(

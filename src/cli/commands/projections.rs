@@ -89,17 +89,15 @@ pub async fn run(args: &ProjectionsArgs, projections: &Projections) -> Result<Ex
                 let action = deploy(&leader, projection)
                     .await
                     .map_err(|e| e.during(format!("deploying {}", projection.name)))?;
-                rows.push(Row {
-                    name: projection.name,
-                    action: Some(action),
-                    status: leader.status(projection.name).await?,
-                });
+                let status = leader.status(projection.name).await?;
+                rows.push(Row { name: projection.name, action: Some(action), status });
             }
             ignore_broken_pipe(show(&rows, args.output))?;
-            let healthy = rows.iter().all(Row::is_healthy);
+            let exit = exit_for(&rows);
+
             let categories = leader.status(BY_CATEGORY).await?;
             warn_unless_categories_run(categories.as_ref());
-            Ok(if healthy { Exit::Completed } else { Exit::Other })
+            Ok(exit)
         }
         ProjectionsCommand::Status(args) => {
             let mut rows = Vec::new();
@@ -107,17 +105,21 @@ pub async fn run(args: &ProjectionsArgs, projections: &Projections) -> Result<Ex
                 rows.push(Row { name, action: None, status: leader.status(name).await? });
             }
             ignore_broken_pipe(show(&rows, args.output))?;
+
             warn_unless_categories_run(rows.last().and_then(|row| row.status.as_ref()));
-            let healthy = rows.iter().all(Row::is_healthy);
-            Ok(if healthy { Exit::Completed } else { Exit::Other })
+            Ok(exit_for(&rows))
         }
     }
+}
+
+fn exit_for(rows: &[Row]) -> Exit {
+    if rows.iter().all(Row::is_healthy) { Exit::Completed } else { Exit::Other }
 }
 
 /// Brings one projection up to date, and returns the action that this required.
 async fn deploy(leader: &ProjectionsLeader, projection: &BundledProjection) -> Result<&'static str, Failure> {
     let BundledProjection { name, text, emit } = *projection;
-    let Some(found) = leader.text(name).await? else {
+    let Some(deployed) = leader.text(name).await? else {
         leader.create(name, text).await?;
         if emit {
             // A new projection has emitting disabled, and would fault the first time it tried to emit.
@@ -126,7 +128,8 @@ async fn deploy(leader: &ProjectionsLeader, projection: &BundledProjection) -> R
         }
         return Ok("created");
     };
-    if found.text != text {
+
+    if deployed.text != text {
         leader.disable(name).await?;
         // Reset before the update as well as after it. Otherwise, if this command is interrupted, state from the old
         // code could be mistaken for state from the new code. Skip this first reset for a faulted projection: if its
@@ -139,11 +142,13 @@ async fn deploy(leader: &ProjectionsLeader, projection: &BundledProjection) -> R
         leader.enable(name).await?;
         return Ok("changed");
     }
-    if found.emit != emit {
+
+    if deployed.emit != emit {
         leader.update(name, text, emit).await?;
         leader.enable(name).await?;
         return Ok("allowed to emit");
     }
+
     match leader.status(name).await? {
         Some(status) if status.is_stopped() || status.is_faulted() => {
             // Either an operator stopped it, or a deployment was interrupted between updating the code and resetting
@@ -162,57 +167,74 @@ fn warn_unless_categories_run(status: Option<&ProjectionStatus>) {
     if status.is_some_and(ProjectionStatus::is_running) {
         return;
     }
-    let found = status.map_or("missing", |s| s.status.as_str());
     note(&format!(
         "{BY_CATEGORY} is {}, so the projections receive no new events; start it in the server's admin UI, or start \
          the nodes with StartStandardProjections=true",
-        plain(found)
+        plain(status_text(status))
     ));
+}
+
+fn status_text(status: Option<&ProjectionStatus>) -> &str {
+    status.map_or("missing", |status| status.status.as_str())
 }
 
 impl Row {
     fn is_healthy(&self) -> bool {
-        self.name == BY_CATEGORY || self.status.as_ref().is_some_and(|s| !s.is_faulted())
+        self.name == BY_CATEGORY || self.status.as_ref().is_some_and(|status| !status.is_faulted())
+    }
+
+    fn json_line(&self) -> String {
+        let status = self.status.as_ref();
+        let mut line = json!({
+            "name": self.name,
+            "status": status_text(status),
+            "position": status.map(|status| &status.position),
+            "progress": status.map(|status| status.progress),
+            "reason": status.map(|status| &status.reason).filter(|reason| !reason.is_empty()),
+        });
+        if let Some(action) = self.action {
+            line["action"] = action.into();
+        }
+        line.to_string()
+    }
+
+    fn cells(&self, shows_action: bool) -> Vec<String> {
+        let status = self.status.as_ref();
+        let progress = match status {
+            Some(status) if status.progress >= 0.0 => format!("{:.0}%", status.progress),
+            _ => String::new(),
+        };
+        let position = status.map(|status| status.position.clone()).unwrap_or_default();
+
+        let mut cells = vec![self.name.to_owned()];
+        if shows_action {
+            cells.push(self.action.unwrap_or_default().to_owned());
+        }
+        cells.extend([status_text(status).to_owned(), progress, position]);
+        cells
     }
 }
 
 fn show(rows: &[Row], output: Output) -> Result<(), Failure> {
-    let status_text = |row: &Row| row.status.as_ref().map_or("missing", |s| s.status.as_str()).to_owned();
     if output == Output::Json {
         for row in rows {
-            let status = row.status.as_ref();
-            let mut line = json!({
-                "name": row.name,
-                "status": status_text(row),
-                "position": status.map(|s| &s.position),
-                "progress": status.map(|s| s.progress),
-                "reason": status.map(|s| &s.reason).filter(|r| !r.is_empty()),
-            });
-            if let Some(action) = row.action {
-                line["action"] = action.into();
-            }
-            print(&line.to_string())?;
+            print(&row.json_line())?;
         }
         return Ok(());
     }
-    let acted = rows.iter().any(|row| row.action.is_some());
-    let cells = |name: &str, action: &str, others: [String; 3]| {
-        let mut cells = vec![name.to_owned()];
-        cells.extend(acted.then(|| action.to_owned()));
-        cells.extend(others);
-        cells
-    };
-    let titles = cells("NAME", "DEPLOYED", ["STATUS", "PROGRESS", "POSITION"].map(String::from));
-    let mut table = Vec::new();
-    for row in rows {
-        let progress = row.status.as_ref().map(|s| s.progress).filter(|p| *p >= 0.0);
-        let position = row.status.as_ref().map(|s| s.position.clone()).unwrap_or_default();
-        let progress = progress.map(|p| format!("{p:.0}%")).unwrap_or_default();
-        table.push(cells(row.name, row.action.unwrap_or_default(), [status_text(row), progress, position]));
+
+    let shows_action = rows.iter().any(|row| row.action.is_some());
+    let mut titles = vec!["NAME"];
+    if shows_action {
+        titles.push("DEPLOYED");
     }
-    print_screen(&Screen::of_table(&Vec::from_iter(titles.iter().map(String::as_str)), table))?;
+    titles.extend(["STATUS", "PROGRESS", "POSITION"]);
+    print_screen(&Screen::of_table(&titles, rows.iter().map(|row| row.cells(shows_action))))?;
+
     for row in rows {
-        if let Some(status) = row.status.as_ref().filter(|s| !s.reason.is_empty()) {
+        if let Some(status) = &row.status
+            && !status.reason.is_empty()
+        {
             let reason: Vec<&str> = status.reason.split_whitespace().collect();
             print(&format!("{}: {}", row.name, plain(&reason.join(" "))))?;
         }
