@@ -127,7 +127,9 @@ impl FromArgMatches for OwnInstanceOption {
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.0 = Self::from_arg_matches(matches)?.0.or(self.0.take());
+        if let Self(Some(instance)) = Self::from_arg_matches(matches)? {
+            self.0 = Some(instance);
+        }
         Ok(())
     }
 }
@@ -137,8 +139,12 @@ impl ApplyArgs {
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub(crate) fn offered(update: UpdateId, asked: ByAndWhy) -> Result<Self, clap::Error> {
         let command = crate::cli::args::parsing::customise(Self::augment_args(Command::new("apply")));
-        let mut args = Self::from_arg_matches(&command.try_get_matches_from(["apply"])?)?;
-        (args.update, args.is_offered, args.start.request.asked) = (Some(update), true, asked);
+        let matches = command.try_get_matches_from(["apply"])?;
+
+        let mut args = Self::from_arg_matches(&matches)?;
+        args.update = Some(update);
+        args.is_offered = true;
+        args.start.request.asked = asked;
         Ok(args)
     }
 
@@ -151,18 +157,22 @@ impl ApplyArgs {
     /// Replaces the abbreviated id of `--update` or `--supersede`, which exclude each other.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub(crate) fn resolve_id(&mut self, update: UpdateId) {
-        let option = if self.update.is_some() { &mut self.update } else { &mut self.start.request.supersede };
-        *option = Some(update);
+        if self.update.is_some() {
+            self.update = Some(update);
+        } else {
+            self.start.request.supersede = Some(update);
+        }
     }
 
     /// Who runs this command, for its pauses and resumptions. It includes `--why`, unless a request records that.
     pub(super) fn reason(&self) -> Option<String> {
         let ByAndWhy { by, why } = &self.start.request.asked;
-        match why {
-            Some(why) if self.update.is_some() || self.recover => {
-                Some(by.as_ref().map_or_else(|| why.clone(), |by| format!("{by}: {why}")))
-            }
-            _ => by.as_ref().map(|by| format!("operator {by}")),
+        let makes_no_request = self.update.is_some() || self.recover;
+        match (by, why) {
+            (Some(by), Some(why)) if makes_no_request => Some(format!("{by}: {why}")),
+            (None, Some(why)) if makes_no_request => Some(why.clone()),
+            (Some(by), _) => Some(format!("operator {by}")),
+            (None, _) => None,
         }
     }
 }

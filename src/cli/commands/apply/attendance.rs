@@ -49,10 +49,17 @@ pub(super) struct Attendance<'a> {
 impl<'a> Attendance<'a> {
     pub fn new(apply: &'a Apply<'a>, tracked: Tracked) -> Self {
         let Apply { foreground, cluster, handle, heartbeats, .. } = apply;
-        let new_worker = Box::new(|| (foreground.new_worker(cluster), foreground.commands.clone()));
-        let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: apply.args.reason() };
-        let (update, ports) = (tracked.update, (foreground.log(), foreground.clock()));
+        let update = tracked.update;
+
+        let runner = Runner {
+            cluster: cluster.clone(),
+            handle,
+            new_worker: Box::new(|| (foreground.new_worker(cluster), foreground.commands.clone())),
+            why: apply.args.reason(),
+        };
+        let ports = (foreground.log(), foreground.clock());
         let session = Session::new((update, tracked.history.clone()), ports, heartbeats, Some(runner));
+
         let StartArgs { timeout, stay, output, .. } = apply.args.start;
         let follower = Follower::standby(Follow { update, timeout, stay, output, events_are_data: false }, tracked);
         let is_brief = matches!(follower.display, UpdateDisplay::Live) && !apply.args.display.verbose;
@@ -89,24 +96,30 @@ impl<'a> Attendance<'a> {
 
     async fn attend(&mut self, goal: Goal, supersedes: bool) -> Ending {
         let Self { apply, session, view, follower, waits } = self;
-        let (foreground, update) = (apply.foreground, follower.tracked.update);
+        let foreground = apply.foreground;
+        let update = follower.tracked.update;
         let clock = foreground.clock();
-        let finishes = goal == Goal::Finish;
-        let options = Options {
-            goal,
-            stays: finishes && apply.args.start.stay,
-            deadline: finishes.then(|| apply.deadline()).flatten(),
+        let options = if goal == Goal::Finish {
+            Options { goal, stays: apply.args.start.stay, deadline: apply.deadline() }
+        } else {
+            Options { goal, stays: false, deadline: None }
         };
+
         let advancing = advance_checkpoint(&foreground.worker).then(|()| std::future::pending::<Infallible>());
-        let suspension = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Pause(interrupts::CTRL_Z));
-        let suspension = suspension.map(|()| note(NOT_SUSPENDED)).then(|()| std::future::pending::<Infallible>());
+        let is_ctrl_z = |interrupt| interrupt == Interrupt::Pause(interrupts::CTRL_Z);
+        let suspension = interrupts::wait_for(&foreground.interrupts, is_ctrl_z).then(|()| {
+            note(NOT_SUSPENDED);
+            std::future::pending::<Infallible>()
+        });
+
         let interrupt = || foreground.interrupts.borrow().cause();
         session.asks_at_gates = apply.is_at_keyboard.load(Ordering::Relaxed);
         let running = async {
             loop {
-                let run = match supersedes {
-                    true => session.prepare_to_supersede(interrupt).left_future(),
-                    false => session.run(options, interrupt).right_future(),
+                let run = if supersedes {
+                    session.prepare_to_supersede(interrupt).left_future()
+                } else {
+                    session.run(options, interrupt).right_future()
                 };
                 tokio::select! {
                     biased;
@@ -116,6 +129,7 @@ impl<'a> Attendance<'a> {
                 session.asks_at_gates = false;
             }
         };
+
         let ending = tokio::select! {
             biased;
             never = suspension => match never {},
@@ -154,25 +168,29 @@ impl<'a> Attendance<'a> {
     /// # Errors
     /// Fails if the event store is lost or the worker cannot continue.
     pub async fn conclude(mut self, ending: Ending) -> Result<Exit, Failure> {
-        let (foreground, view) = (self.apply.foreground, self.view.borrow().clone());
-        let (log, clock) = (foreground.log(), foreground.clock());
+        let foreground = self.apply.foreground;
+        let log = foreground.log();
+        let clock = foreground.clock();
+        let view = self.view.borrow().clone();
         let failure = match ending {
             Ending::StoreLost => Some(store_lost(&view, clock)),
             Ending::WorkerFailed => self.session.worker_error.take().map(worker_failure),
             _ => None,
         };
+
         // After a forced exit, do not wait for the event store.
         let is_forced = *foreground.interrupts.borrow() == Interrupt::Exit;
-        let is_shown = failure.is_none() && !is_forced;
+        let shows_status = failure.is_none() && !is_forced;
         // A terminal's status says whether every node is in service.
-        if is_shown && form() == Form::Short {
+        if shows_status && form() == Form::Short {
             Box::pin(self.session.ensure_poll()).await;
         }
         // A pipe's status of a completed update has no lines about the cluster.
         let poll = if ending == Ending::Completed && form() == Form::Full { None } else { self.session.poll() };
+
         let mut shown = None;
         self.follower.is_pause_announced = self.waits.has_announced_pause;
-        if is_shown {
+        if shows_status {
             match Box::pin(self.follower.finish(poll, !view.is_watched_by_another, log, clock)).await {
                 Ok(account) if self.apply.args.start.output == Output::Table => shown = Some(account),
                 Ok(_) => {}
@@ -180,28 +198,41 @@ impl<'a> Attendance<'a> {
                 Err(error) => note(&format!("cannot print the final status: {error}")),
             }
         }
+
         match ending {
             Ending::MembersUnknown => note(&members_unknown(poll)),
             Ending::Unreadable => note(UNREADABLE),
             _ => {}
         }
-        if let Some(node) = view.node_out_of_service.as_ref().filter(|_| !view.has_standing_worker || view.holds_lease)
-        {
-            let known = last_known(view.history.update(), node);
-            // The steps have the command, unless the node belongs to a superseded update or another process may act.
-            let advice = match !view.is_watched_by_another && view.history.update().node_is_out_of_service() {
-                true => String::new(),
-                false => format!(". Unless a worker is running, run: {}", recover_command(&self.apply.cluster)),
-            };
-            note(&plain(&format!("WARNING: {known} when the update was last read{advice}")));
-        }
+        self.warn_of_node_out_of_service(&view);
         self.advise(shown.as_ref(), ending == Ending::NodeNotRunning);
         if let Some(account) = &shown
             && let Err(error) = show_next_steps(account, Output::Table)
         {
             note(&format!("cannot print the next step: {error}"));
         }
-        failure.map_or(Ok(Exit::of_ending(ending)), Err)
+
+        match failure {
+            Some(failure) => Err(failure),
+            None => Ok(Exit::of_ending(ending)),
+        }
+    }
+
+    fn warn_of_node_out_of_service(&self, view: &View) {
+        let Some(node) = &view.node_out_of_service else { return };
+        let is_left_to_standing_worker = view.has_standing_worker && !view.holds_lease;
+        if is_left_to_standing_worker {
+            return;
+        }
+
+        let known = last_known(view.history.update(), node);
+        // The steps have the command, unless the node belongs to a superseded update or another process may act.
+        let advice = if !view.is_watched_by_another && view.history.update().node_is_out_of_service() {
+            String::new()
+        } else {
+            format!(". Unless a worker is running, run: {}", recover_command(&self.apply.cluster))
+        };
+        note(&plain(&format!("WARNING: {known} when the update was last read{advice}")));
     }
 
     /// Says what to do about the update if it has not ended.
@@ -211,22 +242,28 @@ impl<'a> Attendance<'a> {
 
     /// The same, without repeating the status that was `shown`.
     fn advise(&self, shown: Option<&Account>, is_member_down: bool) {
-        let (tracked, is_watched) = (self.tracked(), self.view.borrow().is_watched_by_another);
+        let tracked = self.tracked();
+        let update = tracked.update;
+        let is_watched = self.view.borrow().is_watched_by_another;
         if tracked.state().end.is_some() {
             return;
         }
-        let (update, mut lines) = (tracked.update, vec!["the update has not ended".to_owned()]);
+
+        let not_ended = "the update has not ended";
+        let mut lines = Vec::new();
         let has_steps = shown.is_some_and(|shown| !shown.status.steps.is_empty());
-        if has_steps && form() == Form::Short {
-            // The headline has the state, and the steps follow.
-            lines.clear();
-        } else if has_steps {
-            lines[0] += "; follow the steps above";
+        if has_steps {
+            // In the short form, the headline has the state, and the steps follow.
+            if form() == Form::Full {
+                lines.push(not_ended.to_owned() + "; follow the steps above");
+            }
         } else {
             let heard = if is_watched { Heard::default() } else { Heard::default().after_exit() };
             let account = at_keyboard(&tracked.account(&heard, self.apply.foreground.clock()));
+            lines.push(not_ended.to_owned());
             lines.extend(steps::lines(&account.status.steps));
         }
+
         if is_watched {
             lines.push(format!("To watch it: esdb-rollout watch {update}"));
         } else if shown.is_none_or(|shown| shown.status.unwatched().is_none()) {
@@ -236,6 +273,7 @@ impl<'a> Attendance<'a> {
             lines.push(format!("A member is down. If it needs another type, request that with: --supersede {update}"));
             lines.push(format!("If it cannot be repaired, first run: esdb-rollout cancel {update}"));
         }
+
         if !lines.is_empty() {
             note(&lines.join("\n"));
         }
@@ -244,13 +282,20 @@ impl<'a> Attendance<'a> {
 
 /// Reports if the update is queued behind others.
 async fn report_queue(apply: &Apply<'_>, update: UpdateId, view: &watch::Receiver<View>) -> Infallible {
-    let (log, clock, mut reported) = (apply.foreground.log(), apply.foreground.clock(), None);
+    let log = apply.foreground.log();
+    let clock = apply.foreground.clock();
+    let mut reported = None;
     loop {
         tokio::time::sleep(QUEUE_CHECK_INTERVAL).await;
         let history = view.borrow().history.clone();
         let wait = queue_wait(log, clock, apply.config, update, history.state()).await;
-        let line = wait.ok().flatten().filter(|why| why.code == reason::WAITS_FOR_ROOM).map(|why| plain(&why.line()));
-        if let Some(line) = line.filter(|line| reported.as_ref() != Some(line)) {
+        let Ok(Some(why)) = wait else { continue };
+        if why.code != reason::WAITS_FOR_ROOM {
+            continue;
+        }
+
+        let line = plain(&why.line());
+        if reported.as_ref() != Some(&line) {
             note(&format!("{line}; to see those updates: esdb-rollout list"));
             reported = Some(line);
         }

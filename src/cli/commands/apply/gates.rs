@@ -23,17 +23,19 @@ impl Apply<'_> {
         loop {
             let gate = self.showing(follower, view, next_gate(view, asked)).await;
             asked = gate;
-            if let Some((gate, keyboard)) = gate.zip(self.keyboard()) {
-                // The events go to stderr, whose errors are ignored.
-                drop(follower.show_events(&view.borrow()));
-                // A redraw would overwrite the answer.
-                let display = std::mem::replace(&mut follower.display, UpdateDisplay::Lines { data: false });
-                display.close();
-                let continues = self.ask_at(gate, keyboard, follower, view).await;
-                follower.display = display;
-                if !continues {
-                    return;
-                }
+            let Some(gate) = gate else { continue };
+            let Some(keyboard) = self.keyboard() else { continue };
+
+            // The events go to stderr, whose errors are ignored.
+            drop(follower.show_events(&view.borrow()));
+
+            // A redraw would overwrite the answer.
+            let display = std::mem::replace(&mut follower.display, UpdateDisplay::Lines { data: false });
+            display.close();
+            let continues = self.ask_at(gate, keyboard, follower, view).await;
+            follower.display = display;
+            if !continues {
+                return;
             }
         }
     }
@@ -46,8 +48,11 @@ impl Apply<'_> {
         follower: &mut Follower,
         view: &watch::Receiver<View>,
     ) -> bool {
-        let (log, clock, tracked) = (self.foreground.log(), self.foreground.clock(), &follower.tracked);
-        note_screen(&approval_screen(tracked, &tracked.account(&Heard::default(), clock), clock.wall()));
+        let log = self.foreground.log();
+        let clock = self.foreground.clock();
+        let account = follower.tracked.account(&Heard::default(), clock);
+        note_screen(&approval_screen(&follower.tracked, &account, clock.wall()));
+
         let answer = async {
             tokio::select! {
                 biased;
@@ -66,7 +71,10 @@ impl Apply<'_> {
                 let by = self.args.start.request.asked.by.clone();
                 let granted = ApprovalGranted { answers: gate, check: None, node: None, until: None, by, why: None };
                 let stored = append_command(log, clock, follower.tracked.update, &granted.into()).await;
-                stored.inspect_err(|failure| note(&format!("cannot store the approval: {failure}"))).is_ok()
+                if let Err(failure) = &stored {
+                    note(&format!("cannot store the approval: {failure}"));
+                }
+                stored.is_ok()
             }
         }
     }
@@ -78,7 +86,8 @@ impl Apply<'_> {
         view: &watch::Receiver<View>,
         other: impl Future<Output = T>,
     ) -> T {
-        let (log, clock) = (self.foreground.log(), self.foreground.clock());
+        let log = self.foreground.log();
+        let clock = self.foreground.clock();
         tokio::select! {
             biased;
             // The event that withdraws a question is left to the live display.

@@ -67,19 +67,24 @@ pub(crate) fn listen_with_suspension(
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
     let mut hangup = listen(SignalKind::hangup())?;
-    let (sender, receiver) = watch::channel(Interrupt::None);
+
     let (suspension, mut suspended) = mpsc::channel(1);
     tokio::spawn(async move {
         is_running.await;
-        let Ok(mut signals) = listen(SignalKind::from_raw(SIGTSTP)).inspect_err(|error| note(&error.to_string()))
-        else {
-            return;
+        let mut signals = match listen(SignalKind::from_raw(SIGTSTP)) {
+            Ok(signals) => signals,
+            Err(error) => {
+                note(&error.to_string());
+                return;
+            }
         };
         while signals.recv().await.is_some() {
             // Only the first signal counts.
             _ = suspension.try_send(());
         }
     });
+
+    let (sender, receiver) = watch::channel(Interrupt::None);
     tokio::spawn(async move {
         let cause = tokio::select! {
             _ = interrupt.recv() => "Ctrl-C",
@@ -88,9 +93,10 @@ pub(crate) fn listen_with_suspension(
             Some(()) = suspended.recv() => CTRL_Z,
         };
         sender.send_replace(Interrupt::Pause(cause));
-        let first = Instant::now();
+
+        let first_signal_at = Instant::now();
         while interrupt.recv().await.is_some() {
-            if first.elapsed() >= DUPLICATE_WINDOW {
+            if first_signal_at.elapsed() >= DUPLICATE_WINDOW {
                 sender.send_replace(Interrupt::Exit);
             }
         }
@@ -101,9 +107,9 @@ pub(crate) fn listen_with_suspension(
 /// Whether the process was started with SIGHUP ignored, as by `nohup`. This can be detected only on Linux.
 fn is_hangup_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let Some(mask) = status.lines().find_map(|line| line.strip_prefix("SigIgn:")) else { return false };
     // SIGHUP is signal 1, which is the mask's lowest bit.
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
+    u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1)
 }
 
 /// Waits until `is_wanted` accepts the current request. Never returns if the sender is dropped first.

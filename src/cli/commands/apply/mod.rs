@@ -71,9 +71,10 @@ const CHECKING_MEMBERS: &str = "checking for up to 10 s whether every member is 
 
 /// The explanation of [`Ending::MembersUnknown`].
 fn members_unknown(poll: Option<&ClusterPoll>) -> String {
-    let (cause, remedy) = match poll.is_some_and(ClusterPoll::has_a_response) {
-        true => ("no node reports the number of voters", "check GET /info/options, and `voters` in the configuration"),
-        false => ("no node responds", "check the cluster: esdb-rollout status"),
+    let (cause, remedy) = if poll.is_some_and(ClusterPoll::has_a_response) {
+        ("no node reports the number of voters", "check GET /info/options, and `voters` in the configuration")
+    } else {
+        ("no node responds", "check the cluster: esdb-rollout status")
     };
     format!("{cause} to this machine, so it cannot confirm that every member is running; {remedy}")
 }
@@ -83,7 +84,8 @@ fn members_unknown(poll: Option<&ClusterPoll>) -> String {
 /// # Errors
 /// Fails if the request is refused or not confirmed, or if the event store is lost.
 pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> Result<Exit, Failure> {
-    run_task(Task::read(args, config, &foreground.worker).await?, args, config, foreground).await
+    let task = Task::read(args, config, &foreground.worker).await?;
+    run_task(task, args, config, foreground).await
 }
 
 /// Like [`run`], for a task that has been read.
@@ -93,7 +95,9 @@ pub(crate) async fn run_task(
     config: &Config,
     foreground: &Foreground,
 ) -> Result<Exit, Failure> {
-    let (log, clock) = (foreground.log(), foreground.clock());
+    let log = foreground.log();
+    let clock = foreground.clock();
+
     let cluster = match (&task, task.cluster()) {
         (Task::Continue(tracked), Some(cluster))
             if tracked.state().end.is_none() || foreground.worker.clusters.contains_key(cluster) =>
@@ -113,11 +117,19 @@ pub(crate) async fn run_task(
             "cluster {cluster} is not in this configuration; correct --cluster, or add [clusters.{cluster}]"
         ))
     })?;
+
     let heartbeats =
         Heartbeats::new(Some(cluster.clone()), clock.now()).expecting_a_worker(foreground.expects_a_worker);
-    let deadline = OnceLock::new();
-    let is_at_keyboard = AtomicBool::new(args.is_offered && foreground.keyboard.is_some());
-    let apply = Apply { args, config, foreground, cluster, handle, heartbeats, deadline, is_at_keyboard };
+    let apply = Apply {
+        args,
+        config,
+        foreground,
+        cluster,
+        handle,
+        heartbeats,
+        deadline: OnceLock::new(),
+        is_at_keyboard: AtomicBool::new(args.is_offered && foreground.keyboard.is_some()),
+    };
     tokio::select! {
         biased;
         never = apply.heartbeats.monitor(log, clock) => match never {},
@@ -141,19 +153,21 @@ struct Apply<'a> {
 
 impl Apply<'_> {
     async fn perform(&self, task: Task) -> Result<Exit, Failure> {
-        let unfinished = || unfinished_update(self.foreground.log(), self.foreground.clock(), &self.cluster);
+        let read_unfinished = || unfinished_update(self.foreground.log(), self.foreground.clock(), &self.cluster);
         let (mut submission, spec) = match task {
             Task::Request(submission, spec) => (*submission, spec),
             Task::Continue(tracked) => return self.resume(*tracked).await,
-            Task::Recover(_) => return self.recover(unfinished().await?).await,
+            Task::Recover(_) => return self.recover(read_unfinished().await?).await,
         };
         self.foreground.known_commands.narrow_waivers(&mut submission);
-        let unfinished = unfinished().await?;
+
+        let unfinished = read_unfinished().await?;
         if let Some(old) = &unfinished
             && let Some(exit) = Box::pin(self.replace_cancelled(old, &submission, &spec)).await?
         {
             return Ok(exit);
         }
+
         match unfinished {
             Some(tracked) if is_same_request(&tracked, &submission.request, &spec) => match spec.operation {
                 Operation::Scavenge(_) => self.scavenge_again(tracked, submission, &spec).await,
@@ -163,7 +177,10 @@ impl Apply<'_> {
                 Box::pin(self.supersede(tracked, submission, &spec)).await
             }
             Some(tracked) => Err(self.different_request(&tracked, &submission.request, &spec)),
-            None => self.start(self.plan_and_confirm(&submission, &spec).await?, submission, &spec).await,
+            None => {
+                let answer = self.plan_and_confirm(&submission, &spec).await?;
+                self.start(answer, submission, &spec).await
+            }
         }
     }
 
@@ -181,20 +198,27 @@ impl Apply<'_> {
                 return Ok(exit);
             }
         };
-        self.finish(self.request(&plan, submission, spec).await?).await
+
+        let update = self.request(&plan, submission, spec).await?;
+        self.finish(update).await
     }
 
     async fn request(&self, plan: &PlanView, mut submission: Submission, spec: &Spec) -> Result<UpdateId, Failure> {
-        let (log, clock) = (self.foreground.log(), self.foreground.clock());
+        let log = self.foreground.log();
+        let clock = self.foreground.clock();
+
         // Set the digest, so that only the plan that was shown can run. A scheduled or superseding request gets no
         // digest, because the cluster will have changed by the time that request is planned.
         let request = &mut submission.request;
         if request.not_before.is_none() && request.supersedes.is_none() && request.plan_digest.is_none() {
             request.plan_digest.clone_from(&plan.digest);
         }
-        if checkpoint(log).await?.1.is_none() {
+
+        let (_, checkpoint_position) = checkpoint(log).await?;
+        if checkpoint_position.is_none() {
             initialise(log, clock).await?;
         }
+
         let update = match abandoned_request(log, clock, &submission.request, spec).await? {
             Some(update) => {
                 note("the same request is already waiting for a worker, so this command runs that one");
@@ -202,6 +226,7 @@ impl Apply<'_> {
             }
             None => submit(&submission, spec, log, clock).await?,
         };
+
         // The final status replaces the live lines, and starts with the id.
         if !matches!(UpdateDisplay::new(self.args.start.output, false), UpdateDisplay::Live) {
             note(&format!("update {update}"));
@@ -220,14 +245,19 @@ impl Apply<'_> {
     async fn scavenge_again(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
         note("an earlier scavenge is unfinished, so this command finishes it, and then runs a new one");
         let (attendance, ending) = self.continue_update(old).await?;
-        let ending = self.interruption().filter(|_| ending == Ending::Completed).unwrap_or(ending);
+        let ending = match self.interruption() {
+            Some(interruption) if ending == Ending::Completed => interruption,
+            _ => ending,
+        };
         if ending != Ending::Completed {
             note("the new scavenge was not started, so recent deletions are not erased");
             return attendance.conclude(ending).await;
         }
+
         note("the earlier scavenge has completed; planning the new one");
         drop(attendance);
-        self.start(self.plan_and_confirm(&submission, spec).await?, submission, spec).await
+        let answer = self.plan_and_confirm(&submission, spec).await?;
+        self.start(answer, submission, spec).await
     }
 
     /// Shows the plan and the warnings, and asks for confirmation. Writes nothing.
@@ -241,10 +271,13 @@ impl Apply<'_> {
 
     async fn ask_about_plan(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
         let Foreground { worker, known_commands, .. } = self.foreground;
-        let (log, clock, request) = (self.foreground.log(), self.foreground.clock(), &submission.request);
+        let log = self.foreground.log();
+        let clock = self.foreground.clock();
+
         start::refuse_if_invalid(submission, spec, known_commands, log, clock).await?;
         // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
         log.end_of_log().await.map_err(|error| self.cannot_read_all(error).during(NOTHING_STARTED))?;
+
         let cluster = (self.handle, &neighbours(&worker.clusters, &self.cluster));
         let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
         let queued = futures::future::join(plan::note_queued(&self.cluster, log, clock), ahead).map(|_| None);
@@ -252,27 +285,30 @@ impl Apply<'_> {
         // This loads the credentials, which may take longer than the plan's checks allow.
         let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
         let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
+
         self.show(&plan::screen(&plan, &sizes, self.args.display.verbose))?;
         let ends_with_a_label = plan.ends_with_a_label() && !self.args.display.verbose;
         let plan = plan.view().clone();
-        if plan.verdict == "refused" || !plan.has_work() {
+        let is_refused = plan.verdict == "refused";
+        if is_refused || !plan.has_work() {
             if self.args.start.output == Output::Json {
                 ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
             }
-            return Ok(if plan.verdict == "refused" { Confirmation::Refused } else { Confirmation::NothingToDo });
+            return Ok(if is_refused { Confirmation::Refused } else { Confirmation::NothingToDo });
         }
+
         if form() == Form::Short && !ends_with_a_label {
             note("");
         }
-        known_commands.local_warnings(spec, &self.cluster).iter().for_each(|warning| note(warning));
-        if let Some(warning) = self.foreground.probe_warnings.get(&self.cluster).filter(|_| spec.probe.is_some()) {
-            note(warning);
-        }
-        let nodes = plan.steps.iter().filter(|step| step.already.is_none()).map(|step| step.out_of_service_seconds);
-        self.announce_risks((request, spec), nodes.collect(), expiry);
+        self.note_local_warnings(spec);
+        let steps_to_run = plan.steps.iter().filter(|step| step.already.is_none());
+        let node_seconds = steps_to_run.map(|step| step.out_of_service_seconds).collect();
+        self.announce_risks(&submission.request, spec, node_seconds, expiry);
         let mut announcing = std::pin::pin!(self.announce_runner(spec));
         let is_announced = announcing.as_mut().now_or_never().is_some();
-        if checkpoint(log).await?.1.is_none() {
+
+        let (_, checkpoint_position) = checkpoint(log).await?;
+        if checkpoint_position.is_none() {
             let clusters: Vec<Candidate<'_>> =
                 worker.clusters.iter().map(|(name, handle)| (name, &*handle.seeds, handle.admin.clone())).collect();
             if untouched_cluster(log, clusters.into_iter()).await.is_some() {
@@ -280,6 +316,7 @@ impl Apply<'_> {
                 note(&format!("{label}: {CONSEQUENCES}"));
             }
         }
+
         self.confirm("Apply this plan?", NOTHING_STARTED).await?;
         // Until it is known who would run the update, an interrupt must leave no request behind.
         if !is_announced {
@@ -288,11 +325,24 @@ impl Apply<'_> {
         Ok(Confirmation::Given(Box::new(plan)))
     }
 
+    /// Prints the warnings about this machine's commands and its write probe.
+    fn note_local_warnings(&self, spec: &Spec) {
+        for warning in self.foreground.known_commands.local_warnings(spec, &self.cluster) {
+            note(&warning);
+        }
+        if spec.probe.is_some()
+            && let Some(warning) = self.foreground.probe_warnings.get(&self.cluster)
+        {
+            note(warning);
+        }
+    }
+
     async fn resume(&self, tracked: Tracked) -> Result<Exit, Failure> {
         let before = Box::new(tracked.state().clone());
         let (attendance, ending) = self.continue_update(tracked).await?;
         let tracked = attendance.tracked().clone();
         let exit = attendance.conclude(ending).await?;
+
         if self.args.is_offered && has_ended_as_asked(&before, tracked.state(), exit) {
             return Ok(Exit::Completed);
         }
@@ -301,61 +351,88 @@ impl Apply<'_> {
 
     /// Continues an existing update. A node that is down is brought back before any question is asked.
     async fn continue_update(&self, tracked: Tracked) -> Result<(Attendance<'_>, Ending), Failure> {
-        let (update, state, spec) = (tracked.update, tracked.state(), tracked.history.update().spec().clone());
-        let request = state.request.clone().filter(|_| state.end.is_none());
-        let is_held = is_paused_by_an_operator(state) && !self.args.start.stay;
-        if let Some((request, at)) = request.as_ref().zip(state.requested_at).filter(|_| !is_held) {
-            if !self.args.is_offered {
-                note(&match state.cancelled {
-                    Some(_) => format!("finishing the cancellation of update {update}"),
-                    None => format!("continuing update {update}: {}", self.headline(&tracked)),
-                });
-            }
-            erasure_cut_off(&spec.operation, request, at).iter().for_each(|what| note(&format!("It erases {what}.")));
+        let update = tracked.update;
+        let state = tracked.state();
+        let spec = tracked.history.update().spec().clone();
+        let unfinished_request = if state.end.is_none() { state.request.clone() } else { None };
+        let is_left_paused = is_paused_by_an_operator(state) && !self.args.start.stay;
+        if !is_left_paused && let Some(request) = &unfinished_request {
+            self.announce_continuation(&tracked, request, &spec);
         }
-        let nodes = state.remaining().count() + usize::from(state.in_hand.is_some());
-        let nodes = vec![tracked.history.update().seconds_per_node(); nodes.max(1)];
+
+        let nodes_left = state.remaining().count() + usize::from(state.in_hand.is_some());
+        let node_seconds = vec![tracked.history.update().seconds_per_node(); nodes_left.max(1)];
         let mut attendance = Attendance::new(self, tracked);
-        let announce = async {
-            let Some(request) = &request else { return };
+        let announce_risks = async {
+            let Some(request) = &unfinished_request else { return };
             let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
-            self.announce_risks((request, &spec), nodes, expiry);
+            self.announce_risks(request, &spec, node_seconds, expiry);
         };
         let announce_runner = async {
-            if request.is_some() {
+            if unfinished_request.is_some() {
                 self.announce_runner(&spec).await;
             }
         };
-        if (self.args.yes || self.args.is_offered) && !is_held {
+
+        let is_confirmed = self.args.yes || self.args.is_offered;
+        if is_confirmed && !is_left_paused {
             // Loading the credentials can take seconds, which a stopped node must not wait for.
-            let ending = beside(announce.then(|()| announce_runner), Box::pin(attendance.pursue(Goal::Finish))).await;
+            let announcements = announce_risks.then(|()| announce_runner);
+            let ending = beside(announcements, Box::pin(attendance.pursue(Goal::Finish))).await;
             return Ok((attendance, ending));
         }
+
         let ending = attendance.pursue(Goal::Guard).await;
         if attendance.tracked().state().end.is_none() {
-            if ending != Ending::Completed || is_held {
-                let ending = if ending == Ending::Completed { attendance.leave_to_operator().await } else { ending };
+            if ending != Ending::Completed {
                 return Ok((attendance, ending));
             }
+            if is_left_paused {
+                let ending = attendance.leave_to_operator().await;
+                return Ok((attendance, ending));
+            }
+
             let unchanged = format!("update {update} was not continued");
-            let status = Box::pin(self.show_nodes_and_health(attendance.tracked().clone()));
-            let question = status.then(|()| announce).then(|()| self.confirm("Continue this update?", &unchanged));
+            let question = Box::pin(self.show_nodes_and_health(attendance.tracked().clone()))
+                .then(|()| announce_risks)
+                .then(|()| self.confirm("Continue this update?", &unchanged));
             let answer = tokio::select! {
                 biased;
                 answer = attendance.guard_during(question) => Some(answer),
                 () = self.interrupted() => None,
             };
+
             if !matches!(answer, Some(Ok(()))) {
                 let ending = attendance.pursue(Goal::Guard).await;
-                let Some(Err(declined)) = answer.filter(|_| ending == Ending::Completed) else {
-                    return Ok((attendance, if ending == Ending::Completed { Ending::Interrupted } else { ending }));
-                };
+                if ending != Ending::Completed {
+                    return Ok((attendance, ending));
+                }
+                let Some(Err(declined)) = answer else { return Ok((attendance, Ending::Interrupted)) };
                 attendance.note_next_step();
                 return Err(declined);
             }
         }
+
         let ending = beside(announce_runner, Box::pin(attendance.pursue(Goal::Finish))).await;
         Ok((attendance, ending))
+    }
+
+    /// Says which update this command continues, and what that update erases.
+    fn announce_continuation(&self, tracked: &Tracked, request: &UpdateRequested, spec: &Spec) {
+        let update = tracked.update;
+        let state = tracked.state();
+        let Some(requested_at) = state.requested_at else { return };
+
+        if !self.args.is_offered {
+            if state.cancelled.is_some() {
+                note(&format!("finishing the cancellation of update {update}"));
+            } else {
+                note(&format!("continuing update {update}: {}", self.headline(tracked)));
+            }
+        }
+        if let Some(what) = erasure_cut_off(&spec.operation, request, requested_at) {
+            note(&format!("It erases {what}."));
+        }
     }
 
     /// Shows what the user needs to know before continuing an update. Anything may have happened since it last ran.
@@ -363,6 +440,7 @@ impl Apply<'_> {
         let clock = self.foreground.clock();
         let mut poller = ClusterPoller::of_handle(self.handle);
         let poll = poller.poll(tracked.members(), clock).await;
+
         let mut screen = Screen::of_lines([""]);
         screen.append(tracked.account_with(&Heard::default(), Some(poll), clock).nodes_and_health());
         screen.push("");
@@ -375,14 +453,16 @@ impl Apply<'_> {
             note(&format!("cluster {} has no unfinished update, so there is nothing to recover", self.cluster));
             plan::note_queued(&self.cluster, self.foreground.log(), self.foreground.clock()).await;
             let (exit, status) = self.check_members().await?;
-            ignore_broken_pipe(print(&match self.args.start.output {
+            let text = match self.args.start.output {
                 Output::Table => status.to_string(),
                 Output::Json => {
                     serde_json::to_string(&ClusterOnly { cluster: &self.cluster, status }).map_err(Failure::other)?
                 }
-            }))?;
+            };
+            ignore_broken_pipe(print(&text))?;
             return Ok(exit);
         };
+
         note(&format!("recovering update {}: {}", tracked.update, self.headline(&tracked)));
         let mut attendance = Attendance::new(self, tracked);
         let ending = attendance.pursue(Goal::Recover).await;
@@ -391,48 +471,67 @@ impl Apply<'_> {
 
     /// The exit code of a command that has no update to run, and the state of the cluster on which it is based.
     async fn check_members(&self) -> Result<(Exit, Status), Failure> {
-        let (log, clock) = (self.foreground.log(), self.foreground.clock());
-        let latest = latest_planned_update(log, clock, &self.cluster, None).await?;
+        let clock = self.foreground.clock();
+        let latest = latest_planned_update(self.foreground.log(), clock, &self.cluster, None).await?;
         let history = latest.map(|latest| latest.history).unwrap_or_default();
+
         let mut members = MemberCheck::new(self.cluster.clone(), self.handle);
         let ending = explained(members.confirm(&history, clock), CHECKING_MEMBERS).await;
         if ending == Ending::MembersUnknown {
             note(&members_unknown(members.poll()));
         }
-        Ok((Exit::of_ending(ending), Status::of(&self.cluster, members.poll(), &history, clock.wall())))
+
+        let status = Status::of(&self.cluster, members.poll(), &history, clock.wall());
+        Ok((Exit::of_ending(ending), status))
     }
 
     /// When `--timeout` expires. It starts with the first call.
     fn deadline(&self) -> Option<Moment> {
-        *self.deadline.get_or_init(|| Some(self.foreground.clock().now().after(self.args.start.timeout?)))
+        *self.deadline.get_or_init(|| {
+            let now = self.foreground.clock().now();
+            self.args.start.timeout.map(|timeout| now.after(timeout))
+        })
     }
 
     /// The signal or the timeout that keeps this command from starting another update.
     fn interruption(&self) -> Option<Ending> {
         let is_timed_out = self.deadline().is_some_and(|deadline| deadline <= self.foreground.clock().now());
         let signal = self.foreground.interrupts.borrow().cause();
-        signal.map(|_| Ending::Interrupted).or(is_timed_out.then_some(Ending::TimedOut))
+        if signal.is_some() {
+            Some(Ending::Interrupted)
+        } else if is_timed_out {
+            Some(Ending::TimedOut)
+        } else {
+            None
+        }
     }
 
-    /// States the risks of running the update in this process, unless a standing worker is known to run it. `nodes`
-    /// holds each node's predicted time out of service, in seconds.
+    /// States the risks of running the update in this process, unless a standing worker is known to run it.
+    /// `node_seconds` holds each node's predicted time out of service.
     fn announce_risks(
         &self,
-        (request, spec): (&UpdateRequested, &Spec),
-        nodes: Vec<Option<f64>>,
+        request: &UpdateRequested,
+        spec: &Spec,
+        node_seconds: Vec<Option<f64>>,
         expiry: Option<notice::Expiry>,
     ) {
         if self.heartbeats.standing_worker().is_some() {
             return;
         }
+
         let clock = self.foreground.clock();
         let is_certain = !self.foreground.expects_a_worker || !self.heartbeats.is_listening(clock.now());
         if !self.args.is_offered {
             note(&notice::risk(&spec.operation, is_certain, form()));
         }
-        let end = notice::estimated_end(request, nodes.into_iter(), clock.wall());
-        let expiry = expiry.filter(|_| !spec.operation.leaves_the_node_serving());
-        expiry.and_then(|expiry| notice::credentials_warning(expiry, end, clock.wall())).iter().for_each(|w| note(w));
+
+        let end = notice::estimated_end(request, node_seconds.into_iter(), clock.wall());
+        if let Some(expiry) = expiry
+            && !spec.operation.leaves_the_node_serving()
+            && let Some(warning) = notice::credentials_warning(expiry, end, clock.wall())
+        {
+            note(&warning);
+        }
     }
 
     /// Waits until it is known which process runs the update, and says what Ctrl-C does.
@@ -440,6 +539,7 @@ impl Apply<'_> {
         while self.heartbeats.is_listening(self.foreground.clock().now()) {
             tokio::time::sleep(POLL_INTERVAL / 5).await;
         }
+
         match self.heartbeats.standing_worker() {
             Some((_, worker)) => note(&plain(&format!(
                 "Worker {worker} serves this cluster and runs the update. This command only follows it, so Ctrl-C does \
@@ -461,7 +561,8 @@ impl Apply<'_> {
 
     /// The keyboard, unless the options are those of a script.
     fn keyboard(&self) -> Option<&Keyboard> {
-        self.foreground.keyboard.as_ref().filter(|_| !self.args.yes && self.args.start.output == Output::Table)
+        let is_script = self.args.yes || self.args.start.output != Output::Table;
+        if is_script { None } else { self.foreground.keyboard.as_ref() }
     }
 
     async fn confirm(&self, question: &str, outcome: &str) -> Result<(), Failure> {
@@ -489,12 +590,14 @@ impl Apply<'_> {
     fn headline(&self, tracked: &Tracked) -> String {
         let mut overview = tracked.account(&Heard::default(), self.foreground.clock()).progress;
         overview.seconds_left = None;
+
         // The stream alone does not show whether a process is running it.
-        plain(&match (overview.state(), &overview.rollback) {
-            (UpdateState::Running, Some(_)) => format!("rollback of the {}", overview.what()),
-            (UpdateState::Running, None) => overview.what(),
+        let headline = match overview.state() {
+            UpdateState::Running if overview.rollback.is_some() => format!("rollback of the {}", overview.what()),
+            UpdateState::Running => overview.what(),
             _ => overview.headline(),
-        })
+        };
+        plain(&headline)
     }
 
     /// Prints the plan. With `--output json`, stdout is reserved for the final object.
@@ -535,8 +638,13 @@ pub(crate) async fn await_notifications(sending: impl Future, interrupts: &tokio
 /// Whether the cancellation or rollback that was pending `before` has finished. An update that had already failed still
 /// ends as failed.
 fn has_ended_as_asked(before: &State, after: &State, exit: Exit) -> bool {
-    let failure = |state: &State| state.failure.as_ref().map(|failure| failure.revision);
-    let has_ended = exit == Exit::Cancelled || exit == Exit::Failed && failure(before) == failure(after);
+    let failure_revision = |state: &State| state.failure.as_ref().map(|failure| failure.revision);
+    let has_ended = match exit {
+        Exit::Cancelled => true,
+        Exit::Failed => failure_revision(before) == failure_revision(after),
+        _ => false,
+    };
+
     let is_rolled_back = before.rollback.is_some() && !after.rollback_failed && after.left_changed().next().is_none();
     has_ended && (before.cancelled.is_some() || is_rolled_back)
 }

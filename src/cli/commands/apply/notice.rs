@@ -15,23 +15,31 @@ use crate::views::screen::Form;
 /// The risk of running an update without a standing worker. One may be running unless that `is_certain`.
 pub(super) fn risk(operation: &Operation, is_certain: bool, form: Form) -> String {
     let keeps_serving = operation.leaves_the_node_serving();
-    if form == Form::Short && !keeps_serving {
-        let reason =
-            if is_certain { ": nothing else starts a stopped node" } else { ", unless a standing worker is running" };
-        return labelled("This machine", &format!("must stay awake and online{reason}"));
+    match form {
+        Form::Short if keeps_serving => {
+            let risk = "runs the update. If it is killed, the current node's scavenge keeps running until you run the \
+                        same command again";
+            let exception = if is_certain { "" } else { ", unless a standing worker is running" };
+            labelled("This process", &format!("{risk}{exception}"))
+        }
+        Form::Short => {
+            let reason = if is_certain {
+                ": nothing else starts a stopped node"
+            } else {
+                ", unless a standing worker is running"
+            };
+            labelled("This machine", &format!("must stay awake and online{reason}"))
+        }
+        Form::Full => {
+            let subject = if is_certain { "This process" } else { "Unless a standing worker is running, this process" };
+            let risk = if keeps_serving {
+                "the current node's scavenge keeps running"
+            } else {
+                "or this machine sleeps or loses its network, nothing starts a stopped node"
+            };
+            format!("{subject} runs the update. If it is killed, {risk} until you run the same command again.")
+        }
     }
-    if form == Form::Short {
-        let risk = "runs the update. If it is killed, the current node's scavenge keeps running until you run the \
-                    same command again";
-        let exception = if is_certain { "" } else { ", unless a standing worker is running" };
-        return labelled("This process", &format!("{risk}{exception}"));
-    }
-    let subject = if is_certain { "This process" } else { "Unless a standing worker is running, this process" };
-    let risk = match keeps_serving {
-        true => "the current node's scavenge keeps running",
-        false => "or this machine sleeps or loses its network, nothing starts a stopped node",
-    };
-    format!("{subject} runs the update. If it is killed, {risk} until you run the same command again.")
 }
 
 /// The effect of Ctrl-C without a standing worker.
@@ -55,12 +63,24 @@ pub(super) fn estimated_end(
     nodes: impl Iterator<Item = Option<f64>>,
     now: Timestamp,
 ) -> Timestamp {
-    let earliest = request.not_before.map_or(now, |at| at.max(now));
-    let closed = request.window.as_ref().filter(|window| !is_open(window, earliest));
-    let start = closed.and_then(|window| next_opening(window, earliest)).map_or(earliest, |at| at.timestamp());
+    let start = estimated_start(request, now);
     let dwell = request.dwell_seconds.unwrap_or_default();
     let seconds: f64 = nodes.map(|seconds| expected_node_seconds(seconds) + dwell).sum();
-    Duration::try_from_secs_f64(seconds).ok().and_then(|time| start.checked_add(time).ok()).unwrap_or(Timestamp::MAX)
+
+    let Ok(duration) = Duration::try_from_secs_f64(seconds) else { return Timestamp::MAX };
+    start.checked_add(duration).unwrap_or(Timestamp::MAX)
+}
+
+/// The first time that the request's start time and maintenance window allow.
+fn estimated_start(request: &UpdateRequested, now: Timestamp) -> Timestamp {
+    let earliest = request.not_before.map_or(now, |at| at.max(now));
+    if let Some(window) = &request.window
+        && !is_open(window, earliest)
+        && let Some(opening) = next_opening(window, earliest)
+    {
+        return opening.timestamp();
+    }
+    earliest
 }
 
 /// Returns a warning if the credentials may expire before `end`.

@@ -33,26 +33,30 @@ impl Apply<'_> {
         if !only_needs_to_end(old) || submission.request.supersedes.is_some() || is_rerun {
             return Ok(None);
         }
-        let found = Screen::of_lines([format!("update {} is cancelled, but has not ended", old.update)]);
+
+        let context = Screen::of_lines([format!("update {} is cancelled, but has not ended", old.update)]);
         let is_confirmed = match self.keyboard() {
             Some(keyboard) => tokio::select! {
                 biased;
                 () = self.interrupted() => return Ok(Some(interrupted(NOTHING_STARTED))),
-                answer = keyboard.offer(&found, "Finish that cancellation first?") => answer,
+                answer = keyboard.offer(&context, "Finish that cancellation first?") => answer,
             },
             None => self.args.yes,
         };
         if !is_confirmed {
             return Ok(None);
         }
+
         note(&format!("finishing the cancellation of update {}", old.update));
         let mut attendance = Attendance::new(self, old.clone());
         let ending = attendance.pursue(Goal::Finish).await;
         let has_ended = attendance.tracked().state().end.is_some();
-        if let Some(ending) = if has_ended { self.interruption() } else { Some(ending) } {
+        let early_ending = if has_ended { self.interruption() } else { Some(ending) };
+        if let Some(ending) = early_ending {
             note("the new update was not started");
             return attendance.conclude(ending).await.map(Some);
         }
+
         // Its warnings matter for the next update, such as a node that stays drained.
         let account = attendance.tracked().account(&Default::default(), self.foreground.clock());
         match form() {
@@ -63,8 +67,10 @@ impl Apply<'_> {
             }
         }
         drop(attendance);
+
         note("\nplanning the new update");
-        self.start(self.plan_and_confirm(submission, spec).await?, submission.clone(), spec).await.map(Some)
+        let answer = self.plan_and_confirm(submission, spec).await?;
+        self.start(answer, submission.clone(), spec).await.map(Some)
     }
 
     /// The refusal of a request that differs from the cluster's unfinished update.

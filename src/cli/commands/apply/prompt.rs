@@ -49,10 +49,13 @@ pub(super) async fn confirm(question: &str, outcome: &str, is_at_keyboard: bool)
 async fn ask(question: &str) -> Option<Answer> {
     *pending() = Some(question.to_owned());
     show_question();
+
     // Use a plain thread. When a signal ends the command, the runtime would wait for a blocking task to finish reading.
-    let (sender, answer) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || sender.send(std::io::stdin().lines().next()));
-    let answer = answer.await;
+    let received = receiver.await;
     *pending() = None;
-    Some(Answer::of(&answer.ok()??.ok()?))
+
+    let Ok(Some(Ok(line))) = received else { return None };
+    Some(Answer::of(&line))
 }

@@ -21,6 +21,7 @@ impl Apply<'_> {
         if old.history.update().node_out_of_service().is_some() {
             note(&format!("update {} has a node out of service: {}", old.update, self.headline(&old)));
         }
+
         let mut old = Attendance::new(self, old);
         let mut ending = old.prepare_to_supersede().await;
         if ending == Ending::Completed {
@@ -32,19 +33,29 @@ impl Apply<'_> {
                     None => Box::pin(self.start(answer?, submission, spec)).await,
                 };
             };
+
             ending = old.prepare_to_supersede().await;
             if ending == Ending::Completed {
                 let update = match old.wind_down_during(self.request(&plan, submission, spec)).await {
                     Ok(update) => update,
                     Err(failure) => {
                         note_delayed_exit(&old, Some(&failure));
-                        return bring_back(old).await?.ok_or(failure);
+                        return match bring_back(old).await? {
+                            Some(exit) => Ok(exit),
+                            None => Err(failure),
+                        };
                     }
                 };
+
                 let exit = old.wind_down_during(Box::pin(self.finish(update))).await?;
-                return Ok(if may_not_have_started(exit) { bring_back(old).await?.unwrap_or(exit) } else { exit });
+                if !may_not_have_started(exit) {
+                    return Ok(exit);
+                }
+                let interrupted_exit = bring_back(old).await?;
+                return Ok(interrupted_exit.unwrap_or(exit));
             }
         }
+
         note(NOT_REQUESTED);
         old.conclude(ending).await
     }
@@ -54,7 +65,8 @@ impl Apply<'_> {
         if may_not_have_started(exit)
             && let Some(old) = superseded_update(self.foreground.log(), self.foreground.clock(), ended).await?
         {
-            return Ok(bring_back(Attendance::new(self, old)).await?.unwrap_or(exit));
+            let interrupted_exit = bring_back(Attendance::new(self, old)).await?;
+            return Ok(interrupted_exit.unwrap_or(exit));
         }
         Ok(exit)
     }

@@ -20,7 +20,8 @@ pub(crate) enum Task {
 impl Task {
     pub async fn read(args: &ApplyArgs, config: &Config, worker: &Worker) -> Result<Self, Failure> {
         if let Some(update) = args.update {
-            return Ok(Self::Continue(Box::new(read_even_without_leader(&*worker.log, &*worker.clock, update).await?)));
+            let tracked = read_even_without_leader(&*worker.log, &*worker.clock, update).await?;
+            return Ok(Self::Continue(Box::new(tracked)));
         }
         if args.recover {
             return cluster_or_only(args.start.request.cluster.as_deref(), config).map(Self::Recover);

@@ -76,16 +76,20 @@ impl WaitReporter {
         view.mark_unchanged();
         while view.changed().await.is_ok() {
             let view = view.borrow_and_update().clone();
-            (self.held_lease, self.had_standing_worker) = (view.holds_lease, view.has_standing_worker);
-            let is_needed = |wait| matches!(wait, Wait::Node(_) | Wait::StoppedNode);
-            if !is_recovering && view.waits.iter().copied().any(is_needed) {
+            self.held_lease = view.holds_lease;
+            self.had_standing_worker = view.has_standing_worker;
+
+            let waits_for_a_node = view.waits.iter().any(|wait| matches!(wait, Wait::Node(_) | Wait::StoppedNode));
+            if !is_recovering && waits_for_a_node {
                 is_recovering = true;
                 note(&format!("\nupdate {} has lost its worker", self.update));
             }
-            if is_recovering {
-                self.report_waits(&view, clock.now());
+            if !is_recovering {
+                continue;
             }
-            if is_recovering && view.waits.is_empty() {
+
+            self.report_waits(&view, clock.now());
+            if view.waits.is_empty() {
                 is_recovering = false;
                 if view.holds_lease && view.history.state().end.is_none() {
                     note(&format!("update {} is paused, and no node is out of service", self.update));
@@ -101,40 +105,58 @@ impl WaitReporter {
         let is_interruption = |wait: &Wait| matches!(wait, Wait::Node(Reason::Interrupted(_) | Reason::TimedOut));
         self.has_announced_pause |= view.waits.iter().any(is_interruption);
 
-        let waits = view.waits.iter().copied().map(|wait| {
-            let first = now.after(match wait {
-                Wait::Node(_) => Duration::ZERO,
-                Wait::Plan => OBSERVATION,
-                _ => BRIEF,
-            });
-            let due = self.waits.iter().find(|(known, _)| *known == wait).map_or(Some(first), |(_, due)| *due);
-            let is_counted_down = self.is_brief && wait == Wait::Quiet;
-            if due.is_some_and(|due| due <= now) && !is_counted_down {
-                note(&plain(&self.message(wait, view)));
+        let mut waits = Vec::new();
+        for wait in view.waits.iter().copied() {
+            let mut report_at = self.report_time(wait, now);
+            if report_at.is_some_and(|at| at <= now) {
+                report_at = None;
+                let is_counted_down = self.is_brief && wait == Wait::Quiet;
+                if !is_counted_down {
+                    note(&plain(&self.message(wait, view)));
+                }
             }
-            (wait, due.filter(|due| *due > now))
-        });
-        self.waits = waits.collect();
+            waits.push((wait, report_at));
+        }
+        self.waits = waits;
+    }
+
+    /// When a wait is due to be reported, or `None` if it has been.
+    fn report_time(&self, wait: Wait, now: Moment) -> Option<Moment> {
+        if let Some((_, report_at)) = self.waits.iter().find(|(known, _)| *known == wait) {
+            return *report_at;
+        }
+
+        let delay = match wait {
+            Wait::Node(_) => Duration::ZERO,
+            Wait::Plan => OBSERVATION,
+            _ => BRIEF,
+        };
+        Some(now.after(delay))
     }
 
     /// Reports that this process has become responsible for the update.
     fn report_changes(&mut self, view: &View) {
-        let state = view.history.state();
-        if std::mem::replace(&mut self.had_standing_worker, view.has_standing_worker) && !view.has_standing_worker {
+        if self.had_standing_worker && !view.has_standing_worker {
             note(STANDING_WORKER_LOST);
         }
-        let is_takeover = state.holder.as_ref().is_some_and(|holder| holder.reason == AssignedBecause::Silent);
-        if !std::mem::replace(&mut self.held_lease, view.holds_lease) && view.holds_lease && is_takeover {
+        self.had_standing_worker = view.has_standing_worker;
+
+        let holder = view.history.state().holder.as_ref();
+        let is_takeover = holder.is_some_and(|holder| holder.reason == AssignedBecause::Silent);
+        if !self.held_lease && view.holds_lease && is_takeover {
             note("this command took over the update");
         }
+        self.held_lease = view.holds_lease;
     }
 
     fn message(&self, wait: Wait, view: &View) -> String {
+        let state = view.history.state();
         let node = view.node_out_of_service.as_ref().map_or("the current node", |node| node.as_str());
-        let to_pause = match view.history.state().expected_pause() {
+        let to_pause = match state.expected_pause() {
             Some(_) => String::new(),
             None => format!("; to pause it: esdb-rollout pause {}", self.update),
         };
+
         match wait {
             Wait::StandingWorker => listening(),
             Wait::Heartbeat => "checking that the worker that runs the update is alive".into(),
@@ -146,7 +168,7 @@ impl WaitReporter {
             Wait::Lease => format!(
                 "worker {} holds the lease. If it is dead, this command waits about {} s for the lease to expire, and \
                  takes over. If it is alive, it keeps running the update{to_pause}",
-                view.history.state().holder.as_ref().map_or("", |holder| holder.worker.as_str()),
+                state.holder.as_ref().map_or("", |holder| holder.worker.as_str()),
                 LEASE.as_secs()
             ),
             Wait::Plan => "checking the cluster again, before the first node".into(),
@@ -159,14 +181,14 @@ impl WaitReporter {
             ),
             Wait::Node(Reason::TimedOut) => format!("--timeout expired; bringing {node} back, then pausing"),
             Wait::Node(Reason::Recovering) => format!("bringing {node} back"),
-            Wait::Node(_) if !view.history.state().needs_a_person() && view.history.state().broken.is_none() => {
+            Wait::Node(_) if !state.needs_a_person() && state.broken.is_none() => {
                 format!("the update was paused from elsewhere; bringing {node} back, then exiting")
             }
             Wait::Node(Reason::NeedsOperator | Reason::Unreadable) => format!(
                 "the update needs attention, but apply keeps running because {node} is out of service; for the remedy, \
                  run `esdb-rollout status` in another terminal"
             ),
-            Wait::Cleanup if view.history.state().cancelled.is_some() => "waiting for the update to end".into(),
+            Wait::Cleanup if state.cancelled.is_some() => "waiting for the update to end".into(),
             Wait::Cleanup => "finishing the update's cleanup".into(),
             Wait::StoppedNode => format!(
                 "the event store cannot be used, but apply keeps running until {node} has been started. Ctrl-C, twice, \
