@@ -32,6 +32,7 @@ impl Advice {
         if let Some(silence) = progress.silence() {
             return Self::without_its_worker(tracked, &heard, clock).unwrap_or_else(|| Self::of_steps(vec![silence]));
         }
+
         let mut steps = vec![format!("Follow it with: esdb-rollout watch {update}")];
         if state.end.is_none() && heard.is_foreground() {
             steps.extend(if_killed(tracked, clock));
@@ -56,8 +57,12 @@ impl Advice {
     pub(super) fn for_an_operator(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Self {
         let account = tracked.account(heard, clock);
         let is_brief = form() == Form::Short && tracked.state().parked.is_none();
-        let cause = account.progress.waiting.as_ref().map(|why| if is_brief { why.sentence() } else { why.progress() });
-        Self { findings: Vec::from_iter(cause.as_deref().map(plain)), steps: step_lines(&account) }
+        let findings = match &account.progress.waiting {
+            Some(why) if is_brief => vec![plain(&why.sentence())],
+            Some(why) => vec![plain(&why.progress())],
+            None => Vec::new(),
+        };
+        Self { findings, steps: step_lines(&account) }
     }
 
     fn of_steps(steps: Vec<String>) -> Self {
@@ -67,16 +72,25 @@ impl Advice {
     /// What to do if the lease holder is dead or has exited. The nodes are not polled, so a stopped one may have returned.
     fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Option<Self> {
         let account = tracked.account(heard, clock);
-        let cause = match heard.has_exited() {
-            true if form() == Form::Short => None,
-            true => Some("Its `apply` has exited.".to_owned()),
-            false => Some(plain(&heard.silent.and(account.problem())?.message)),
-        };
-        let down = |node| {
+
+        let mut steps = Vec::new();
+        if heard.has_exited() {
+            if form() == Form::Full {
+                steps.push("Its `apply` has exited.".to_owned());
+            }
+        } else if heard.silent.is_some()
+            && let Some(problem) = account.problem()
+        {
+            steps.push(plain(&problem.message));
+        } else {
+            return None;
+        }
+        steps.extend(step_lines(&account));
+
+        let finding = |node| {
             plain(&format!("{node} was NOT RUNNING as last recorded; to check: esdb-rollout status {}", tracked.update))
         };
-        let findings = account.progress.not_running.iter().map(down).collect();
-        Some(Self { findings, steps: cause.into_iter().chain(step_lines(&account)).collect() })
+        Some(Self { findings: account.progress.not_running.iter().map(finding).collect(), steps })
     }
 
     /// Prints the advice, as the last output of a command that has succeeded.
@@ -99,7 +113,8 @@ fn step_lines(account: &Account) -> Vec<String> {
 }
 
 fn if_killed(tracked: &Tracked, clock: &dyn Clock) -> Vec<String> {
+    let account = tracked.account(&Heard::default().after_exit(), clock);
     let mut lines = vec!["If the `apply` that runs the update has been killed:".to_owned()];
-    lines.extend(steps::lines(&tracked.account(&Heard::default().after_exit(), clock).status.steps));
+    lines.extend(steps::lines(&account.status.steps));
     lines
 }

@@ -156,8 +156,10 @@ pub(crate) async fn resolve(
     clock: &dyn Clock,
 ) -> Result<Resolved, Failure> {
     if let Verb::Retry(id) | Verb::Rollback { of: Some(id), .. } = instruction.verb {
-        return Resolved::of_named(instruction, Tracked::read(log, clock, id).await?, log, clock, note).await;
+        let subject = Tracked::read(log, clock, id).await?;
+        return Resolved::of_named(instruction, subject, log, clock, note).await;
     }
+
     let resolved = Resolved::among(instruction, clusters, log, clock, note).await?;
     let resolved = resolved.map_err(|Unresolved(found)| ShortId::TheOnly.no_single_match(&found, clusters, clock))?;
     if form() == Form::Full || clusters.len() > 1 {
@@ -187,17 +189,20 @@ pub(crate) async fn carry_out(
         ))),
         Meaning::Append(command) => {
             note_what_is_kept(resolved);
-            Ok((subject.update, append(subject, command, log, clock).await?))
+            let advice = append(subject, command, log, clock).await?;
+            Ok((subject.update, advice))
         }
         Meaning::Submit(follow_up) => {
             let update = submit_follow_up(follow_up, log, clock).await?;
             if let Some(caveat) = resolved.caveat(follow_up) {
                 note(caveat);
             }
-            report_follow_up(resolved, follow_up, update, log, clock).await.and(Ok((update, Advice::default())))
+            report_follow_up(resolved, follow_up, update, log, clock).await?;
+            Ok((update, Advice::default()))
         }
         Meaning::Continue { update, resume } => {
-            Ok((*update, continue_update(subject, resolved.update(*update), resume.as_ref(), log, clock).await?))
+            let advice = continue_update(subject, resolved.update(*update), resume.as_ref(), log, clock).await?;
+            Ok((*update, advice))
         }
     }
 }
@@ -211,13 +216,15 @@ fn note_what_is_kept(resolved: &Resolved) {
 async fn append(subject: &Tracked, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Advice, Failure> {
     let state = subject.state();
     let window = state.request.as_ref().and_then(|request| request.window.as_ref());
-    match (command, window.and_then(|window| closed(window, clock.wall()))) {
+    let closed_window = window.and_then(|window| closed(window, clock.wall()));
+    match (command, closed_window) {
         (Event::CancelRequested(_), _) => note("the update has changed nothing yet, so it is cancelled"),
         (Event::RollbackRequested(_), Some(closed)) if state.to_roll_back().next().is_some() => note(&format!(
             "{closed}; the rollback ignores the window and stops nodes now. With --in-window it would have waited"
         )),
         _ => {}
     }
+
     send(subject.update, command, log, clock).await
 }
 
@@ -226,7 +233,8 @@ pub(crate) async fn submit_follow_up(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<UpdateId, Failure> {
-    submit(&prepare(follow_up, log, clock).await?, &follow_up.spec, log, clock).await
+    let submission = prepare(follow_up, log, clock).await?;
+    submit(&submission, &follow_up.spec, log, clock).await
 }
 
 /// The request in words, such as `rollback of prod to m6i.large`.
@@ -254,35 +262,44 @@ pub(crate) async fn report_follow_up(
         replaces.unwrap_or_default(),
         later.unwrap_or_default()
     ));
+
     let subject = resolved.subject.state();
     if subject.end.is_some() && has_only_apply(log, clock, subject).await {
         note(&format!("to run it: esdb-rollout apply --update {update}"));
     } else {
         report_response(log, clock, &Config::default(), update).await?;
     }
+
     note_what_is_kept(resolved);
     if request.not_before.is_some() {
-        // Only a request that a worker has picked up can be superseded. Any can be cancelled.
         let is_picked_up = Tracked::read(log, clock, update).await.is_ok_and(|new| new.state().holder.is_some());
-        note_screen(&start_without_waiting(resolved, follow_up, Some((update, is_picked_up))));
+        let stage = if is_picked_up { RetryStage::PickedUp(update) } else { RetryStage::Stored(update) };
+        note_screen(&start_without_waiting(resolved, follow_up, stage));
     }
     Ok(())
 }
 
-/// Says that a retry keeps its start time, and how to do without. If the retry is `stored`, that is its id, and whether
-/// a worker has picked it up.
-pub(crate) fn start_without_waiting(
-    resolved: &Resolved,
-    follow_up: &FollowUp,
-    stored: Option<(UpdateId, bool)>,
-) -> Screen {
+/// How far the request of a retry has come.
+#[derive(Clone, Copy)]
+pub(super) enum RetryStage {
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    NotStored,
+    Stored(UpdateId),
+    PickedUp(UpdateId),
+}
+
+/// Says that a retry keeps its start time, and how to do without.
+pub(super) fn start_without_waiting(resolved: &Resolved, follow_up: &FollowUp, stage: RetryStage) -> Screen {
     let when = if follow_up.request.window.is_some() { "in the next window" } else { "now" };
     let apply = resolved.apply_command(follow_up);
     let mut screen = Screen::of_lines([format!("The retry keeps the start time. To start {when} instead:")]);
-    match stored {
-        Some((update, true)) => screen.push(format!("{apply} --supersede {update}")),
-        Some((update, false)) => screen.push_all([format!("esdb-rollout cancel {update}"), apply]),
-        None => screen.push(apply),
+
+    // Only a request that a worker has picked up can be superseded. Any can be cancelled.
+    match stage {
+        RetryStage::PickedUp(update) => screen.push(format!("{apply} --supersede {update}")),
+        RetryStage::Stored(update) => screen.push_all([format!("esdb-rollout cancel {update}"), apply]),
+        #[cfg(all(feature = "esdb", feature = "ec2"))]
+        RetryStage::NotStored => screen.push(apply),
     }
     screen
 }
@@ -297,11 +314,14 @@ async fn continue_update(
     clock: &dyn Clock,
 ) -> Result<Advice, Failure> {
     let update = existing.update;
-    match subject.state().rollback_at {
-        Some(revision) if update == subject.update => print_revision(revision)?,
-        _ if std::io::stdout().is_terminal() => {}
-        _ => ignore_broken_pipe(print(&update.to_string()))?,
+    if update == subject.update
+        && let Some(revision) = subject.state().rollback_at
+    {
+        print_revision(revision)?;
+    } else if !std::io::stdout().is_terminal() {
+        ignore_broken_pipe(print(&update.to_string()))?;
     }
+
     let headline = plain(&existing.account(&Heard::default(), clock).progress.headline());
     if let Some(resume) = resume {
         if form() == Form::Full {
@@ -313,10 +333,12 @@ async fn continue_update(
         let revision = append_command(log, clock, update, resume).await?;
         return await_effect(update, revision, resume, log, clock).await;
     }
+
     let effect = if form() == Form::Full { ", so nothing was stored" } else { "" };
     note(&format!("update {update} does that already{effect}\n{headline}"));
     if !existing.state().needs_a_person() {
         return Ok(Advice::to_follow(existing, log, clock).await);
     }
-    Ok(Advice::for_an_operator(existing, &of_worker(log, clock, existing.state()).await, clock))
+    let heard = of_worker(log, clock, existing.state()).await;
+    Ok(Advice::for_an_operator(existing, &heard, clock))
 }

@@ -18,9 +18,16 @@ pub(super) fn show(tracked: &Tracked, command: &Event, clock: &dyn Clock) {
     if form() == Form::Full {
         return;
     }
-    let state = tracked.state();
+
+    let effect = effect(tracked, command);
+    let remaining = remaining_work(tracked, clock);
+    let line = Text::from(format!("{effect}: {}{remaining} (", subject(tracked, clock)));
+    note_screen(&Screen::of_lines([line.then(Text::id(tracked.update)).then(")")]));
+}
+
+fn effect(tracked: &Tracked, command: &Event) -> &'static str {
     let update = tracked.history.update();
-    let effect = match command {
+    match command {
         Event::PauseRequested(_) if update.node_is_out_of_service() => "Pausing",
         Event::PauseRequested(_) => "Paused",
         Event::ResumeRequested(_) => "Resumed",
@@ -29,9 +36,14 @@ pub(super) fn show(tracked: &Tracked, command: &Event, clock: &dyn Clock) {
         Event::RollbackRequested(_) if update.spec().operation.is_reversible() => "Rollback requested",
         _ if tracked.as_recent().has_ended() => "Cancelled",
         _ => "Cancelling",
-    };
-    let rest = match &state.plan {
-        Some(_) if state.rolls_back() && update.spec().operation.is_reversible() => {
+    }
+}
+
+/// The clause after the subject, such as `, 2 of 3 nodes left`. It may be empty.
+fn remaining_work(tracked: &Tracked, clock: &dyn Clock) -> String {
+    let state = tracked.state();
+    match &state.plan {
+        Some(_) if state.rolls_back() && tracked.history.update().spec().operation.is_reversible() => {
             format!(", going back{}", state.rollback_target())
         }
         Some(plan) if state.cancelled.is_none() && state.rollback.is_none() => {
@@ -39,7 +51,5 @@ pub(super) fn show(tracked: &Tracked, command: &Event, clock: &dyn Clock) {
             format!(", {left} of {} left", count(plan.order.len(), "node"))
         }
         Some(_) | None => String::new(),
-    };
-    let line = Text::from(format!("{effect}: {}{rest} (", subject(tracked, clock)));
-    note_screen(&Screen::of_lines([line.then(Text::id(tracked.update)).then(")")]));
+    }
 }

@@ -166,13 +166,16 @@ pub async fn pause(args: PauseArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
 /// Resumes a paused update, or allows workers to start new updates after consecutive failures.
 pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     // An omitted ID is parsed as a placeholder.
-    let Some(id) = args.id.filter(|_| !args.after_failures) else {
-        let ByAndWhy { by, why } = args.asked;
-        review_failures(log, clock, &FailuresReviewed { by, why }).await?;
-        note("workers can start new updates again");
-        return Ok(Exit::Completed);
-    };
-    store(id, SteeringCommand::Resume, None, args.asked, log, clock).await.map(Advice::show)
+    if !args.after_failures
+        && let Some(id) = args.id
+    {
+        return store(id, SteeringCommand::Resume, None, args.asked, log, clock).await.map(Advice::show);
+    }
+
+    let ByAndWhy { by, why } = args.asked;
+    review_failures(log, clock, &FailuresReviewed { by, why }).await?;
+    note("workers can start new updates again");
+    Ok(Exit::Completed)
 }
 
 /// Cancels an update.
@@ -203,6 +206,7 @@ async fn report_cancellation(update: UpdateId, command: &Event, log: &dyn EventL
         headline::show(tracked, command, clock);
     }
     note(&format!("{}{effect}", for_a_pipe("cancellation requested; ")));
+
     match tracked {
         Ok(tracked) if tracked.state().holder.is_none() => Advice::default(),
         Ok(tracked) => {
@@ -229,7 +233,9 @@ pub(crate) async fn store(
     clock: &dyn Clock,
 ) -> Result<Advice, Failure> {
     let tracked = Tracked::read(log, clock, id).await?;
-    match action_for(id, tracked.state(), command, answers, by, why).map_err(|error| explain(error, &tracked))? {
+    let action =
+        action_for(id, tracked.state(), command, answers, by, why).map_err(|error| explain(error, &tracked))?;
+    match action {
         SteeringAction::Append(event) => send(id, &event, log, clock).await,
         SteeringAction::Resolve(instruction) => follow_up::store(&instruction, &[], log, clock).await,
     }
@@ -281,23 +287,26 @@ async fn await_effect(
     let mut tracked = Tracked::read(log, clock, update).await?;
     // A standing worker would have taken over from an `apply` that has exited.
     let heard = of_worker(log, clock, tracked.state()).await;
+
     loop {
         if let Some(reasons) = rejection_reasons(&tracked, revision) {
             return Err(Failure::refused(format!("the command was rejected: {}", describe(&reasons))));
         }
+
         if has_taken_effect(tracked.state(), revision, command) {
             headline::show(&tracked, command, clock);
-            let blocked = still_blocked(update, tracked.state(), command);
-            if blocked.is_some() && form() == Form::Short {
-                return Ok(Advice::for_an_operator(&tracked, &heard, clock));
+            match still_blocked(update, tracked.state(), command) {
+                Some(_) if form() == Form::Short => return Ok(Advice::for_an_operator(&tracked, &heard, clock)),
+                Some(blocked) => note(&blocked),
+                None => note(&confirmation(update, tracked.history.update(), command)),
             }
-            note(&blocked.unwrap_or_else(|| confirmation(update, tracked.history.update(), command)));
             // Every other command takes effect through a worker's response, which shows that a worker is running.
             if matches!(command, Event::RollbackRequested(_)) {
                 return Ok(Advice::to_follow(&tracked, log, clock).await);
             }
             return Ok(Advice::default());
         }
+
         if tracked.state().end.is_some() {
             let state = UpdateState::of_ended(tracked.history.update()).word();
             return Err(Failure::refused(format!(
@@ -305,10 +314,12 @@ async fn await_effect(
                  {update}"
             )));
         }
+
         if heard.has_exited() || clock.now().since(started) >= RESPONSE_TIMEOUT {
             let heard = if heard.has_exited() { heard } else { of_worker(log, clock, tracked.state()).await };
             return report_unread(&tracked, revision, command, &heard, clock);
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Err(error) = tracked.catch_up(log, clock).await {
             // The command is stored. Only reading the response failed.
@@ -325,29 +336,36 @@ fn report_unread(
     heard: &Heard,
     clock: &dyn Clock,
 ) -> Result<Advice, Failure> {
-    let update = tracked.update;
+    let state = tracked.state();
     let advice = Advice::for_unread_command(tracked, heard, clock);
     let is_rollback = matches!(command, Event::RollbackRequested(_));
-    if is_rollback && !tracked.history.update().spec().operation.is_reversible() {
+    let is_reversible = tracked.history.update().spec().operation.is_reversible();
+    if is_rollback && !is_reversible {
         note(&irreversibility_notice(tracked.history.update()));
     }
-    let is_left_by_apply = heard.has_exited() || heard.is_foreground() && heard.silent.is_some();
-    let state = tracked.state();
+
+    let refusal = expected_refusal(state, revision, tracked.update);
+    if let Some(reasons) = &refusal
+        && is_rollback
+        && state.cancelled.is_some()
+    {
+        return Err(Failure::refused(format!("the command will be rejected: {}\n{advice}", describe(reasons))));
+    }
+
+    let is_left_by_apply = heard.has_exited() || (heard.is_foreground() && heard.silent.is_some());
+    // An update whose `apply` was killed is not paused, and `resume` is still the way to continue it.
     let is_resumed =
         matches!(command, Event::ResumeRequested(_)) && !state.needs_a_person() && state.cancelled.is_none();
-    let outcome = match expected_refusal(tracked.state(), revision, update) {
-        Some(reasons) if is_rollback && tracked.state().cancelled.is_some() => {
-            return Err(Failure::refused(format!("the command will be rejected: {}\n{advice}", describe(&reasons))));
-        }
-        // An update whose `apply` was killed is not paused, and `resume` is still the way to continue it.
-        refusal if is_left_by_apply && (refusal.is_none() || is_resumed) && form() == Form::Short => {
-            headline::show(tracked, command, clock);
-            return Ok(advice);
-        }
+    if is_left_by_apply && (refusal.is_none() || is_resumed) && form() == Form::Short {
+        headline::show(tracked, command, clock);
+        return Ok(advice);
+    }
+
+    let outcome = match refusal {
         // The update is already in the state that was asked for, or has changed nothing that could be rolled back.
         Some(reasons) => format!("the command changes nothing: {}", describe(&reasons)),
-        None if heard.has_exited() && is_rollback && tracked.history.update().spec().operation.is_reversible() => {
-            format!("the rollback{} is stored.", tracked.state().rollback_target())
+        None if heard.has_exited() && is_rollback && is_reversible => {
+            format!("the rollback{} is stored.", state.rollback_target())
         }
         None if heard.has_exited() => "the command is stored.".to_owned(),
         None => format!(
@@ -364,15 +382,18 @@ fn report_unread(
 fn has_taken_effect(state: &State, revision: Revision, command: &Event) -> bool {
     match command {
         Event::RollbackRequested(requested) => state.rollback.as_ref() == Some(requested),
-        _ => !state.unanswered.iter().any(|u| u.revision == revision),
+        _ => !state.unanswered.iter().any(|unanswered| unanswered.revision == revision),
     }
 }
 
 fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
     let state = folded.state();
+    let operation = &folded.spec().operation;
+    let is_node_started = state.in_hand.as_ref().is_some_and(|current| current.step == Step::Started);
     let pausing = for_a_pipe("pausing: ");
+
     match command {
-        Event::RollbackRequested(_) if folded.spec().operation.is_reversible() => {
+        Event::RollbackRequested(_) if operation.is_reversible() => {
             format!(
                 "{}updated nodes return{}, then the update ends",
                 for_a_pipe("rollback requested; "),
@@ -386,16 +407,13 @@ fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
                 when_cancelled(folded)
             )
         }
-        Event::RetryRequested(_)
-            if folded.spec().operation.is_reversible()
-                && state.in_hand.as_ref().is_some_and(|current| current.step == Step::Started) =>
-        {
+        Event::RetryRequested(_) if operation.is_reversible() && is_node_started => {
             format!(
                 "waiting for the node again. If it stays unresponsive, roll back{}: esdb-rollout rollback {update}",
                 state.rollback_target()
             )
         }
-        Event::PauseRequested(_) if folded.spec().operation.leaves_the_node_serving() => {
+        Event::PauseRequested(_) if operation.leaves_the_node_serving() => {
             format!("{pausing}a running scavenge is stopped. To continue: esdb-rollout resume {update}")
         }
         Event::PauseRequested(_) => {
@@ -422,27 +440,37 @@ fn still_blocked(update: UpdateId, state: &State, command: &Event) -> Option<Str
 
 /// Lists the nodes that will keep the new instance type because the cancellation interrupts their rollback.
 fn unfinished_rollback(update: UpdateId, state: &State) -> Option<String> {
-    let remaining: Vec<&str> = state.rollback.iter().flat_map(|_| state.to_roll_back()).map(NodeName::as_str).collect();
+    let remaining: Vec<&str> = match state.rollback {
+        Some(_) => state.to_roll_back().map(NodeName::as_str).collect(),
+        None => Vec::new(),
+    };
+    if remaining.is_empty() {
+        return None;
+    }
+
     let nodes = remaining.join(", ");
-    (!remaining.is_empty()).then(|| {
-        format!(
-            "the rollback stops, which leaves {nodes} on the new type. To roll back{} after the update has ended: \
-             esdb-rollout rollback {update}",
-            state.rollback_target()
-        )
-    })
+    Some(format!(
+        "the rollback stops, which leaves {nodes} on the new type. To roll back{} after the update has ended: \
+         esdb-rollout rollback {update}",
+        state.rollback_target()
+    ))
 }
 
 fn describe(reasons: &[Reason]) -> String {
-    Vec::from_iter(reasons.iter().map(|r| format!("{} ({}); {}", r.found, r.code, r.remedy))).join("; ")
+    let described = reasons.iter().map(|reason| format!("{} ({}); {}", reason.found, reason.code, reason.remedy));
+    Vec::from_iter(described).join("; ")
 }
 
 fn rejection_reasons(tracked: &Tracked, revision: Revision) -> Option<Vec<Reason>> {
-    tracked.history.recorded().iter().find_map(|recorded| {
-        let Body::Event(event) = &recorded.body else { return None };
-        let Event::CommandRefused(refused) = &**event else { return None };
-        (refused.command.revision == revision).then(|| refused.reasons.clone())
-    })
+    for recorded in tracked.history.recorded() {
+        if let Body::Event(event) = &recorded.body
+            && let Event::CommandRefused(refused) = &**event
+            && refused.command.revision == revision
+        {
+            return Some(refused.reasons.clone());
+        }
+    }
+    None
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::commands::steer::follow_up::{
-    carry_out, describe, report_follow_up, resolve, start_without_waiting, submit_follow_up,
+    RetryStage, carry_out, describe, report_follow_up, resolve, start_without_waiting, submit_follow_up,
 };
 use crate::cli::named::Selection;
 use crate::cli::output::print::{note, note_screen};
@@ -28,8 +28,10 @@ impl Control<'_> {
         let Self { log, clock, .. } = *self;
         let asked = ByAndWhy { by: instruction.by.clone(), why: instruction.why.clone() };
         let shown = resolve(instruction, &selection.clusters, log, clock).await?;
+
         if self.yes && shown.resolution.only_cancels {
-            note_screen(&preview::of(self, &shown, false).await?.screen);
+            let preview = preview::of(self, &shown, false).await?;
+            note_screen(&preview.screen);
             return Err(Failure::usage("--yes does not confirm that, so nothing was changed")
                 .with_remedy(format!("to cancel it: esdb-rollout cancel {}", shown.subject.update)));
         }
@@ -50,9 +52,11 @@ impl Control<'_> {
         let answer = self.confirm(&action, preview.screen, &shown.subject, mentions_running).await;
         if answer != Some(true) {
             let failure = Failure::usage("not confirmed, so nothing was changed");
+            if answer.is_some() {
+                return Err(failure);
+            }
             let id = if selection.has_id { String::new() } else { format!("{} ", shown.subject.update) };
-            let remedy = format!("to skip the question, add `{id}--yes`");
-            return Err(if answer.is_none() { failure.with_remedy(remedy) } else { failure });
+            return Err(failure.with_remedy(format!("to skip the question, add `{id}--yes`")));
         }
 
         let confirmed = self.resolve_again(instruction, &shown).await?;
@@ -85,7 +89,10 @@ impl Control<'_> {
 
         let unattended = self.cluster_without_a_worker(&resolved.subject).await;
         let preview = Box::pin(preview::of(self, resolved, unattended.is_some()));
-        let cluster = async { self.cluster_to_run(resolved, unattended?).await };
+        let cluster = async {
+            let cluster = unattended?;
+            self.cluster_to_run(resolved, cluster).await
+        };
         let (preview, cluster) = tokio::join!(preview, cluster);
         if was_idle {
             self.keyboard.discard_input();
@@ -98,7 +105,9 @@ impl Control<'_> {
         if resolved.resolution.only_cancels {
             return "Cancel it".to_owned();
         }
-        let mut action = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" }.to_owned();
+
+        let verb = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" };
+        let mut action = verb.to_owned();
         if let Some(name) = resolved.subject.cluster()
             && self.settings.config.clusters.len() > 1
         {
@@ -137,11 +146,12 @@ impl Control<'_> {
 
         let Some(cluster) = self.cluster_to_run(resolved, cluster).await else { return Ok(None) };
         let update = submit_follow_up(follow_up, self.log, self.clock).await?;
+
         let headline = Text::from(format!("Requested: {} (", describe(follow_up))).then(Text::id(update)).then(")");
         let mut screen = Screen::of_lines([headline]);
         screen.push_all(resolved.caveat(follow_up));
         if follow_up.request.not_before.is_some() {
-            screen.append(start_without_waiting(resolved, follow_up, Some((update, true))));
+            screen.append(start_without_waiting(resolved, follow_up, RetryStage::PickedUp(update)));
         }
         screen.push(risk(&resolved.subject));
         note_screen(&screen);
@@ -156,12 +166,14 @@ impl Control<'_> {
             Meaning::Append(_) | Meaning::Continue { resume: Some(_), .. } => is_cluster_implied,
             Meaning::Continue { resume: None, .. } | Meaning::Refuse(_) => false,
         };
+
         // A session leader, such as the command of `ssh -t`, may be a script. It is asked only where it would otherwise
         // fail, about the latest update of the only cluster.
         if self.keyboard.leads_the_session() {
             let is_latest = resolved.recent.last().is_some_and(|latest| latest.update == resolved.subject.update);
             return needs_an_answer && resolved.resolution.is_guess && is_latest && !is_cluster_implied;
         }
+
         // A command with an id may be part of a pasted block.
         needs_an_answer && (!selection.has_id || self.keyboard.is_idle())
     }
@@ -170,15 +182,19 @@ impl Control<'_> {
     async fn cluster_to_run(&self, resolved: &Resolved, cluster: ClusterName) -> Option<ClusterName> {
         let tracked = match &resolved.resolution.meaning {
             Meaning::Submit(follow_up) => {
-                return self.can_start(&cluster, follow_up.request.supersedes).await?.then_some(cluster);
+                let can_start = self.can_start(&cluster, follow_up.request.supersedes).await?;
+                return can_start.then_some(cluster);
             }
             Meaning::Continue { update, .. } => resolved.update(*update),
             Meaning::Append(Event::CancelRequested(_)) if resolved.subject.state().holder.is_none() => return None,
             Meaning::Append(_) | Meaning::Refuse(_) => &resolved.subject,
         };
-        let is_unattended = match tracked.state().holder {
-            Some(_) => self.after_its_apply(tracked).await.is_some(),
-            None => self.can_start(&cluster, tracked.state().request.as_ref()?.supersedes).await?,
+
+        let is_unattended = if tracked.state().holder.is_some() {
+            self.after_its_apply(tracked).await.is_some()
+        } else {
+            let request = tracked.state().request.as_ref()?;
+            self.can_start(&cluster, request.supersedes).await?
         };
         is_unattended.then_some(cluster)
     }
@@ -189,13 +205,13 @@ impl Control<'_> {
             Verb::Rollback { in_window, .. } => Verb::Rollback { of: Some(shown.subject.update), in_window },
             retry @ Verb::Retry(_) => retry,
         };
-        let now = resolve(&Instruction { verb, ..instruction.clone() }, &[], self.log, self.clock).await?;
-        match &now.resolution.meaning {
-            Meaning::Append(_) | Meaning::Submit(_) if now.resolution.meaning != shown.resolution.meaning => {
-                Err(Failure::usage("the update has changed during the question, so this command did nothing")
-                    .with_remedy("repeat the command"))
-            }
-            _ => Ok(now),
+        let current = resolve(&Instruction { verb, ..instruction.clone() }, &[], self.log, self.clock).await?;
+
+        let meaning = &current.resolution.meaning;
+        if matches!(meaning, Meaning::Append(_) | Meaning::Submit(_)) && *meaning != shown.resolution.meaning {
+            return Err(Failure::usage("the update has changed during the question, so this command did nothing")
+                .with_remedy("repeat the command"));
         }
+        Ok(current)
     }
 }

@@ -70,12 +70,14 @@ impl Control<'_> {
             advice.show();
             return None;
         };
+
         let mut context = Screen::of_lines(advice.findings);
         if self.yes {
             context.push(risk(&tracked));
             note_screen(&context);
             return Some(Accepted { update, cluster, asked });
         }
+
         context
             .push_all(["No worker is running it. It can run here, or wait for `apply` or a worker.", risk(&tracked)]);
         match self.keyboard.answer_to_offer(&context, "Run the update here?").await {
@@ -95,32 +97,48 @@ impl Control<'_> {
             return None;
         }
         let cluster = self.cluster_without_a_worker(&tracked).await?;
-        let is_next = match state.holder {
-            Some(_) => tracked.account(&self.after_its_apply(&tracked).await?, self.clock).only_needs_apply(),
-            None if state.cancelled.is_some() || is_paused_by_an_operator(state) => false,
-            None => self.can_start(&cluster, state.request.as_ref()?.supersedes).await?,
+
+        let only_needs_to_run = if state.holder.is_some() {
+            let heard = self.after_its_apply(&tracked).await?;
+            tracked.account(&heard, self.clock).only_needs_apply()
+        } else if state.cancelled.is_some() || is_paused_by_an_operator(state) {
+            false
+        } else {
+            let request = state.request.as_ref()?;
+            self.can_start(&cluster, request.supersedes).await?
         };
-        (is_next && (self.yes || self.keyboard.is_idle())).then_some((tracked, cluster))
+        if !only_needs_to_run {
+            return None;
+        }
+
+        let can_confirm = self.yes || self.keyboard.is_idle();
+        can_confirm.then_some((tracked, cluster))
     }
 
     /// Whether a request that no worker has picked up would start now.
     async fn can_start(&self, cluster: &ClusterName, supersedes: Option<UpdateId>) -> Option<bool> {
-        let Some(active) = or_no_offer(recent_admissions(self.log, cluster, 1).await)?.active else {
-            return Some(true);
-        };
+        let admissions = or_no_offer(recent_admissions(self.log, cluster, 1).await)?;
+        let Some(active) = admissions.active else { return Some(true) };
+
         let active = or_no_offer(Tracked::read(self.log, self.clock, active).await)?;
-        let can_be_replaced =
-            async { supersedes == Some(active.update) && self.after_its_apply(&active).await.is_some() };
-        Some(active.state().end.is_some() || can_be_replaced.await)
+        if active.state().end.is_some() {
+            return Some(true);
+        }
+
+        let can_be_replaced = supersedes == Some(active.update) && self.after_its_apply(&active).await.is_some();
+        Some(can_be_replaced)
     }
 
     /// The update's cluster, if it is configured here, and no standing worker is configured or was heard recently.
     async fn cluster_without_a_worker(&self, tracked: &Tracked) -> Option<ClusterName> {
         let cluster = &tracked.state().request.as_ref()?.cluster;
-        let has_none = !self.settings.standing_worker
-            && self.settings.config.clusters.contains_key(cluster)
-            && Heartbeats::new(Some(cluster.clone()), self.clock.now()).finds_none_recently(self.log).await;
-        has_none.then(|| cluster.clone())
+        if self.settings.standing_worker || !self.settings.config.clusters.contains_key(cluster) {
+            return None;
+        }
+
+        let has_no_worker =
+            Heartbeats::new(Some(cluster.clone()), self.clock.now()).finds_none_recently(self.log).await;
+        has_no_worker.then(|| cluster.clone())
     }
 
     /// The state of the lease holder, if it was an `apply` that has exited or is dead.
@@ -142,27 +160,35 @@ impl Control<'_> {
     pub async fn approve(&self, update: UpdateId, asked: ByAndWhy) -> Result<Option<Accepted>, Failure> {
         let Self { log, clock, settings, .. } = *self;
         let mut tracked = Tracked::read(log, clock, update).await?;
-        let (state, mut confirmed, mut cluster) = (tracked.state(), None, None);
+        let state = tracked.state();
+
+        let mut confirmed = None;
+        let mut cluster_to_run = None;
         if let Some(awaited) = state.requested_approval()
             && state.end.is_none()
         {
             let is_last_step = state.parked.is_none() && !is_paused_by_an_operator(state);
-            cluster = self.cluster_without_a_worker(&tracked).await.filter(|_| is_last_step);
-            if cluster.is_some() && self.after_its_apply(&tracked).await.is_none() {
-                cluster = None;
+            if let Some(cluster) = self.cluster_without_a_worker(&tracked).await
+                && is_last_step
+                && self.after_its_apply(&tracked).await.is_some()
+            {
+                cluster_to_run = Some(cluster);
             }
+
             let poll = ClusterPolls { config: &settings.config, clients: Some(settings), clock }.during(&tracked).await;
             let account = tracked.account_with(&Heard::default(), poll.as_ref(), clock);
             let shown = approval_screen(&tracked, &account, clock.wall());
-            match self.confirm("Approve", shown, &tracked, cluster.is_some()).await {
+            match self.confirm("Approve", shown, &tracked, cluster_to_run.is_some()).await {
                 Some(true) => confirmed = Some(awaited.revision),
                 Some(false) => return Err(Failure::usage("not confirmed, so nothing was approved")),
                 // The error below has the command that needs no answer.
                 None => {}
             }
         }
+
         // Any new event may have changed who runs the update, or what it waits for.
-        if let Some((answers, cluster)) = confirmed.zip(cluster)
+        if let Some(answers) = confirmed
+            && let Some(cluster) = cluster_to_run
             && tracked.catch_up(log, clock).await? == 0
         {
             let ByAndWhy { by, why } = asked.clone();
@@ -170,7 +196,9 @@ impl Control<'_> {
             append_command(log, clock, update, &granted.into()).await?;
             return Ok(Some(Accepted { update, cluster, asked }));
         }
-        steer::store(update, SteeringCommand::Approve, confirmed, asked, log, clock).await?.show();
+
+        let advice = steer::store(update, SteeringCommand::Approve, confirmed, asked, log, clock).await?;
+        advice.show();
         Ok(None)
     }
 }

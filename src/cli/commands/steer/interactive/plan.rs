@@ -26,24 +26,29 @@ impl Control<'_> {
     pub(super) async fn plan(&self, follow_up: &FollowUp) -> Result<(OperationPlan, Option<Tracked>), Failure> {
         let planning = async {
             let name = &follow_up.request.cluster;
-            let cluster = (&self.connect(name).await?, &neighbours(&self.settings.config, name));
+            let handle = self.connect(name).await?;
+            let cluster = (&handle, &neighbours(&self.settings.config, name));
             let submission = Submission { request: follow_up.request.clone(), waivers: Vec::new() };
             let commands = KnownCommands::of_client(self.settings);
             let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
+
             let ((plan, _), unfinished) = tokio::join!(
                 make_plan(&submission, &follow_up.spec, &commands, cluster, self.log, &clock, async { None }),
                 unfinished_update(self.log, self.clock, name)
             );
             Ok((plan, or_no_offer(unfinished).flatten()))
         };
-        let planned = tokio::time::timeout(TIMEOUT, Box::pin(planning)).await;
-        planned.map_err(|_| Failure::unreachable(format!("the checks took over {} s", TIMEOUT.as_secs())))?
+
+        match tokio::time::timeout(TIMEOUT, Box::pin(planning)).await {
+            Ok(planned) => planned,
+            Err(_) => Err(Failure::unreachable(format!("the checks took over {} s", TIMEOUT.as_secs()))),
+        }
     }
 
     async fn connect(&self, name: &ClusterName) -> Result<ClusterHandle, Failure> {
         let (cluster, fleet) = fleet_without_prompt(name, self.settings).await?;
-        let own = OwnInstance { configured: own_instance_from_environment()?, ..OwnInstance::default() };
-        let own = own.identify(&fleet).await;
-        handle(cluster, self.settings.cluster_dns(name), fleet.running_on(own))
+        let own_instance = OwnInstance { configured: own_instance_from_environment()?, ..OwnInstance::default() };
+        let own_instance = own_instance.identify(&fleet).await;
+        handle(cluster, self.settings.cluster_dns(name), fleet.running_on(own_instance))
     }
 }

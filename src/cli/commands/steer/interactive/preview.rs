@@ -8,7 +8,7 @@ use crate::app::follow_up_plan::{Alternative, Outlook, PlannedFollowUp, is_about
 use crate::app::kept_nodes::forecast;
 use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::queued_notices;
-use crate::cli::commands::steer::follow_up::{describe, start_without_waiting};
+use crate::cli::commands::steer::follow_up::{RetryStage, describe, start_without_waiting};
 use crate::cli::commands::steer::headline::subject;
 use crate::cli::output::print::note_screen;
 use crate::cli::queries::cluster_polls::ClusterPolls;
@@ -60,7 +60,7 @@ pub(super) async fn of(control: &Control<'_>, resolved: &Resolved, is_alone: boo
 fn cancellation(resolved: &Resolved, clock: &dyn Clock) -> Screen {
     let why = if resolved.subject.as_recent().is_resize() { "has not started" } else { "is no resize" };
     let mut screen = Screen::of_lines([format!("This update {why}, so `rollback` would cancel it, and undo nothing.")]);
-    if let Some(id) = resolved.query(|recent, _| Some(recent.undoable_resize()?.id)) {
+    if let Some(id) = resolved.query(|recent, _| recent.undoable_resize().map(|resize| resize.id)) {
         let resize = resolved.update(id);
         screen.push(Text::from("Earlier: ").then(mention(resize, clock)));
         screen.push(format!("To roll that back{}: esdb-rollout rollback {id}", resize.state().rollback_target()));
@@ -85,9 +85,10 @@ async fn of_new_update(
 ) -> Result<Preview, Failure> {
     let clock = control.clock;
     let request = &follow_up.request;
-    let undoes_it = follow_up.spec.rolls_back == Some(resolved.subject.update);
-    let mut screen = if undoes_it { later_updates(resolved, clock) } else { Screen::default() };
-    let headline = Text::from(if undoes_it { "Roll back " } else { "Retry " }).then(mention(&resolved.subject, clock));
+    let undoes_subject = follow_up.spec.rolls_back == Some(resolved.subject.update);
+    let mut screen = if undoes_subject { later_updates(resolved, clock) } else { Screen::default() };
+    let verb = if undoes_subject { "Roll back " } else { "Retry " };
+    let headline = Text::from(verb).then(mention(&resolved.subject, clock));
 
     let (planned, outages) = tokio::join!(control.plan(follow_up), outages(control, resolved, &request.cluster));
     let planned = match planned {
@@ -96,14 +97,14 @@ async fn of_new_update(
             let planned = PlannedFollowUp { follow_up, plan: plan.view(), unfinished: unfinished.as_ref() };
             match planned.judge(is_alone, clock) {
                 Outlook::Accepted => Planned::Accepted(Box::new(plan)),
-                Outlook::Rejected(found) => {
+                Outlook::Rejected(reasons) => {
                     screen.append(rejected_plan(&plan, headline));
                     note_screen(&screen);
-                    return Err(rejection(resolved, follow_up, planned.alternative(&found, &resolved.subject)));
+                    return Err(rejection(resolved, follow_up, planned.alternative(&reasons, &resolved.subject)));
                 }
-                Outlook::RefusedHere(found) => refused_here(&plan, &planned, &found, resolved),
-                Outlook::NotYet(found) => {
-                    Planned::Unavailable(format!("it cannot be planned yet ({})", refusals::codes(&found)))
+                Outlook::RefusedHere(reasons) => refused_here(&plan, &planned, &reasons, resolved),
+                Outlook::NotYet(reasons) => {
+                    Planned::Unavailable(format!("it cannot be planned yet ({})", refusals::codes(&reasons)))
                 }
             }
         }
@@ -122,12 +123,13 @@ async fn of_new_update(
         screen.push_all(gates_line(request.gates.as_deref().unwrap_or_default()));
         screen.push_all(not_yet(request, clock.wall()).map(|when| format!("It waits: {when}")));
     }
+
     screen.push_all(resolved.kept_nodes().as_ref().map(forecast));
     screen.push_all(resolved.caveat(follow_up));
     screen.push_all(other_requests(resolved, follow_up, clock));
     screen.push_all(start(&planned, follow_up));
     if request.not_before.is_some() {
-        screen.append(start_without_waiting(resolved, follow_up, None));
+        screen.append(start_without_waiting(resolved, follow_up, RetryStage::NotStored));
     }
 
     let Planned::RefusedHere(refusals) = planned else { return Ok(Preview { screen, has_refusals: false }) };
@@ -135,15 +137,20 @@ async fn of_new_update(
     Ok(Preview { screen, has_refusals: true })
 }
 
-fn refused_here(plan: &OperationPlan, planned: &PlannedFollowUp<'_>, found: &[Reason], resolved: &Resolved) -> Planned {
+fn refused_here(
+    plan: &OperationPlan,
+    planned: &PlannedFollowUp<'_>,
+    reasons: &[Reason],
+    resolved: &Resolved,
+) -> Planned {
     // Operators often have read-only credentials, because the worker makes the changes.
-    if found.iter().all(is_about_aws_access) {
-        let codes = refusals::codes(found);
+    if reasons.iter().all(is_about_aws_access) {
+        let codes = refusals::codes(reasons);
         return Planned::Unavailable(format!("this machine lacks AWS access ({codes}), but the worker uses its own"));
     }
 
     let mut screen = refusals::of_this_machine(plan);
-    if let Some(alternative) = planned.alternative(found, &resolved.subject) {
+    if let Some(alternative) = planned.alternative(reasons, &resolved.subject) {
         screen.push_all(refusals::alternative(&alternative, resolved, planned.follow_up));
     }
     Planned::RefusedHere(screen)
@@ -151,7 +158,7 @@ fn refused_here(plan: &OperationPlan, planned: &PlannedFollowUp<'_>, found: &[Re
 
 fn rejected_plan(plan: &OperationPlan, headline: Text) -> Screen {
     let mut screen = plan.short_screen_under(headline, &Usage::default());
-    if plan.view().reasons.iter().any(|found| found.code == reason::CLUSTER_BUSY) {
+    if plan.view().reasons.iter().any(|refusal| refusal.code == reason::CLUSTER_BUSY) {
         screen.push("With `apply`, --supersede cancels that update. If it is still needed, request it again later.");
     }
     screen
@@ -181,21 +188,26 @@ fn start(planned: &Planned, follow_up: &FollowUp) -> Option<&'static str> {
 pub(super) fn mention(tracked: &Tracked, clock: &dyn Clock) -> Text {
     let progress = tracked.account(&Heard::default(), clock).progress;
     let owner = progress.by.as_ref().map_or(Text::from("the"), |by| Text::quoted(by).then("'s"));
-    let ended_at = tracked.state().end.as_ref().and(tracked.state().last_at);
-    let when = ended_at.map(|at| format!(" {}", ago(at, clock.wall()))).unwrap_or_default();
+    let when = match tracked.state().last_at {
+        Some(at) if tracked.state().end.is_some() => format!(" {}", ago(at, clock.wall())),
+        _ => String::new(),
+    };
     let what = format!(" {}, {}{when} (", subject(tracked, clock), progress.state_word());
     owner.then(what).then(Text::id(tracked.update)).then(")")
 }
 
 /// Names the last update of another kind that has run since the resize, because the user may mean that one.
 fn later_updates(resolved: &Resolved, clock: &dyn Clock) -> Screen {
-    let later = resolved.query(|recent, resize| {
-        let others = recent.after(resize).filter(|later| !later.update.spec().operation.is_reversible());
-        Vec::from_iter(
-            others.filter(|later| later.has_ended() && later.update.state().plan.is_some()).map(|later| later.id),
-        )
+    let later: Vec<_> = resolved.query(|recent, resize| {
+        recent
+            .after(resize)
+            .filter(|later| !later.update.spec().operation.is_reversible())
+            .filter(|later| later.has_ended() && later.update.state().plan.is_some())
+            .map(|later| later.id)
+            .collect()
     });
     let Some((last, others)) = later.split_last() else { return Screen::default() };
+
     let more = if others.is_empty() {
         String::new()
     } else {
@@ -213,16 +225,20 @@ fn other_requests(resolved: &Resolved, follow_up: &FollowUp, clock: &dyn Clock) 
         is_queued && other.is_for(&follow_up.request.cluster) && follow_up.withdraws != Some(other.update)
     };
     let queued = queued_notices(&Vec::from_iter(resolved.recent.iter().filter(waits).cloned()), clock);
-    let replaced = follow_up.request.supersedes;
-    let replaced = replaced.map(|old| format!("It first ends update {old}, even if it is then rejected itself."));
-    replaced.into_iter().chain(queued.iter().map(|notice| notice.advice(clock.wall()))).collect()
+
+    let mut lines = Vec::new();
+    if let Some(old) = follow_up.request.supersedes {
+        lines.push(format!("It first ends update {old}, even if it is then rejected itself."));
+    }
+    lines.extend(queued.iter().map(|notice| notice.advice(clock.wall())));
+    lines
 }
 
 /// The notices about members that are down now.
 async fn outages(control: &Control<'_>, resolved: &Resolved, cluster: &ClusterName) -> Vec<String> {
-    let Some(latest) = resolved.recent.iter().rfind(|of| of.is_for(cluster) && of.state().plan.is_some()) else {
-        return Vec::new();
-    };
+    let latest = resolved.recent.iter().rfind(|tracked| tracked.is_for(cluster) && tracked.state().plan.is_some());
+    let Some(latest) = latest else { return Vec::new() };
+
     let Control { settings, clock, .. } = *control;
     let polls = ClusterPolls { config: &settings.config, clients: Some(settings), clock };
     let poll = polls.poll(cluster, latest.members()).await;
@@ -234,11 +250,16 @@ async fn outages(control: &Control<'_>, resolved: &Resolved, cluster: &ClusterNa
 fn recorded_types(resolved: &Resolved, request: &UpdateRequested) -> Vec<String> {
     resolved.query(|recent, subject| {
         let mut rows = Vec::new();
-        for (node, has) in recent.recorded_types(subject).into_iter().filter(|(node, _)| request.selects(node)) {
+        for (node, recorded) in recent.recorded_types(subject) {
+            if !request.selects(node) {
+                continue;
+            }
+
+            let is_done = request.resumed(node).is_some_and(|resumed| resumed.done);
             let types = match request.wanted_type(node) {
-                Some(wanted) if wanted != *has => format!("{has} → {wanted}"),
-                None if !request.resumed(node).is_some_and(|resumed| resumed.done) => has.to_string(),
-                Some(_) | None => format!("{has} (skipped)"),
+                Some(wanted) if wanted != *recorded => format!("{recorded} → {wanted}"),
+                None if !is_done => recorded.to_string(),
+                Some(_) | None => format!("{recorded} (skipped)"),
             };
             rows.push(vec![node.to_string(), types]);
         }
