@@ -77,11 +77,16 @@ pub(crate) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, ho
     let mut interrupt = signal(SignalKind::interrupt())
         .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
     let tracked = Tracked::read(log, clock, how.update).await?;
-    let (heartbeats, interrupted) = (Heartbeats::new(None, clock.now()), OnceLock::new());
+
+    let heartbeats = Heartbeats::new(None, clock.now());
+    let interrupted = OnceLock::new();
     let mut session = Session::new((how.update, tracked.history.clone()), (log, clock), &heartbeats, None);
-    let (mut follower, view) = (Follower::new(how, tracked), session.view());
+    let mut follower = Follower::new(how, tracked);
     follower.queue = Some(QueueMonitor::new(polls.config));
+    let view = session.view();
+
     let deadline = how.timeout.map(|limit| clock.now().after(limit));
+    let options = Options { goal: Goal::Watch, stays: how.stay, deadline };
     let listen = async {
         interrupt.recv().await;
         interrupted.get_or_init(|| "Ctrl-C");
@@ -90,10 +95,11 @@ pub(crate) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, ho
     let ending = tokio::select! {
         biased;
         never = listen => never,
-        ending = session.run(Options { goal: Goal::Watch, stays: how.stay, deadline }, || interrupted.get().copied()) => ending,
+        ending = session.run(options, || interrupted.get().copied()) => ending,
         never = heartbeats.monitor(log, clock) => match never {},
         failure = follower.show_changes(view.clone(), log, clock) => return Err(failure),
     };
+
     let view = view.borrow().clone();
     follower.show_events(&view)?;
     if ending == Ending::StoreLost {
@@ -104,6 +110,7 @@ pub(crate) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, ho
     }
     let poll = polls.during(&follower.tracked).await;
     let account = follower.finish(poll.as_ref(), false, log, clock).await?;
+
     let unfinished = format!("the update has not ended; to watch it again: esdb-rollout watch {}", how.update);
     match ending {
         Ending::Interrupted => note(&unfinished),
@@ -166,8 +173,11 @@ impl LiveStatus {
         if let Some(silence) = silence {
             self.heard.store_away = Some(silence.as_secs_f64().max(self.heard.store_away.unwrap_or_default()));
         }
+
         let mut account = tracked.account(&self.heard, clock);
-        account.progress.waiting.take_if(|why| self.is_standby && why.code == NO_WORKER);
+        if self.is_standby {
+            account.progress.waiting.take_if(|why| why.code == NO_WORKER);
+        }
         if let Some(holder) = &view.history.state().holder
             && view.waits.contains(&Wait::Quiet)
         {
@@ -176,14 +186,17 @@ impl LiveStatus {
         if view.waits.contains(&Wait::Node(Reason::Recovering)) {
             account.set_recovering();
         }
-        display.account(&account, silence.map(|silence| silence_line(tracked, silence, clock.wall())), clock.wall());
+
+        let outage_line = silence.map(|silence| silence_line(tracked, silence, clock.wall()));
+        display.account(&account, outage_line, clock.wall());
         account
     }
 
     /// Awaits `work`, and keeps the display's clocks running meanwhile.
     async fn redrawing<T>(
         &mut self,
-        (display, tracked): (UpdateDisplay, &Tracked),
+        display: UpdateDisplay,
+        tracked: &Tracked,
         view: &watch::Receiver<View>,
         clock: &dyn Clock,
         work: impl Future<Output = T>,
@@ -191,6 +204,7 @@ impl LiveStatus {
         if !matches!(display, UpdateDisplay::Live) {
             return work.await;
         }
+
         let mut work = std::pin::pin!(work);
         loop {
             if let Ok(result) = tokio::time::timeout(REDRAW_INTERVAL, &mut work).await {
@@ -206,27 +220,26 @@ impl LiveStatus {
 
 impl Follower {
     pub fn new(how: Follow, tracked: Tracked) -> Self {
-        let (supersede, monitor, problems, live) = Default::default();
-        let (output, display) = (how.output, UpdateDisplay::new(how.output, how.events_are_data));
         Self {
             tracked,
-            display,
+            display: UpdateDisplay::new(how.output, how.events_are_data),
             is_pause_announced: false,
-            output,
+            output: how.output,
             shown: 0,
             has_outage: false,
-            supersede,
+            supersede: SupersedeWait::default(),
             queue: None,
-            monitor,
-            problems,
-            live,
+            monitor: HolderMonitor::default(),
+            problems: HolderProblems::default(),
+            live: LiveStatus::default(),
         }
     }
 
     /// A follower for `apply`, which shows only the events that come after `tracked`.
     pub fn standby(how: Follow, tracked: Tracked) -> Self {
         let mut follower = Self::new(how, tracked);
-        (follower.shown, follower.live.is_standby) = (follower.tracked.history.recorded().len(), true);
+        follower.shown = follower.tracked.history.recorded().len();
+        follower.live.is_standby = true;
         follower
     }
 
@@ -240,12 +253,14 @@ impl Follower {
         let mut no_worker = NoWorkerWarning { since: clock.now(), reported: self.live.is_standby };
         view.mark_unchanged();
         let newest = view.clone();
-        while self.live.redrawing((self.display, &self.tracked), &newest, clock, view.changed()).await.is_ok() {
+
+        while self.live.redrawing(self.display, &self.tracked, &newest, clock, view.changed()).await.is_ok() {
             let latest = view.borrow_and_update().clone();
             if let Err(failure) = self.show_events(&latest) {
                 return failure;
             }
             self.show_state(&latest, &newest, log, clock).await;
+
             let Self { tracked, supersede, queue, .. } = &*self;
             let has_worker = tracked.state().holder.is_some() || supersede.waits() || supersede.is_unknown;
             let is_queued = queue.as_ref().is_some_and(|queue| queue.why.is_some());
@@ -275,14 +290,8 @@ impl Follower {
     }
 
     async fn show_state(&mut self, view: &View, newest: &watch::Receiver<View>, log: &dyn EventLog, clock: &dyn Clock) {
-        match (std::mem::replace(&mut self.has_outage, view.outage.is_some()), &view.outage) {
-            (false, Some((_, error))) => note(&format!("{error}; retrying")),
-            (true, None) => {
-                self.live.heard = Heard::default();
-                note("the event store is available again");
-            }
-            _ => {}
-        }
+        self.report_outage_change(view);
+
         let Self { tracked, display, supersede, queue, monitor, live, .. } = self;
         let observing = async {
             let Some((since, error)) = &view.outage else {
@@ -296,11 +305,14 @@ impl Follower {
             let read = read_without_leader(log, clock, tracked.update, lasted).await;
             read.map(|(_, observed)| observed).unwrap_or_default()
         };
-        live.heard = live.redrawing((*display, tracked), newest, clock, Box::pin(observing)).await;
+        live.heard = live.redrawing(*display, tracked, newest, clock, Box::pin(observing)).await;
         if live.is_standby {
             live.heard.silent = None;
         }
-        if let Some(why) = live.heard.held_back.as_ref().filter(|_| supersede.should_report()) {
+
+        if let Some(why) = &live.heard.held_back
+            && supersede.should_report()
+        {
             note(&plain(&why.line()));
         }
         let newest = newest.borrow().clone();
@@ -308,6 +320,19 @@ impl Follower {
         if let Some(message) = self.problems.status_change(&account, tracked.state().holder.as_ref(), clock.wall()) {
             note(&message);
         }
+    }
+
+    /// Reports the start or the end of an outage of the event store.
+    fn report_outage_change(&mut self, view: &View) {
+        match &view.outage {
+            Some((_, error)) if !self.has_outage => note(&format!("{error}; retrying")),
+            None if self.has_outage => {
+                self.live.heard = Heard::default();
+                note("the event store is available again");
+            }
+            _ => {}
+        }
+        self.has_outage = view.outage.is_some();
     }
 
     /// Removes the live display, and prints and returns the final status. [`show_next_steps`] must follow.
@@ -319,16 +344,19 @@ impl Follower {
         clock: &dyn Clock,
     ) -> Result<Account, Failure> {
         self.display.close();
+
         // The exit does not wait for an event store that is unavailable.
-        let observed = match self.has_outage {
-            true => Heard::default(),
-            false => observe(&self.tracked, &mut self.supersede, &mut self.queue, &mut self.monitor, log, clock).await,
+        let observed = if self.has_outage {
+            Heard::default()
+        } else {
+            observe(&self.tracked, &mut self.supersede, &mut self.queue, &mut self.monitor, log, clock).await
         };
         let observed = if is_left_unattended { observed.after_exit() } else { observed };
         let mut account = self.tracked.account_with(&observed, poll, clock);
         if self.is_pause_announced {
             account.set_pause_announced();
         }
+
         ignore_broken_pipe(show_summary(&account, self.output))?;
         if !self.has_outage {
             note_kept_nodes(&self.tracked, log, clock).await;
@@ -355,6 +383,7 @@ async fn observe(
         }
         held_back = queue.why.clone().or(held_back);
     }
+
     let mut observed = monitor.poll(log, clock, tracked.state(), HEARTBEAT_EVERY).await;
     observed.held_back = held_back;
     observed
@@ -375,8 +404,14 @@ pub fn show_account(account: &Account, output: Output) -> Result<(), Failure> {
 /// The problems of the lease holder that have been printed.
 #[derive(Default)]
 struct HolderProblems {
-    /// The code of the last one, and the lease holder at that time.
-    reported: Option<(String, Option<Incarnation>)>,
+    /// The last one, until it is resolved.
+    reported: Option<ReportedProblem>,
+}
+
+struct ReportedProblem {
+    code: String,
+    /// The lease holder at that time.
+    incarnation: Option<Incarnation>,
 }
 
 impl HolderProblems {
@@ -385,18 +420,23 @@ impl HolderProblems {
     fn status_change(&mut self, account: &Account, holder: Option<&Holder>, now: jiff::Timestamp) -> Option<String> {
         let problem = account.problem().filter(|problem| is_observed(&problem.code));
         let incarnation = holder.map(|holder| holder.incarnation);
-        let was = std::mem::replace(&mut self.reported, problem.map(|problem| (problem.code.clone(), incarnation)));
-        match (problem, was) {
-            (Some(problem), was) if was.as_ref().is_none_or(|(code, _)| *code != problem.code) => {
-                Some(problem.advice(now))
+        let previous = self.reported.take();
+        self.reported = problem.map(|problem| ReportedProblem { code: problem.code.clone(), incarnation });
+
+        if let Some(problem) = problem {
+            let is_new = previous.is_none_or(|previous| previous.code != problem.code);
+            return is_new.then(|| problem.advice(now));
+        }
+
+        let resolved = previous?;
+        if resolved.code == STORE_AWAY || account.progress.verdict != "running" {
+            return None;
+        }
+        match holder {
+            Some(holder) if incarnation != resolved.incarnation => {
+                Some(plain(&format!("worker {} took over the update", holder.worker)))
             }
-            (None, Some((code, previous))) if code != STORE_AWAY && account.progress.verdict == "running" => {
-                Some(match holder.filter(|_| incarnation != previous) {
-                    Some(holder) => plain(&format!("worker {} took over the update", holder.worker)),
-                    None => "the worker is responding again".to_owned(),
-                })
-            }
-            (_, _) => None,
+            _ => Some("the worker is responding again".to_owned()),
         }
     }
 }
@@ -446,9 +486,16 @@ impl SupersedeWait {
         self.seen.as_ref().is_some_and(|status| status.why.code != NO_WORKER)
     }
 
+    /// Returns `true` once for each change of the predecessor's status.
     fn should_report(&mut self) -> bool {
-        let predecessor = self.seen.as_ref().filter(|_| self.waits()).and_then(|status| status.predecessor.clone());
-        predecessor.is_some() && std::mem::replace(&mut self.reported, predecessor) != self.reported
+        let Some(status) = &self.seen else { return false };
+        if !self.waits() || status.predecessor.is_none() {
+            return false;
+        }
+
+        let has_changed = self.reported != status.predecessor;
+        self.reported.clone_from(&status.predecessor);
+        has_changed
     }
 }
 

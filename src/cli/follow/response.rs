@@ -19,7 +19,7 @@ use crate::update::event::{Reason, UpdateRequested};
 use crate::views::plain;
 use crate::views::plan::with_nearest_size;
 use crate::views::screen::Form;
-use crate::views::why::NO_WORKER;
+use crate::views::why::{NO_WORKER, Why};
 
 /// Time to wait for a worker's response. A worker rejects a request immediately if another update is active, but the
 /// preflight checks take a few seconds.
@@ -52,7 +52,6 @@ pub(crate) async fn report_response_with(
     config: &Config,
     update: UpdateId,
 ) -> Result<(), Failure> {
-    let follow = format!("Follow it with: esdb-rollout watch {update}");
     let mut remaining = RESPONSE_TIMEOUT;
     let (tracked, wait_reason) = loop {
         // A queued request gets no response. The reason for the wait is in other streams.
@@ -62,15 +61,17 @@ pub(crate) async fn report_response_with(
             Ok(tracked) => tracked,
             Err(_) if !remaining.is_zero() => continue,
             Err(error) => {
-                delays.iter().for_each(|delay| note(delay));
+                note_delays(delays);
+                let follow = how_to_follow(update);
                 note(&format!("update requested, but cannot check whether a worker picked it up: {error}. {follow}"));
                 return Ok(());
             }
         };
+
         let wait_reason = async {
             match queue_wait(log, clock, config, update, tracked.state()).await? {
                 None => supersede_wait(log, clock, update, tracked.state()).await,
-                found => Ok(found),
+                Some(why) => Ok(Some(why)),
             }
         };
         // The request is stored, so a failure to read other streams is not an error.
@@ -79,37 +80,57 @@ pub(crate) async fn report_response_with(
             None
         });
         let wait_reason = wait_reason.filter(|why| why.code != NO_WORKER && why.code != NOT_BEGUN);
-        if remaining.is_zero()
-            || wait_reason.is_some()
-            || tracked.state().plan.is_some()
-            || tracked.state().end.is_some()
-        {
+
+        let has_response = tracked.state().plan.is_some() || tracked.state().end.is_some();
+        if has_response || wait_reason.is_some() || remaining.is_zero() {
             break (tracked, wait_reason);
         }
     };
+
     if let Some(reasons) = rejection(tracked.state()) {
         return Err(rejected(&tracked, reasons, log, clock).await);
     }
-    delays.iter().for_each(|delay| note(delay));
-    let started = tracked.state().plan.is_some();
+    note_delays(delays);
+    let waiting = describe_wait(&tracked, wait_reason, clock);
+    note(&describe_response(update, &tracked, waiting));
+    Ok(())
+}
+
+/// Says what a request without a plan waits for. A `wait_reason` from other streams takes precedence over its own.
+fn describe_wait(tracked: &Tracked, wait_reason: Option<Why>, clock: &dyn Clock) -> Option<String> {
     let overview = tracked.account(&Default::default(), clock).progress;
+    if tracked.state().plan.is_some() {
+        return None;
+    }
+
     let state = overview.state().word();
     let omits_code = form() == Form::Short && wait_reason.is_none() && overview.is_wait_routine();
-    let wait_reason = if started { None } else { wait_reason.or(overview.progress.waiting) };
-    let waiting = wait_reason.map(|why| {
-        let reason = plain(&if omits_code { why.sentence() } else { why.progress() });
-        // The reason for a start time already names the state.
-        if why.code == NOT_BEFORE { reason } else { format!("{state}: {reason}") }
-    });
-    note(&match (&tracked.state().holder, waiting) {
+    let why = wait_reason.or(overview.progress.waiting)?;
+    let reason = plain(&if omits_code { why.sentence() } else { why.progress() });
+    // The reason for a start time already names the state.
+    if why.code == NOT_BEFORE { Some(reason) } else { Some(format!("{state}: {reason}")) }
+}
+
+fn describe_response(update: UpdateId, tracked: &Tracked, waiting: Option<String>) -> String {
+    let follow = how_to_follow(update);
+    match (&tracked.state().holder, waiting) {
         (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),
         (Some(holder), Some(waiting)) => {
             format!("worker {} picked up the update, which is {waiting}. {follow}", holder.worker)
         }
         (None, Some(waiting)) => format!("update requested and {waiting}. {follow}"),
         (None, None) => format!("update requested. {follow}\n{}", without_a_worker(update)),
-    });
-    Ok(())
+    }
+}
+
+fn how_to_follow(update: UpdateId) -> String {
+    format!("Follow it with: esdb-rollout watch {update}")
+}
+
+fn note_delays(delays: &[String]) {
+    for delay in delays {
+        note(delay);
+    }
 }
 
 /// Says why an update will not start at once, unless a worker rejects it.
@@ -122,10 +143,12 @@ pub(crate) async fn announce_after_response(
     if delays.is_empty() {
         return;
     }
+
     // Following the update reports a read error.
     let response = await_response(log, clock, update, RESPONSE_TIMEOUT).await;
-    if !response.is_ok_and(|tracked| rejection(tracked.state()).is_some()) {
-        delays.iter().for_each(|delay| note(delay));
+    let is_rejected = response.is_ok_and(|tracked| rejection(tracked.state()).is_some());
+    if !is_rejected {
+        note_delays(delays);
     }
 }
 
