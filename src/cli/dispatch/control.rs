@@ -10,8 +10,11 @@ use crate::cli::output::keyboard::Keyboard;
 
 /// Whether [`execute`] handles a command. With `--yes`, a session leader, as under `ssh -t`, is a script.
 pub(super) fn is_control(command: &CliCommand, yes: bool, keyboard: &Keyboard) -> bool {
+    if yes && keyboard.leads_the_session() {
+        return false;
+    }
+
     match command {
-        _ if yes && keyboard.leads_the_session() => false,
         CliCommand::Resume(args) => !args.after_failures,
         CliCommand::Retry { .. } | CliCommand::Rollback { .. } | CliCommand::Cancel(_) | CliCommand::Approve(_) => true,
         _ => false,

@@ -71,33 +71,22 @@ pub(super) async fn execute(
     keyboard: Option<Keyboard>,
 ) -> Result<Exit, Failure> {
     let control_keyboard = keyboard.as_ref().filter(|keyboard| control::is_control(&command, yes, keyboard));
-    match &command {
-        CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS)?,
-        CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
-        CliCommand::Rehearse { args, extras } => log_lines::begin(LogFormat::Text, extras.log_filter(args.output))?,
-        CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn")?,
-        _ if control_keyboard.is_some() => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
-        _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,
-    }
+    start_logging(&command, control_keyboard.is_some())?;
     expect_questions(keyboard.is_some());
+
     // `setup` writes its own file, and a second worker must not start by accident.
     if !matches!(command, CliCommand::Setup(_) | CliCommand::Worker { .. }) {
         global.config = service::fallback_file(&global).or(global.config);
     }
-    let settings = match command {
-        // These subcommands must run even if the configuration is missing or invalid.
-        CliCommand::Rehearse { .. }
-        | CliCommand::Sim { .. }
-        | CliCommand::Setup(_)
-        | CliCommand::Doctor(_)
-        | CliCommand::Completions(_) => Settings::default(),
-        _ => settings(&global)?,
-    };
-    let (config, clock) = (&settings.config, SystemClock::start());
+    let settings = if runs_without_configuration(&command) { Settings::default() } else { settings(&global)? };
+    let config = &settings.config;
+
+    let clock = SystemClock::start();
     // The connection is opened lazily, because some subcommands do not need it.
     let connection = OnceCell::new();
     let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
     let polls = ClusterPolls { config, clients: Some(&settings), clock: &clock };
+
     if let CliCommand::Status(args) = &mut command
         && args.output == status::StatusOutput::Table
         && status::spans_clusters(args, config)
@@ -110,6 +99,7 @@ pub(super) async fn execute(
             }
         }
     }
+
     let short_id = short_id.or_else(|| selection::implied(&command, config));
     let selection = named::Selection::new(short_id, cluster.as_deref(), config);
     if let [only] = &selection.clusters[..]
@@ -121,21 +111,23 @@ pub(super) async fn execute(
     if selection::applies_to(&selection, &command) {
         Box::pin(selection::apply(&selection, &mut command, log().await?, &clock)).await?;
     }
+
     if let Some(keyboard) = control_keyboard {
         let control = Control { keyboard, yes, settings: &settings, log: log().await?, clock: &clock };
-        return match Box::pin(control::execute(&control, command, &selection)).await? {
-            Some(accepted) => {
-                detached(run_accepted(accepted, &settings, (!yes).then(|| keyboard.clone()), clock)).await
-            }
-            None => Ok(Exit::Completed),
+        let Some(accepted) = Box::pin(control::execute(&control, command, &selection)).await? else {
+            return Ok(Exit::Completed);
         };
+        let keyboard = if yes { None } else { Some(keyboard.clone()) };
+        return detached(run_accepted(accepted, &settings, keyboard, clock)).await;
     }
+
     // A command that needs the event store reports invalid settings itself.
     if may_write_first(&command)
         && let Ok(log) = log().await
     {
         first_write::announce(&settings, log).await;
     }
+
     match command {
         CliCommand::Setup(args) => setup::run(&args, &global).await,
         CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
@@ -182,6 +174,30 @@ pub(super) async fn execute(
     }
 }
 
+/// `is_control` says that the command is a control command at a keyboard, which may run its update as `apply` does.
+fn start_logging(command: &CliCommand, is_control: bool) -> Result<(), Failure> {
+    match command {
+        CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS),
+        CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY),
+        CliCommand::Rehearse { args, extras } => log_lines::begin(LogFormat::Text, extras.log_filter(args.output)),
+        CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn"),
+        _ if is_control => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY),
+        _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS),
+    }
+}
+
+/// Whether a subcommand must run even if the configuration is missing or invalid.
+fn runs_without_configuration(command: &CliCommand) -> bool {
+    matches!(
+        command,
+        CliCommand::Rehearse { .. }
+            | CliCommand::Sim { .. }
+            | CliCommand::Setup(_)
+            | CliCommand::Doctor(_)
+            | CliCommand::Completions(_)
+    )
+}
+
 /// Gives `start` access to a cluster. `start` needs no AWS credentials, so it never prompts for them.
 async fn connect(name: ClusterName, settings: &Settings) -> Result<(ClusterHandle, Arc<dyn Clock>), String> {
     let (cluster, fleet) = fleet_without_prompt(&name, settings).await.map_err(|error| error.to_string())?;
@@ -199,15 +215,22 @@ async fn show_plan(
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
     let (submission, spec) = operation.request(&args.request, config)?;
+    let name = submission.request.cluster.clone();
     let cluster = plan::cluster_of(&submission, config)?;
+
     let fleet = fleet(cluster, settings).await.map_err(|error| Failure::usage(error.message))?;
     load_credentials(&fleet).await;
-    let own = OwnInstance { configured: own_instance_from_environment()?, ..OwnInstance::default() };
-    let own = own.identify(&fleet).await;
-    let cluster_dns = settings.cluster_dns(&submission.request.cluster);
-    probe_warning(settings, &submission.request.cluster).filter(|_| spec.probe.is_some()).iter().for_each(|w| note(w));
-    let cluster = handle(cluster, cluster_dns, fleet.running_on(own))?;
-    let neighbours = neighbours(config, &submission.request.cluster);
+    let own_instance = OwnInstance { configured: own_instance_from_environment()?, ..OwnInstance::default() };
+    let own_instance = own_instance.identify(&fleet).await;
+
+    if spec.probe.is_some()
+        && let Some(warning) = probe_warning(settings, &name)
+    {
+        note(&warning);
+    }
+    let cluster = handle(cluster, settings.cluster_dns(&name), fleet.running_on(own_instance))?;
+    let neighbours = neighbours(config, &name);
+
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     let context = plan::PlanContext {
         verbose: display.verbose,
@@ -217,7 +240,6 @@ async fn show_plan(
         standing_worker: settings.standing_worker,
     };
     let permission = read_all::check_for_plan(settings, log);
-    let name = submission.request.cluster.clone();
     let shown = plan::show(
         &args,
         context,
@@ -227,12 +249,17 @@ async fn show_plan(
         first_write::text(settings, log),
         Arc::new(clock.clone()),
     );
-    tokio::join!(shown, plan::note_ahead(&name, config, log, &clock)).0
+    let (exit, _) = tokio::join!(shown, plan::note_ahead(&name, config, log, &clock));
+    exit
 }
 
 /// The warning for an update with a write probe, if the probe may be unable to verify the cluster's certificates.
 fn probe_warning(settings: &Settings, cluster: &ClusterName) -> Option<String> {
-    settings.cluster_dns(cluster).filter(|_| settings.config.clusters.get(cluster).is_some_and(|c| c.tls))?;
+    let uses_tls = settings.config.clusters.get(cluster).is_some_and(|configured| configured.tls);
+    if !uses_tls || settings.cluster_dns(cluster).is_none() {
+        return None;
+    }
+
     Some(format!(
         "warning: if a node's certificate covers only `cluster_dns`, {PROBE_CANNOT_CONNECT}. Its result would look \
          like a write outage"
@@ -255,13 +282,16 @@ async fn run_worker(
     if let Some((listen, access)) = served {
         worker = crate::serve::beside_with(worker, config, KnownCommands::of_worker(settings), listen, access);
     }
+
     // Notifications run in their own task, so that a slow channel never delays an update.
     let (end, ending) = tokio::sync::watch::channel(false);
     let notifier = notifier(settings.notify.clone(), &worker)?;
     tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
     let notifying = tokio::spawn(notifier.run_with(worker.clusters.clone(), ending));
+
     tokio::spawn(service::report_ready(worker.log.clone()));
     let ended = worker::execute(args, worker, commands).await;
+
     end.send_replace(true);
     if let Ok(Exit::Completed) = ended {
         // The next worker delivers any notifications that are still pending.
@@ -323,8 +353,8 @@ async fn foreground_worker(
     };
     let mut worker = worker_without_clusters(&settings.config, &worker_args, clock)?;
     let task = apply::Task::read(args, &settings.config, &worker).await?;
-    let is_own = |cluster: &ClusterName| task.cluster() == Some(cluster);
-    let fleets = add_clusters(&mut worker, settings, worker_args.own_instance, is_own).await?;
+    let is_task_cluster = |cluster: &ClusterName| task.cluster() == Some(cluster);
+    let fleets = add_clusters(&mut worker, settings, worker_args.own_instance, is_task_cluster).await?;
     Ok(Prepared { task, worker, fleets })
 }
 
@@ -341,27 +371,35 @@ async fn run_apply(
     let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
     let worker_starts = Arc::new(tokio::sync::Notify::new());
     let interrupts = apply::interrupts::listen_with_suspension(worker_starts.clone().notified_owned())?;
+
     let mut foreground = apply::Foreground::new(worker, commands, interrupts.clone());
     foreground.known_commands = KnownCommands::of_client(settings);
     foreground.keyboard = keyboard;
     foreground.expects_a_worker = settings.standing_worker;
     foreground.store_user = read_all::store_user(config);
-    let warning = |name: &ClusterName| Some((name.clone(), probe_warning(settings, name)?));
-    foreground.probe_warnings = config.clusters.keys().filter_map(warning).collect();
+    for name in config.clusters.keys() {
+        if let Some(warning) = probe_warning(settings, name) {
+            foreground.probe_warnings.insert(name.clone(), warning);
+        }
+    }
     foreground.credentials_expiry = Box::new(move |name| credentials_expiry(fleets.get(&name).cloned()).boxed());
+
     let notifying = Arc::new(Mutex::new(None));
     let current = notifying.clone();
     let is_exit_unattended = Arc::new(AtomicBool::new(false));
     let successor = Successor::None { is_exit_unattended: is_exit_unattended.clone() };
     foreground.on_worker_start = Box::new(move |worker, cluster| {
         let notifier = Notifier { writer: worker.writer.clone(), clusters: vec![cluster.clone()], ..template.clone() };
-        let ((end, ending), mut task) = (tokio::sync::watch::channel(false), tokio::task::JoinSet::new());
+        let (end, ending) = tokio::sync::watch::channel(false);
+        let mut task = tokio::task::JoinSet::new();
         task.spawn(notifier.run_until(worker.clusters.clone(), ending, successor.clone()));
         // This aborts the notifier of the previous worker.
         *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((end, task));
         worker_starts.notify_one();
     });
+
     let ended = Box::pin(apply::run_task(task, args, config, &foreground)).await;
+
     let notifying = notifying.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some((end, mut notifying)) = notifying {
         is_exit_unattended.store(interrupts.borrow().is_unattended(), Ordering::Relaxed);
@@ -388,7 +426,9 @@ async fn probe_writes(args: &probe::ProbeArgs, config: &Config, clock: SystemClo
             "cluster {name} is not configured; correct --cluster, or add [clusters.{name}] with `seeds`"
         )));
     };
-    let (client, store) = (Arc::new(client(cluster)?), Arc::new(store(config, "esdb-rollout probe")?));
+
+    let client = Arc::new(client(cluster)?);
+    let store = Arc::new(store(config, "esdb-rollout probe")?);
     probe::run(args, name, client, store, Arc::new(clock)).await
 }
 

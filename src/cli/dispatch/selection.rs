@@ -32,31 +32,36 @@ pub(super) async fn apply(
 ) -> Result<(), Failure> {
     if let Some(short_id) = &selection.short_id {
         let selected = short_id.find_in(&selection.clusters, log, clock).await?;
-        // A terminal's headline names the update. Among several clusters, an error of a command must do so too.
-        let names_it = match command {
-            CliCommand::Status(_) => true,
-            CliCommand::Pause(_)
-            | CliCommand::Resume(_)
-            | CliCommand::Cancel(_)
-            | CliCommand::Approve(_)
-            | CliCommand::Retry { .. }
-            | CliCommand::Rollback { .. } => selection.clusters.len() == 1,
-            _ => false,
-        };
-        if !names_it || form() == Form::Full {
+        if !is_named_at_a_terminal(command, selection) || form() == Form::Full {
             announce(&selected);
         }
         command.set_update(selected.update);
     }
-    let Some((expected, update)) = selection.named_cluster.as_ref().zip(update_of(command)) else { return Ok(()) };
+
+    let Some(expected) = &selection.named_cluster else { return Ok(()) };
+    let Some(update) = update_of(command) else { return Ok(()) };
     let tracked = crate::app::unfinished::read_even_without_leader(log, clock, update).await?;
-    match tracked.cluster() {
-        Some(actual) if actual == expected => Ok(()),
-        actual => {
-            let actual = actual.map_or("no known cluster".to_owned(), |actual| format!("cluster {actual}"));
-            Err(Failure::usage(format!("update {update} belongs to {actual}, not to {expected}"))
-                .with_remedy("correct the id or --cluster"))
-        }
+    let actual = match tracked.cluster() {
+        Some(actual) if actual == expected => return Ok(()),
+        Some(actual) => format!("cluster {actual}"),
+        None => "no known cluster".to_owned(),
+    };
+    Err(Failure::usage(format!("update {update} belongs to {actual}, not to {expected}"))
+        .with_remedy("correct the id or --cluster"))
+}
+
+/// Whether a command's headline at a terminal is enough to name its update. Among several clusters, an error of a
+/// control command must name it too.
+fn is_named_at_a_terminal(command: &CliCommand, selection: &Selection) -> bool {
+    match command {
+        CliCommand::Status(_) => true,
+        CliCommand::Pause(_)
+        | CliCommand::Resume(_)
+        | CliCommand::Cancel(_)
+        | CliCommand::Approve(_)
+        | CliCommand::Retry { .. }
+        | CliCommand::Rollback { .. } => selection.clusters.len() == 1,
+        _ => false,
     }
 }
 
