@@ -35,7 +35,11 @@ impl Denial<'_> {
 
     /// The needs to report. Metadata is left out while something else blocks updates.
     fn most_serious(&self) -> Vec<Need> {
-        self.needs.iter().filter(|need| need.is_essential() == self.blocks_updates()).cloned().collect()
+        if self.blocks_updates() {
+            self.needs.iter().filter(|need| need.is_essential()).cloned().collect()
+        } else {
+            self.needs.clone()
+        }
     }
 
     /// Whether new streams are denied. They have no ACL of their own, so only a default can deny them.
@@ -81,7 +85,8 @@ pub(crate) fn init_command(user: &str, config: &Config) -> String {
 
 /// The command that also adds a user to the default ACL.
 pub(crate) fn grant_command(user: &str, config: &Config) -> String {
-    let (name, options) = (quoted(user), options(config));
+    let name = quoted(user);
+    let options = options(config);
     let arguments = if user.starts_with('-') { format!("{options} -- {name}") } else { format!("{name} {options}") };
     plain(&format!("esdb-rollout grant {arguments}"))
 }
@@ -92,12 +97,16 @@ fn options(config: &Config) -> String {
     if let Some(file) = config.file.as_deref().filter(|file| *file != Path::new(DEFAULT_FILE)) {
         options.push_str(&format!(" --config {}", quoted(&file.to_string_lossy())));
     }
-    let of_file =
-        || Settings::load(&Overrides { file: config.file.clone(), ..Overrides::default() }).ok()?.config.store;
     if let Some(store) = &config.store
-        && of_file().is_none_or(|of_file| of_file.connection != store.connection)
+        && connection_without_options(config).as_ref() != Some(&store.connection)
     {
         options.push_str(&format!(" --store {}", quoted(&without_password(&store.connection).replace("…@", ""))));
     }
     options
+}
+
+/// The event store's connection string that results from the same configuration file without any other option.
+fn connection_without_options(config: &Config) -> Option<String> {
+    let settings = Settings::load(&Overrides { file: config.file.clone(), ..Overrides::default() }).ok()?;
+    settings.config.store.map(|store| store.connection)
 }

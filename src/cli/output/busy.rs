@@ -19,27 +19,33 @@ pub(crate) fn refusal(cluster: &ClusterName, other: &Tracked, details: &[String]
     let mut lines = vec![format!("{cluster} is busy: {owner} {} {} ({id})", progress.what(), state(other, &progress))];
     lines.extend_from_slice(details);
 
-    // Only one replacement can be pending.
-    let pending = if other.state().holder.is_none() { other.state().request.as_ref() } else { None };
-    let replacement = match pending.and_then(|request| request.supersedes) {
-        Some(old) => {
-            format!("To replace it, run `esdb-rollout cancel {id}`, and then add --supersede {}.", shown_id(old))
-        }
-        None => format!("--supersede {id} would cancel that update."),
-    };
     if only_needs_to_end(other) {
         lines.push("Nothing was changed.".to_owned());
         lines.push(format!("Next: finish the cancellation: esdb-rollout apply --update {id}"));
     } else {
-        lines.push(format!("Nothing was changed. {replacement}"));
+        lines.push(format!("Nothing was changed. {}", how_to_replace(other, &id)));
         lines.push(format!("Next: esdb-rollout status {id}"));
     }
     Failure::refused(Vec::from_iter(lines.iter().map(|line| plain(line))).join("\n"))
 }
 
+fn how_to_replace(other: &Tracked, id: &str) -> String {
+    // Only one replacement can be pending.
+    if other.state().holder.is_none()
+        && let Some(request) = &other.state().request
+        && let Some(old) = request.supersedes
+    {
+        return format!("To replace it, run `esdb-rollout cancel {id}`, and then add --supersede {}.", shown_id(old));
+    }
+    format!("--supersede {id} would cancel that update.")
+}
+
 fn state(other: &Tracked, progress: &Overview) -> String {
+    if other.state().cancelled.is_some() {
+        return "is being cancelled".to_owned();
+    }
+
     match progress.state() {
-        _ if other.state().cancelled.is_some() => "is being cancelled".to_owned(),
         UpdateState::Waiting if other.state().requested_approval().is_some() => "awaits approval".to_owned(),
         UpdateState::Running if progress.rollback.is_some() => "is being rolled back".to_owned(),
         // The stream alone does not show whether a process is running it.

@@ -67,7 +67,9 @@ pub(crate) fn is_captured() -> bool {
 
 impl Queue {
     fn start() -> io::Result<Self> {
-        let ((jobs, received), pending) = (mpsc::channel::<Job>(), Arc::new(AtomicUsize::new(0)));
+        let (jobs, received) = mpsc::channel::<Job>();
+        let pending = Arc::new(AtomicUsize::new(0));
+
         let counter = pending.clone();
         std::thread::Builder::new().name("console".into()).spawn(move || {
             for job in received {
@@ -93,7 +95,8 @@ impl Queue {
 
 /// The device and inode of an open file.
 pub(crate) fn identity(file: impl AsFd) -> Option<(u64, u64)> {
-    let metadata = File::from(file.as_fd().try_clone_to_owned().ok()?).metadata().ok()?;
+    let descriptor = file.as_fd().try_clone_to_owned().ok()?;
+    let metadata = File::from(descriptor).metadata().ok()?;
     Some((metadata.dev(), metadata.ino()))
 }
 
@@ -111,15 +114,18 @@ pub(crate) fn detach() -> io::Result<()> {
 #[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only `apply` detaches"))]
 pub(crate) async fn attach() {
     let Some(queues) = detached().clone() else { return };
-    let (mut before, mut stalled_for) = (0, Duration::ZERO);
+
+    let mut pending_before = 0;
+    let mut stalled_for = Duration::ZERO;
     while stalled_for < STALLED_AFTER {
         let pending = queues.stdout.pending() + queues.stderr.pending();
         if pending == 0 {
             *detached() = None;
             return;
         }
-        stalled_for = if pending < before { Duration::ZERO } else { stalled_for + FLUSH_POLL_INTERVAL };
-        before = pending;
+
+        stalled_for = if pending < pending_before { Duration::ZERO } else { stalled_for + FLUSH_POLL_INTERVAL };
+        pending_before = pending;
         tokio::time::sleep(FLUSH_POLL_INTERVAL).await;
     }
 }
@@ -130,16 +136,19 @@ pub(crate) fn write_stdout(text: String) -> io::Result<()> {
         print!("{text}");
         return Ok(());
     }
+
     let write = move || {
         let mut stdout = io::stdout().lock();
         stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush())
     };
     let Some(queues) = detached().clone() else { return write() };
-    let job = move || match write() {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+
+    let job = move || {
+        if let Err(error) = write()
+            && error.kind() != io::ErrorKind::BrokenPipe
+        {
             write_stderr(format!("cannot write to stdout: {error}\n").into_bytes());
         }
-        Err(_) | Ok(()) => {}
     };
     queues.stdout.push(usize::MAX, Box::new(job));
     Ok(())
@@ -151,8 +160,10 @@ pub(crate) fn write_stderr(bytes: Vec<u8>) {
         eprint!("{}", String::from_utf8_lossy(&bytes));
         return;
     }
+
     on_stderr(MAX_MESSAGES, move |live| {
         let bytes = match &*prompt() {
+            // Erase the prompt, and repeat it below the message.
             Some(text) => [b"\r", " ".repeat(text.len()).as_bytes(), b"\r", &bytes, text.as_bytes()].concat(),
             None => bytes,
         };
@@ -203,7 +214,11 @@ pub(crate) fn draw_live(text: String) {
 
 /// Removes the live lines.
 pub(crate) fn clear_live() {
-    on_stderr(usize::MAX, |live| live.take().iter().for_each(ProgressBar::finish_and_clear));
+    on_stderr(usize::MAX, |live| {
+        if let Some(lines) = live.take() {
+            lines.finish_and_clear();
+        }
+    });
 }
 
 /// Runs a function that writes to stderr, in order with the other writes. It is dropped if `limit` writes are waiting.

@@ -48,10 +48,8 @@ impl UpdateDisplay {
 
     pub fn account(self, account: &Account, silence: Option<String>, now: jiff::Timestamp) {
         if let Self::Live = self {
-            console::draw_live(terminal::fit_screen(
-                &live_screen(&at_keyboard(account), silence, now),
-                &std::io::stderr(),
-            ));
+            let screen = live_screen(&at_keyboard(account), silence, now);
+            console::draw_live(terminal::fit_screen(&screen, &std::io::stderr()));
         }
     }
 
@@ -79,37 +77,63 @@ pub(crate) fn silence_line(tracked: &Tracked, silence: Duration, now: jiff::Time
 
 /// The table of nodes, then any `silence`, the current step or problem, and the notices.
 pub(crate) fn live_screen(account: &Account, silence: Option<String>, now: jiff::Timestamp) -> Screen {
-    let (Account { progress, status, .. }, problem) = (account, account.problem());
-    let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
-    let step = match (problem, &progress.waiting) {
-        (Some(_), _) => match account.requested_gate() {
-            Some(gate) => [gate.to_owned()].into_iter().chain(steps::lines(&status.steps)).map(Text::from).collect(),
-            None => status.attention_lines(problem),
-        },
-        (None, Some(why)) if why.quotes_a_pause() => {
-            [why.text()].into_iter().chain(why.remedy.clone().map(Text::from)).collect()
-        }
-        (None, Some(why)) if !progress.is_wait_routine() => vec![why.progress().into()],
-        (None, Some(why)) => vec![account.after_other_type().map_or_else(|| why.text(), Text::from)],
-        (None, None) => Vec::new(),
-    };
-    let is_repeated = |notice: &&Notice| problem.is_some() && notice.severity == Severity::Alert;
-    let notices = status.notices.iter().filter(is_news).filter(|n| !is_repeated(n)).map(|notice| notice.advice(now));
     let mut shown = account.clone();
-    if silence.is_some() {
+    let mut details = Vec::new();
+    if let Some(silence) = silence {
         shown.progress.seconds_left = None;
+        details.push(Text::from(silence));
     }
-    let details = silence.into_iter().chain(failure).map(Text::from).chain(step).chain(notices.map(Text::from));
-    progress_screen(&shown, details)
+    if let Some(failure) = &account.progress.task_failure {
+        details.push(Text::from(failure.message.clone()));
+    }
+    details.extend(step_or_problem(account));
+
+    for notice in account.status.notices.iter().filter(is_news) {
+        let is_repeated = account.problem().is_some() && notice.severity == Severity::Alert;
+        if !is_repeated {
+            details.push(Text::from(notice.advice(now)));
+        }
+    }
+    progress_screen(&shown, details.into_iter())
+}
+
+/// The lines about the update's problem, or else about what it waits for.
+fn step_or_problem(account: &Account) -> Vec<Text> {
+    let Account { progress, status, .. } = account;
+    if let Some(problem) = account.problem() {
+        let Some(gate) = account.requested_gate() else { return status.attention_lines(Some(problem)) };
+        let mut lines = vec![Text::from(gate.to_owned())];
+        lines.extend(steps::lines(&status.steps).into_iter().map(Text::from));
+        return lines;
+    }
+
+    let Some(why) = &progress.waiting else { return Vec::new() };
+    if why.quotes_a_pause() {
+        let mut lines = vec![why.text()];
+        if let Some(remedy) = &why.remedy {
+            lines.push(Text::from(remedy.clone()));
+        }
+        lines
+    } else if !progress.is_wait_routine() {
+        vec![Text::from(why.progress())]
+    } else if let Some(what_follows) = account.after_other_type() {
+        vec![Text::from(what_follows)]
+    } else {
+        vec![why.text()]
+    }
 }
 
 /// What a user should see before approving: the notices, the nodes and the gate.
 pub(crate) fn approval_screen(tracked: &Tracked, account: &Account, now: jiff::Timestamp) -> Screen {
-    let notices = account.status.notices.iter().filter(is_news).filter(|n| n.code != reason::APPROVAL_AWAITED);
-    let gate = held_by_a_person(tracked.update, &State { paused: None, ..tracked.state().clone() });
+    let notices =
+        account.status.notices.iter().filter(is_news).filter(|notice| notice.code != reason::APPROVAL_AWAITED);
     let line = |notice: &Notice| if notice.code == reason::PAUSED { notice.message.clone() } else { notice.line(now) };
     let mut screen = progress_screen(account, notices.map(line).map(Text::from));
-    screen.push_all(gate.map(|why| why.sentence()));
+
+    let unpaused = State { paused: None, ..tracked.state().clone() };
+    if let Some(gate) = held_by_a_person(tracked.update, &unpaused) {
+        screen.push(gate.sentence());
+    }
     screen
 }
 

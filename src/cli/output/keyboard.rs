@@ -60,23 +60,32 @@ impl Keyboard {
         if !has_terminals || std::env::var_os("CI").is_some() || !leads_the_foreground() {
             return None;
         }
+
         // Stdin must stay blocking, because the shell shares it.
-        let opened = File::options().read(true).custom_flags(libc::O_NONBLOCK).open("/dev/tty");
-        opened.inspect_err(|error| tracing::debug!(%error, "cannot open the terminal")).ok().map(Arc::new).map(Self)
+        match File::options().read(true).custom_flags(libc::O_NONBLOCK).open("/dev/tty") {
+            Ok(terminal) => Some(Self(Arc::new(terminal))),
+            Err(error) => {
+                tracing::debug!(%error, "cannot open the terminal");
+                None
+            }
+        }
     }
 
     /// Whether nothing has been typed ahead or pasted. Such input is left for the shell.
     pub fn is_idle(&self) -> bool {
-        let pending = || {
-            // In canonical mode, an incomplete line is not counted.
-            let original = tcgetattr(&self.0)?;
-            let mut unbuffered = original.clone();
-            unbuffered.local_modes.remove(LocalModes::ICANON);
-            tcsetattr(&self.0, OptionalActions::Now, &unbuffered)?;
-            let bytes = ioctl_fionread(&self.0);
-            tcsetattr(&self.0, OptionalActions::Now, &original).and(bytes)
-        };
-        leads_the_foreground() && ioctl_fionread(&self.0) == Ok(0) && pending() == Ok(0)
+        leads_the_foreground() && ioctl_fionread(&self.0) == Ok(0) && self.pending_bytes() == Ok(0)
+    }
+
+    /// Counts the unread input. Canonical mode is turned off meanwhile, because it does not count an incomplete line.
+    fn pending_bytes(&self) -> rustix::io::Result<u64> {
+        let original = tcgetattr(&self.0)?;
+        let mut unbuffered = original.clone();
+        unbuffered.local_modes.remove(LocalModes::ICANON);
+
+        tcsetattr(&self.0, OptionalActions::Now, &unbuffered)?;
+        let bytes = ioctl_fionread(&self.0);
+        tcsetattr(&self.0, OptionalActions::Now, &original)?;
+        bytes
     }
 
     /// Discards what has been typed, so that it neither prevents a question nor reaches the shell.
@@ -105,6 +114,7 @@ impl Keyboard {
         if !self.is_idle() {
             return None;
         }
+
         note_screen(context);
         loop {
             match tokio::time::timeout(OFFER_TIMEOUT, self.ask_once(question)).await {
@@ -132,17 +142,24 @@ impl Keyboard {
         if !leads_the_foreground() {
             return Answer::No;
         }
-        let ((discarded, is_shown), terminal) = (oneshot::channel(), self.0.clone());
+
+        let (discarded, is_shown) = oneshot::channel();
+        let terminal = self.0.clone();
         let discard_input = move || _ = discarded.send(tcflush(terminal, QueueSelector::IFlush));
         let mut prompt = console::Prompt::show(format!("{question} Type `yes` to confirm: "), discard_input);
-        let answer = async {
+
+        let reading = async {
             is_shown.await.map_err(io::Error::other)??;
             self.read_line().await
         };
-        let line = answer.await.unwrap_or_else(|error| {
-            note(&format!("cannot read the answer: {error}"));
-            String::new()
-        });
+        let line = match reading.await {
+            Ok(line) => line,
+            Err(error) => {
+                note(&format!("cannot read the answer: {error}"));
+                String::new()
+            }
+        };
+
         prompt.is_answered = line.ends_with('\n');
         let answer = if prompt.is_answered { Answer::of(&line) } else { Answer::No };
         drop(prompt);
@@ -157,8 +174,9 @@ impl Keyboard {
         let mut line = vec![0; MAX_LINE];
         while leads_the_foreground() {
             match (&*self.0).read(&mut line) {
+                Ok(length) => return Ok(String::from_utf8_lossy(&line[..length]).into_owned()),
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-                length => return Ok(String::from_utf8_lossy(&line[..length?]).into_owned()),
+                Err(error) => return Err(error),
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

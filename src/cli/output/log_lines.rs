@@ -35,17 +35,19 @@ pub fn begin(format: LogFormat, default: &str) -> Result<(), Failure> {
         })?,
         None => EnvFilter::new(default),
     };
+
     // The target (the module path) is shown only to users who set `RUST_LOG`, because they filter by it.
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_target(from_env.is_some());
     // A failed write would otherwise be reported with `eprintln!`. If stderr is closed, that causes a panic in the task
     // that is logging.
     let lines = lines.log_internal_errors(false);
-    let set = match format {
+
+    let installed = match format {
         LogFormat::Json => lines.json().with_target(true).with_writer(|| LogLine("")).try_init(),
         LogFormat::Text if is_journal() => lines.without_time().with_ansi(false).with_writer(Journal).try_init(),
         LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).with_writer(|| LogLine("")).try_init(),
     };
-    set.map_err(|e| Failure::other(anyhow::anyhow!("cannot set up logging: {e}")))
+    installed.map_err(|e| Failure::other(anyhow::anyhow!("cannot set up logging: {e}")))
 }
 
 /// Whether stderr is the systemd journal. A process can inherit `JOURNAL_STREAM` although its stderr is redirected, so

@@ -17,9 +17,10 @@ pub fn print(text: &str) -> Result<(), Failure> {
 
 /// Like [`print`], for a screen.
 pub(crate) fn print_screen(screen: &Screen) -> Result<(), Failure> {
-    match printed_commands::stdout_is_text() {
-        true => write_line(&terminal::fit_screen(screen, &std::io::stdout())),
-        false => write_line(&screen.to_string()),
+    if printed_commands::stdout_is_text() {
+        write_line(&terminal::fit_screen(screen, &std::io::stdout()))
+    } else {
+        write_line(&screen.to_string())
     }
 }
 

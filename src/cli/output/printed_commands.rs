@@ -34,39 +34,70 @@ struct TypedOptions {
 pub(crate) fn remember(definition: &clap::Command, line: &ArgMatches) {
     let Some((name, line)) = line.subcommand() else { return };
     let line = line.subcommand().map_or(line, |(_, inner)| inner);
-    let value = |id: &str| Some(line.try_get_raw(id).ok()??.next()?.to_string_lossy().into_owned());
-    let is_typed = |id: &str| !UNCONFIGURED.contains(&name) && line.value_source(id) == Some(ValueSource::CommandLine);
-    let typed = |id: &str| value(id).filter(|_| is_typed(id));
-    // `setup` writes its event store into the configuration.
-    let store = typed("store").filter(|_| name != "setup").map(|store| without_password(&store).replace("…@", ""));
-    let options = [("--config", typed("config")), ("--store", store)];
+
+    let mut options = Vec::new();
+    if !UNCONFIGURED.contains(&name) {
+        if let Some(file) = typed_value(line, "config") {
+            options.push(("--config", plain(&quoted(&file))));
+        }
+        // `setup` writes its event store into the configuration.
+        if let Some(store) = typed_value(line, "store")
+            && name != "setup"
+        {
+            let store = without_password(&store).replace("…@", "");
+            options.push(("--store", plain(&quoted(&store))));
+        }
+    }
+
     let subcommands = definition.get_subcommands().map(clap::Command::get_name);
     TYPED.get_or_init(|| TypedOptions {
-        options: options.into_iter().filter_map(|(option, value)| Some((option, plain(&quoted(&value?))))).collect(),
+        options,
         subcommands: subcommands.filter(|name| !UNCONFIGURED.contains(name)).map(str::to_owned).collect(),
         stdout_is_data: DOCUMENTS.contains(&name)
-            || value("output").is_some_and(|format| !format.eq_ignore_ascii_case("table")),
+            || raw_value(line, "output").is_some_and(|format| !format.eq_ignore_ascii_case("table")),
     });
+}
+
+/// An option's value from any source, or `None` if the subcommand has no such option.
+fn raw_value(line: &ArgMatches, id: &str) -> Option<String> {
+    let Ok(Some(mut values)) = line.try_get_raw(id) else { return None };
+    values.next().map(|value| value.to_string_lossy().into_owned())
+}
+
+/// An option's value, if it was given on the command line.
+fn typed_value(line: &ArgMatches, id: &str) -> Option<String> {
+    let value = raw_value(line, id)?;
+    let is_typed = line.value_source(id) == Some(ValueSource::CommandLine);
+    is_typed.then_some(value)
 }
 
 /// Adds the options to every command in a message.
 pub(crate) fn complete(text: &str) -> Cow<'_, str> {
     let Some(typed) = TYPED.get().filter(|typed| !typed.options.is_empty()) else { return text.into() };
+
     let mut completed = String::new();
     let mut copied = 0;
     for (at, _) in text.match_indices(PROGRAM) {
-        let (before, end) = (&text[..at], at + PROGRAM.len());
-        let is_introduced =
-            before.is_empty() || before.ends_with('\n') || INTRODUCTIONS.iter().any(|mark| before.ends_with(mark));
+        let end = at + PROGRAM.len();
         let arguments = text[end..].split(['`', '\n']).next().unwrap_or_default();
         let subcommand = arguments.split(|c: char| !c.is_ascii_lowercase()).next().unwrap_or_default();
-        if is_introduced && typed.subcommands.iter().any(|name| name == subcommand) {
-            completed.push_str(&text[std::mem::replace(&mut copied, end)..end]);
-            let missing = typed.options.iter().filter(|(option, _)| !arguments.contains(option));
-            completed.extend(missing.map(|(option, value)| format!("{option} {value} ")));
+        if !introduces_a_command(&text[..at]) || !typed.subcommands.iter().any(|name| name == subcommand) {
+            continue;
+        }
+
+        completed.push_str(&text[copied..end]);
+        copied = end;
+        for (option, value) in &typed.options {
+            if !arguments.contains(option) {
+                completed.push_str(&format!("{option} {value} "));
+            }
         }
     }
     (completed + &text[copied..]).into()
+}
+
+fn introduces_a_command(before: &str) -> bool {
+    before.is_empty() || before.ends_with('\n') || INTRODUCTIONS.iter().any(|mark| before.ends_with(mark))
 }
 
 /// Whether this process is known to print text for people on stdout, and not JSON or a document.

@@ -94,10 +94,12 @@ impl Layout {
     }
 
     fn table(self, rows: &[Vec<Text>]) -> Vec<String> {
-        let rows = Vec::from_iter(rows.iter().map(|row| Vec::from_iter(row.iter().map(|c| self.finish(c.parts())))));
+        let finish_row = |row: &Vec<Text>| Vec::from_iter(row.iter().map(|cell| self.finish(cell.parts())));
+        let rows = Vec::from_iter(rows.iter().map(finish_row));
         if !self.is_pipe() {
             return table::Table(rows).lines(self);
         }
+
         let rows = Vec::from_iter(rows.iter().map(|row| Vec::from_iter(row.iter().map(|cell| joined(cell)))));
         columns(&rows).lines().map(str::to_owned).collect()
     }
@@ -129,12 +131,19 @@ fn pattern(pattern: &str) -> Regex {
 fn with_freeze_quoted(part: &Part) -> Vec<Part> {
     static FREEZE: LazyLock<Regex> =
         LazyLock::new(|| pattern(r" (?:froze|shortens the freeze) (.*); to (?:end the freeze|restore its end time): "));
+
     let Part { kind, text } = part;
-    let found = if *kind == Kind::Own { FREEZE.captures(text).and_then(|found| found.get(1)) } else { None };
-    let Some(reason) = found else { return vec![part.clone()] };
-    [(Kind::Own, &text[..reason.start()]), (Kind::Quoted, reason.as_str()), (Kind::Own, &text[reason.end()..])]
-        .map(|(kind, text)| Part { kind, text: text.to_owned() })
-        .to_vec()
+    if *kind == Kind::Own
+        && let Some(captures) = FREEZE.captures(text)
+        && let Some(reason) = captures.get(1)
+    {
+        return vec![
+            Part { kind: Kind::Own, text: text[..reason.start()].to_owned() },
+            Part { kind: Kind::Quoted, text: reason.as_str().to_owned() },
+            Part { kind: Kind::Own, text: text[reason.end()..].to_owned() },
+        ];
+    }
+    vec![part.clone()]
 }
 
 /// Abbreviates update ids, except on the line that introduces one. `status`, `watch` and `apply` keep the whole id,

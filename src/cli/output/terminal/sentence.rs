@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use anstyle::{AnsiColor, Style};
-use regex_lite::{Captures, Regex};
+use regex_lite::{Captures, Match, Regex};
 use textwrap::core::{Word, display_width};
 use textwrap::wrap_algorithms::wrap_first_fit;
 
@@ -37,8 +37,19 @@ static MARKED: LazyLock<[(Regex, Style); 3]> = LazyLock::new(|| {
     .map(|(anywhere, state, style)| (pattern(&format!(r"\b({anywhere})\b|(?:^|: )({state})(?:$|[ :,])")), style))
 });
 
-fn group<'a>(found: Captures<'a>) -> Option<regex_lite::Match<'a>> {
-    found.iter().skip(1).flatten().next()
+fn first_group<'a>(captures: Captures<'a>) -> Option<Match<'a>> {
+    captures.iter().skip(1).flatten().next()
+}
+
+/// The commands and marked words in `text`, in the order of their starts. They may overlap.
+fn styled_spans(text: &str) -> Vec<(Match<'_>, Style)> {
+    let mut spans = Vec::new();
+    spans.extend(VERBATIM.captures_iter(text).filter_map(first_group).map(|span| (span, COMMAND)));
+    for (words, style) in MARKED.iter() {
+        spans.extend(words.captures_iter(text).filter_map(first_group).map(|span| (span, *style)));
+    }
+    spans.sort_by_key(|(span, _)| span.start());
+    spans
 }
 
 fn is_unit_of(number: &str, word: &str) -> bool {
@@ -47,24 +58,39 @@ fn is_unit_of(number: &str, word: &str) -> bool {
 }
 
 impl Layout {
-    /// Wraps a line. Its continuation is aligned with the last column, if the line starts with short columns.
+    /// Wraps a line, and indents its continuation.
     pub(super) fn sentence(self, parts: &[Part]) -> Vec<String> {
         let line = joined(parts);
         let mut parts = parts.to_vec();
         let mut margin = String::new();
         if let Some(Part { text, .. }) = parts.first_mut() {
-            margin.extend(text.drain(..text.len() - text.trim_start_matches(' ').len()));
+            let leading_spaces = text.len() - text.trim_start_matches(' ').len();
+            margin.extend(text.drain(..leading_spaces));
         }
-        let gaps = line.rmatch_indices("  ").map(|(at, _)| display_width(&line[..at + 2]));
-        let indent = gaps
-            .max()
-            .map_or(2, |column| if column + SENTENCE_WIDTH <= self.width { column } else { margin.len() + 4 });
-        let widths = [margin.len(), indent].map(|taken| self.width.saturating_sub(taken));
-        let indented = |(row, text): (usize, String)| match row {
-            0 => format!("{margin}{text}"),
-            _ => " ".repeat(indent.min(self.width.saturating_sub(display_width(&text)))) + &text,
-        };
-        self.wrap(&parts, &widths).into_iter().enumerate().map(indented).collect()
+
+        let indent = self.continuation_indent(&line, margin.len());
+        let widths = [self.width.saturating_sub(margin.len()), self.width.saturating_sub(indent)];
+
+        let mut lines = Vec::new();
+        for (row, text) in self.wrap(&parts, &widths).into_iter().enumerate() {
+            if row == 0 {
+                lines.push(format!("{margin}{text}"));
+            } else {
+                let room = self.width.saturating_sub(display_width(&text));
+                lines.push(" ".repeat(indent.min(room)) + &text);
+            }
+        }
+        lines
+    }
+
+    /// A continuation is aligned with the last column, if the line starts with short columns.
+    fn continuation_indent(self, line: &str, margin: usize) -> usize {
+        let last_column = line.rmatch_indices("  ").map(|(at, _)| display_width(&line[..at + 2])).max();
+        match last_column {
+            Some(column) if column + SENTENCE_WIDTH <= self.width => column,
+            Some(_) => margin + 4,
+            None => 2,
+        }
     }
 
     /// Breaks `parts` into coloured lines of these widths. The last width repeats.
@@ -94,14 +120,11 @@ impl Layout {
         if *kind != Kind::Own {
             return split(text);
         }
-        let patterns = [(&*VERBATIM, COMMAND)].into_iter().chain(MARKED.iter().map(|(words, style)| (words, *style)));
-        let mut spans: Vec<_> = patterns
-            .flat_map(|(pattern, style)| pattern.captures_iter(text).filter_map(group).map(move |span| (span, style)))
-            .collect();
-        spans.sort_by_key(|(span, _)| span.start());
+
         let mut pieces = Vec::new();
         let mut done = 0;
-        for (span, style) in spans {
+        for (span, style) in styled_spans(text) {
+            // A span that overlaps the previous one is skipped.
             let Some(before) = text.get(done..span.start()) else { continue };
             pieces.extend(split(before));
             let style = if self.has_colour { style } else { Style::new() };

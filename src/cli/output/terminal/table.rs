@@ -10,33 +10,32 @@ const GAP: &str = "  ";
 /// The rows of a table, with its titles first.
 pub(super) struct Table(pub Vec<Vec<Vec<Part>>>);
 
+/// The leading columns that fit beside each other.
+struct Columns {
+    gap: &'static str,
+    widths: Vec<usize>,
+}
+
+/// The widths between which a column can vary.
+struct WidthRange {
+    least: usize,
+    /// The width at which no cell wraps.
+    full: usize,
+}
+
 impl Table {
     pub fn lines(&self, layout: Layout) -> Vec<String> {
-        // Narrower gaps and cells are preferred to a column below its row.
-        let fits = |(gap, narrowest)| {
-            Some((gap, self.widths(layout.width, gap, narrowest))).filter(|(_, widths)| widths.len() == self.0[0].len())
-        };
-        let whole =
-            [(GAP, SENTENCE_WIDTH), (" ", SENTENCE_WIDTH), (" ", SENTENCE_WIDTH / 2)].into_iter().find_map(fits);
-        let (gap, widths) = whole.unwrap_or_else(|| (GAP, self.widths(layout.width, GAP, SENTENCE_WIDTH)));
+        let columns = self.columns(layout.width);
+
         let mut lines = Vec::new();
         for (number, row) in self.0.iter().enumerate() {
-            let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, w)| layout.wrap(cell, &[*w])).collect();
-            for line in 0..cells.iter().map(Vec::len).max().unwrap_or_default() {
-                let padded = |(cell, width): (&Vec<String>, &usize)| {
-                    let text = cell.get(line).map_or("", String::as_str);
-                    format!("{text}{}{gap}", " ".repeat(width.saturating_sub(display_width(text))))
-                };
-                lines.push(cells.iter().zip(&widths).map(padded).collect::<String>().trim_end().to_owned());
+            lines.extend(columns.lines(row, layout));
+
+            let is_titles = number == 0;
+            if is_titles {
+                continue;
             }
-            let mut below = Vec::new();
-            for (title, cell) in self.0[0].iter().zip(row).skip(widths.len()) {
-                if number > 0 && !joined(cell).is_empty() {
-                    let link = if below.is_empty() { GAP.repeat(2) } else { "; ".to_owned() };
-                    below.push(Part { kind: Kind::Own, text: format!("{link}{}: ", joined(title).to_lowercase()) });
-                    below.extend_from_slice(cell);
-                }
-            }
+            let below = self.cells_below(row, columns.widths.len());
             if !below.is_empty() {
                 lines.extend(layout.sentence(&below));
             }
@@ -44,31 +43,90 @@ impl Table {
         lines
     }
 
+    fn titles(&self) -> &[Vec<Part>] {
+        &self.0[0]
+    }
+
+    fn columns(&self, available: usize) -> Columns {
+        // Narrower gaps and cells are preferred to a column below its row.
+        for (gap, narrowest) in [(GAP, SENTENCE_WIDTH), (" ", SENTENCE_WIDTH), (" ", SENTENCE_WIDTH / 2)] {
+            let widths = self.widths(available, gap, narrowest);
+            if widths.len() == self.titles().len() {
+                return Columns { gap, widths };
+            }
+        }
+        Columns { gap: GAP, widths: self.widths(available, GAP, SENTENCE_WIDTH) }
+    }
+
+    /// The cells of a row after its first `fitting` columns, each with its title.
+    fn cells_below(&self, row: &[Vec<Part>], fitting: usize) -> Vec<Part> {
+        let mut below = Vec::new();
+        for (title, cell) in self.titles().iter().zip(row).skip(fitting) {
+            if !joined(cell).is_empty() {
+                let link = if below.is_empty() { GAP.repeat(2) } else { "; ".to_owned() };
+                below.push(Part { kind: Kind::Own, text: format!("{link}{}: ", joined(title).to_lowercase()) });
+                below.extend_from_slice(cell);
+            }
+        }
+        below
+    }
+
     /// The widths of the leading columns that fit.
     fn widths(&self, available: usize, gap: &str, narrowest: usize) -> Vec<usize> {
-        let (mut columns, mut used) = (Vec::new(), 0);
-        for column in 0..self.0[0].len() {
-            let cells = || self.0.iter().filter_map(|row| row.get(column));
-            let full = cells().map(|cell| display_width(&joined(cell))).max().unwrap_or_default();
-            let word = cells()
-                .flat_map(|cell| Layout { width: available, ..Layout::PIPE }.wrap(cell, &[0]))
-                .map(|word| display_width(&word))
-                .max()
-                .unwrap_or_default();
-            let least = word.max(full.min(narrowest));
-            let needed = if column == 0 { least } else { used + gap.len() + least };
+        let mut ranges = Vec::new();
+        let mut used = 0;
+        for column in 0..self.titles().len() {
+            let range = self.width_range(column, available, narrowest);
+            let needed = if column == 0 { range.least } else { used + gap.len() + range.least };
             if column > 0 && needed > available {
                 break;
             }
             used = needed;
-            columns.push((least, full));
+            ranges.push(range);
         }
+
+        // The spare room widens the columns from left to right.
         let mut spare = available.saturating_sub(used);
-        let widen = |(least, full): (usize, usize)| {
+        let mut widths = Vec::new();
+        for WidthRange { least, full } in ranges {
             let added = spare.min(full - least);
             spare -= added;
-            least + added
-        };
-        columns.into_iter().map(widen).collect()
+            widths.push(least + added);
+        }
+        widths
+    }
+
+    fn width_range(&self, column: usize, available: usize, narrowest: usize) -> WidthRange {
+        let cells = || self.0.iter().filter_map(|row| row.get(column));
+        let full = cells().map(|cell| display_width(&joined(cell))).max().unwrap_or_default();
+        // Wrapping to no width puts each word on its own line.
+        let widest_word = cells()
+            .flat_map(|cell| Layout { width: available, ..Layout::PIPE }.wrap(cell, &[0]))
+            .map(|word| display_width(&word))
+            .max()
+            .unwrap_or_default();
+        WidthRange { least: widest_word.max(full.min(narrowest)), full }
+    }
+}
+
+impl Columns {
+    /// The lines of a row, with each cell wrapped and padded to its column.
+    fn lines(&self, row: &[Vec<Part>], layout: Layout) -> Vec<String> {
+        let Self { gap, widths } = self;
+        let cells: Vec<Vec<String>> =
+            row.iter().zip(widths).map(|(cell, width)| layout.wrap(cell, &[*width])).collect();
+        let height = cells.iter().map(Vec::len).max().unwrap_or_default();
+
+        let mut lines = Vec::new();
+        for index in 0..height {
+            let mut line = String::new();
+            for (cell, width) in cells.iter().zip(widths) {
+                let text = cell.get(index).map_or("", String::as_str);
+                let padding = " ".repeat(width.saturating_sub(display_width(text)));
+                line.push_str(&format!("{text}{padding}{gap}"));
+            }
+            lines.push(line.trim_end().to_owned());
+        }
+        lines
     }
 }
