@@ -73,6 +73,7 @@ impl LoginSource {
             LoginSource::Given(login) => return Ok(login.clone()),
             LoginSource::File(path) => path,
         };
+
         let bad = |found: String, remedy: &str| {
             ConfigError::one(Problem {
                 file: Some(path.clone()),
@@ -82,11 +83,13 @@ impl LoginSource {
                 remedy: remedy.into(),
             })
         };
+
         let bytes = text::read(path).map_err(|error| match error.kind() {
             ErrorKind::FileTooLarge => bad(format!("more than {} MiB", text::MAX_FILE_MIB), "correct the path"),
             _ => bad(text::unreadable(&error), "correct `credentials_file`, or create the file with mode 0600"),
         })?;
         let text = text::decode(bytes).map_err(|found| bad(found, text::REMEDY))?;
+
         let line = text.trim_end_matches(['\r', '\n']);
         // A user name never starts with a quote, so these quotes enclose the whole line.
         let line = if line.starts_with(['"', '\'']) { text::unquoted(line) } else { line };
@@ -288,65 +291,99 @@ impl fmt::Debug for Overrides {
 }
 
 pub(crate) fn apply_overrides(config: &mut Config, overrides: &Overrides) -> Result<(), ConfigError> {
-    if let Some(connection) = overrides.store.as_deref().map(text::unquoted).filter(|text| !text.is_empty()) {
-        // Keep the configured CA and credentials, because most overrides are another route to the same store.
-        let (ca_file, login, max_concurrent_updates) = config
-            .store
-            .take()
-            .map_or((None, None, DEFAULT_MAX_CONCURRENT), |s| (s.ca_file, s.login, s.max_concurrent_updates));
-        let login = if connection.contains('@') { None } else { login };
-        config.store = Some(Store { connection: connection.to_owned(), ca_file, login, max_concurrent_updates });
+    if let Some(connection) = overrides.store.as_deref().map(text::unquoted)
+        && !connection.is_empty()
+    {
+        config.store = Some(store_with_connection(config.store.take(), connection));
     }
-    // An empty variable counts as unset.
-    let [user, password] =
-        [&overrides.store_user, &overrides.store_password].map(|v| v.as_deref().filter(|v| !v.is_empty()));
-    let login = match (user, password) {
-        // A password can contain quotes, but a user name cannot. A quoted user name therefore shows that both values
-        // come from an environment file whose quotes were not stripped.
-        (Some(user), Some(password)) if text::unquoted(user) != user.trim() => {
-            Login { user: text::unquoted(user).to_owned(), password: text::unquoted(password).to_owned() }
-        }
-        (Some(user), Some(password)) => Login { user: user.trim().to_owned(), password: password.to_owned() },
-        (None, None) => return Ok(()),
-        (user, _) => {
-            let (set, missing) = if user.is_some() { ("_USER", "_PASSWORD") } else { ("_PASSWORD", "_USER") };
-            return Err(ConfigError::one(Problem {
-                file: None,
-                key: format!("ESDB_ROLLOUT_STORE{missing}"),
-                expected: "user and password, or neither".into(),
-                found: format!("only ESDB_ROLLOUT_STORE{set}"),
-                remedy: "set both, or use `credentials_file`".into(),
-            }));
-        }
-    };
-    if let Some(store) = &mut config.store {
+
+    let login = login_from_environment(overrides)?;
+    if let Some(login) = login
+        && let Some(store) = &mut config.store
+    {
         store.login = Some(LoginSource::Given(login));
     }
     Ok(())
 }
 
-fn store(reader: &mut ConfigReader, mut section: Section) -> Option<Store> {
+/// The store at `connection`. It keeps the configured CA and credentials, because most overrides are another route to
+/// the same store.
+fn store_with_connection(configured: Option<Store>, connection: &str) -> Store {
+    let Some(configured) = configured else {
+        return Store {
+            connection: connection.to_owned(),
+            ca_file: None,
+            login: None,
+            max_concurrent_updates: DEFAULT_MAX_CONCURRENT,
+        };
+    };
+
+    let contains_credentials = connection.contains('@');
+    Store {
+        connection: connection.to_owned(),
+        login: if contains_credentials { None } else { configured.login },
+        ..configured
+    }
+}
+
+fn login_from_environment(overrides: &Overrides) -> Result<Option<Login>, ConfigError> {
+    // An empty variable counts as unset.
+    let user = overrides.store_user.as_deref().filter(|user| !user.is_empty());
+    let password = overrides.store_password.as_deref().filter(|password| !password.is_empty());
+
+    let only_one_is_set = |set: &str, missing: &str| {
+        ConfigError::one(Problem {
+            file: None,
+            key: format!("ESDB_ROLLOUT_STORE{missing}"),
+            expected: "user and password, or neither".into(),
+            found: format!("only ESDB_ROLLOUT_STORE{set}"),
+            remedy: "set both, or use `credentials_file`".into(),
+        })
+    };
+    match (user, password) {
+        // A password can contain quotes, but a user name cannot. A quoted user name therefore shows that both values
+        // come from an environment file whose quotes were not stripped.
+        (Some(user), Some(password)) if text::is_quoted(user) => {
+            Ok(Some(Login { user: text::unquoted(user).to_owned(), password: text::unquoted(password).to_owned() }))
+        }
+        (Some(user), Some(password)) => Ok(Some(Login { user: user.trim().to_owned(), password: password.to_owned() })),
+        (Some(_), None) => Err(only_one_is_set("_USER", "_PASSWORD")),
+        (None, Some(_)) => Err(only_one_is_set("_PASSWORD", "_USER")),
+        (None, None) => Ok(None),
+    }
+}
+
+fn store(reader: &mut ConfigReader, root: &mut Section) -> Option<Store> {
+    let mut section = root.table(reader, "store")?;
     let connection =
         section.required(reader, "connection", "a connection string, such as esdb://10.0.1.11:2113,10.0.1.12:2113");
     let ca_file = section.path(reader, "ca_file");
     let login = section.path(reader, "credentials_file").map(LoginSource::File);
-    let max_concurrent_updates = section.take(reader, "max_concurrent_updates", "a positive integer", |v| {
-        v.as_integer().and_then(|n| usize::try_from(n).ok()).filter(|n| *n > 0)
-    });
+    let max_concurrent_updates = section.positive_integer(reader, "max_concurrent_updates");
     section.end(reader);
-    let max_concurrent_updates = max_concurrent_updates.unwrap_or(DEFAULT_MAX_CONCURRENT);
-    Some(Store { connection: connection?, ca_file, login, max_concurrent_updates })
+
+    Some(Store {
+        connection: connection?,
+        ca_file,
+        login,
+        max_concurrent_updates: max_concurrent_updates.unwrap_or(DEFAULT_MAX_CONCURRENT),
+    })
 }
 
-fn clusters(
-    reader: &mut ConfigReader,
-    section: Option<Section>,
-    group_access: &mut BTreeMap<ClusterName, GroupAccess>,
-    dns_names: &mut BTreeMap<ClusterName, String>,
-    accounts: &mut BTreeMap<ClusterName, String>,
-) -> (BTreeMap<ClusterName, Cluster>, BTreeMap<ClusterName, commands::Hooks>, capacity::Places) {
-    let (mut clusters, mut hooks, mut places) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    for (name, mut section) in section.map(|s| s.tables(reader)).unwrap_or_default() {
+/// The contents of all `[clusters.NAME]` sections, including the keys that [`Cluster`] cannot hold.
+#[derive(Default)]
+struct ClusterSections {
+    clusters: BTreeMap<ClusterName, Cluster>,
+    hooks: BTreeMap<ClusterName, commands::Hooks>,
+    places: capacity::Places,
+    group_access: BTreeMap<ClusterName, GroupAccess>,
+    cluster_dns: BTreeMap<ClusterName, String>,
+    aws_accounts: BTreeMap<ClusterName, String>,
+}
+
+fn clusters(reader: &mut ConfigReader, root: &mut Section) -> ClusterSections {
+    let mut sections = ClusterSections::default();
+    for (name, mut section) in root.named_sections(reader, "clusters") {
         if name.is_empty() || name.contains(char::is_whitespace) || name.starts_with('$') {
             reader.problem(
                 &section.path,
@@ -355,15 +392,22 @@ fn clusters(
                 "rename it",
             );
         }
-        hooks.insert(ClusterName(name.clone()), hooks::read(reader, &mut section));
-        places.insert(ClusterName(name.clone()), capacity::places(reader, &mut section));
-        group_access.insert(ClusterName(name.clone()), auto_scaling::group_access(reader, &mut section));
-        dns_names.extend(cluster_dns::read(reader, &mut section).map(|dns| (ClusterName(name.clone()), dns)));
-        accounts.extend(account::read(reader, &mut section).map(|id| (ClusterName(name.clone()), id)));
-        let cluster = cluster(reader, section);
-        clusters.insert(ClusterName(name), cluster);
+        let name = ClusterName(name);
+
+        sections.hooks.insert(name.clone(), hooks::read(reader, &mut section));
+        sections.places.insert(name.clone(), capacity::places(reader, &mut section));
+        sections.group_access.insert(name.clone(), auto_scaling::group_access(reader, &mut section));
+        if let Some(dns_name) = cluster_dns::read(reader, &mut section) {
+            sections.cluster_dns.insert(name.clone(), dns_name);
+        }
+        if let Some(account) = account::read(reader, &mut section) {
+            sections.aws_accounts.insert(name.clone(), account);
+        }
+
+        // This comes last, because it reports every key that has not been read as unknown.
+        sections.clusters.insert(name, cluster(reader, section));
     }
-    (clusters, hooks, places)
+    sections
 }
 
 fn seconds(value: &Value) -> Option<f64> {
@@ -372,48 +416,51 @@ fn seconds(value: &Value) -> Option<f64> {
 
 fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
     let seeds = seeds(reader, &mut section);
-    let voters = section.take(reader, "voters", "a positive integer", |v| {
-        v.as_integer().and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0)
-    });
-    let tls = section.take(reader, "tls", "true or false", Value::as_bool).unwrap_or(true);
-    for seed in seeds.iter().filter(|seed| seed.tls.is_some_and(|seed_tls| seed_tls != tls)) {
-        let found = format!("{} before {}", if tls { "http://" } else { "https://" }, seed.address);
-        let expected = format!("a URL scheme that matches tls = {tls}");
-        reader.problem(&section.key("seeds"), &expected, &found, &format!("set tls = {}, or correct the seed", !tls));
-    }
-    let seeds = seeds.into_iter().map(|seed| seed.address).collect();
+    let voters = section.positive_integer(reader, "voters");
+    let tls = section.boolean(reader, "tls").unwrap_or(true);
+    check_seed_schemes(reader, &section, &seeds, tls);
     let ca_file = section.path(reader, "ca_file");
     let login = section.path(reader, "credentials_file").map(LoginSource::File);
+
     let allowed_types = section.strings(reader, "allowed_types").unwrap_or_default();
-    let allowed_types = allowed_types.iter().map(|pattern| pattern.to_lowercase()).collect();
     let delay = section.take(reader, "max_replication_delay_seconds", "seconds, more than 0 and at most 3600", |v| {
         seconds(v).filter(|s| *s > 0.0 && *s <= 3600.0).map(Duration::from_secs_f64)
     });
     let first_answer_timeout = section.take(reader, "first_answer_timeout_seconds", "seconds, from 10 to 86400", |v| {
         seconds(v).filter(|s| (10.0..=86_400.0).contains(s)).map(Duration::from_secs_f64)
     });
-    let fence = section.take(reader, "fence", "true or false", Value::as_bool).unwrap_or(true);
-    let aws = section.table(reader, "aws").map(|s| aws(reader, s)).unwrap_or_default();
+    let fence = section.boolean(reader, "fence").unwrap_or(true);
+
+    let aws = aws(reader, &mut section);
     let mut nodes = BTreeMap::new();
-    for (name, section) in section.table(reader, "nodes").map(|s| s.tables(reader)).unwrap_or_default() {
+    for (name, section) in section.named_sections(reader, "nodes") {
         if let Some(node) = node(reader, section) {
             nodes.insert(NodeName(name), node);
         }
     }
     section.end(reader);
-    let max_replication_delay = delay.unwrap_or(DEFAULT_MAX_REPLICATION_DELAY);
+
     Cluster {
-        seeds,
+        seeds: seeds.into_iter().map(|seed| seed.address).collect(),
         voters,
         tls,
         ca_file,
         login,
-        allowed_types,
-        max_replication_delay,
+        allowed_types: allowed_types.iter().map(|pattern| pattern.to_lowercase()).collect(),
+        max_replication_delay: delay.unwrap_or(DEFAULT_MAX_REPLICATION_DELAY),
         first_answer_timeout,
         fence,
         aws,
         nodes,
+    }
+}
+
+/// Reports each seed whose URL scheme contradicts the cluster's `tls`.
+fn check_seed_schemes(reader: &mut ConfigReader, section: &Section, seeds: &[address::ParsedAddress], tls: bool) {
+    for seed in seeds.iter().filter(|seed| seed.tls.is_some_and(|seed_tls| seed_tls != tls)) {
+        let found = format!("{} before {}", if tls { "http://" } else { "https://" }, seed.address);
+        let expected = format!("a URL scheme that matches tls = {tls}");
+        reader.problem(&section.key("seeds"), &expected, &found, &format!("set tls = {}, or correct the seed", !tls));
     }
 }
 
@@ -425,17 +472,19 @@ fn seeds(reader: &mut ConfigReader, section: &mut Section) -> Vec<address::Parse
         section.missing(reader, "seeds", example);
         return Vec::new();
     }
+
     let texts = section.take(reader, "seeds", example, |v| match v {
         Value::String(text) => Some(vec![text.clone()]),
         list => list.as_array()?.iter().map(|text| text.as_str().map(str::to_owned)).collect(),
     });
     let Some(texts) = texts else { return Vec::new() };
-    let found: Vec<_> = texts.iter().flat_map(|text| address::parse_list(text)).collect();
-    if found.is_empty() {
+    let parsed: Vec<_> = texts.iter().flat_map(|text| address::parse_list(text)).collect();
+    if parsed.is_empty() {
         section.missing(reader, "seeds", example);
     }
+
     let mut seeds = Vec::new();
-    for seed in found {
+    for seed in parsed {
         match seed {
             Ok(seed) => seeds.push(seed),
             Err(error) => reader.problem(&section.key("seeds"), example, &error.found, error.remedy),
@@ -444,7 +493,8 @@ fn seeds(reader: &mut ConfigReader, section: &mut Section) -> Vec<address::Parse
     seeds
 }
 
-fn aws(reader: &mut ConfigReader, mut section: Section) -> Aws {
+fn aws(reader: &mut ConfigReader, cluster: &mut Section) -> Aws {
+    let Some(mut section) = cluster.table(reader, "aws") else { return Aws::default() };
     let aws = Aws {
         region: section.string(reader, "region").map(|region| region.to_lowercase()),
         profile: section.string(reader, "profile"),
@@ -458,27 +508,36 @@ fn aws(reader: &mut ConfigReader, mut section: Section) -> Aws {
 fn node(reader: &mut ConfigReader, mut section: Section) -> Option<Node> {
     let expected = "an instance id, such as i-0abc";
     let instance = section.required(reader, "instance_id", expected).map(|id| id.to_lowercase());
-    if let Some(id) = instance.as_ref().filter(|id| !id.starts_with("i-")) {
+    if let Some(id) = &instance
+        && !id.starts_with("i-")
+    {
         reader.problem(&section.key("instance_id"), expected, &format!("`{id}`"), "copy it from the EC2 console");
     }
-    let address = section.string(reader, "address").and_then(|text| match address::parse(&text) {
+
+    let address = node_address(reader, &mut section);
+    let address_translated = section.boolean(reader, "address_translated").unwrap_or(false);
+    section.end(reader);
+
+    Some(Node { instance: InstanceId(instance?), address, address_translated })
+}
+
+fn node_address(reader: &mut ConfigReader, section: &mut Section) -> Option<Address> {
+    let text = section.string(reader, "address")?;
+    match address::parse(&text) {
         Ok(parsed) => Some(parsed.address),
         Err(error) => {
             reader.problem(&section.key("address"), "host:port", &error.found, error.remedy);
             None
         }
-    });
-    let translated = section.take(reader, "address_translated", "true or false", Value::as_bool);
-    section.end(reader);
-    Some(Node { instance: InstanceId(instance?), address, address_translated: translated.unwrap_or(false) })
+    }
 }
 
 /// Reports any instance that is assigned to two nodes, even in different clusters.
 fn check_unique_instances(reader: &mut ConfigReader, clusters: &BTreeMap<ClusterName, Cluster>) {
     let mut owners: BTreeMap<&InstanceId, String> = BTreeMap::new();
-    for (cluster, c) in clusters {
-        for (name, node) in &c.nodes {
-            let key = format!("clusters.{cluster}.nodes.{name}.instance_id");
+    for (cluster_name, cluster) in clusters {
+        for (name, node) in &cluster.nodes {
+            let key = format!("clusters.{cluster_name}.nodes.{name}.instance_id");
             if let Some(other) = owners.get(&node.instance) {
                 let found = format!("{}, which is also set in {other}", node.instance);
                 reader.problem(&key, "a unique instance id", &found, "correct one of the two");
@@ -532,17 +591,35 @@ impl Section {
     ) -> Option<T> {
         self.known.push(key);
         let value = self.table.remove(key)?;
-        let read = read(&value).or_else(|| read(&parse_quoted_scalar(&value)?));
-        if read.is_none() {
-            // The value may be a misplaced secret, so report only its type. Numbers are safe to show.
-            let found = match value {
-                Value::Integer(n) => n.to_string(),
-                Value::Float(n) => n.to_string(),
-                other => kind(&other).to_owned(),
-            };
-            reader.problem(&self.key(key), expected, &found, "correct it");
+
+        if let Some(valid) = read(&value) {
+            return Some(valid);
         }
-        read
+        if let Some(scalar) = parse_quoted_scalar(&value)
+            && let Some(valid) = read(&scalar)
+        {
+            return Some(valid);
+        }
+
+        // The value may be a misplaced secret, so report only its type. Numbers are safe to show.
+        let found = match value {
+            Value::Integer(n) => n.to_string(),
+            Value::Float(n) => n.to_string(),
+            other => kind(&other).to_owned(),
+        };
+        reader.problem(&self.key(key), expected, &found, "correct it");
+        None
+    }
+
+    fn boolean(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<bool> {
+        self.take(reader, key, "true or false", Value::as_bool)
+    }
+
+    fn positive_integer<T: TryFrom<i64>>(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<T> {
+        self.take(reader, key, "a positive integer", |value| {
+            let number = value.as_integer().filter(|number| *number > 0)?;
+            T::try_from(number).ok()
+        })
     }
 
     fn string(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<String> {
@@ -584,6 +661,14 @@ impl Section {
         Some(reader.section(self.key(key), table))
     }
 
+    /// Returns each `[key.NAME]` section with its name.
+    fn named_sections(&mut self, reader: &mut ConfigReader, key: &'static str) -> Vec<(String, Section)> {
+        match self.table(reader, key) {
+            Some(parent) => parent.tables(reader),
+            None => Vec::new(),
+        }
+    }
+
     /// Returns each key of this table as a nested section.
     fn tables(self, reader: &mut ConfigReader) -> Vec<(String, Section)> {
         let mut tables = Vec::new();
@@ -622,8 +707,13 @@ fn non_empty_string(value: &Value) -> Option<String> {
 /// Parses a number or boolean that was written as a string.
 fn parse_quoted_scalar(value: &Value) -> Option<Value> {
     let text = value.as_str()?.trim().to_lowercase();
-    let number = || text.parse().map(Value::Integer).ok().or_else(|| text.parse().map(Value::Float).ok());
-    text.parse().map(Value::Boolean).ok().or_else(number)
+    if let Ok(boolean) = text.parse() {
+        Some(Value::Boolean(boolean))
+    } else if let Ok(integer) = text.parse() {
+        Some(Value::Integer(integer))
+    } else {
+        text.parse().ok().map(Value::Float)
+    }
 }
 
 /// Describes the type of a value without revealing its contents.

@@ -11,6 +11,7 @@ pub(super) fn read(reader: &mut ConfigReader, cluster: &mut Section) -> Option<S
             Value::Integer(number) => number.to_string(),
             text => text.as_str()?.trim().replace('-', ""),
         };
-        (id.len() == 12 && id.bytes().all(|b| b.is_ascii_digit())).then_some(id)
+        let is_valid = id.len() == 12 && id.bytes().all(|b| b.is_ascii_digit());
+        is_valid.then_some(id)
     })
 }

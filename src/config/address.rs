@@ -33,12 +33,12 @@ pub(crate) fn parse_list(text: &str) -> impl Iterator<Item = Result<ParsedAddres
 pub(crate) fn parse(text: &str) -> Result<ParsedAddress, InvalidAddress> {
     let text = unquoted(text);
     if text.contains('@') {
-        let found = "credentials before the host".to_owned();
         return Err(InvalidAddress {
-            found,
+            found: "credentials before the host".to_owned(),
             remedy: "write only host:port, and put the credentials in `credentials_file`",
         });
     }
+
     let bad = || InvalidAddress { found: format!("`{text}`"), remedy: "write host and port" };
     let (tls, authority) = match text.split_once("://") {
         // Without a scheme, the text after a slash may be a CIDR prefix length rather than a URL path, so keep it.
@@ -52,6 +52,7 @@ pub(crate) fn parse(text: &str) -> Result<ParsedAddress, InvalidAddress> {
             (Some(tls), rest.split(['/', '?', '#']).next().unwrap_or(rest))
         }
     };
+
     let address = host_and_port(authority).ok_or_else(bad)?;
     Ok(ParsedAddress { address, tls })
 }
@@ -60,13 +61,22 @@ fn host_and_port(text: &str) -> Option<Address> {
     if let Some(bracketed) = text.strip_prefix('[') {
         let (host, after) = bracketed.split_once(']')?;
         let host: Ipv6Addr = host.parse().ok()?;
-        let port = if after.is_empty() { DEFAULT_PORT } else { port(after.strip_prefix(':')?)? };
-        return Some(Address::new(host.to_string(), port));
+        if after.is_empty() {
+            return Some(Address::new(host.to_string(), DEFAULT_PORT));
+        }
+        let digits = after.strip_prefix(':')?;
+        return port(digits).map(|port| Address::new(host.to_string(), port));
     }
+
     // In an IPv6 address without brackets, the last group is the port if the rest is still a valid address.
-    let with_port =
-        text.rsplit_once(':').and_then(|(host, digits)| Some(Address::new(parse_host(host)?, port(digits)?)));
-    with_port.or_else(|| Some(Address::new(parse_host(text)?, DEFAULT_PORT)))
+    if let Some((host, digits)) = text.rsplit_once(':')
+        && let Some(host) = parse_host(host)
+        && let Some(port) = port(digits)
+    {
+        return Some(Address::new(host, port));
+    }
+
+    parse_host(text).map(|host| Address::new(host, DEFAULT_PORT))
 }
 
 fn port(digits: &str) -> Option<u16> {

@@ -12,10 +12,7 @@ pub type Places = BTreeMap<ClusterName, u32>;
 
 /// Reads `max_reserved_places` from a cluster's section.
 pub(super) fn places(reader: &mut ConfigReader, cluster: &mut Section) -> u32 {
-    let limit = cluster.take(reader, "max_reserved_places", "a positive integer", |value| {
-        value.as_integer().and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0)
-    });
-    limit.unwrap_or(RESERVED_PLACES)
+    cluster.positive_integer(reader, "max_reserved_places").unwrap_or(RESERVED_PLACES)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub(super) fn read(reader: &mut ConfigReader, cluster: &mut Section) -> Option<S
         },
         Err(error) => error.found,
     };
+
     let expected = "one DNS name, such as db.example.com";
     reader.problem(&cluster.key(KEY), expected, &found, "use the servers' ClusterDns, not a wildcard or an IP address");
     None
@@ -28,7 +29,9 @@ pub(crate) fn of_host(host: &str) -> Option<String> {
         has_valid_characters && (1..=63).contains(&label.len()) && label.trim_matches('-') == label
     };
     let ends_with_a_number = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|b| b.is_ascii_digit()));
-    (name.len() <= 253 && name.split('.').all(is_label) && !ends_with_a_number).then(|| name.to_ascii_lowercase())
+
+    let is_dns_name = name.len() <= 253 && name.split('.').all(is_label) && !ends_with_a_number;
+    is_dns_name.then(|| name.to_ascii_lowercase())
 }
 
 #[cfg(test)]

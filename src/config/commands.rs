@@ -44,6 +44,12 @@ pub struct ConfiguredCommand {
     pub(crate) restart: RestartPolicy,
 }
 
+impl ConfiguredCommand {
+    pub(crate) fn may_run_on(&self, cluster: &ClusterName) -> bool {
+        self.clusters.is_empty() || self.clusters.contains(cluster)
+    }
+}
+
 /// How the worker waits for the restart that a command declares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RestartPolicy {
@@ -55,7 +61,7 @@ pub(crate) struct RestartPolicy {
     pub parks: bool,
 }
 
-fn string_table(value: &Value) -> Option<BTreeMap<String, String>> {
+pub(super) fn string_table(value: &Value) -> Option<BTreeMap<String, String>> {
     value.as_table()?.iter().map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
 }
 
@@ -64,9 +70,8 @@ pub(super) fn read(
     root: &mut Section,
     clusters: &BTreeSet<ClusterName>,
 ) -> BTreeMap<String, ConfiguredCommand> {
-    let sections = root.table(reader, "commands").map(|section| section.tables(reader)).unwrap_or_default();
     let mut commands = BTreeMap::new();
-    for (name, section) in sections {
+    for (name, section) in root.named_sections(reader, "commands") {
         if let Some(command) = command(reader, section, clusters) {
             commands.insert(name, command);
         }
@@ -77,43 +82,73 @@ pub(super) fn read(
 fn command(
     reader: &mut ConfigReader,
     mut section: Section,
-    known: &BTreeSet<ClusterName>,
+    known_clusters: &BTreeSet<ClusterName>,
 ) -> Option<ConfiguredCommand> {
+    let line = command_line(reader, &mut section);
+    let declared = restarts(reader, &mut section);
+    let clusters = allowed_clusters(reader, &mut section, known_clusters);
+    let arguments = argument_patterns(reader, &mut section);
+    let environment = environment(reader, &mut section);
+    let timeout = bounded_seconds(reader, &mut section, "timeout_seconds").unwrap_or(DEFAULT_TIMEOUT);
+    let keep_output = section.boolean(reader, "keep_output").unwrap_or(true);
+    section.end(reader);
+
+    // An invalid command is dropped only now, so that all of its errors are reported.
+    let DeclaredRestart { restarts, policy } = declared?;
+    let line = line?;
+    Some(ConfiguredCommand { line, clusters, restarts, arguments, environment, timeout, keep_output, restart: policy })
+}
+
+fn command_line(reader: &mut ConfigReader, section: &mut Section) -> Option<Vec<String>> {
     let example = "the program and its arguments, such as [\"/etc/esdb-rollout/upgrade.sh\"]";
     if !section.table.contains_key("command") {
         section.missing(reader, "command", example);
     }
-    let line: Option<Vec<String>> = section.take(reader, "command", example, |value| match value {
+    section.take(reader, "command", example, |value| match value {
         Value::String(program) => Some(vec![program.clone()]),
-        list => list.as_array().filter(|list| !list.is_empty())?.iter().map(non_empty_string).collect(),
-    });
-    let restarts = restarts(reader, &mut section);
+        Value::Array(words) if !words.is_empty() => words.iter().map(non_empty_string).collect(),
+        _ => None,
+    })
+}
+
+fn allowed_clusters(
+    reader: &mut ConfigReader,
+    section: &mut Section,
+    known: &BTreeSet<ClusterName>,
+) -> BTreeSet<ClusterName> {
     let clusters: BTreeSet<ClusterName> =
         section.strings(reader, "clusters").unwrap_or_default().into_iter().map(ClusterName).collect();
     for unknown in clusters.difference(known) {
         let names: Vec<&str> = known.iter().map(ClusterName::as_str).collect();
         reader.problem(&section.key("clusters"), &names.join(", "), &format!("`{unknown}`"), "correct it");
     }
-    let mut arguments = BTreeMap::new();
+    clusters
+}
+
+/// Reads `arguments`. Each pattern is anchored, so that it must match the whole value.
+fn argument_patterns(reader: &mut ConfigReader, section: &mut Section) -> BTreeMap<String, Regex> {
     let patterns = section.take(reader, "arguments", "a pattern for each argument", string_table).unwrap_or_default();
+
+    let mut arguments = BTreeMap::new();
     for (name, pattern) in patterns {
         match Regex::new(&format!("^(?:{pattern})$")) {
-            Ok(pattern) => _ = arguments.insert(name, pattern),
+            Ok(pattern) => {
+                arguments.insert(name, pattern);
+            }
             Err(error) => {
                 let key = section.key(&format!("arguments.{name}"));
                 reader.problem(&key, "a regular expression", &format!("an invalid one ({error})"), "correct it");
             }
         }
     }
+    arguments
+}
+
+fn environment(reader: &mut ConfigReader, section: &mut Section) -> BTreeMap<String, String> {
     let mut environment =
         section.take(reader, "environment", "a string for each variable", string_table).unwrap_or_default();
     environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
-    let timeout = bounded_seconds(reader, &mut section, "timeout_seconds");
-    let keep_output = section.take(reader, "keep_output", "true or false", Value::as_bool).unwrap_or(true);
-    section.end(reader);
-    let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
-    let (restarts, restart) = restarts?;
-    Some(ConfiguredCommand { line: line?, clusters, restarts, arguments, environment, timeout, keep_output, restart })
+    environment
 }
 
 fn bounded_seconds(reader: &mut ConfigReader, section: &mut Section, key: &'static str) -> Option<Duration> {
@@ -122,13 +157,21 @@ fn bounded_seconds(reader: &mut ConfigReader, section: &mut Section, key: &'stat
     })
 }
 
-/// Reads whether a command declares a restart, and how to wait for it.
-fn restarts(reader: &mut ConfigReader, section: &mut Section) -> Option<(bool, RestartPolicy)> {
-    let one_of = |words: &'static [&'static str]| {
-        move |value: &Value| {
-            words.iter().copied().find(|word| non_empty_string(value).is_some_and(|w| w.eq_ignore_ascii_case(word)))
-        }
-    };
+/// Whether a command declares a restart, and how to wait for it.
+struct DeclaredRestart {
+    restarts: bool,
+    policy: RestartPolicy,
+}
+
+/// Returns a reader for a value that is one of `words`, in any case.
+fn one_of(words: &'static [&'static str]) -> impl Fn(&Value) -> Option<&'static str> {
+    move |value| {
+        let text = non_empty_string(value)?;
+        words.iter().copied().find(|word| text.eq_ignore_ascii_case(word))
+    }
+}
+
+fn restarts(reader: &mut ConfigReader, section: &mut Section) -> Option<DeclaredRestart> {
     let what = "what the command restarts: \"process\", \"machine\" or \"nothing\"";
     if !section.table.contains_key("restarts") {
         section.missing(reader, "restarts", what);
@@ -137,14 +180,22 @@ fn restarts(reader: &mut ConfigReader, section: &mut Section) -> Option<(bool, R
     let wait = bounded_seconds(reader, section, "restart_wait_seconds");
     let on_timeout =
         section.take(reader, "on_restart_timeout", "\"continue\" or \"park\"", one_of(&["continue", "park"]));
+
     let kind = kind?;
+    let restarts = kind != "nothing";
     for (key, is_set) in [("restart_wait_seconds", wait.is_some()), ("on_restart_timeout", on_timeout.is_some())] {
-        if is_set && kind == "nothing" {
-            let (expected, found) = ("a command that declares a restart", "restarts = \"nothing\"");
-            reader.problem(&section.key(key), expected, found, "remove this key, or correct `restarts`");
+        if is_set && !restarts {
+            reader.problem(
+                &section.key(key),
+                "a command that declares a restart",
+                "restarts = \"nothing\"",
+                "remove this key, or correct `restarts`",
+            );
         }
     }
-    Some((kind != "nothing", RestartPolicy { of_machine: kind == "machine", wait, parks: on_timeout == Some("park") }))
+
+    let policy = RestartPolicy { of_machine: kind == "machine", wait, parks: on_timeout == Some("park") };
+    Some(DeclaredRestart { restarts, policy })
 }
 
 #[cfg(test)]

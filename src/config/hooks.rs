@@ -30,9 +30,11 @@ impl Hooks {
 /// Reads the hooks from a cluster's section.
 pub(super) fn read(reader: &mut ConfigReader, cluster: &mut Section) -> Hooks {
     let Some(mut section) = cluster.table(reader, "hooks") else { return Hooks::default() };
-    let [before_node, after_node, while_out] =
-        ["before_node", "after_node", "while_out"].map(|key| section.string(reader, key));
-    let hooks = Hooks { before_node, after_node, while_out };
+    let hooks = Hooks {
+        before_node: section.string(reader, "before_node"),
+        after_node: section.string(reader, "after_node"),
+        while_out: section.string(reader, "while_out"),
+    };
     section.end(reader);
     hooks
 }
@@ -46,22 +48,23 @@ pub(super) fn validate(
     for (cluster, hooks) in hooks {
         let Hooks { before_node, after_node, while_out } = hooks;
         for (key, name) in [("before_node", before_node), ("after_node", after_node), ("while_out", while_out)] {
-            let Some(name) = name.as_ref().filter(|name| !hooks.asks(name)) else { continue };
-            let may_run = |command: &ConfiguredCommand| {
-                command.arguments.is_empty() && (command.clusters.is_empty() || command.clusters.contains(cluster))
-            };
-            if !commands.get(name).is_some_and(may_run) {
-                let expected =
-                    "the name of a command in [commands] that takes no arguments and may run on this cluster";
-                let or = if key == "after_node" { "" } else { "; or a URL, such as https://example.com/ready" };
-                let expected = &format!("{expected}{or}");
-                reader.problem(
-                    &format!("clusters.{cluster}.hooks.{key}"),
-                    expected,
-                    &format!("`{name}`"),
-                    "correct it",
-                );
+            let Some(name) = name else { continue };
+            if hooks.asks(name) || commands.get(name).is_some_and(|command| can_be_hook(command, cluster)) {
+                continue;
             }
+
+            let a_command = "the name of a command in [commands] that takes no arguments and may run on this cluster";
+            let or_a_url = if key == "after_node" { "" } else { "; or a URL, such as https://example.com/ready" };
+            reader.problem(
+                &format!("clusters.{cluster}.hooks.{key}"),
+                &format!("{a_command}{or_a_url}"),
+                &format!("`{name}`"),
+                "correct it",
+            );
         }
     }
+}
+
+fn can_be_hook(command: &ConfiguredCommand, cluster: &ClusterName) -> bool {
+    command.arguments.is_empty() && command.may_run_on(cluster)
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use super::commands::string_table;
 use super::{ConfigReader, Section};
 use crate::domain::ids::ClusterName;
 
@@ -131,8 +132,8 @@ pub(crate) const AN_ADDRESS: &str = "a URL that starts with https:// or http://"
 
 /// Whether `text` is an HTTP or HTTPS URL with a host.
 pub(crate) fn is_address(text: &str) -> bool {
-    let scheme = ["https://", "http://"].iter().any(|scheme| text.starts_with(scheme));
-    scheme && !host(text).is_empty() && !text.contains(char::is_whitespace)
+    let has_scheme = ["https://", "http://"].iter().any(|scheme| text.starts_with(scheme));
+    has_scheme && !host(text).is_empty() && !text.contains(char::is_whitespace)
 }
 
 fn address(reader: &mut ConfigReader, section: &mut Section, key: &'static str) -> Option<String> {
@@ -141,30 +142,40 @@ fn address(reader: &mut ConfigReader, section: &mut Section, key: &'static str) 
 
 /// Reads `[[notify]]` and `[heartbeat]` from the top level of the file.
 pub(super) fn read(reader: &mut ConfigReader, root: &mut Section, clusters: &BTreeSet<ClusterName>) -> Notify {
-    let expected = "[[notify]] sections, with double brackets";
-    let tables = root.take(reader, "notify", expected, |v| {
-        v.as_array()?.iter().map(|each| each.as_table().cloned()).collect::<Option<Vec<_>>>()
-    });
-    let mut receivers: Vec<ReceiverConfig> = Vec::new();
-    for (n, table) in tables.into_iter().flatten().enumerate() {
-        let section = reader.section(format!("notify[{}]", n + 1), table);
-        let key = section.key("name");
-        let Some(found) = receiver(reader, section, clusters) else { continue };
-        if receivers.iter().any(|other| other.name == found.name) {
-            let duplicate = format!("`{}`, which another channel uses", found.name);
-            reader.problem(&key, "a unique name", &duplicate, "set a different `name`");
-        }
-        receivers.push(found);
-    }
-    let heartbeat = root.table(reader, "heartbeat").and_then(|mut section| {
-        if !section.table.contains_key("url") {
-            section.missing(reader, "url", AN_ADDRESS);
-        }
-        let url = address(reader, &mut section, "url");
-        section.end(reader);
-        url
-    });
+    let receivers = receivers(reader, root, clusters);
+    let heartbeat = heartbeat(reader, root);
     Notify { receivers, heartbeat }
+}
+
+fn receivers(reader: &mut ConfigReader, root: &mut Section, clusters: &BTreeSet<ClusterName>) -> Vec<ReceiverConfig> {
+    let expected = "[[notify]] sections, with double brackets";
+    let tables = root.take(reader, "notify", expected, |value| {
+        value.as_array()?.iter().map(|item| item.as_table().cloned()).collect::<Option<Vec<_>>>()
+    });
+
+    let mut receivers: Vec<ReceiverConfig> = Vec::new();
+    for (index, table) in tables.unwrap_or_default().into_iter().enumerate() {
+        let section = reader.section(format!("notify[{}]", index + 1), table);
+        let name_key = section.key("name");
+        let Some(receiver) = receiver(reader, section, clusters) else { continue };
+
+        if receivers.iter().any(|other| other.name == receiver.name) {
+            let duplicate = format!("`{}`, which another channel uses", receiver.name);
+            reader.problem(&name_key, "a unique name", &duplicate, "set a different `name`");
+        }
+        receivers.push(receiver);
+    }
+    receivers
+}
+
+fn heartbeat(reader: &mut ConfigReader, root: &mut Section) -> Option<String> {
+    let mut section = root.table(reader, "heartbeat")?;
+    if !section.table.contains_key("url") {
+        section.missing(reader, "url", AN_ADDRESS);
+    }
+    let url = address(reader, &mut section, "url");
+    section.end(reader);
+    url
 }
 
 fn receiver(
@@ -175,8 +186,9 @@ fn receiver(
     let name = section.take(reader, "name", "a name of letters, digits, dots, - and _", |v| {
         v.as_str().filter(|name| is_name(name)).map(str::to_owned)
     });
-    let of = section.strings(reader, "clusters").unwrap_or_default();
-    for unknown in of.iter().filter(|name| !clusters.contains(&ClusterName::from(name.as_str()))) {
+
+    let subscribed = section.strings(reader, "clusters").unwrap_or_default();
+    for unknown in subscribed.iter().filter(|name| !clusters.contains(&ClusterName::from(name.as_str()))) {
         reader.problem(
             &section.key("clusters"),
             "clusters that are defined in this file",
@@ -184,42 +196,49 @@ fn receiver(
             "correct it, or add [clusters.NAME]",
         );
     }
+
     let on = occasions(reader, &mut section);
     let way = way(reader, &mut section);
     section.end(reader);
+
     let way = way?;
     Some(ReceiverConfig {
         name: name.unwrap_or_else(|| default_name(&way)),
         way,
-        clusters: of.into_iter().map(ClusterName).collect(),
+        clusters: subscribed.into_iter().map(ClusterName).collect(),
         on,
     })
 }
 
 fn is_name(name: &str) -> bool {
-    !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c))
+    !name.is_empty() && name.chars().all(is_name_character)
+}
+
+fn is_name_character(c: char) -> bool {
+    c.is_alphanumeric() || "-_.".contains(c)
 }
 
 /// Derives a name for a channel that has no `name` key.
 fn default_name(way: &Way) -> String {
     let name = match way {
-        Way::Command(line) => {
-            Path::new(&line[0]).file_name().map_or_else(|| "command".into(), |n| n.to_string_lossy().into_owned())
-        }
+        Way::Command(line) => match Path::new(&line[0]).file_name() {
+            Some(program) => program.to_string_lossy().into_owned(),
+            None => "command".into(),
+        },
         Way::Webhook { url, .. } => host(url).to_owned(),
         Way::Slack { .. } => "slack".into(),
         Way::Teams { .. } => "teams".into(),
         Way::PagerDuty { .. } => "pagerduty".into(),
     };
-    name.chars().map(|c| if c.is_alphanumeric() || "-_.".contains(c) { c } else { '-' }).collect()
+    name.chars().map(|c| if is_name_character(c) { c } else { '-' }).collect()
 }
 
 fn occasions(reader: &mut ConfigReader, section: &mut Section) -> BTreeSet<Occasion> {
     let names = Occasion::ALL.map(Occasion::name).join(", ");
-    let known = |text: &str| Occasion::ALL.into_iter().find(|o| o.name() == text);
-    let on = section.take(reader, "on", &format!("a list of one or more of {names}"), |v| {
-        let all: Option<BTreeSet<_>> = v.as_array()?.iter().map(|each| known(each.as_str()?)).collect();
-        all.filter(|all| !all.is_empty())
+    let by_name = |text: &str| Occasion::ALL.into_iter().find(|occasion| occasion.name() == text);
+    let on = section.take(reader, "on", &format!("a list of one or more of {names}"), |value| {
+        let items = value.as_array().filter(|items| !items.is_empty())?;
+        items.iter().map(|item| item.as_str().and_then(by_name)).collect()
     });
     on.unwrap_or_else(|| Occasion::ALL.into())
 }
@@ -237,23 +256,21 @@ fn way(reader: &mut ConfigReader, section: &mut Section) -> Option<Way> {
     let slack = section.path(reader, "slack_url_file");
     let teams = section.path(reader, "teams_url_file");
     let pagerduty = section.path(reader, "pagerduty_key_file");
+
     if given.len() != 1 {
         let found = if given.is_empty() { "none".to_owned() } else { given.join(" and ") };
-        let path = section.path.clone();
         reader.problem(
-            &path,
+            &section.path,
             &format!("one of {}", TRANSPORT_KEYS.join(", ")),
             &found,
             "use a separate [[notify]] section for each channel",
         );
     }
+
     // Read only the selected transport's keys, so that those of other transports are reported as unknown.
     match given.first() {
         Some(&"webhook") => {
-            let headers = section.take(reader, "headers", "a table of header names and string values", |v| {
-                let pairs = v.as_table()?.iter();
-                pairs.map(|(name, text)| Some((name.clone(), text.as_str()?.to_owned()))).collect::<Option<_>>()
-            });
+            let headers = section.take(reader, "headers", "a table of header names and string values", string_table);
             let secret_file = section.path(reader, "secret_file");
             Some(Way::Webhook { url: webhook?, headers: headers.unwrap_or_default(), secret_file })
         }

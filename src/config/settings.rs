@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use toml::{Table, Value};
+use toml::Table;
 
 use super::capacity::Places;
 use super::commands::{self, ConfiguredCommand};
 use super::hooks::{self, Hooks};
 use super::notify::{self, Notify};
 use super::{
-    Config, ConfigError, ConfigReader, DEFAULT_FILE, Overrides, Problem, apply_overrides, check_unique_instances,
-    clusters, store, text,
+    ClusterSections, Config, ConfigError, ConfigReader, DEFAULT_FILE, Overrides, Problem, apply_overrides,
+    check_unique_instances, clusters, store, text,
 };
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::ClusterName;
@@ -105,35 +105,40 @@ impl Settings {
     /// # Errors
     /// Fails if the configuration is invalid. The error lists every problem.
     pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigError> {
-        let table: Table = text.parse().map_err(|e: toml::de::Error| {
-            let line = e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-            ConfigError::one(Problem {
-                file: Some(file.to_owned()),
-                key: format!("line {line}"),
-                expected: "TOML".into(),
-                found: format!("a syntax error ({})", e.message()),
-                remedy: "correct that line".into(),
-            })
-        })?;
+        let table: Table = text.parse().map_err(|error| syntax_error(file, text, &error))?;
         let mut reader = ConfigReader { file: file.to_owned(), problems: Vec::new() };
         let mut root = reader.section(String::new(), table);
-        let store = root.table(&mut reader, "store").and_then(|section| store(&mut reader, section));
-        let section = root.table(&mut reader, "clusters");
-        let (mut group_access, mut cluster_dns, mut aws_accounts) = Default::default();
-        let (clusters, hooks, places) =
-            clusters(&mut reader, section, &mut group_access, &mut cluster_dns, &mut aws_accounts);
-        let names = clusters.keys().cloned().collect();
-        let notify = notify::read(&mut reader, &mut root, &names);
-        let commands = commands::read(&mut reader, &mut root, &names);
+
+        let store = store(&mut reader, &mut root);
+        let ClusterSections { clusters, hooks, places, group_access, cluster_dns, aws_accounts } =
+            clusters(&mut reader, &mut root);
+        let cluster_names = clusters.keys().cloned().collect();
+        let notify = notify::read(&mut reader, &mut root, &cluster_names);
+        let commands = commands::read(&mut reader, &mut root, &cluster_names);
         hooks::validate(&mut reader, &hooks, &commands);
-        let standing_worker =
-            root.take(&mut reader, super::STANDING_WORKER, "true or false", Value::as_bool).unwrap_or(true);
+        let standing_worker = root.boolean(&mut reader, super::STANDING_WORKER).unwrap_or(true);
         root.end(&mut reader);
+
         check_unique_instances(&mut reader, &clusters);
         if !reader.problems.is_empty() {
             return Err(ConfigError { problems: reader.problems });
         }
+
         let config = Config { file: Some(file.to_owned()), store, clusters };
         Ok(Self { config, notify, commands, hooks, places, group_access, cluster_dns, aws_accounts, standing_worker })
     }
+}
+
+fn syntax_error(file: &Path, text: &str, error: &toml::de::Error) -> ConfigError {
+    let line = match error.span() {
+        Some(span) => text[..span.start.min(text.len())].matches('\n').count() + 1,
+        None => 1,
+    };
+    ConfigError::one(Problem {
+        file: Some(file.to_owned()),
+        key: format!("line {line}"),
+        expected: "TOML".into(),
+        found: format!("a syntax error ({})", error.message()),
+        remedy: "correct that line".into(),
+    })
 }

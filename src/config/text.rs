@@ -50,24 +50,33 @@ pub(crate) fn read_limited(
 /// # Errors
 /// Returns a description of the encoding problem. It quotes none of the contents, which may be secret.
 pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let text = String::from_utf16(&pairs.iter().map(|pair| unit(*pair)).collect::<Vec<_>>());
-        text.ok().filter(|text| rest.is_empty() && !text.contains('\0')).ok_or_else(|| "invalid UTF-16".to_owned())
-    };
     match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
         // UTF-16 without a byte-order mark. The first character is ASCII, so its zero byte shows the byte order.
-        [1..=u8::MAX, 0, ..] => utf16(&bytes, u16::from_le_bytes),
-        [0, 1..=u8::MAX, ..] => utf16(&bytes, u16::from_be_bytes),
-        _ => match String::from_utf8(bytes) {
-            Ok(text) => Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text)),
-            Err(error) => {
-                let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-                Err(format!("line {} in another encoding", before.iter().filter(|b| **b == b'\n').count() + 1))
-            }
-        },
+        [1..=u8::MAX, 0, ..] => decode_utf16(&bytes, u16::from_le_bytes),
+        [0, 1..=u8::MAX, ..] => decode_utf16(&bytes, u16::from_be_bytes),
+        _ => decode_utf8(bytes),
+    }
+}
+
+fn decode_utf16(bytes: &[u8], code_unit: fn([u8; 2]) -> u16) -> Result<String, String> {
+    let (pairs, odd_byte) = bytes.as_chunks::<2>();
+    let code_units: Vec<u16> = pairs.iter().map(|pair| code_unit(*pair)).collect();
+    match String::from_utf16(&code_units) {
+        Ok(text) if odd_byte.is_empty() && !text.contains('\0') => Ok(text),
+        _ => Err("invalid UTF-16".to_owned()),
+    }
+}
+
+fn decode_utf8(bytes: Vec<u8>) -> Result<String, String> {
+    match String::from_utf8(bytes) {
+        Ok(text) => Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text)),
+        Err(error) => {
+            let valid_part = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+            let line = valid_part.iter().filter(|byte| **byte == b'\n').count() + 1;
+            Err(format!("line {line} in another encoding"))
+        }
     }
 }
 
@@ -76,6 +85,11 @@ pub(crate) fn unquoted(value: &str) -> &str {
     let value = value.trim();
     let inner = ['"', '\'', '`'].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
     inner.map_or(value, str::trim)
+}
+
+/// Whether `value` is enclosed in quotes.
+pub(crate) fn is_quoted(value: &str) -> bool {
+    unquoted(value) != value.trim()
 }
 
 #[cfg(test)]
