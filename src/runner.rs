@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use regex_lite::Regex;
 
 use self::aws::AwsEnvironment;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -66,46 +67,63 @@ impl Configured {
     /// The secret that a command lacks, if it uses `ssm.sh` and this process has no other AWS credentials.
     pub(crate) fn withheld_aws_secret(&self, cluster: &ClusterName, command: &str) -> Option<WithheldSecret> {
         let command = self.commands.get(command)?;
-        self.aws.get(cluster)?.withheld_secret(&command.environment).filter(|_| ssm::is_used_by(command))
+        let aws = self.aws.get(cluster)?;
+        let secret = aws.withheld_secret(&command.environment)?;
+        ssm::is_used_by(command).then_some(secret)
     }
 
     fn find(&self, cluster: &ClusterName, run: &Run) -> Result<&ConfiguredCommand, Reason> {
         let Some(command) = self.commands.get(&run.command) else {
             return Err(unknown_command(run, &self.commands.keys().map(String::as_str).collect::<Vec<_>>()));
         };
-        if !command.clusters.is_empty() && !command.clusters.contains(cluster) {
-            let names: Vec<&str> = command.clusters.iter().map(ClusterName::as_str).collect();
-            let wanted = format!("a cluster that the command allows: {}", names.join(", "));
-            return Err(refused(
-                format!("command `{}` for cluster {cluster}", run.command),
-                wanted,
-                "choose another command or cluster",
-            ));
-        }
-        let names = || command.arguments.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-        if let Some(unknown) = run.arguments.keys().find(|name| !command.arguments.contains_key(*name)) {
-            let wanted = if command.arguments.is_empty() { "none".into() } else { names() };
-            return Err(refused(format!("argument `{unknown}`"), wanted, "remove the argument, or correct its name"));
-        }
+
+        check_cluster(command, cluster, run)?;
+        check_argument_names(command, run)?;
         for (name, pattern) in &command.arguments {
             let value = run.arguments.get(name).map(String::as_str).unwrap_or_default();
-            // A program would treat a value that starts with a dash as an option.
-            let is_plain = !value.starts_with('-') && !value.contains(char::is_control);
-            if !is_plain || !pattern.is_match(value) {
-                let anchored = pattern.as_str();
-                let pattern =
-                    anchored.strip_prefix("^(?:").and_then(|rest| rest.strip_suffix(")$")).unwrap_or(anchored);
-                let found =
-                    if value.is_empty() { format!("no `{name}`") } else { format!("{name} `{}`", plain(value)) };
-                return Err(refused(
-                    found,
-                    format!("a value that matches {pattern}"),
-                    "set it with --argument NAME=VALUE",
-                ));
+            if !is_allowed_value(value, pattern) {
+                return Err(refused_value(name, value, pattern));
             }
         }
         Ok(command)
     }
+}
+
+fn check_cluster(command: &ConfiguredCommand, cluster: &ClusterName, run: &Run) -> Result<(), Reason> {
+    if command.may_run_on(cluster) {
+        return Ok(());
+    }
+
+    let names: Vec<&str> = command.clusters.iter().map(ClusterName::as_str).collect();
+    Err(refused(
+        format!("command `{}` for cluster {cluster}", run.command),
+        format!("a cluster that the command allows: {}", names.join(", ")),
+        "choose another command or cluster",
+    ))
+}
+
+fn check_argument_names(command: &ConfiguredCommand, run: &Run) -> Result<(), Reason> {
+    let Some(unknown) = run.arguments.keys().find(|name| !command.arguments.contains_key(*name)) else {
+        return Ok(());
+    };
+
+    let names: Vec<&str> = command.arguments.keys().map(String::as_str).collect();
+    let wanted = if names.is_empty() { "none".into() } else { names.join(", ") };
+    Err(refused(format!("argument `{unknown}`"), wanted, "remove the argument, or correct its name"))
+}
+
+fn is_allowed_value(value: &str, pattern: &Regex) -> bool {
+    // A program would treat a value that starts with a dash as an option.
+    !value.starts_with('-') && !value.contains(char::is_control) && pattern.is_match(value)
+}
+
+fn refused_value(name: &str, value: &str, pattern: &Regex) -> Reason {
+    // The message shows the pattern as it was configured, without the anchors.
+    let anchored = pattern.as_str();
+    let pattern = anchored.strip_prefix("^(?:").and_then(|rest| rest.strip_suffix(")$")).unwrap_or(anchored);
+
+    let found = if value.is_empty() { format!("no `{name}`") } else { format!("{name} `{}`", plain(value)) };
+    refused(found, format!("a value that matches {pattern}"), "set it with --argument NAME=VALUE")
 }
 
 #[async_trait]
@@ -154,9 +172,15 @@ impl Commands for Configured {
 
 fn terms(command: &ConfiguredCommand) -> Terms {
     let RestartPolicy { of_machine, wait, parks } = command.restart;
-    let terms = Terms::new(command.timeout, command.restarts).with_restart_wait(wait.unwrap_or(Terms::RESTART_WAIT));
-    let terms = if of_machine { terms.restarting_the_machine() } else { terms };
-    if parks { terms.parking_on_restart_timeout() } else { terms }
+    let mut terms =
+        Terms::new(command.timeout, command.restarts).with_restart_wait(wait.unwrap_or(Terms::RESTART_WAIT));
+    if of_machine {
+        terms = terms.restarting_the_machine();
+    }
+    if parks {
+        terms = terms.parking_on_restart_timeout();
+    }
+    terms
 }
 
 #[cfg(test)]

@@ -33,9 +33,14 @@ pub(crate) struct AwsEnvironment {
 impl AwsEnvironment {
     /// Resolves a cluster's settings as its EC2 client does. `worker_variable` reads the worker's environment.
     pub(super) fn new(aws: &Aws, worker_variable: impl Fn(&str) -> Option<String>) -> Self {
-        // The region of the cluster's profile takes precedence over the worker's variables.
-        let inherited_region = REGION_VARIABLES.into_iter().find_map(&worker_variable);
-        let region = aws.region.clone().or(inherited_region.filter(|_| aws.profile.is_none()));
+        let region = if aws.region.is_some() {
+            aws.region.clone()
+        } else if aws.profile.is_some() {
+            // The region of the cluster's profile takes precedence over the worker's variables.
+            None
+        } else {
+            REGION_VARIABLES.into_iter().find_map(&worker_variable)
+        };
 
         let mut credentials = BTreeMap::new();
         if let Some(profile) = aws.profile.clone().or_else(|| worker_variable("AWS_PROFILE")) {
@@ -43,30 +48,40 @@ impl AwsEnvironment {
             // A command does not inherit `HOME`, so it needs the full paths of the files that define the profile.
             for (variable, file) in SHARED_FILES {
                 let default_path = worker_variable("HOME").map(|home| format!("{home}/.aws/{file}"));
-                credentials.extend(worker_variable(variable).or(default_path).map(|path| (variable.to_owned(), path)));
+                if let Some(path) = worker_variable(variable).or(default_path) {
+                    credentials.insert(variable.to_owned(), path);
+                }
             }
         }
         // AWS's tools have no variable for a role to assume, so the command must assume it. `ssm.sh` does.
-        credentials.extend(aws.role_arn.clone().map(|role| ("ESDB_ROLLOUT_AWS_ROLE_ARN".to_owned(), role)));
+        if let Some(role) = &aws.role_arn {
+            credentials.insert("ESDB_ROLLOUT_AWS_ROLE_ARN".to_owned(), role.clone());
+        }
+
         Self { region, credentials, ssm: SsmEnvironment::new(aws, worker_variable) }
     }
 
     /// The worker's secret that `ssm.sh` would need, unless the command's environment has credentials of its own.
     pub(super) fn withheld_secret(&self, environment: &BTreeMap<String, String>) -> Option<WithheldSecret> {
-        let has_own = environment.keys().any(|name| name == "HOME" || name.starts_with("AWS_CONTAINER_"));
-        self.ssm.withheld.filter(|_| !has_own && !selects_credentials(environment))
+        let locates_credentials = environment.keys().any(|name| name == "HOME" || name.starts_with("AWS_CONTAINER_"));
+        if locates_credentials || selects_credentials(environment) {
+            return None;
+        }
+        self.ssm.withheld
     }
 
     /// Adds the variables to a command's environment. A command that sets its own region keeps that region, and one
     /// that sets its own credentials gets neither the profile nor the role.
     pub(super) fn add_to(&self, environment: &mut BTreeMap<String, String>) {
         self.ssm.add_to(environment);
+
         let own_region = REGION_VARIABLES.iter().find_map(|name| environment.get(*name));
         if let Some(region) = own_region.or(self.region.as_ref()).cloned() {
             for name in REGION_VARIABLES {
                 environment.entry(name.to_owned()).or_insert_with(|| region.clone());
             }
         }
+
         if !selects_credentials(environment) {
             for (name, value) in &self.credentials {
                 environment.entry(name.clone()).or_insert_with(|| value.clone());

@@ -38,7 +38,7 @@ const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn variables(job: &Job) -> Vec<(String, String)> {
     let address = job.address.as_ref().map(ToString::to_string).unwrap_or_default();
-    let own = [
+    let of_job = [
         ("RUN_ID", job.id.to_string()),
         ("UPDATE", job.update.to_string()),
         ("CLUSTER", job.cluster.to_string()),
@@ -47,10 +47,12 @@ fn variables(job: &Job) -> Vec<(String, String)> {
         ("INSTANCE", job.instance.to_string()),
         ("ROLE", job.role.to_string()),
     ];
-    let arguments = job.run.arguments.iter().map(|(name, value)| (format!("ARGUMENT_{}", name.to_uppercase()), value));
-    let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));
-    let all = own.chain(arguments.map(|(name, value)| (name, value.clone())));
-    all.map(|(name, value)| (format!("ESDB_ROLLOUT_{name}"), value)).collect()
+
+    let mut variables = Vec::from(of_job.map(|(name, value)| (name.to_owned(), value)));
+    for (name, value) in &job.run.arguments {
+        variables.push((format!("ARGUMENT_{}", name.to_uppercase()), value.clone()));
+    }
+    variables.into_iter().map(|(name, value)| (format!("ESDB_ROLLOUT_{name}"), value)).collect()
 }
 
 /// Reads `output` to the end, and keeps its last bytes in `buffer`.
@@ -75,10 +77,13 @@ impl SignalFiles {
     fn new() -> Option<Self> {
         let directory =
             tempfile::Builder::new().prefix("esdb-rollout-").permissions(Permissions::from_mode(0o700)).tempdir();
-        let warn = |error: &io::Error| {
-            tracing::warn!(%error, "cannot create a temporary directory, so the command gets no ESDB_ROLLOUT_NO_RESTART_FILE; set TMPDIR to a writable directory");
-        };
-        directory.inspect_err(warn).ok().map(Self)
+        match directory {
+            Ok(directory) => Some(Self(directory)),
+            Err(error) => {
+                tracing::warn!(%error, "cannot create a temporary directory, so the command gets no ESDB_ROLLOUT_NO_RESTART_FILE; set TMPDIR to a writable directory");
+                None
+            }
+        }
     }
 
     fn no_restart(&self) -> PathBuf {
@@ -108,7 +113,9 @@ fn timeout_program(Launcher { timeout, setsid }: Launcher) -> tokio::process::Co
 /// Starts a process that relays a command's output to the worker, and discards it once the worker has exited. Without
 /// it, the command would get SIGPIPE. Returns the end for the command and the end for the worker.
 fn relay() -> io::Result<(OwnedFd, pipe::Receiver)> {
-    let ((from_command, writer), (to_worker, output)) = (io::pipe()?, pipe::pipe()?);
+    let (from_command, writer) = io::pipe()?;
+    let (to_worker, output) = pipe::pipe()?;
+
     let mut relay = tokio::process::Command::new(SHELL);
     // Like the command, it is in a process group of its own, so a Ctrl-C does not reach it.
     relay.args(["-c", "cat; exec cat >/dev/null"]).env_clear().process_group(0);
@@ -124,12 +131,17 @@ fn spawn(
     signal: Option<&SignalFiles>,
 ) -> io::Result<(Child, pipe::Receiver)> {
     let (writer, output) = relay()?;
+    let timeout_seconds = limit(command).as_secs().to_string();
+
     let mut program = timeout_program(launcher);
-    program.args(["-k", KILL_GRACE_SECONDS, &limit(command).as_secs().to_string()]).args(&command.line);
+    program.args(["-k", KILL_GRACE_SECONDS, &timeout_seconds]).args(&command.line);
     program.env_clear().envs(&command.environment).envs(variables(job));
-    program.env("ESDB_ROLLOUT_TIMEOUT_SECONDS", limit(command).as_secs().to_string());
-    program.envs(signal.map(|files| ("ESDB_ROLLOUT_NO_RESTART_FILE", files.no_restart())));
-    program.envs(signal.map(|files| ("ESDB_ROLLOUT_NO_EFFECT_FILE", files.no_effect())));
+    program.env("ESDB_ROLLOUT_TIMEOUT_SECONDS", &timeout_seconds);
+    if let Some(files) = signal {
+        program.env("ESDB_ROLLOUT_NO_RESTART_FILE", files.no_restart());
+        program.env("ESDB_ROLLOUT_NO_EFFECT_FILE", files.no_effect());
+    }
+
     program.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
     Ok((program.spawn()?, output))
 }
@@ -166,13 +178,17 @@ pub(super) async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
         Ok(launcher) => launcher,
         Err(missing) => return not_started(missing.to_string()),
     };
-    let (signal, was_executable, started) = (SignalFiles::new(), is_executable(command), Instant::now());
+    let signal = SignalFiles::new();
+    let was_executable = is_executable(command);
+
+    let started = Instant::now();
     let (mut child, output) = match spawn(launcher, command, job, signal.as_ref()) {
         Ok(spawned) => spawned,
         Err(error) => return not_started(format!("cannot start `timeout` or `/bin/sh`: {error}")),
     };
     let buffer = Arc::new(Mutex::new(Vec::new()));
     let reading = tokio::spawn(buffer_tail(output, buffer.clone()));
+
     let mut result = match child.wait().await {
         Ok(status) => result(status, started.elapsed(), command, was_executable),
         Err(error) => RunResult::new(Some(error.to_string()), vec![]),
@@ -181,6 +197,7 @@ pub(super) async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
         result.no_restart_pending = files.no_restart().exists();
         result.had_no_effect |= files.no_effect().exists();
     }
+
     // A program that the command left behind may keep the pipe open.
     let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
     if command.keep_output {

@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::config::commands::{ConfiguredCommand, DEFAULT_PATH};
 
@@ -41,8 +41,12 @@ impl Launcher {
             let paths = [search_path(command), OsStr::new(DEFAULT_PATH)];
             paths.into_iter().find_map(|path| names.iter().find_map(|name| find_program(name, path)))
         };
-        find(&[SHELL]).ok_or(NO_SHELL)?;
-        Ok(Self { timeout: find(&["timeout", "gtimeout"]).ok_or(NO_TIMEOUT)?, setsid: find(&["setsid"]) })
+
+        if find(&[SHELL]).is_none() {
+            return Err(NO_SHELL);
+        }
+        let timeout = find(&["timeout", "gtimeout"]).ok_or(NO_TIMEOUT)?;
+        Ok(Self { timeout, setsid: find(&["setsid"]) })
     }
 }
 
@@ -60,10 +64,13 @@ fn search_path(command: &ConfiguredCommand) -> &OsStr {
 
 /// Finds an executable as `execvp` does: a name without a slash is searched for in `path`.
 pub(crate) fn find_program(program: &str, path: &OsStr) -> Option<PathBuf> {
-    let is_executable =
-        |file: &PathBuf| file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0);
     if program.contains('/') {
-        return Some(PathBuf::from(program)).filter(is_executable);
+        let file = PathBuf::from(program);
+        return is_executable_file(&file).then_some(file);
     }
-    std::env::split_paths(path).map(|directory| directory.join(program)).find(is_executable)
+    std::env::split_paths(path).map(|directory| directory.join(program)).find(|file| is_executable_file(file))
+}
+
+fn is_executable_file(file: &Path) -> bool {
+    file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }

@@ -74,14 +74,18 @@ impl SsmEnvironment {
         let inherit = |names: &[&'static str]| -> Variables {
             names.iter().filter_map(|name| Some((*name, worker_variable(name)?))).collect()
         };
+
         let mut files = inherit(&["HOME", "AWS_LOGIN_CACHE_DIRECTORY"]);
         let profile = aws.profile.clone().or_else(|| worker_variable("AWS_PROFILE")).unwrap_or("default".into());
         let mut keys = BTreeSet::new();
         for (variable, file) in SHARED_FILES {
-            let path = worker_variable(variable).or_else(|| Some(format!("{}/.aws/{file}", files.get("HOME")?)));
-            keys.extend(path.iter().flat_map(|path| profile_keys(Path::new(path), &profile)));
-            files.extend(path.map(|path| (variable, path)));
+            let default_path = files.get("HOME").map(|home| format!("{home}/.aws/{file}"));
+            if let Some(path) = worker_variable(variable).or(default_path) {
+                keys.extend(profile_keys(Path::new(&path), &profile));
+                files.insert(variable, path);
+            }
         }
+
         let has_profile = CREDENTIAL_KEYS.iter().any(|key| keys.contains(*key));
         // The worker prefers a profile to a web identity, and the AWS CLI does the reverse.
         let role = if has_profile { Variables::new() } else { inherit(&ROLE_VARIABLES) };
@@ -89,8 +93,11 @@ impl SsmEnvironment {
         let mut connection = inherit(&CONNECTION_VARIABLES);
         connection.extend(proxies(&worker_variable));
         // The worker falls back to its own region if the cluster's profile has none.
-        let region = REGION_VARIABLES.into_iter().find_map(&worker_variable).filter(|_| !keys.contains("region"));
-        connection.extend(region.map(|region| ("AWS_DEFAULT_REGION", region)));
+        if let Some(region) = REGION_VARIABLES.into_iter().find_map(&worker_variable)
+            && !keys.contains("region")
+        {
+            connection.insert("AWS_DEFAULT_REGION", region);
+        }
 
         let withheld = if has_profile || role.keys().any(|name| name.ends_with("_TOKEN_FILE")) {
             None
@@ -108,19 +115,34 @@ impl SsmEnvironment {
         let has_files =
             environment.contains_key("HOME") || SHARED_FILES.iter().any(|(name, _)| environment.contains_key(*name));
         let has_credentials = has_files || selects_credentials(environment);
-        let (files, role) = (self.files.iter().filter(|_| !has_files), self.role.iter().filter(|_| !has_credentials));
-        for (name, value) in self.connection.iter().chain(files).chain(role) {
-            environment.entry(format!("{PREFIX}{name}")).or_insert_with(|| value.clone());
+
+        let mut add = |variables: &Variables| {
+            for (name, value) in variables {
+                environment.entry(format!("{PREFIX}{name}")).or_insert_with(|| value.clone());
+            }
+        };
+        add(&self.connection);
+        if !has_files {
+            add(&self.files);
+        }
+        if !has_credentials {
+            add(&self.role);
         }
     }
 }
 
 /// The proxies as the worker resolves them. The AWS CLI would prefer the names in lower case, and ignore `ALL_PROXY`.
 fn proxies(worker_variable: impl Fn(&str) -> Option<String>) -> Variables {
-    let either = |name: &str| worker_variable(name).or_else(|| worker_variable(&name.to_lowercase()));
-    let proxy = |name| Some((name, either(name).or_else(|| either("ALL_PROXY"))?));
-    let mut proxies: Variables = ["HTTPS_PROXY", "HTTP_PROXY"].into_iter().filter_map(proxy).collect();
-    let exceptions = match either("NO_PROXY") {
+    let in_either_case = |name: &str| worker_variable(name).or_else(|| worker_variable(&name.to_lowercase()));
+
+    let mut proxies = Variables::new();
+    for name in ["HTTPS_PROXY", "HTTP_PROXY"] {
+        if let Some(proxy) = in_either_case(name).or_else(|| in_either_case("ALL_PROXY")) {
+            proxies.insert(name, proxy);
+        }
+    }
+
+    let exceptions = match in_either_case("NO_PROXY") {
         Some(all) if all == "*" => all,
         Some(hosts) => format!("{hosts},{METADATA_SERVICE}"),
         None => METADATA_SERVICE.to_owned(),
@@ -133,11 +155,14 @@ fn proxies(worker_variable: impl Fn(&str) -> Option<String>) -> Variables {
 
 /// The names of a profile's keys in one of AWS's files. As for AWS's tools, an unreadable file has none.
 fn profile_keys(file: &Path, profile: &str) -> Vec<String> {
-    let (mut keys, mut is_selected) = (Vec::new(), false);
-    for line in String::from_utf8_lossy(&text::read(file).unwrap_or_default()).lines().map(str::trim) {
+    let contents = text::read(file).unwrap_or_default();
+
+    let mut keys = Vec::new();
+    let mut in_profile = false;
+    for line in String::from_utf8_lossy(&contents).lines().map(str::trim) {
         if let Some((section, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            is_selected = text::unquoted(section.trim().trim_start_matches("profile ")) == profile;
-        } else if let Some((key, _)) = line.split_once('=').filter(|_| is_selected) {
+            in_profile = text::unquoted(section.trim().trim_start_matches("profile ")) == profile;
+        } else if in_profile && let Some((key, _)) = line.split_once('=') {
             keys.push(key.trim().to_lowercase());
         }
     }
