@@ -40,6 +40,19 @@ pub(crate) struct Tag {
     pub value: String,
 }
 
+/// The resources of a statement.
+struct Scope<'a> {
+    arns: BTreeSet<String>,
+    /// The tag that the resources must have.
+    tag: Option<&'a Tag>,
+}
+
+impl Scope<'_> {
+    fn untagged(arns: impl IntoIterator<Item = String>) -> Self {
+        Self { arns: arns.into_iter().collect(), tag: None }
+    }
+}
+
 /// The features and resources of one cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterAccess {
@@ -89,6 +102,7 @@ impl PolicyDocument {
                     same.resource.extend(statement.resource);
                     continue;
                 }
+
                 // IAM requires unique statement IDs.
                 if !variants.is_empty() {
                     statement.sid += &(variants.len() + 1).to_string();
@@ -102,45 +116,58 @@ impl PolicyDocument {
 
     /// The policy that allows assuming these roles.
     pub fn for_roles(resource: BTreeSet<String>) -> Self {
-        let (sid, action) = ("AssumeClusterRoles".into(), &["sts:AssumeRole"]);
-        Self::new(vec![Statement { sid, effect: "Allow", action, resource, condition: Value::Null }])
+        Self::new(vec![Statement {
+            sid: "AssumeClusterRoles".into(),
+            effect: "Allow",
+            action: &["sts:AssumeRole"],
+            resource,
+            condition: Value::Null,
+        }])
     }
 }
 
 impl ClusterAccess {
     /// Fills in a template. Returns `None` if the cluster does not use its feature, or has none of its resources.
     fn statement(&self, template: &Template) -> Option<Statement> {
-        let (resource, tag) = self.resources(template.resource);
+        let Scope { arns, tag } = self.scope(template.resource);
+        if !self.features.contains(&template.needed_by) || arns.is_empty() {
+            return None;
+        }
+
         let mut condition = self.condition(template.condition);
         if let Some(Tag { key, value }) = tag {
             condition["StringEquals"][format!("aws:ResourceTag/{key}")] = literal(value).into();
         }
-        let (sid, action) = (template.sid.to_owned(), template.actions);
-        let is_needed = self.features.contains(&template.needed_by) && !resource.is_empty();
-        is_needed.then_some(Statement { sid, effect: "Allow", action, resource, condition })
+        Some(Statement {
+            sid: template.sid.to_owned(),
+            effect: "Allow",
+            action: template.actions,
+            resource: arns,
+            condition,
+        })
     }
 
-    /// The ARNs of the resources, and the tag that they must have.
-    fn resources(&self, resource: Resource) -> (BTreeSet<String>, Option<&Tag>) {
+    fn scope(&self, resource: Resource) -> Scope<'_> {
         let Self { region, account, .. } = self;
-        let partition = PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix)).map_or("aws", |(_, p)| p);
+        let partition = partition_of(region);
         let arn = |service: &str, path: &str| format!("arn:{partition}:{service}:{region}:{account}:{path}");
-        let reservation = |id: &str| [arn("ec2", &format!("capacity-reservation/{id}"))].into();
+        let reservation = |id: &str| arn("ec2", &format!("capacity-reservation/{id}"));
+
         match resource {
-            Resource::Any => (["*".to_owned()].into(), None),
-            Resource::Instances => self.instances.arns(&arn("ec2", "instance/")),
-            Resource::Groups => self.groups.arns(&arn("autoscaling", "autoScalingGroup:*:autoScalingGroupName/")),
-            Resource::Keys => (self.keys.clone(), None),
+            Resource::Any => Scope::untagged(["*".to_owned()]),
+            Resource::Instances => self.instances.scope(&arn("ec2", "instance/")),
+            Resource::Groups => self.groups.scope(&arn("autoscaling", "autoScalingGroup:*:autoScalingGroupName/")),
+            Resource::Keys => Scope::untagged(self.keys.clone()),
             // Another account may own and share them.
             Resource::Licenses => {
                 let kinds = [("license-manager", "license-configuration:*"), ("resource-groups", "group/*")];
-                (kinds.map(|(service, path)| format!("arn:{partition}:{service}:{region}:*:{path}")).into(), None)
+                Scope::untagged(kinds.map(|(service, path)| format!("arn:{partition}:{service}:{region}:*:{path}")))
             }
-            Resource::Reservations => (reservation("*"), None),
-            Resource::DryRunReservation => (reservation(DRY_RUN_RESERVATION), None),
+            Resource::Reservations => Scope::untagged([reservation("*")]),
+            Resource::DryRunReservation => Scope::untagged([reservation(DRY_RUN_RESERVATION)]),
             // Documents that AWS owns have no account in their ARN.
             Resource::Documents => {
-                (DOCUMENTS.map(|name| format!("arn:{partition}:ssm:{region}::document/{name}")).into(), None)
+                Scope::untagged(DOCUMENTS.map(|name| format!("arn:{partition}:ssm:{region}::document/{name}")))
             }
         }
     }
@@ -175,13 +202,20 @@ impl ClusterAccess {
 
 impl<T: ToString> Selection<T> {
     /// The ARNs that start with `prefix` and cover the selection, and the tag that the resources must have.
-    fn arns(&self, prefix: &str) -> (BTreeSet<String>, Option<&Tag>) {
+    fn scope(&self, prefix: &str) -> Scope<'_> {
         match self {
             Self::Listed(names) => {
-                (names.iter().map(|name| format!("{prefix}{}", literal(&name.to_string()))).collect(), None)
+                Scope::untagged(names.iter().map(|name| format!("{prefix}{}", literal(&name.to_string()))))
             }
-            Self::Tagged(tag) => ([format!("{prefix}*")].into(), Some(tag)),
+            Self::Tagged(tag) => Scope { arns: [format!("{prefix}*")].into(), tag: Some(tag) },
         }
+    }
+}
+
+fn partition_of(region: &str) -> &'static str {
+    match PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix)) {
+        Some((_, partition)) => partition,
+        None => "aws",
     }
 }
 
