@@ -15,17 +15,22 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         "m" => 60.0,
         _ => 1.0,
     };
-    let seconds = f64::from_str(number).ok().map(|n| n * factor).or_else(|| Some(span(text)?.as_secs_f64()));
-    seconds
-        .filter(|s| s.is_finite() && (0.0..1e9).contains(s))
-        .map(Duration::from_secs_f64)
-        .ok_or_else(|| "expected seconds, or a duration with units, such as 90, 15m or 1h30m".into())
+
+    let seconds = match f64::from_str(number) {
+        Ok(number) => Some(number * factor),
+        Err(_) => span(text).map(|span| span.as_secs_f64()),
+    };
+    match seconds {
+        Some(seconds) if seconds.is_finite() && (0.0..1e9).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
+        _ => Err("expected seconds, or a duration with units, such as 90, 15m or 1h30m".into()),
+    }
 }
 
 /// Parses a duration with units, of which days are the largest. A final `M` is refused, because it may mean months.
 pub(crate) fn span(text: &str) -> Option<jiff::SignedDuration> {
     let text = if text.ends_with('M') { text.to_owned() } else { text.to_lowercase() };
-    text.parse::<jiff::Span>().ok()?.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()
+    let span: jiff::Span = text.parse().ok()?;
+    span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()
 }
 
 #[cfg(test)]

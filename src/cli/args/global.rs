@@ -49,7 +49,8 @@ pub(crate) fn overrides(global: &Global) -> Overrides {
         store_user: std::env::var("ESDB_ROLLOUT_STORE_USER").ok(),
         store_password: std::env::var("ESDB_ROLLOUT_STORE_PASSWORD").ok(),
     };
-    let has_quotes = |value: &Option<String>| value.as_deref().is_some_and(|v| text::unquoted(v) != v.trim());
+
+    let has_quotes = |value: &Option<String>| value.as_deref().is_some_and(text::is_quoted);
     if has_quotes(&overrides.store_password) && !has_quotes(&overrides.store_user) {
         note(
             "ESDB_ROLLOUT_STORE_PASSWORD is enclosed in quotes, which count as part of the password; remove them if that \

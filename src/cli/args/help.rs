@@ -32,14 +32,20 @@ const EXAMPLE_LINES: usize = 4;
 
 /// Replaces the program's list of commands with [`GROUPS`].
 pub(crate) fn group_commands(program: Command) -> Command {
-    let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
-    let row = |name: &&str| {
-        Some(format!("\n  {literal}{name:<11}{literal:#}  {}", program.find_subcommand(name)?.get_about()?))
-    };
-    let group = |(title, names): (&str, &[&str])| {
-        format!("\n\n{header}{title}:{header:#}{}", names.iter().filter_map(row).collect::<String>())
-    };
-    let template = format!("{{about}}\n\n{{usage-heading}} {{usage}}{}{{after-help}}", GROUPS.map(group).concat());
+    let header = program.get_styles().get_header();
+    let literal = program.get_styles().get_literal();
+
+    let mut groups = String::new();
+    for (title, names) in GROUPS {
+        let row = |name: &&str| {
+            let about = program.find_subcommand(name)?.get_about()?;
+            Some(format!("\n  {literal}{name:<11}{literal:#}  {about}"))
+        };
+        let rows: String = names.iter().filter_map(row).collect();
+        groups += &format!("\n\n{header}{title}:{header:#}{rows}");
+    }
+
+    let template = format!("{{about}}\n\n{{usage-heading}} {{usage}}{groups}{{after-help}}");
     let usage = format!("{} [--config <FILE>] [--store <ESDB://…>] [--version] <COMMAND>", program.get_name());
     program.help_template(template).override_usage(usage)
 }
@@ -52,6 +58,7 @@ pub(crate) fn split(command: Command) -> Command {
         Some(everyday) => rank(summarise(option), everyday),
         None => summarise(option),
     });
+
     let Some(details) = command.get_after_help().map(|text| paragraphs(&text.to_string())) else { return command };
     let more = if everyday.is_some() { "More options and details: --help" } else { "Details: --help" };
     let (examples, rest): (Vec<&str>, Vec<&str>) = details.split("\n\n").partition(|text| text.starts_with("Example"));
@@ -91,7 +98,9 @@ fn first_examples(examples: &str) -> String {
     let mut lines = examples.lines();
     let heading = lines.next().unwrap_or_default();
     let mut lines: Vec<&str> = lines.take_while(|line| line.starts_with(' ')).take(EXAMPLE_LINES).collect();
-    while lines.pop_if(|line| line.ends_with('\\')).is_some() {}
+    while lines.last().is_some_and(|line| line.ends_with('\\')) {
+        lines.pop();
+    }
     format!("{heading}\n{}", lines.join("\n"))
 }
 

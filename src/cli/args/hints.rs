@@ -2,8 +2,8 @@
 
 use std::ffi::OsString;
 
+use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, Command};
 
 use crate::views::{plain, quoted};
 
@@ -82,12 +82,16 @@ fn hint(program: &Command, line: &[OsString], error: &clap::Error) -> Option<Str
     if let Some(typed) = context(ContextKind::InvalidSubcommand) {
         return for_subcommand(program, &typed.trim().to_lowercase());
     }
+
     let command = line.iter().skip(1).find_map(|word| program.find_subcommand(word))?;
     let argument = context(ContextKind::InvalidArg)?;
     match (error.kind(), argument.starts_with('-')) {
         (ErrorKind::UnknownArgument, true) => for_option(command, &argument),
         (ErrorKind::UnknownArgument, false) => for_bare_value(command, &argument),
-        (ErrorKind::ValueValidation, false) => for_bare_value(command, &context(ContextKind::InvalidValue)?),
+        (ErrorKind::ValueValidation, false) => {
+            let value = context(ContextKind::InvalidValue)?;
+            for_bare_value(command, &value)
+        }
         _ => None,
     }
 }
@@ -110,8 +114,9 @@ fn for_option(command: &Command, typed: &str) -> Option<String> {
     if let Some((_, hint)) = AWS_HINTS.iter().find(|(option, _)| *option == typed) {
         return Some((*hint).to_owned());
     }
+
     let (_, long, value) = OPTION_HINTS.iter().find(|(words, ..)| words.contains(&typed))?;
-    option(command, long).map(|_| format!("use `--{long}{value}`"))
+    has_option(command, long).then(|| format!("use `--{long}{value}`"))
 }
 
 /// Names the option that a value seems to belong to.
@@ -119,19 +124,20 @@ fn for_bare_value(command: &Command, typed: &str) -> Option<String> {
     let value = quoted(typed);
     for option in command.get_opts() {
         if option.get_possible_values().iter().any(|known| known.matches(typed, true)) {
-            return Some(format!("use `--{} {value}`", option.get_long()?));
+            return option.get_long().map(|long| format!("use `--{long} {value}`"));
         }
     }
+
     let (long, meaning) = match typed.chars().next()? {
         '0'..='9' => ("until", "the end"),
         _ if typed.contains('.') => ("target-type", "an instance type"),
         _ => ("cluster", "a cluster"),
     };
-    option(command, long).map(|_| format!("to specify {meaning}, use `--{long} {value}`"))
+    has_option(command, long).then(|| format!("to specify {meaning}, use `--{long} {value}`"))
 }
 
-fn option<'a>(command: &'a Command, long: &str) -> Option<&'a Arg> {
-    command.get_arguments().find(|option| option.get_long() == Some(long))
+fn has_option(command: &Command, long: &str) -> bool {
+    command.get_arguments().any(|option| option.get_long() == Some(long))
 }
 
 #[cfg(all(test, feature = "esdb", feature = "ec2"))]
@@ -149,7 +155,7 @@ mod tests {
             assert_ne!(subcommand, "start", "it stops a node without a plan or a question");
         }
         for (_, long, _) in OPTION_HINTS {
-            assert!(option(program.find_subcommand("apply").unwrap(), long).is_some(), "{long}");
+            assert!(has_option(program.find_subcommand("apply").unwrap(), long), "{long}");
         }
     }
 }

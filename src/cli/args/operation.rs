@@ -71,9 +71,11 @@ pub struct TaskArgs {
 
 /// Parses the value of `--max-write-gap`.
 pub(crate) fn gap(text: &str) -> Result<Duration, String> {
-    let gap = duration(text.trim()).ok();
     let allowed = Duration::from_millis(100)..=Duration::from_secs(3600);
-    gap.filter(|gap| allowed.contains(gap)).ok_or_else(|| "expected a duration from 100ms to 1h, such as 5s".to_owned())
+    match duration(text.trim()) {
+        Ok(gap) if allowed.contains(&gap) => Ok(gap),
+        _ => Err("expected a duration from 100ms to 1h, such as 5s".to_owned()),
+    }
 }
 
 fn canary(text: &str) -> Result<Duration, String> {
@@ -141,6 +143,11 @@ pub(crate) fn named_operation(options: &ArgMatches) -> Option<Operation> {
     find_operation(name).filter(|operation| !operation.stops_the_instance())
 }
 
+/// Whether two operations differ at most in their arguments.
+fn is_same_operation(a: &Operation, b: &Operation) -> bool {
+    a.name() == b.name() && a.task_name() == b.task_name()
+}
+
 fn capacity_not_applicable(operation: &Operation) -> String {
     format!(
         "{} does not stop instances, so there is no capacity to reserve; omit --hold-capacity",
@@ -158,7 +165,10 @@ impl TaskArgs {
         self.named = named_operation(options);
         self.all_chunks =
             options.get_raw("threshold").is_some_and(|mut values| values.any(|value| value == ALL_CHUNKS));
-        self.threshold.take_if(|_| self.all_chunks);
+        if self.all_chunks {
+            self.threshold = None;
+        }
+
         if options.contains_id("from") {
             return Ok(());
         }
@@ -170,47 +180,79 @@ impl TaskArgs {
     /// # Errors
     /// An option does not apply to the resulting operation.
     pub(crate) fn spec(&self, strategy: Option<Strategy>, mut spec: Spec) -> Result<Spec, String> {
-        let command = self.run.as_ref().map(|name| Operation::Run(Run::of(name.trim())));
-        let named = command.or_else(|| self.named.clone()).or(strategy.map(|strategy| Spec::from(strategy).operation));
-        let identity = |operation: &Operation| (operation.name(), operation.task_name().map(str::to_owned));
         // Selecting a different operation discards the document's arguments.
-        if let Some(named) = named.filter(|named| identity(named) != identity(&spec.operation)) {
-            spec.operation = named;
+        if let Some(selected) = self.selected_operation(strategy)
+            && !is_same_operation(&selected, &spec.operation)
+        {
+            spec.operation = selected;
         }
+
         match &mut spec.operation {
-            Operation::Scavenge(options) => {
-                options.throttle_percent = self.throttle.or(options.throttle_percent);
-                options.threads = self.threads.or(options.threads);
-                if self.all_chunks || self.threshold.is_some() {
-                    (options.all_chunks, options.threshold) = (self.all_chunks, self.threshold);
-                }
-                options.validate()?;
-            }
-            _ if self.all_chunks || self.throttle.or(self.threshold).or(self.threads).is_some() => {
-                return Err(SCAVENGE_OPTIONS.into());
-            }
-            Operation::Run(run) => {
-                for (name, value) in &self.arguments {
-                    if self.arguments.iter().any(|(other, second)| other == name && second != value) {
-                        return Err(format!("--argument {name} has two different values; remove one"));
-                    }
-                }
-                run.arguments.extend(self.arguments.iter().cloned());
-                run.expect_version = self.expect_version.clone().or(run.expect_version.take());
-            }
+            Operation::Scavenge(scavenge) => self.apply_to_scavenge(scavenge)?,
+            _ if self.has_scavenge_options() => return Err(SCAVENGE_OPTIONS.into()),
+            Operation::Run(run) => self.apply_to_run(run)?,
             _ => {}
         }
-        let stops = spec.operation.stops_the_instance();
-        if self.hold_capacity && !stops {
+
+        if spec.operation.stops_the_instance() {
+            spec.hold_capacity |= self.hold_capacity;
+        } else if self.hold_capacity {
             return Err(capacity_not_applicable(&spec.operation));
+        } else {
+            spec.hold_capacity = false;
         }
-        spec.hold_capacity = stops && (self.hold_capacity || spec.hold_capacity);
-        spec.probe = match self.max_write_gap {
-            Some(limit) => Some(ProbeSpec::new(Some(limit))),
-            None => spec.probe.or(self.probe.then(ProbeSpec::default)),
+
+        if let Some(limit) = self.max_write_gap {
+            spec.probe = Some(ProbeSpec::new(Some(limit)));
+        } else if self.probe && spec.probe.is_none() {
+            spec.probe = Some(ProbeSpec::default());
+        }
+
+        let canary = match self.canary {
+            Some(duration) => Some(CanarySpec::new(duration)?),
+            None => spec.canary,
         };
-        let canary = self.canary.map(CanarySpec::new).transpose()?.or(spec.canary);
         spec.with_canary(canary).map_err(|problem| format!("{problem}; omit it"))
+    }
+
+    /// The operation that `--run` or `--strategy` selects.
+    fn selected_operation(&self, strategy: Option<Strategy>) -> Option<Operation> {
+        if let Some(command) = &self.run {
+            return Some(Operation::Run(Run::of(command.trim())));
+        }
+        if let Some(named) = &self.named {
+            return Some(named.clone());
+        }
+        strategy.map(|strategy| Spec::from(strategy).operation)
+    }
+
+    fn has_scavenge_options(&self) -> bool {
+        self.all_chunks || self.throttle.is_some() || self.threshold.is_some() || self.threads.is_some()
+    }
+
+    fn apply_to_scavenge(&self, scavenge: &mut Scavenge) -> Result<(), String> {
+        scavenge.throttle_percent = self.throttle.or(scavenge.throttle_percent);
+        scavenge.threads = self.threads.or(scavenge.threads);
+        // `--threshold` sets one of these two fields, so it overrides both.
+        if self.all_chunks || self.threshold.is_some() {
+            scavenge.all_chunks = self.all_chunks;
+            scavenge.threshold = self.threshold;
+        }
+        scavenge.validate()
+    }
+
+    fn apply_to_run(&self, run: &mut Run) -> Result<(), String> {
+        for (name, value) in &self.arguments {
+            if self.arguments.iter().any(|(other_name, other_value)| other_name == name && other_value != value) {
+                return Err(format!("--argument {name} has two different values; remove one"));
+            }
+        }
+
+        run.arguments.extend(self.arguments.iter().cloned());
+        if let Some(version) = &self.expect_version {
+            run.expect_version = Some(version.clone());
+        }
+        Ok(())
     }
 
     /// Combines the options and the `--from` document into a request and its spec.
@@ -227,6 +269,7 @@ impl TaskArgs {
                 spec.operation.strategy_name()
             ));
         }
+
         submission.request.strategy = spec.operation.lifecycle_strategy();
         Ok((submission, spec))
     }

@@ -22,15 +22,18 @@ fn lenient(command: clap::Command) -> clap::Command {
 /// Treats an option's empty environment variable as unset, and strips quotes that an environment file left in it.
 fn clean_env_value(option: Arg) -> Arg {
     let Some(value) = option.get_env().and_then(std::env::var_os) else { return option };
-    match value.to_str().map(|value| (value, unquoted(value))) {
-        None => option,
-        Some((value, intended)) if value == intended && !intended.is_empty() => option,
-        Some((_, "")) => option.env(Resettable::<OsStr>::Reset),
-        Some((_, intended)) => {
-            let intended: &'static str = String::from(intended).leak();
-            option.env(Resettable::<OsStr>::Reset).default_value(intended).hide_default_value(true)
-        }
+    let Some(value) = value.to_str() else { return option };
+
+    let intended = unquoted(value);
+    if intended.is_empty() {
+        return option.env(Resettable::<OsStr>::Reset);
     }
+    if intended == value {
+        return option;
+    }
+
+    let intended: &'static str = String::from(intended).leak();
+    option.env(Resettable::<OsStr>::Reset).default_value(intended).hide_default_value(true)
 }
 
 /// Rejects empty option values. They usually come from an unset shell variable, and ignoring the option would change
@@ -38,22 +41,30 @@ fn clean_env_value(option: Arg) -> Arg {
 pub(crate) fn reject_empty_values(command: &clap::Command, line: &ArgMatches) -> Result<(), clap::Error> {
     for option in command.get_arguments().filter(|option| !["by", "why"].contains(&option.get_id().as_str())) {
         let id = option.get_id().as_str();
-        let typed = line.value_source(id) == Some(ValueSource::CommandLine);
-        let mut values = line.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy().into_owned());
-        if typed && values.any(|value| value.trim().is_empty()) {
-            let name = option.get_long().map_or_else(|| id.to_uppercase(), |long| format!("--{long}"));
+        if has_empty_typed_value(line, id) {
+            let name = match option.get_long() {
+                Some(long) => format!("--{long}"),
+                None => id.to_uppercase(),
+            };
             let text = format!(
                 "empty value for {name}; if it comes from a shell variable such as $TYPE, check that it is set"
             );
             return Err(clap::Error::raw(ErrorKind::InvalidValue, text));
         }
     }
-    match line.subcommand() {
-        Some((name, line)) => {
-            command.find_subcommand(name).map_or(Ok(()), |subcommand| reject_empty_values(subcommand, line))
-        }
-        None => Ok(()),
+
+    if let Some((name, options)) = line.subcommand()
+        && let Some(subcommand) = command.find_subcommand(name)
+    {
+        return reject_empty_values(subcommand, options);
     }
+    Ok(())
+}
+
+fn has_empty_typed_value(line: &ArgMatches, id: &str) -> bool {
+    let is_typed = line.value_source(id) == Some(ValueSource::CommandLine);
+    let mut values = line.get_raw(id).into_iter().flatten();
+    is_typed && values.any(|value| value.to_string_lossy().trim().is_empty())
 }
 
 #[cfg(test)]

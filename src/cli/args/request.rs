@@ -116,40 +116,63 @@ pub struct RequestArgs {
 /// Parses a date and time, followed by a UTC offset or the name of a time zone.
 pub(crate) fn moment(text: &str) -> Result<jiff::Timestamp, String> {
     let text = text.trim();
-    let (local, zone) = text.rsplit_once(' ').map_or((text, ""), |(local, zone)| (local.trim_end(), zone));
+    let (local, zone) = match text.rsplit_once(' ') {
+        Some((local, zone)) => (local.trim_end(), zone),
+        None => (text, ""),
+    };
     if let Ok(at) = text.parse().or_else(|_| format!("{local}{zone}").parse()) {
         return Ok(at);
     }
+
     // `apply` recognises its unfinished update by the request, which must therefore be the same on every run.
-    if let Some(at) = span(text).and_then(|span| SystemClock::start().wall().checked_add(span).ok()) {
+    if let Some(span) = span(text)
+        && let Ok(at) = SystemClock::start().wall().checked_add(span)
+    {
         return Err(format!(
             "a duration would mean another time whenever the command is repeated; {text} from now is {at:.0}"
         ));
     }
-    let cause = match (local.parse::<jiff::civil::DateTime>(), jiff::tz::TimeZoneDatabase::bundled().get(zone)) {
-        _ if text.parse::<jiff::civil::DateTime>().is_ok() => "it has no time zone; ".to_owned(),
-        (Ok(local), Ok(zone)) => match zone.to_ambiguous_timestamp(local).unambiguous() {
-            Ok(at) => return Ok(at),
-            Err(_) => "daylight saving time skips or repeats that time; ".to_owned(),
-        },
-        (Ok(_), Err(_)) if zone.starts_with(char::is_alphabetic) => format!("`{zone}` is not an IANA time zone; "),
-        _ if is_impossible_date(text) => "that date does not exist; ".to_owned(),
-        _ if text.ends_with('M') && duration(text).is_ok() => "M could mean minutes or months; ".to_owned(),
-        _ => String::new(),
+
+    if text.parse::<jiff::civil::DateTime>().is_ok() {
+        return Err(invalid_moment("it has no time zone; "));
+    }
+    if let Ok(local) = local.parse::<jiff::civil::DateTime>() {
+        if let Ok(zone) = jiff::tz::TimeZoneDatabase::bundled().get(zone) {
+            let at = zone.to_ambiguous_timestamp(local).unambiguous();
+            return at.map_err(|_| invalid_moment("daylight saving time skips or repeats that time; "));
+        }
+        if zone.starts_with(char::is_alphabetic) {
+            return Err(invalid_moment(&format!("`{zone}` is not an IANA time zone; ")));
+        }
+    }
+
+    let cause = if is_impossible_date(text) {
+        "that date does not exist; "
+    } else if text.ends_with('M') && duration(text).is_ok() {
+        "M could mean minutes or months; "
+    } else {
+        ""
     };
-    Err(format!("{cause}expected a date, time and zone, as YYYY-MM-DDTHH:MM:SSZ or 'YYYY-MM-DD HH:MM Europe/Madrid'"))
+    Err(invalid_moment(cause))
+}
+
+fn invalid_moment(cause: &str) -> String {
+    format!("{cause}expected a date, time and zone, as YYYY-MM-DDTHH:MM:SSZ or 'YYYY-MM-DD HH:MM Europe/Madrid'")
 }
 
 /// Whether `text` starts like a date, but with a month or day that the calendar lacks.
 fn is_impossible_date(text: &str) -> bool {
-    let has_the_form = |date: &&str| date.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00";
-    text.get(..10).filter(has_the_form).is_some_and(|date| date.parse::<jiff::civil::Date>().is_err())
+    let Some(date) = text.get(..10) else { return false };
+    let has_the_form = date.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00";
+    has_the_form && date.parse::<jiff::civil::Date>().is_err()
 }
 
 /// Parses a duration into seconds. The range of a bare number is checked with the rest of the request.
 fn seconds(text: &str) -> Result<f64, String> {
-    let number = text.parse().ok().filter(|seconds: &f64| seconds.is_finite());
-    number.map_or_else(|| duration(text).map(|duration| duration.as_secs_f64()), Ok)
+    match text.parse::<f64>() {
+        Ok(seconds) if seconds.is_finite() => Ok(seconds),
+        _ => duration(text).map(|duration| duration.as_secs_f64()),
+    }
 }
 
 /// Parses the length of a window. A bare number is in minutes.
@@ -157,28 +180,46 @@ fn whole_minutes(text: &str) -> Option<u32> {
     if !text.ends_with(char::is_alphabetic) {
         return text.parse().ok();
     }
-    let millis = (duration(text).ok()?.as_secs_f64() * 1000.0).round() as u64;
-    u32::try_from(millis / 60_000).ok().filter(|_| millis.is_multiple_of(60_000))
+
+    let length = duration(text).ok()?;
+    let millis = (length.as_secs_f64() * 1000.0).round() as u64;
+    if !millis.is_multiple_of(60_000) {
+        return None;
+    }
+    u32::try_from(millis / 60_000).ok()
 }
 
 fn window(text: &str) -> Result<Window, String> {
-    // Cron expressions and time zones can both contain slashes, so the length is the last number after five cron fields.
-    let parts: Vec<&str> = text.split('/').map(str::trim).collect();
-    let minutes = (1..parts.len()).rev().find_map(|at| {
-        Some((at, whole_minutes(parts.get(at)?)?)).filter(|_| parts[..at].join("/").split_whitespace().count() == 5)
-    });
     let example = "such as '0 2 * * SAT/3h/Europe/Madrid'";
-    let has_a_length = parts.iter().skip(1).any(|part| whole_minutes(part).is_some());
-    if text.trim_start().starts_with("cron(") || minutes.is_none() && has_a_length {
-        return Err(format!("expected a cron expression of five fields, without `cron()` or a year, {example}"));
+    let invalid_cron = || format!("expected a cron expression of five fields, without `cron()` or a year, {example}");
+    if text.trim_start().starts_with("cron(") {
+        return Err(invalid_cron());
     }
-    let Some((at, minutes)) = minutes else {
+
+    let parts: Vec<&str> = text.split('/').map(str::trim).collect();
+    let Some(window) = window_of(&parts) else {
+        let has_a_length = parts.iter().skip(1).any(|part| whole_minutes(part).is_some());
+        if has_a_length {
+            return Err(invalid_cron());
+        }
         return Err(format!("expected CRON/DURATION/ZONE in whole minutes, {example}"));
     };
-    let window =
-        Window { cron: with_short_names(&parts[..at].join("/")), minutes, time_zone: parts[at + 1..].join("/") };
+
     let reasons: Vec<String> = check(&window).iter().map(|r| format!("{}, expected {}", r.found, r.wanted)).collect();
     if reasons.is_empty() { Ok(window) } else { Err(reasons.join("; ")) }
+}
+
+/// Assembles a window from the parts between the slashes. Cron expressions and time zones can both contain slashes, so
+/// the length is the last number after five cron fields.
+fn window_of(parts: &[&str]) -> Option<Window> {
+    for at in (1..parts.len()).rev() {
+        let Some(minutes) = whole_minutes(parts[at]) else { continue };
+        let cron = parts[..at].join("/");
+        if cron.split_whitespace().count() == 5 {
+            return Some(Window { cron: with_short_names(&cron), minutes, time_zone: parts[at + 1..].join("/") });
+        }
+    }
+    None
 }
 
 /// Parses an enum from its serialized names, in any case if the option ignores case.
@@ -186,7 +227,10 @@ pub(crate) fn word<T: DeserializeOwned + Clone + Send + Sync + 'static>(
     words: &'static [&'static str],
 ) -> impl TypedValueParser<Value = T> {
     PossibleValuesParser::new(words).try_map(|text| {
-        let stored = words.iter().find(|word| word.eq_ignore_ascii_case(&text)).map_or(text, |word| (*word).to_owned());
+        let stored = match words.iter().find(|word| word.eq_ignore_ascii_case(&text)) {
+            Some(word) => (*word).to_owned(),
+            None => text,
+        };
         serde_json::from_value::<T>(Value::String(stored))
     })
 }
@@ -197,7 +241,9 @@ impl RequestArgs {
     /// # Errors
     /// The document is unreadable or invalid, or a waiver names a check that cannot be waived.
     pub(crate) fn read(&self, config: &Config) -> Result<(Submission, Spec), Failure> {
-        let (request, spec) = combine(self, self.from.as_ref().map(read_document).transpose()?, config)?;
+        let document = self.from.as_ref().map(read_document).transpose()?;
+        let (request, spec) = combine(self, document, config)?;
+
         let ByAndWhy { by, why } = &self.asked;
         let waivers = self.waive.iter().map(|waived| waived.event(self.waive_until, by.clone(), why.clone()));
         let submission = Submission { request, waivers: waivers.collect() };
@@ -222,16 +268,18 @@ fn read_document(path: &PathBuf) -> Result<Value, Failure> {
     let bytes = bytes.with_context(|| format!("cannot read {name}")).map_err(usage)?;
     let text = text::decode(bytes)
         .map_err(|found| Failure::usage(format!("cannot read {name}: found {found}; {}", text::REMEDY)))?;
+
     let value: Value =
         serde_json::from_str(&text).with_context(|| format!("{name} is not valid JSON; correct it")).map_err(usage)?;
-    if value.is_object() {
-        let unique = serde_json::from_str::<UniqueFields>(&text);
-        unique.map(|_| value).map_err(|error| Failure::usage(format!("{name}: {error}; remove one")))
-    } else {
-        Err(Failure::usage(format!(
+    if !value.is_object() {
+        return Err(Failure::usage(format!(
             "{name} is not a JSON object; use a document such as {{\"targetInstanceType\": …}}"
-        )))
+        )));
     }
+    if let Err(error) = serde_json::from_str::<UniqueFields>(&text) {
+        return Err(Failure::usage(format!("{name}: {error}; remove one")));
+    }
+    Ok(value)
 }
 
 /// Builds a request from `document`, and overrides its fields with the options in `args`.
@@ -249,6 +297,7 @@ pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Confi
 /// The request of `document` and `args`, and the spec of `document`.
 fn combine(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<(UpdateRequested, Spec), Failure> {
     let (mut request, spec) = from_document(args.cluster.as_deref(), document.unwrap_or(json!({})), &[], config)?;
+
     if let Some(strategy) = args.strategy {
         request.strategy = strategy;
     }
@@ -257,8 +306,8 @@ fn combine(args: &RequestArgs, document: Option<Value>, config: &Config) -> Resu
     }
     if !args.nodes.is_empty() {
         // clap also splits at an escaped comma.
-        request.nodes =
-            Some(list_items(&args.nodes.join(",")).iter().map(|name| NodeName::from(name.trim())).collect());
+        let list = args.nodes.join(",");
+        request.nodes = Some(list_items(&list).iter().map(|name| NodeName::from(name.trim())).collect());
     }
     if !args.fallback_types.is_empty() {
         request.fallback_types = Some(args.fallback_types.iter().cloned().map(InstanceType).collect());
@@ -269,6 +318,7 @@ fn combine(args: &RequestArgs, document: Option<Value>, config: &Config) -> Resu
     if args.accept_downtime {
         request.accept_downtime = Some(true);
     }
+
     request.plan_digest = args.plan_digest.clone().or(request.plan_digest);
     request.supersedes = args.supersede.or(request.supersedes);
     request.on_failure = args.on_failure.or(request.on_failure);
@@ -277,7 +327,9 @@ fn combine(args: &RequestArgs, document: Option<Value>, config: &Config) -> Resu
     request.not_before = args.not_before.or(request.not_before);
     request.dwell_seconds = args.dwell_seconds.or(request.dwell_seconds);
     request.node_timeout_seconds = args.node_timeout_seconds.or(request.node_timeout_seconds);
-    Ok((finalize(request, args.asked.by.clone(), args.asked.why.clone())?, spec))
+
+    let request = finalize(request, args.asked.by.clone(), args.asked.why.clone())?;
+    Ok((request, spec))
 }
 
 #[cfg(test)]

@@ -29,14 +29,17 @@ pub(crate) fn fault_names() -> String {
 
 /// Replaces retired fault names with their current names, and prints a note for each.
 pub(crate) fn current_fault_names(names: &[String]) -> Vec<String> {
-    let known = |name: &String| match Fault::renamed(name) {
-        Some(now) => {
-            note(&format!("the fault `{name}` is now called `{now}`"));
-            now.to_owned()
+    let mut current = Vec::new();
+    for name in names {
+        match Fault::renamed(name) {
+            Some(new_name) => {
+                note(&format!("the fault `{name}` is now called `{new_name}`"));
+                current.push(new_name.to_owned());
+            }
+            None => current.push(name.clone()),
         }
-        None => name.clone(),
-    };
-    names.iter().map(known).collect()
+    }
+    current
 }
 
 /// Returns a random seed that is short enough to type.

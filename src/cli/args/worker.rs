@@ -75,20 +75,33 @@ impl WorkerArgs {
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(crate) fn own_instance_from_environment() -> Result<Option<InstanceId>, Failure> {
     let value = std::env::var("ESDB_ROLLOUT_OWN_INSTANCE").unwrap_or_default();
-    let id = Some(crate::config::text::unquoted(&value)).filter(|id| !id.is_empty()).map(instance_id);
-    id.transpose().map_err(|problem| Failure::usage(format!("ESDB_ROLLOUT_OWN_INSTANCE: {problem}")))
+    let id = crate::config::text::unquoted(&value);
+    if id.is_empty() {
+        return Ok(None);
+    }
+    instance_id(id).map(Some).map_err(|problem| Failure::usage(format!("ESDB_ROLLOUT_OWN_INSTANCE: {problem}")))
 }
 
 /// EC2's ids are lower case. An id in another case would match no node, which would disable the check.
 fn instance_id(text: &str) -> Result<InstanceId, String> {
-    let id = Some(text.trim().to_ascii_lowercase()).filter(|id| id.len() > 2 && id.starts_with("i-"));
-    id.as_deref().map(InstanceId::from).ok_or_else(|| "expected an instance id, such as i-0123456789abcdef0".to_owned())
+    let id = text.trim().to_ascii_lowercase();
+    if id.len() > 2 && id.starts_with("i-") {
+        Ok(InstanceId::from(id.as_str()))
+    } else {
+        Err("expected an instance id, such as i-0123456789abcdef0".to_owned())
+    }
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {
-    text.parse().ok().filter(|n| *n > 0).ok_or_else(|| "expected a positive integer".to_owned())
+    match text.parse() {
+        Ok(number @ 1..) => Ok(number),
+        _ => Err("expected a positive integer".to_owned()),
+    }
 }
 
 fn up_to_twenty(text: &str) -> Result<usize, String> {
-    at_least_one(text).ok().filter(|n| *n <= 20).ok_or_else(|| "expected an integer from 1 to 20".to_owned())
+    match text.parse() {
+        Ok(number @ 1..=20) => Ok(number),
+        _ => Err("expected an integer from 1 to 20".to_owned()),
+    }
 }

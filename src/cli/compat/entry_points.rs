@@ -52,11 +52,16 @@ pub async fn run_today(today: Today) -> Result<Exit, Failure> {
 /// read from `config.file`, if the file exists.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub async fn assemble(config: &Config, args: &WorkerArgs, clock: crate::ports::SystemClock) -> Result<Worker, Failure> {
-    let written = match config.file.clone().filter(|file| file.is_file()) {
-        None => Settings::default(),
-        file => Settings::load(&crate::config::Overrides { file, ..Default::default() })?,
+    let from_file = match &config.file {
+        Some(file) if file.is_file() => {
+            Settings::load(&crate::config::Overrides { file: Some(file.clone()), ..Default::default() })?
+        }
+        _ => Settings::default(),
     };
-    Ok(wire::build_worker(&Settings { config: config.clone(), ..written }, args, clock).await?.0)
+    let settings = Settings { config: config.clone(), ..from_file };
+
+    let (worker, _) = wire::build_worker(&settings, args, clock).await?;
+    Ok(worker)
 }
 
 impl RequestArgs {
@@ -123,8 +128,13 @@ pub async fn run_plan_among(
     log: &dyn EventLog,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
-    let (spec, commands) = (wish.request.strategy.into(), KnownCommands::default());
-    let shown = PlanContext { standing_worker: true, verbose: added.verbose, typed, spec, commands };
+    let shown = PlanContext {
+        standing_worker: true,
+        verbose: added.verbose,
+        typed,
+        spec: wish.request.strategy.into(),
+        commands: KnownCommands::default(),
+    };
     plan::show(args, shown, wish, (cluster, neighbours), (log, async { None }), async { None }, clock).await
 }
 

@@ -51,7 +51,9 @@ impl Followed {
     }
 
     fn add(&mut self, events: Vec<Recorded>) {
-        events.iter().for_each(|recorded| self.state.evolve(recorded));
+        for recorded in &events {
+            self.state.evolve(recorded);
+        }
         self.history.extend(events);
     }
 

@@ -104,10 +104,12 @@ impl Today {
             let message = "for this subcommand, --cluster is available only through `cli::wire::program`";
             return Err(Self::command().error(clap::error::ErrorKind::UnknownArgument, message));
         }
+
         let mut added = Added { update: short_id, ..Added::default() };
         let verb = match command {
             CliCommand::Plan { args, display, operation } => {
-                (added.plan, added.planned) = (display, operation);
+                added.plan = display;
+                added.planned = operation;
                 Verb::Released(Command::Plan(args))
             }
             CliCommand::Start { args, operation } => {
@@ -137,7 +139,8 @@ impl Today {
             }
             #[cfg(all(feature = "esdb", feature = "ec2"))]
             CliCommand::Sim { args, nodes, aws } => {
-                (added.sim, added.aws) = (nodes, aws);
+                added.sim = nodes;
+                added.aws = aws;
                 Verb::Released(Command::Sim(args))
             }
             CliCommand::Status(args) => Verb::Released(Command::Status(args)),
