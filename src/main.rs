@@ -14,6 +14,7 @@ fn main() -> ExitCode {
     let work = esdb_rollout::cli::wire::interactive_program();
     #[cfg(not(all(feature = "esdb", feature = "ec2")))]
     let work = esdb_rollout::cli::first_look::FirstLook::read().run();
+
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -24,6 +25,7 @@ fn main() -> ExitCode {
     let result = runtime.block_on(work);
     // The client library may keep idle connections open. There is no need to wait for them.
     runtime.shutdown_timeout(Duration::from_millis(200));
+
     match result {
         Ok(exit) => exit.into(),
         Err(Failure::BrokenPipe) => Failure::BrokenPipe.exit().into(),

@@ -188,9 +188,8 @@ pub(crate) enum CliCommand {
 impl CommandLine {
     /// The complete clap definition.
     pub fn definition() -> clap::Command {
-        help::group_commands(parsing::customise(
-            Self::command().mut_subcommands(named::options).mut_subcommands(yes::option),
-        ))
+        let program = Self::command().mut_subcommands(named::options).mut_subcommands(yes::option);
+        help::group_commands(parsing::customise(program))
     }
 
     /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
@@ -219,11 +218,12 @@ impl CommandLine {
     ) -> Result<Self, clap::Error> {
         let mut definition = Self::definition();
         let line: Vec<OsString> = line.into_iter().map(Into::into).collect();
-        let matches = definition.try_get_matches_from_mut(&line);
-        let matches = matches.map_err(|error| hints::with_hint(&definition, &line, error))?;
+        let matches =
+            definition.try_get_matches_from_mut(&line).map_err(|error| hints::with_hint(&definition, &line, error))?;
         inspect(&definition, &matches);
-        let line = parsing::reject_empty_values(&definition, &matches).and_then(|()| Self::from_matches(&matches));
-        line.map_err(|error| error.format(&mut definition))
+
+        parsing::reject_empty_values(&definition, &matches).map_err(|error| error.format(&mut definition))?;
+        Self::from_matches(&matches).map_err(|error| error.format(&mut definition))
     }
 
     fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {

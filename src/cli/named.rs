@@ -53,9 +53,11 @@ fn parse_id(text: &str) -> Result<UpdateId, String> {
 fn id_prefix(text: &str) -> Option<String> {
     let text = text.trim().trim_end_matches('…').to_lowercase();
     let text = text.strip_prefix(&UPDATE_PREFIX.to_lowercase()).unwrap_or(&text);
-    let is_part =
-        text.len() >= MIN_PREFIX_LEN && text.len() < 36 && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
-    (is_part && Uuid::parse_str(text).is_err()).then(|| text.to_owned())
+
+    let has_prefix_length = (MIN_PREFIX_LEN..36).contains(&text.len());
+    let has_id_characters = text.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+    let is_complete = Uuid::parse_str(text).is_ok();
+    (has_prefix_length && has_id_characters && !is_complete).then(|| text.to_owned())
 }
 
 /// Makes a subcommand accept abbreviated and omitted ids.
@@ -101,10 +103,14 @@ pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
         _ if COMMANDS_WITH_ID.contains(&name) => "id",
         _ => return None,
     };
+
     match options.value_source(id)? {
         ValueSource::DefaultValue if DEFAULT_TO_LATEST.contains(&name) => Some(ShortId::Latest),
         ValueSource::DefaultValue => Some(ShortId::TheOnly),
-        _ => id_prefix(&options.get_raw(id)?.next()?.to_string_lossy()).map(ShortId::Begins),
+        _ => {
+            let typed = options.get_raw(id)?.next()?;
+            id_prefix(&typed.to_string_lossy()).map(ShortId::Begins)
+        }
     }
 }
 
@@ -135,6 +141,7 @@ impl Selection {
     pub(super) fn new(short_id: Option<ShortId>, cluster: Option<&str>, config: &Config) -> Self {
         let named_cluster = cluster.map(|typed| crate::app::names::cluster_named(typed, config));
         let has_id = !matches!(short_id, Some(ShortId::TheOnly | ShortId::Latest));
+
         let mut clusters = Vec::from_iter(named_cluster.clone());
         // The prefix of another cluster's update is found, so that the error can name that cluster.
         if has_id || clusters.is_empty() {
@@ -161,30 +168,41 @@ impl ShortId {
         log: &dyn EventLog,
         clock: &dyn Clock,
     ) -> Result<Tracked, Failure> {
-        let mut found = self.candidates(clusters, log, clock).await?;
-        if found.len() == 1 { Ok(found.remove(0)) } else { Err(self.no_single_match(&found, clusters, clock)) }
+        let mut candidates = self.candidates(clusters, log, clock).await?;
+        if candidates.len() != 1 {
+            return Err(self.no_single_match(&candidates, clusters, clock));
+        }
+        Ok(candidates.remove(0))
     }
 
     /// The error if no update of `clusters` matches, or several do.
-    pub(crate) fn no_single_match(&self, found: &[Tracked], clusters: &[ClusterName], clock: &dyn Clock) -> Failure {
-        let lines: Vec<String> = found.iter().map(|tracked| line(tracked, clock)).collect();
-        let names = Vec::from_iter(clusters.iter().map(ClusterName::as_str)).join(", ");
-        match (self, lines.is_empty()) {
-            (ShortId::Begins(prefix), true) => {
-                Failure::usage(format!("no update id starts with {prefix}; to list updates: esdb-rollout list"))
-            }
-            (ShortId::TheOnly | ShortId::Latest, true) if clusters.is_empty() => {
-                Failure::usage("no cluster is configured; specify the update's id")
-            }
-            (ShortId::TheOnly, true) => {
-                Failure::usage(format!("no update is in progress in {names}; specify an id from `esdb-rollout list`"))
-            }
-            (ShortId::Latest, true) => Failure::usage(format!(
-                "there are no updates in {names}; start one with `esdb-rollout apply` (or `start`, if a standing worker runs)"
-            )),
-            (_, false) => Failure::usage(format!(
+    pub(crate) fn no_single_match(
+        &self,
+        candidates: &[Tracked],
+        clusters: &[ClusterName],
+        clock: &dyn Clock,
+    ) -> Failure {
+        if !candidates.is_empty() {
+            let lines: Vec<String> = candidates.iter().map(|tracked| line(tracked, clock)).collect();
+            return Failure::usage(format!(
                 "several updates match; specify one by its id, a unique prefix or --cluster:\n{}",
                 lines.join("\n")
+            ));
+        }
+
+        let names = Vec::from_iter(clusters.iter().map(ClusterName::as_str)).join(", ");
+        match self {
+            ShortId::Begins(prefix) => {
+                Failure::usage(format!("no update id starts with {prefix}; to list updates: esdb-rollout list"))
+            }
+            ShortId::TheOnly | ShortId::Latest if clusters.is_empty() => {
+                Failure::usage("no cluster is configured; specify the update's id")
+            }
+            ShortId::TheOnly => {
+                Failure::usage(format!("no update is in progress in {names}; specify an id from `esdb-rollout list`"))
+            }
+            ShortId::Latest => Failure::usage(format!(
+                "there are no updates in {names}; start one with `esdb-rollout apply` (or `start`, if a standing worker runs)"
             )),
         }
     }
@@ -196,49 +214,61 @@ impl ShortId {
         log: &dyn EventLog,
         clock: &dyn Clock,
     ) -> Result<Vec<Tracked>, Failure> {
-        let in_progress = |tracked: &Tracked| {
-            let state = tracked.state();
-            state.end.is_none() && (state.holder.is_some() || state.cancelled.is_none())
-        };
-        let mut ids = BTreeSet::new();
         match self {
             ShortId::Begins(prefix) => {
+                let has_prefix = |update: &UpdateId| update.to_string().starts_with(prefix);
+                let mut ids = BTreeSet::new();
                 for cluster in clusters {
                     ids.extend(admissions(log, cluster).await?.ever);
                 }
                 ids.extend(recent_updates(log).await?);
-                let matches = |update: &UpdateId| update.to_string().starts_with(prefix);
-                if !ids.iter().any(matches) {
-                    ids.extend(
-                        unassigned_requests(log, clock, clusters, note).await?.iter().map(|request| request.update),
-                    );
+                if !ids.iter().any(has_prefix) {
+                    let unassigned = unassigned_requests(log, clock, clusters, note).await?;
+                    ids.extend(unassigned.iter().map(|request| request.update));
                 }
-                ids.retain(matches);
-                let mut found = Vec::new();
+                ids.retain(has_prefix);
+
+                let mut candidates = Vec::new();
                 for update in ids {
-                    found.push(Tracked::read_if_any(log, clock, update).await?);
+                    candidates.push(Tracked::read_if_any(log, clock, update).await?);
                 }
-                found.retain(|tracked| !tracked.is_empty());
-                Ok(found)
+                candidates.retain(|tracked| !tracked.is_empty());
+                Ok(candidates)
             }
             ShortId::TheOnly => {
+                let mut active_ids = BTreeSet::new();
                 for cluster in clusters {
-                    ids.extend(recent_admissions(log, cluster, 1).await?.active);
+                    if let Some(active) = recent_admissions(log, cluster, 1).await?.active {
+                        active_ids.insert(active);
+                    }
                 }
-                let mut found = read_each(ids.clone(), log, clock).await?;
+
+                let mut candidates = read_each(active_ids.clone(), log, clock).await?;
                 let unassigned = unassigned_requests(log, clock, clusters, note).await?;
-                found.extend(unassigned.into_iter().filter(|request| !ids.contains(&request.update)));
-                found.retain(in_progress);
-                Ok(found)
+                candidates.extend(unassigned.into_iter().filter(|request| !active_ids.contains(&request.update)));
+                candidates.retain(is_in_progress);
+                Ok(candidates)
             }
             ShortId::Latest => {
-                let found = read_each(default_updates(clusters, log, clock).await?, log, clock).await?;
-                let (running, ended): (Vec<_>, Vec<_>) = found.into_iter().partition(in_progress);
+                let ids = default_updates(clusters, log, clock).await?;
+                let updates = read_each(ids, log, clock).await?;
+                let (running, ended): (Vec<_>, Vec<_>) = updates.into_iter().partition(is_in_progress);
+                if !running.is_empty() {
+                    return Ok(running);
+                }
+
                 let latest = ended.into_iter().max_by_key(|tracked| tracked.state().requested_at);
-                Ok(if running.is_empty() { Vec::from_iter(latest) } else { running })
+                Ok(Vec::from_iter(latest))
             }
         }
     }
+}
+
+/// Whether an update has neither ended, nor been cancelled while no worker holds it.
+fn is_in_progress(tracked: &Tracked) -> bool {
+    let state = tracked.state();
+    let is_withdrawn = state.cancelled.is_some() && state.holder.is_none();
+    state.end.is_none() && !is_withdrawn
 }
 
 /// Prints which update was selected.
@@ -253,7 +283,8 @@ async fn default_updates(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Vec<UpdateId>, Failure> {
-    let (mut updates, mut idle) = (Vec::new(), Vec::new());
+    let mut updates = Vec::new();
+    let mut idle = Vec::new();
     for cluster in clusters {
         match recent_admissions(log, cluster, 1).await?.active {
             Some(active) => updates.push(active),
@@ -263,9 +294,12 @@ async fn default_updates(
     if idle.is_empty() {
         return Ok(updates);
     }
+
     let unassigned = unassigned_requests(log, clock, &idle, note).await?;
     for cluster in &idle {
-        updates.extend(default_update(cluster, &unassigned, log).await?);
+        if let Some(update) = default_update(cluster, &unassigned, log).await? {
+            updates.push(update);
+        }
     }
     Ok(updates)
 }
@@ -278,15 +312,23 @@ pub(super) async fn default_update(
     log: &dyn EventLog,
 ) -> Result<Option<UpdateId>, Failure> {
     let admitted = recent_admissions(log, cluster, 1).await?;
-    let request = |is_withdrawn: bool| {
-        let is_wanted =
-            |request: &&Tracked| request.is_for(cluster) && request.state().cancelled.is_some() == is_withdrawn;
-        unassigned.iter().rfind(is_wanted).map(|request| request.update)
-    };
-    match admitted.active.or(request(false)) {
-        None if !admitted.ever.is_empty() => Ok(latest_kept(log, cluster).await?.or(request(true))),
-        unfinished => Ok(unfinished.or(request(true))),
+    if let Some(active) = admitted.active {
+        return Ok(Some(active));
     }
+
+    let requests = || unassigned.iter().filter(|request| request.is_for(cluster));
+    if let Some(waiting) = requests().rfind(|request| request.state().cancelled.is_none()) {
+        return Ok(Some(waiting.update));
+    }
+
+    if !admitted.ever.is_empty()
+        && let Some(last_admitted) = latest_kept(log, cluster).await?
+    {
+        return Ok(Some(last_admitted));
+    }
+
+    let withdrawn = requests().rfind(|request| request.state().cancelled.is_some());
+    Ok(withdrawn.map(|request| request.update))
 }
 
 async fn read_each(
@@ -294,11 +336,11 @@ async fn read_each(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Vec<Tracked>, Failure> {
-    let mut found = Vec::new();
+    let mut tracked = Vec::new();
     for update in updates {
-        found.push(Tracked::read(log, clock, update).await?);
+        tracked.push(Tracked::read(log, clock, update).await?);
     }
-    Ok(found)
+    Ok(tracked)
 }
 
 /// Formats one candidate for the error about an ambiguous id.

@@ -25,7 +25,10 @@ pub(super) fn fallback_file(global: &Global) -> Option<PathBuf> {
     let has_store = global.store.as_deref().is_some_and(|store| !text::unquoted(store).is_empty());
     // A broken link counts as a file, because it may be meant for another cluster.
     let has_file = global.config.is_some() || Path::new(DEFAULT_FILE).symlink_metadata().is_ok();
-    (!has_store && !has_file && File::open(SERVICE_FILE).is_ok()).then(|| SERVICE_FILE.into())
+    if has_store || has_file {
+        return None;
+    }
+    File::open(SERVICE_FILE).is_ok().then(|| SERVICE_FILE.into())
 }
 
 /// The error for a configuration without `what`. It advises `setup` only where that can write its file.
@@ -49,10 +52,13 @@ pub(super) fn unconfigured(config: &Config, what: &str, section: &str) -> Failur
 /// first, so that the start fails.
 pub(super) async fn report_ready(log: Arc<dyn EventLog>) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
+
     let deadline = Instant::now() + STORE_WAIT;
-    if !matches!(timeout_at(deadline, checkpoint(&*log)).await, Ok(Ok((_, Some(_))))) {
+    let is_initialised = matches!(timeout_at(deadline, checkpoint(&*log)).await, Ok(Ok((_, Some(_)))));
+    if !is_initialised {
         sleep_until(deadline).await;
     }
+
     if let Err(error) = UnixDatagram::unbound().and_then(|sender| sender.send_to(b"READY=1", &socket)) {
         tracing::warn!(%error, "cannot report the start to systemd through NOTIFY_SOCKET");
     }

@@ -21,7 +21,7 @@ use crate::cli::output::print::note;
 use crate::cli::service;
 use crate::codec::Writer;
 use crate::config::notify::Notify;
-use crate::config::{Cluster, Config, LoginSource, Settings};
+use crate::config::{Cluster, Config, Login, LoginSource, Node, Settings};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId};
 use crate::domain::quorum::Voters;
 use crate::ec2::{AwsConfig, CredentialsExpiry, Ec2Fleet, OwnMachine, own_machine};
@@ -40,14 +40,17 @@ pub(super) type Fleets = BTreeMap<ClusterName, Ec2Fleet>;
 
 pub(super) fn credentials(login: Option<&LoginSource>) -> Result<Option<Credentials>, Failure> {
     static WARNED: std::sync::Once = std::sync::Once::new();
-    let login = login.map(LoginSource::load).transpose()?;
-    // It may be meant, so it is not trimmed. The warning comes before the login, because it explains a rejection.
-    if let Some(user) = login.as_ref().filter(|l| l.password.trim() != l.password).map(|l| &l.user) {
+    let Some(source) = login else { return Ok(None) };
+    let Login { user, password } = source.load()?;
+
+    // The space may be meant, so it is not trimmed. The warning comes before the login, because it explains a
+    // rejection.
+    if password.trim() != password {
         WARNED.call_once(|| {
             note(&format!("warning: the password of {user:?} starts or ends with a space, which counts as part of it"))
         });
     }
-    Ok(login.map(|l| Credentials::new(l.user, l.password)))
+    Ok(Some(Credentials::new(user, password)))
 }
 
 pub(super) fn store_config(config: &Config, connection_name: &str) -> Result<StoreConfig, Failure> {
@@ -75,6 +78,7 @@ pub(super) fn client(cluster: &Cluster) -> Result<EventStoreLog, Failure> {
     let seeds: Vec<String> =
         cluster.seeds.iter().take(if has_v6 { 1 } else { usize::MAX }).map(ToString::to_string).collect();
     let scheme = if seeds.len() == 1 { "esdb+discover" } else { "esdb" };
+
     let created = EventStoreLog::new(StoreConfig {
         connection: format!("{scheme}://{}?tls={}", seeds.join(","), cluster.tls),
         ca_file: cluster.ca_file.clone(),
@@ -86,11 +90,14 @@ pub(super) fn client(cluster: &Cluster) -> Result<EventStoreLog, Failure> {
 
 /// Creates a [`client`] for each cluster that has an EC2 client in `managed`.
 pub(super) fn clients(config: &Config, managed: &Fleets) -> Result<BTreeMap<ClusterName, Arc<dyn EventLog>>, Failure> {
-    let created = config.clusters.iter().filter(|(name, _)| managed.contains_key(*name)).map(|(name, cluster)| {
-        let created = client(cluster).map(|client| (name.clone(), Arc::new(client) as Arc<dyn EventLog>));
-        created.map_err(|e| e.during(format!("cluster {name}")))
-    });
-    created.collect()
+    let mut clients: BTreeMap<ClusterName, Arc<dyn EventLog>> = BTreeMap::new();
+    for (name, cluster) in &config.clusters {
+        if managed.contains_key(name) {
+            let client = client(cluster).map_err(|e| e.during(format!("cluster {name}")))?;
+            clients.insert(name.clone(), Arc::new(client));
+        }
+    }
+    Ok(clients)
 }
 
 pub(super) fn store_projections(config: &Config) -> Result<Projections, Failure> {
@@ -114,15 +121,22 @@ pub(super) fn worker_without_clusters(
     args: &WorkerArgs,
     clock: SystemClock,
 ) -> Result<Worker, Failure> {
-    let (name, limits) = (args.worker_name(), args.limits(config));
     if config.clusters.is_empty() {
         return Err(service::unconfigured(config, "cluster", "[clusters.NAME] with `seeds`"));
     }
+
+    let name = args.worker_name();
     // The server shows this name in its connection list, and accepts only ASCII.
-    let plain: String = name.as_str().chars().filter(|c| c.is_ascii_graphic()).collect();
-    let log: Arc<dyn EventLog> = Arc::new(store(config, &format!("esdb-rollout worker {plain}"))?);
-    let writer = Writer { worker: name, incarnation: Incarnation(fresh_id()) };
-    Ok(Worker { writer, clusters: Arc::default(), log, clock: Arc::new(clock), limits })
+    let ascii_name: String = name.as_str().chars().filter(|c| c.is_ascii_graphic()).collect();
+    let log = store(config, &format!("esdb-rollout worker {ascii_name}"))?;
+
+    Ok(Worker {
+        writer: Writer { worker: name, incarnation: Incarnation(fresh_id()) },
+        clusters: Arc::default(),
+        log: Arc::new(log),
+        clock: Arc::new(clock),
+        limits: args.limits(config),
+    })
 }
 
 /// Gives a worker every configured cluster, because its queue and the check for shared machines cover them all. Only a
@@ -133,30 +147,43 @@ pub(super) async fn add_clusters(
     own_instance: Option<InstanceId>,
     manages: impl Fn(&ClusterName) -> bool,
 ) -> Result<Fleets, Failure> {
-    let own = OwnInstance { configured: own_instance, ..OwnInstance::default() };
-    let (mut clusters, mut fleets) = (BTreeMap::new(), BTreeMap::new());
+    let own_instance = OwnInstance { configured: own_instance, ..OwnInstance::default() };
+    let mut clusters = BTreeMap::new();
+    let mut fleets = BTreeMap::new();
     for (cluster, configured) in &settings.config.clusters {
         if !manages(cluster) {
-            // Its gossip shows whether it is the event store.
-            let admin = settings.admin(cluster, configured).unwrap_or_else(|error| {
-                tracing::debug!(%cluster, %error, "cannot create the client for another cluster's nodes");
-                Arc::new(NoAccess)
-            });
-            clusters.insert(cluster.clone(), with_clients(configured, admin, Arc::new(NoAccess)));
+            clusters.insert(cluster.clone(), unmanaged_handle(cluster, configured, settings));
             continue;
         }
+
         let during = |e: Failure| e.during(format!("cluster {cluster}"));
         let fleet = fleet(configured, settings).await.map_err(fleet_failure).map_err(during)?;
         // This check only warns, so it runs in the background. Startup must not wait for it, because a previous worker
         // may have left a node down.
         tokio::spawn(warn_if_denied(cluster.clone(), fleet.clone()));
         fleets.insert(cluster.clone(), fleet.clone());
-        let own = own.identify(&fleet).await;
-        let handle = handle(configured, settings.cluster_dns(cluster), fleet.running_on(own));
-        clusters.insert(cluster.clone(), handle.map_err(during)?);
+
+        let own_machine = own_instance.identify(&fleet).await;
+        let handle =
+            handle(configured, settings.cluster_dns(cluster), fleet.running_on(own_machine)).map_err(during)?;
+        clusters.insert(cluster.clone(), handle);
     }
+
     worker.clusters = Arc::new(clusters);
     Ok(fleets)
+}
+
+/// The handle of a cluster that this worker does not manage. It has no access to EC2.
+fn unmanaged_handle(cluster: &ClusterName, configured: &Cluster, settings: &Settings) -> ClusterHandle {
+    // Its gossip shows whether it is the event store.
+    let admin = match settings.admin(cluster, configured) {
+        Ok(admin) => admin,
+        Err(error) => {
+            tracing::debug!(%cluster, %error, "cannot create the client for another cluster's nodes");
+            Arc::new(NoAccess)
+        }
+    };
+    with_clients(configured, admin, Arc::new(NoAccess))
 }
 
 /// Builds the notifier for a worker's clusters.
@@ -186,30 +213,30 @@ impl OwnInstance {
         if fleet.is_moved() {
             return OwnMachine::default();
         }
-        let found = self.found.get_or_init(|| async {
-            let found = own_machine().await;
-            match &found {
-                OwnMachine { instance: Some(own), .. } => {
-                    tracing::info!(instance = %own, "this worker runs on an EC2 instance, and will never stop that instance");
-                }
-                OwnMachine { is_of_ec2: true, .. } => tracing::warn!(
-                    "this worker runs on an EC2 instance but cannot identify it; in a container, set --own-instance so \
-                     that the worker never stops its own instance"
-                ),
-                OwnMachine { .. } => {
-                    tracing::info!("this worker does not appear to run on an EC2 instance");
-                }
-            }
-            found
-        });
-        found.await.clone()
+        self.found.get_or_init(detect_own_machine).await.clone()
     }
+}
+
+async fn detect_own_machine() -> OwnMachine {
+    let machine = own_machine().await;
+    if let Some(instance) = &machine.instance {
+        tracing::info!(instance = %instance, "this worker runs on an EC2 instance, and will never stop that instance");
+    } else if machine.is_of_ec2 {
+        tracing::warn!(
+            "this worker runs on an EC2 instance but cannot identify it; in a container, set --own-instance so \
+             that the worker never stops its own instance"
+        );
+    } else {
+        tracing::info!("this worker does not appear to run on an EC2 instance");
+    }
+    machine
 }
 
 /// Creates the EC2 client for a cluster. This validates its settings and resolves the region, without calling EC2.
 pub(super) async fn fleet(cluster: &Cluster, settings: &Settings) -> Result<Ec2Fleet, FleetError> {
     let account = settings.aws_accounts.iter().find(|(name, _)| settings.config.clusters.get(*name) == Some(cluster));
-    Ok(Ec2Fleet::connect(aws_settings(cluster)).await?.in_account(account.map(|(_, id)| id.clone())))
+    let fleet = Ec2Fleet::connect(aws_settings(cluster)).await?;
+    Ok(fleet.in_account(account.map(|(_, id)| id.clone())))
 }
 
 /// A cluster's settings and its EC2 client, for a command that can do without them and so must never prompt.
@@ -223,7 +250,9 @@ pub(super) async fn fleet_without_prompt<'a>(
     if crate::ec2::may_prompt(&aws_settings(cluster)).await {
         return Err(Failure::usage("the AWS profile may prompt for credentials"));
     }
-    Ok((cluster, fleet(cluster, settings).await.map_err(fleet_failure)?))
+
+    let fleet = fleet(cluster, settings).await.map_err(fleet_failure)?;
+    Ok((cluster, fleet))
 }
 
 /// Waits for the AWS credentials, so that a slow helper does not use up the time of the calls that need them.
@@ -293,25 +322,31 @@ impl ClusterClients for Settings {
         if crate::ec2::may_prompt(&aws_settings(cluster)).await {
             return None;
         }
-        let fleet =
-            fleet(cluster, self).await.inspect_err(|error| tracing::debug!(%error, "cannot create the EC2 client"));
-        Some(Box::new(fleet.ok()?))
+        match fleet(cluster, self).await {
+            Ok(fleet) => Some(Box::new(fleet)),
+            Err(error) => {
+                tracing::debug!(%error, "cannot create the EC2 client");
+                None
+            }
+        }
     }
 }
 
 pub(super) fn handle(cluster: &Cluster, cluster_dns: Option<&str>, fleet: Ec2Fleet) -> Result<ClusterHandle, Failure> {
-    Ok(with_clients(cluster, Arc::new(admin(cluster, cluster_dns)?), Arc::new(fleet)))
+    let admin = admin(cluster, cluster_dns)?;
+    Ok(with_clients(cluster, Arc::new(admin), Arc::new(fleet)))
 }
 
 fn with_clients(cluster: &Cluster, admin: Arc<dyn ClusterAdmin>, fleet: Arc<dyn Fleet>) -> ClusterHandle {
-    let map = |(name, node): (&_, &crate::config::Node)| {
-        let (instance, address) = (node.instance.clone(), node.address.clone());
-        (Clone::clone(name), NodeMapping { instance, address, address_translated: node.address_translated })
+    let mapping = |node: &Node| NodeMapping {
+        instance: node.instance.clone(),
+        address: node.address.clone(),
+        address_translated: node.address_translated,
     };
     ClusterHandle {
         seeds: cluster.seeds.clone(),
         voters: cluster.voters.map(Voters),
-        nodes: cluster.nodes.iter().map(map).collect(),
+        nodes: cluster.nodes.iter().map(|(name, node)| (name.clone(), mapping(node))).collect(),
         policy: Policy {
             allowed_types: cluster.allowed_types.clone(),
             max_replication_delay: cluster.max_replication_delay,

@@ -47,7 +47,8 @@ pub(crate) struct Certificate {
 impl Certificate {
     /// Returns a node's certificate, or `None` if the node has none or it cannot be parsed.
     pub fn of_node(transport: &Transport) -> Option<Self> {
-        let (_, parsed) = x509_parser::parse_x509_certificate(transport.certificate.as_ref()?).ok()?;
+        let der = transport.certificate.as_ref()?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
         Some(Self::from(&parsed))
     }
 
@@ -60,24 +61,31 @@ impl Certificate {
 
 impl From<&X509Certificate<'_>> for Certificate {
     fn from(certificate: &X509Certificate<'_>) -> Self {
-        let name = |name: &GeneralName<'_>| match *name {
-            GeneralName::DNSName(name) => Some(name.to_owned()),
-            GeneralName::IPAddress(bytes) => {
-                let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-                v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok().map(|ip| ip.to_string())
-            }
-            _ => None,
-        };
         let alternatives = certificate.subject_alternative_name().ok().flatten();
         // A certificate that never expires ends in the last second of 9999, which is beyond `Timestamp::MAX`.
         let time = |seconds| Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
         Self {
             subject: certificate.subject().to_string(),
             issuer: certificate.issuer().to_string(),
-            names: alternatives.iter().flat_map(|names| &names.value.general_names).filter_map(name).collect(),
+            names: alternatives.iter().flat_map(|names| &names.value.general_names).filter_map(host_or_ip).collect(),
             not_before: time(certificate.validity().not_before.timestamp()),
             not_after: time(certificate.validity().not_after.timestamp()),
         }
+    }
+}
+
+/// Formats a subject alternative name, if it is a host name or an IP address.
+fn host_or_ip(name: &GeneralName<'_>) -> Option<String> {
+    match *name {
+        GeneralName::DNSName(host) => Some(host.to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            if let Ok(v4) = <[u8; 4]>::try_from(bytes) {
+                return Some(IpAddr::from(v4).to_string());
+            }
+            let v6 = <[u8; 16]>::try_from(bytes).ok()?;
+            Some(IpAddr::from(v6).to_string())
+        }
+        _ => None,
     }
 }
 
@@ -92,9 +100,11 @@ pub(crate) fn explain_rejection(
     transport: &Transport,
     remedies: Remedies<'_>,
 ) -> Option<(String, String)> {
-    let (problem, remedy) = match (transport.rejection.as_ref()?, Certificate::of_node(transport)) {
+    let rejection = transport.rejection.as_ref()?;
+    let (problem, remedy) = match (rejection, Certificate::of_node(transport)) {
         (CertificateRejection::UnknownIssuer, certificate) => {
-            let issuer = certificate.map(|found| format!(" (issuer: {})", found.issuer)).unwrap_or_default();
+            let issuer =
+                certificate.map(|certificate| format!(" (issuer: {})", certificate.issuer)).unwrap_or_default();
             let problem = format!("the certificate of {node} is not signed by a trusted CA{issuer}");
             return Some((problem, format!("{}; {OMITTED_INTERMEDIATE}", remedies.unknown_issuer)));
         }
@@ -127,8 +137,17 @@ pub(crate) async fn rejected_store_voter(
     if !(connection.tls() && connection.verifies_certificates()) {
         return Ok(None);
     }
+
     let probe = TransportProbe::new(store.ca_file.as_deref().or(connection.ca_file()))?;
     let voters = store.advertised_voters().await?;
     let responses = join_all(voters.iter().map(|voter| probe.detect(voter))).await;
-    Ok(voters.iter().zip(responses).find_map(|(voter, response)| explain_rejection(voter, &response.ok()?, remedies)))
+
+    for (voter, response) in voters.iter().zip(responses) {
+        if let Ok(transport) = response
+            && let Some(explanation) = explain_rejection(voter, &transport, remedies)
+        {
+            return Ok(Some(explanation));
+        }
+    }
+    Ok(None)
 }

@@ -28,33 +28,50 @@ impl ClusterPolls<'_> {
     /// `None` if the cluster is not configured on this machine.
     pub fn poller(&self, name: &ClusterName) -> Option<Result<ClusterPoller, Failure>> {
         let cluster = self.config.clusters.get(name)?;
-        Some(self.clients?.admin(name, cluster).map(|admin| poller(cluster, admin)))
+        let clients = self.clients?;
+        Some(clients.admin(name, cluster).map(|admin| poller(cluster, admin)))
     }
 
     /// Polls the cluster of an update that is under way. Its stream lacks whatever happened while no process ran it.
     pub async fn during(&self, tracked: &Tracked) -> Option<ClusterPoll> {
-        let state = Some(tracked.state()).filter(|state| state.plan.is_some() && state.end.is_none())?;
-        self.poll(&state.request.as_ref()?.cluster, tracked.members()).await
+        let state = tracked.state();
+        if state.plan.is_none() || state.end.is_some() {
+            return None;
+        }
+        let request = state.request.as_ref()?;
+        self.poll(&request.cluster, tracked.members()).await
     }
 
     /// Asks the nodes, and EC2 about those that are silent or that neither a plan nor the configuration names.
     pub async fn poll(&self, name: &ClusterName, planned: &[PlannedMember]) -> Option<ClusterPoll> {
-        let mut poller =
-            self.poller(name)?.inspect_err(|error| note(&format!("cannot ask the nodes of {name}: {error}"))).ok()?;
+        let mut poller = match self.poller(name)? {
+            Ok(poller) => poller,
+            Err(error) => {
+                note(&format!("cannot ask the nodes of {name}: {error}"));
+                return None;
+            }
+        };
+
         let poll = poller.poll(planned, self.clock).await;
         let lacks_names = planned.is_empty() && poll.nodes.iter().any(|node| node.name.is_none());
         if lacks_names || poll.unresponsive().next().is_some() {
+            // Yields the error, if a call fails.
             let describe = async {
-                let fleet = self.clients?.fleet(self.config.clusters.get(name)?).await?;
+                let clients = self.clients?;
+                let cluster = self.config.clusters.get(name)?;
+                let fleet = clients.fleet(cluster).await?;
                 match poller.describe_silent(planned, &*fleet).await {
                     Ok(()) if lacks_names => poller.name_nodes(&*fleet).await.err(),
-                    described => described.err(),
+                    Ok(()) => None,
+                    Err(error) => Some(error),
                 }
             };
-            if let result @ (Err(_) | Ok(Some(_))) = timeout(DESCRIBE_TIMEOUT, describe).await {
+            let result = timeout(DESCRIBE_TIMEOUT, describe).await;
+            if !matches!(result, Ok(None)) {
                 tracing::debug!(?result, "cannot describe the instances of the nodes");
             }
         }
+
         Some(poller.latest().clone())
     }
 }

@@ -8,16 +8,21 @@ use crate::ports::EventLog;
 
 /// The clusters that may be the event store. One with invalid settings is left to the commands that need it.
 pub(crate) fn candidates(settings: &Settings) -> impl Iterator<Item = Candidate<'_>> {
-    let clusters = settings.config.clusters.iter();
-    clusters.filter_map(|(name, cluster)| Some((name, &*cluster.seeds, settings.admin(name, cluster).ok()?)))
+    settings.config.clusters.iter().filter_map(|(name, cluster)| {
+        let admin = settings.admin(name, cluster).ok()?;
+        Some((name, &*cluster.seeds, admin))
+    })
 }
 
 /// The note's text, if it applies.
 pub(crate) async fn text(settings: &Settings, log: &dyn EventLog) -> Option<&'static str> {
-    untouched_cluster(log, candidates(settings)).await.and(Some(CONSEQUENCES))
+    let applies = untouched_cluster(log, candidates(settings)).await.is_some();
+    applies.then_some(CONSEQUENCES)
 }
 
 /// Prints the note, if it applies.
 pub(crate) async fn announce(settings: &Settings, log: &dyn EventLog) {
-    text(settings, log).await.iter().for_each(|text| note(&format!("note: {text}")));
+    if let Some(text) = text(settings, log).await {
+        note(&format!("note: {text}"));
+    }
 }

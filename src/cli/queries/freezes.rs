@@ -30,12 +30,16 @@ struct StatusJson<'a> {
 impl ActiveFreezes {
     /// Reads the freezes of `clusters`. A read error is only a warning, because no caller depends on the result.
     pub async fn read(clusters: impl IntoIterator<Item = &ClusterName>, log: &dyn EventLog, clock: &dyn Clock) -> Self {
-        let mut freezes = BTreeMap::new();
         let read = |cluster| async move { (cluster, frozen(log, cluster, clock.wall()).await) };
         let reads = clusters.into_iter().map(read).collect();
+
+        let mut freezes = BTreeMap::new();
         for (cluster, freeze) in concurrently(reads).await {
             match freeze {
-                Ok(freeze) => freezes.extend(freeze.map(|freeze| (cluster.clone(), freeze))),
+                Ok(Some(freeze)) => {
+                    freezes.insert(cluster.clone(), freeze);
+                }
+                Ok(None) => {}
                 Err(error) => warn_unreadable(cluster, &error),
             }
         }

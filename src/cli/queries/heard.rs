@@ -33,11 +33,16 @@ pub async fn of_worker(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> 
 
 /// Whether an `apply` ran this update, and the recent events show no standing worker for its cluster.
 pub(crate) async fn has_only_apply(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> bool {
-    let Some((holder, request)) = state.holder.as_ref().zip(state.request.as_ref()) else { return false };
+    let Some(holder) = &state.holder else { return false };
+    let Some(request) = &state.request else { return false };
+
     let mut monitor = Hearing::of(holder, clock.now());
     listen(&mut monitor, log, clock).await;
-    monitor.heard(clock.now()).is_foreground()
-        && Heartbeats::new(Some(request.cluster.clone()), clock.now()).finds_none_recently(log).await
+    if !monitor.heard(clock.now()).is_foreground() {
+        return false;
+    }
+
+    Heartbeats::new(Some(request.cluster.clone()), clock.now()).finds_none_recently(log).await
 }
 
 /// An update together with the observations made when it was read.
@@ -64,7 +69,10 @@ impl ObservedUpdate {
 
     /// Fails with [`Exit::Unreachable`] unless the update was read from the event store's leader.
     pub fn require_leader(&self) -> Result<(), Failure> {
-        self.leader_problem.as_deref().map_or(Ok(()), |problem| Err(read_from_nodes(problem)))
+        match &self.leader_problem {
+            Some(problem) => Err(read_from_nodes(problem)),
+            None => Ok(()),
+        }
     }
 }
 
@@ -98,6 +106,7 @@ pub(crate) async fn observe(
             Err(failure) if failure.exit() == Exit::Unreachable => failure,
             result => return result,
         };
+
         let outage = clock.now().since(started);
         let (copy, nodes) = tokio::join!(read_without_leader(log, clock, update, outage), log.probe());
         let Some((history, observed)) = copy else {
@@ -118,6 +127,7 @@ async fn read_from_leader(
     update: UpdateId,
 ) -> Result<ObservedUpdate, Failure> {
     let tracked = Tracked::read(log, clock, update).await?;
+
     let mut blocked = queue_wait(log, clock, config, update, tracked.state()).await?;
     if blocked.is_none() {
         blocked = why_ignored(log, update, tracked.state()).await?;
@@ -125,6 +135,7 @@ async fn read_from_leader(
     if blocked.is_none() {
         blocked = supersede_wait(log, clock, update, tracked.state()).await?;
     }
+
     let mut observed = of_worker(log, clock, tracked.state()).await;
     observed.held_back = blocked;
     Ok(ObservedUpdate { heard: observed, leader_problem: None, is_latest: false, tracked })
@@ -136,13 +147,16 @@ pub(crate) async fn scheduled_events(
     clock: &dyn Clock,
     clusters: impl IntoIterator<Item = &ClusterName>,
 ) -> Vec<String> {
-    let (now, mut lines) = (clock.wall(), Vec::new());
+    let now = clock.wall();
     let read = |cluster| async move { (cluster, events_of_aws(log, cluster, now).await) };
     let reads = clusters.into_iter().map(read).collect();
+
+    let mut lines = Vec::new();
     for (cluster, events) in concurrently(reads).await {
         match events {
             Ok(events) => lines.extend(events.iter().map(|event| {
-                let (what, command) = (event.what(now), event.command(cluster));
+                let what = event.what(now);
+                let command = event.command(cluster);
                 plain(&format!("{cluster}: {what}; to do so at a time of your choice: {command}"))
             })),
             Err(error) => tracing::debug!(%error, "cannot read the EC2 scheduled events"),
@@ -158,9 +172,12 @@ pub async fn silence(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> Op
 
 /// Like [`of_worker`], for several updates in one wait.
 pub async fn of_workers(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]) -> Vec<Heard> {
-    let monitor_of =
-        |state: &&State| state.holder.as_ref().filter(|_| state.end.is_none()).map(|h| Hearing::of(h, clock.now()));
+    let monitor_of = |state: &&State| match &state.holder {
+        Some(holder) if state.end.is_none() => Some(Hearing::of(holder, clock.now())),
+        _ => None,
+    };
     let mut monitors: Vec<Option<Hearing>> = states.iter().map(monitor_of).collect();
+
     let mut undecided: Vec<&mut Hearing> = monitors.iter_mut().flatten().collect();
     while !undecided.is_empty() {
         for monitor in &mut undecided {
@@ -171,6 +188,11 @@ pub async fn of_workers(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+
     let now = clock.now();
-    monitors.iter().map(|monitor| monitor.as_ref().map_or_else(Heard::default, |h| h.heard(now))).collect()
+    let health = |monitor: &Option<Hearing>| match monitor {
+        Some(monitor) => monitor.heard(now),
+        None => Heard::default(),
+    };
+    monitors.iter().map(health).collect()
 }

@@ -25,7 +25,10 @@ impl Members {
     /// Reads the members from a node, and asks each of them for itself.
     pub async fn read(admin: &HttpAdmin, seed: &Address) -> Result<Self, NodeError> {
         let (membership, mut unresponsive) = read_membership(admin, std::slice::from_ref(seed)).await;
-        unresponsive.remove(seed).map_or(Ok(Self { membership, former: Vec::new() }), Err)
+        match unresponsive.remove(seed) {
+            Some(error) => Err(error),
+            None => Ok(Self { membership, former: Vec::new() }),
+        }
     }
 
     pub fn membership(&self) -> &Membership {
@@ -80,7 +83,10 @@ impl Members {
             let remedy = "try the update on a staging cluster first (docs/reference/servers.md)";
             return Some((format!("esdb-rollout is not tested with {untested}"), remedy));
         }
-        (versions.len() > 1).then(|| (format!("the nodes run {}", versions.join(" and ")), "finish the server upgrade"))
+        if versions.len() > 1 {
+            return Some((format!("the nodes run {}", versions.join(" and ")), "finish the server upgrade"));
+        }
+        None
     }
 }
 
@@ -108,7 +114,8 @@ pub(crate) async fn access(admin: &HttpAdmin, node: &Address) -> Result<NodeAcce
         Ok(()) => Ok(NodeAccess::Operator),
         Err(NodeError::Status { status: 404, .. }) => Ok(NodeAccess::Unknown),
         Err(NodeError::Status { status: 401 | 403, .. }) => {
-            Ok(if admin.rejects_credentials(node).await? { NodeAccess::WrongPassword } else { NodeAccess::Denied })
+            let is_rejected = admin.rejects_credentials(node).await?;
+            Ok(if is_rejected { NodeAccess::WrongPassword } else { NodeAccess::Denied })
         }
         Err(error) => Err(error),
     }

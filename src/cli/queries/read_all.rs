@@ -20,10 +20,13 @@ pub(crate) const WRONG_CREDENTIALS: &str = "the event store rejected the configu
 /// The name of the event store's user, if one is configured and its credentials are readable.
 pub(crate) fn store_user(config: &Config) -> Option<String> {
     let store = config.store.as_ref()?;
-    match credentials(store.login.as_ref()).ok()? {
-        Some(credentials) => Some(credentials.user.clone()),
-        None => Some(ConnectionString::parse(&store.connection).ok()?.credentials()?.user.clone()),
+    let configured = credentials(store.login.as_ref()).ok()?;
+    if let Some(credentials) = configured {
+        return Some(credentials.user.clone());
     }
+
+    let connection = ConnectionString::parse(&store.connection).ok()?;
+    connection.credentials().map(|credentials| credentials.user.clone())
 }
 
 /// The result of testing the permissions of the configured user.
@@ -42,23 +45,29 @@ pub(crate) async fn access<'a>(
     log: &EventStoreLog,
 ) -> Result<Access<'a>, Failure> {
     let needs = check::denied(log, config).await?;
-    Ok(match user {
-        _ if needs.is_empty() => Access::Allowed,
-        None => Access::NeedsUser,
-        Some(_) if log.rejects_credentials().await => Access::WrongCredentials,
-        Some(user) => Access::Denied(Denial { user, needs, supports_policies: log.supports_policies().await }),
-    })
+    if needs.is_empty() {
+        return Ok(Access::Allowed);
+    }
+
+    let Some(user) = user else { return Ok(Access::NeedsUser) };
+    if log.rejects_credentials().await {
+        return Ok(Access::WrongCredentials);
+    }
+    Ok(Access::Denied(Denial { user, needs, supports_policies: log.supports_policies().await }))
 }
 
 /// Returns a warning with the fix if the configured user lacks a permission, or if that cannot be determined.
 pub(crate) async fn warning(config: &Config, log: &EventStoreLog) -> Option<String> {
-    Some(format!("warning: {}", problem(config, log, |_| true).await?.text()))
+    let problem = problem(config, log, |_| true).await?;
+    Some(format!("warning: {}", problem.text()))
 }
 
 /// Refuses a plan that `apply` could not run, and prints any lesser problem as a warning. A standing worker may have
 /// another user, so with one only the denials that affect `plan` count, and none refuses.
 pub(crate) async fn check_for_plan(settings: &Settings, log: &EventStoreLog) -> Option<Reason> {
-    let problem = problem(&settings.config, log, |need| !settings.standing_worker || need.is_used_by_plan()).await?;
+    let counts = |need: &Need| !settings.standing_worker || need.is_used_by_plan();
+    let problem = problem(&settings.config, log, counts).await?;
+
     if problem.blocks_updates && !settings.standing_worker {
         let wanted = "an event store user that may run updates".to_owned();
         return Some(Reason::of(Code::STORE_USER_DENIED, problem.found, wanted, problem.remedy));
@@ -80,10 +89,13 @@ impl Problem {
 }
 
 async fn problem(config: &Config, log: &EventStoreLog, counts: impl Fn(&Need) -> bool) -> Option<Problem> {
+    let store = config.store.as_ref()?;
+    let uses_tls = ConnectionString::parse(&store.connection).ok()?.tls();
     // Without TLS, a server has no users and therefore no permissions.
-    if !ConnectionString::parse(&config.store.as_ref()?.connection).ok()?.tls() {
+    if !uses_tls {
         return None;
     }
+
     let user = store_user(config);
     let problem = |found: &str, remedy: &str, blocks_updates| {
         Some(Problem { found: found.into(), remedy: remedy.into(), blocks_updates })
