@@ -14,11 +14,13 @@ impl Stage {
     /// Describes what the group has terminated and what is still suspended. Returns `None` if there is no group.
     pub(super) fn auto_scaling_remark(&self) -> Option<String> {
         self.world.with(|world| {
-            let suspended = Vec::from_iter(world.groups().get(CLUSTER)?.suspended.iter().map(String::as_str));
+            let group = world.groups().get(CLUSTER)?;
+            let suspended = Vec::from_iter(group.suspended.iter().map(String::as_str));
             let terminated =
-                Vec::from_iter(world.terminated_by_groups().iter().map(|n| world.instance_of(*n).as_str()));
-            let or = |names: Vec<&str>, none: &str| if names.is_empty() { none.to_owned() } else { names.join(", ") };
-            let (terminated, suspended) = (or(terminated, "no instance"), or(suspended, "none"));
+                Vec::from_iter(world.terminated_by_groups().iter().map(|node| world.instance_of(*node).as_str()));
+
+            let terminated = if terminated.is_empty() { "no instance".to_owned() } else { terminated.join(", ") };
+            let suspended = if suspended.is_empty() { "none".to_owned() } else { suspended.join(", ") };
             Some(format!("the Auto Scaling group terminated {terminated}; suspended processes at the end: {suspended}"))
         })
     }

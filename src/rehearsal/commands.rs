@@ -39,22 +39,28 @@ pub(super) struct SimulatedCommands {
 pub(super) struct Proxy {
     pub clock: Arc<dyn Clock>,
     pub asides: Asides,
-    /// The number of hook runs, and the nodes that are currently drained.
-    pub state: Mutex<(usize, BTreeSet<NodeName>)>,
+    pub state: Mutex<ProxyState>,
+}
+
+#[derive(Default)]
+pub(super) struct ProxyState {
+    hook_runs: usize,
+    /// The nodes that are currently drained.
+    drained: BTreeSet<NodeName>,
 }
 
 impl Proxy {
     fn run_hook(&self, command: &str, node: &NodeName) -> String {
-        let drains = command == DRAIN;
-        let (runs, drained) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        *runs += 1;
-        if drains {
-            drained.insert(node.clone())
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.hook_runs += 1;
+        let (hook, action) = if command == DRAIN {
+            state.drained.insert(node.clone());
+            ("before_node", "removed the node from")
         } else {
-            drained.remove(node)
+            state.drained.remove(node);
+            ("after_node", "added the node back to")
         };
-        let (hook, action) =
-            if drains { ("before_node", "removed the node from") } else { ("after_node", "added the node back to") };
+
         let output = format!("{command} {action} the proxy");
         self.asides.push(self.clock.wall(), hook, Some(node.clone()), output.clone());
         output
@@ -64,8 +70,11 @@ impl Proxy {
 impl SimulatedCommands {
     /// Summarises the hook runs for the report.
     pub(super) fn remark(&self) -> Option<String> {
-        let (runs, drained) = &*self.proxy.as_ref()?.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let drained: Vec<&str> = drained.iter().map(NodeName::as_str).collect();
+        let proxy = self.proxy.as_ref()?;
+        let state = proxy.state.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let runs = state.hook_runs;
+        let drained: Vec<&str> = state.drained.iter().map(NodeName::as_str).collect();
         let outcome = if drained.is_empty() {
             "every node is back in the proxy".into()
         } else {
@@ -86,10 +95,10 @@ impl Commands for SimulatedCommands {
     }
 
     fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
-        self.proxy.as_ref()?;
+        let has_hooks = self.proxy.is_some();
         match when {
-            AroundNode::BeforeNode => Some(Run::of(DRAIN)),
-            AroundNode::AfterNode => Some(Run::of(REFILL)),
+            AroundNode::BeforeNode if has_hooks => Some(Run::of(DRAIN)),
+            AroundNode::AfterNode if has_hooks => Some(Run::of(REFILL)),
             _ => None,
         }
     }
@@ -99,14 +108,20 @@ impl Commands for SimulatedCommands {
     }
 
     async fn run(&self, job: Job) -> RunResult {
-        if let Some(proxy) = self.proxy.as_ref().filter(|_| job.run.command != UPGRADE) {
-            return RunResult::new(None, vec![proxy.run_hook(&job.run.command, &job.node)]).with_exit_code(Some(0));
+        if let Some(proxy) = &self.proxy
+            && job.run.command != UPGRADE
+        {
+            let output = proxy.run_hook(&job.run.command, &job.node);
+            return RunResult::new(None, vec![output]).with_exit_code(Some(0));
         }
-        let exists = self.world.with(|world| {
+
+        let was_killed = self.world.with(|world| {
             let node = (0..world.node_count()).find(|node| *world.instance_of(*node) == job.instance);
-            node.map(|node| world.kill(node)).is_some()
+            let Some(node) = node else { return false };
+            world.kill(node);
+            true
         });
-        let result = if exists {
+        let result = if was_killed {
             RunResult::new(None, vec![format!("restarting the server on {}", job.node)]).with_exit_code(Some(0))
         } else {
             RunResult::new(Some(format!("instance {} not found", job.instance)), vec![])

@@ -35,19 +35,20 @@ pub async fn run_with(
 impl Writes {
     /// Compares the probe's acknowledgements with the events in its stream.
     pub fn compare(seen: Seen, stored: &[StoredEvent]) -> Writes {
-        let mut found: BTreeMap<u64, u64> = BTreeMap::new();
+        let mut copies: BTreeMap<u64, u64> = BTreeMap::new();
         for event in stored.iter().filter(|e| e.event_type == PROBE_EVENT) {
             match serde_json::from_value::<ProbeEvent>(event.data.clone()) {
-                Ok(ProbeEvent { number }) => *found.entry(number).or_default() += 1,
+                Ok(ProbeEvent { number }) => *copies.entry(number).or_default() += 1,
                 Err(error) => {
                     tracing::error!(%error, revision = %event.revision, "cannot decode a probe event")
                 }
             }
         }
+
         Writes {
             acknowledged: seen.acknowledged,
-            lost: (0..seen.acknowledged).filter(|number| !found.contains_key(number)).count() as u64,
-            duplicated: found.values().map(|times| times - 1).sum(),
+            lost: (0..seen.acknowledged).filter(|number| !copies.contains_key(number)).count() as u64,
+            duplicated: copies.values().map(|times| times - 1).sum(),
             longest_gap_ms: u64::try_from(seen.longest_gap.as_millis()).unwrap_or(u64::MAX),
             longest_gap_at: seen.longest_gap_at,
         }

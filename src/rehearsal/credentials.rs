@@ -66,6 +66,7 @@ impl Secrets {
             names.push(Certificates::names(&address.host, listens_at(address).await?.ip()));
         }
         let certificates = Certificates::make(&names)?;
+
         let logins: BTreeMap<&str, Credentials> =
             USERS.iter().map(|(name, _)| (*name, Credentials::new(*name, password()))).collect();
         let users = USERS.iter().map(|(name, groups)| User::new(name, &logins[name].password, groups)).collect();
@@ -84,6 +85,7 @@ impl Secrets {
         };
         let renewal = Renewal { names, certificates: certificates.clone() };
         let secrets = Secrets { temporary, folder, logins, renewal };
+
         write(&secrets.ca_file(), certificates.ca_pem())?;
         for (name, login) in &secrets.logins {
             write(&secrets.credentials_file(name), &format!("{}:{}\n", login.user, login.password))?;
@@ -141,10 +143,12 @@ fn password() -> String {
 /// Replaces a file with one that only the current user can read.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let named = |error: io::Error| io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()));
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(error)),
-        Ok(()) | Err(_) => {}
+    if let Err(error) = std::fs::remove_file(path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        return Err(named(error));
     }
+
     let mut options = std::fs::OpenOptions::new();
     options.write(true).create_new(true);
     #[cfg(unix)]

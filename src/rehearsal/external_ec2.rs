@@ -23,19 +23,20 @@ pub(super) async fn instances(world: &SimWorld, fleet: &dyn Fleet) -> Result<Vec
         })?;
         ips.push(ip);
     }
-    let found = fleet.find(&Wanted::PrivateIps(ips.clone())).await?;
+
+    let instances = fleet.find(&Wanted::PrivateIps(ips.clone())).await?;
     let mut ids = Vec::new();
-    for (n, ip) in ips.iter().enumerate() {
-        let of: Vec<_> = found.iter().filter(|i| i.private_ip == Some(*ip)).collect();
-        let [instance] = of.as_slice() else {
-            let shown: Vec<&str> = of.iter().map(|i| i.id.as_str()).collect();
+    for (node, ip) in ips.iter().enumerate() {
+        let matching: Vec<_> = instances.iter().filter(|instance| instance.private_ip == Some(*ip)).collect();
+        let [instance] = matching.as_slice() else {
+            let shown: Vec<&str> = matching.iter().map(|instance| instance.id.as_str()).collect();
             let shown = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
             return Err(StageError::Instances(format!(
                 "the instance of the node at {ip}: expected one with this private address, found {shown}; create it \
                  first with RunInstances and PrivateIpAddress, in the configured region"
             )));
         };
-        world.with(|w| w.follow_instance(n, instance));
+        world.with(|w| w.follow_instance(node, instance));
         ids.push(instance.id.clone());
     }
     Ok(ids)
@@ -47,12 +48,12 @@ pub(super) async fn follow(world: SimWorld, fleet: Box<dyn Fleet>, ids: Vec<Inst
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         match fleet.describe(&ids).await {
-            Ok(found) => {
+            Ok(instances) => {
                 failing = false;
                 world.with(|w| {
-                    for (n, id) in ids.iter().enumerate() {
-                        if let Some(instance) = found.iter().find(|i| i.id == *id) {
-                            w.follow_instance(n, instance);
+                    for (node, id) in ids.iter().enumerate() {
+                        if let Some(instance) = instances.iter().find(|instance| instance.id == *id) {
+                            w.follow_instance(node, instance);
                         }
                     }
                 });

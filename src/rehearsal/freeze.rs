@@ -47,13 +47,16 @@ impl RehearsedFreeze {
     /// Freezes or thaws the cluster if the update's state calls for it.
     pub(super) async fn advance(
         &mut self,
-        (history, state): (&[Recorded], &State),
+        history: &[Recorded],
+        state: &State,
         log: &dyn EventLog,
         clock: &dyn Clock,
         asides: &Asides,
     ) {
-        let (now, cluster) = (clock.now(), ClusterName::from(CLUSTER));
-        let waits = state.delayed.as_ref().is_some_and(|delay| delay.reason == FROZEN);
+        let now = clock.now();
+        let cluster = ClusterName::from(CLUSTER);
+        let is_blocked = state.delayed.as_ref().is_some_and(|delay| delay.reason == FROZEN);
+
         let next = match &self.step {
             FreezeStep::Pending => {
                 let Some(current) = &state.in_hand else { return };
@@ -68,7 +71,7 @@ impl RehearsedFreeze {
                     Err(failure) => FreezeStep::Over(format!("the cluster could not be frozen: {failure}")),
                 }
             }
-            FreezeStep::Frozen { node, at } if waits => {
+            FreezeStep::Frozen { node, at } if is_blocked => {
                 FreezeStep::Blocking { node: node.clone(), at: *at, since: now }
             }
             FreezeStep::Blocking { node, at, since } if now.since(*since) >= self.lasts => {

@@ -40,11 +40,13 @@ impl Waits {
         let downtime = config.ec2_stop + config.ec2_start + config.boot;
         let missed = downtime.as_secs_f64() * config.load_bytes_per_second as f64;
         let fetch = Duration::from_secs_f64(missed / config.catch_up_bytes_per_second.max(1) as f64);
+        let unavoidable = (downtime + fetch) * nodes + ELECTION;
+
         // A sole voter is stopped without resigning, because no other node could take over.
         let resignations = u32::from(config.voters > 1);
-        let unavoidable = (downtime + fetch) * nodes + ELECTION;
         // A node counts as caught up once three polls show it within the lag limit. The polls must span `SPAN_NEEDED`.
         let gates = (FENCE_GATE + SPAN_NEEDED) * nodes + FENCE_GATE + PRIORITY_GATE * resignations;
+
         let ratio = wall.as_secs_f64() / (unavoidable + gates).as_secs_f64();
         Waits {
             unavoidable_seconds: tenths(unavoidable),

@@ -99,8 +99,10 @@ pub fn first_answer_timeout(speed: f64) -> Duration {
 /// Returns how long an update may need attention before the rehearsal ends. A transient fault extends the time, so that
 /// the update can recover.
 fn attention_timeout(faults: &[Fault]) -> Duration {
-    let passes = faults.iter().filter_map(Fault::passes_after).max();
-    passes.map_or(ATTENTION_TIMEOUT, |after| after + RECOVERY_TIMEOUT)
+    match faults.iter().filter_map(Fault::passes_after).max() {
+        Some(longest_fault) => longest_fault + RECOVERY_TIMEOUT,
+        None => ATTENTION_TIMEOUT,
+    }
 }
 
 /// The parameters of a rehearsal.
@@ -256,6 +258,7 @@ async fn run_update(
         incarnation: Incarnation(seeded_id(seed, &format!("worker {number}"))),
     };
     prepare(&log, stage.secrets().is_some(), &writer(1), clock.wall()).await?;
+
     let proxy = beside.hooks.then(|| Proxy {
         clock: Arc::clone(&clock),
         asides: beside.asides.clone(),
@@ -264,6 +267,7 @@ async fn run_update(
     let commands = Arc::new(SimulatedCommands { world: stage.world.clone(), proxy });
     let mut worker = RunningWorker::start(options, stage, writer(1), &clock, &commands).await?;
     worker.wait_until_ready(&log, &clock).await;
+
     let update = UpdateId(seeded_id(seed, "update"));
     let mut reading = Reading { tracked: Tracked::empty(update), outage: Duration::ZERO };
     progress(RehearsalProgress::Ready(stage), &reading);
@@ -273,7 +277,7 @@ async fn run_update(
     let started = clock.now();
     request(options, spec, &log, update).await?;
 
-    let mut waits_since = None;
+    let mut needs_attention_since = None;
     let mut read_at = started;
     let mut killed = false;
     let mut freezing = beside.freeze.map(|lasts| RehearsedFreeze::new(lasts, options.time_limit));
@@ -287,26 +291,34 @@ async fn run_update(
             }
         }
         reading.outage = clock.now().since(read_at);
+
         let recorded = reading.tracked.history.recorded();
         let state = reading.tracked.state();
         let look = Look { update, history: recorded, state, writes: application.seen(), at: clock.wall() };
         progress(RehearsalProgress::Looked(look), &reading);
         if let Some(freezing) = &mut freezing {
-            freezing.advance((recorded, state), &log, &*clock, &beside.asides).await;
+            freezing.advance(recorded, state, &log, &*clock, &beside.asides).await;
         }
+
         let now = clock.now();
-        // An update that is parked for a write gap stays parked after the fault clears, until an operator overrides the
-        // gate.
-        let needs_override = state.parked.as_ref().is_some_and(|parked| parked.code == WRITE_GAP);
-        let attention_timeout = if needs_override { ATTENTION_TIMEOUT } else { attention_timeout };
         match Exit::of(state) {
-            None => waits_since = None,
-            Some(Exit::Waiting) if now.since(*waits_since.get_or_insert(now)) < attention_timeout => {}
+            None => needs_attention_since = None,
+            Some(Exit::Waiting) => {
+                // An update that is parked for a write gap stays parked after the fault clears, until an operator
+                // overrides the gate.
+                let needs_override = state.parked.as_ref().is_some_and(|parked| parked.code == WRITE_GAP);
+                let limit = if needs_override { ATTENTION_TIMEOUT } else { attention_timeout };
+                let since = *needs_attention_since.get_or_insert(now);
+                if now.since(since) >= limit {
+                    break false;
+                }
+            }
             Some(_) => break false,
         }
         if now.since(started) >= options.time_limit {
             break true;
         }
+
         if worker.task.is_finished() {
             return Err(worker.exit_error().await);
         }
@@ -318,18 +330,23 @@ async fn run_update(
         }
         sleep(POLL_INTERVAL).await;
     };
+
     let wall = clock.now().since(started);
     let elections = stage.world.with(|w| w.elections()) - elections_before;
     let status = final_status(&reading.tracked, &cluster_handle(options, stage).await?, &*clock).await;
     let history = reading.tracked.history;
 
     let writes = application.finish().await?;
-    let mut remarks = Vec::new();
-    remarks.extend(worker.stop().await?);
-    remarks.extend(canary::notice(history.update()).map(|notice| notice.message));
-    remarks.extend(commands.remark());
-    remarks.extend(stage.auto_scaling_remark());
-    remarks.extend(freezing.map(RehearsedFreeze::remark));
+    let stop_remark = worker.stop().await?;
+    let remarks = [
+        stop_remark,
+        canary::notice(history.update()).map(|notice| notice.message),
+        commands.remark(),
+        stage.auto_scaling_remark(),
+        freezing.map(RehearsedFreeze::remark),
+    ];
+    let remarks = remarks.into_iter().flatten().collect();
+
     let measured = Measurements {
         seed,
         speed: options.wishes.speed,
@@ -350,24 +367,31 @@ fn seeded_id(seed: u64, what: &str) -> Uuid {
 /// start and boot times become zero. If a resize names specific nodes, only those are counted.
 fn affected_world(options: &Options, spec: &Spec, mut world: WorldConfig) -> WorldConfig {
     if !spec.operation.stops_the_instance() {
-        (world.ec2_stop, world.ec2_start, world.boot) = Default::default();
+        world.ec2_stop = Duration::ZERO;
+        world.ec2_start = Duration::ZERO;
+        world.boot = Duration::ZERO;
     }
-    let wanted = wanted_types(options.wishes.target_type.as_str()).into_iter().map(|(node, _)| node);
-    if let Some(nodes) = wanted.collect::<Option<BTreeSet<NodeName>>>()
+
+    // This is `None` if one of the types is not restricted to a node.
+    let named_nodes: Option<BTreeSet<NodeName>> =
+        wanted_types(options.wishes.target_type.as_str()).into_iter().map(|(node, _)| node).collect();
+    if let Some(nodes) = named_nodes
         && spec.operation == Operation::Resize
     {
         let (voters, replicas) = world.names.split_at(world.voters);
         let count =
             |names: &[String]| names.iter().filter(|name| nodes.contains(&NodeName::from(name.as_str()))).count();
-        (world.voters, world.replicas) = (count(voters), count(replicas));
+        world.voters = count(voters);
+        world.replicas = count(replicas);
     }
     world
 }
 
 fn has_stopped_an_instance(history: &[Recorded]) -> bool {
-    history
-        .iter()
-        .any(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::InstanceStopped(_) | Event::TaskStarted(_))))
+    history.iter().any(|recorded| {
+        let Body::Event(event) = &recorded.body else { return false };
+        matches!(**event, Event::InstanceStopped(_) | Event::TaskStarted(_))
+    })
 }
 
 /// Initialises the event store as `init` does: writes the request checkpoint, and lets the worker's user read `$all`.
@@ -385,6 +409,7 @@ async fn prepare(
         log.append(&stream, Expected::NoStream, vec![event]).await.map_err(refused)?;
     }
     log.set_max_count(&stream, 1).await.map_err(refused)?;
+
     if has_users {
         let refused = |source| RehearsalError::Append { what: "the worker's permission to read $all", source };
         log.let_read_all(WORKER).await.map_err(refused)?;
@@ -394,13 +419,13 @@ async fn prepare(
 
 /// Appends the request, as any client of the store would.
 async fn request(options: &Options, spec: &Spec, log: &EventStoreLog, update: UpdateId) -> Result<(), RehearsalError> {
-    let target = (spec.operation == Operation::Resize).then(|| options.wishes.target_type.clone());
+    let wishes = &options.wishes;
     let request = UpdateRequested {
         cluster: CLUSTER.into(),
         strategy: spec.operation.lifecycle_strategy(),
-        target_instance_type: target,
+        target_instance_type: (spec.operation == Operation::Resize).then(|| wishes.target_type.clone()),
         nodes: None,
-        fallback_types: Some(options.wishes.fallback_types.clone()).filter(|types| !types.is_empty()),
+        fallback_types: (!wishes.fallback_types.is_empty()).then(|| wishes.fallback_types.clone()),
         on_failure: options.on_failure,
         on_silent_node: options.on_silent_node,
         node_timeout_seconds: None,
@@ -411,14 +436,15 @@ async fn request(options: &Options, spec: &Spec, log: &EventStoreLog, update: Up
         dwell_seconds: None,
         // A cluster with fewer than three voters is refused unless the request accepts downtime, which is harmless in a
         // rehearsal.
-        accept_downtime: (options.wishes.voters < 3).then_some(true),
+        accept_downtime: (wishes.voters < 3).then_some(true),
         replicas_together: None,
         supersedes: None,
         resumes: None,
         by: Some("rehearsal".to_owned()),
         why: None,
     };
-    let id = seeded_id(options.wishes.seed, "request");
+
+    let id = seeded_id(wishes.seed, "request");
     let mut event = encode_command(&request.into(), id, json!({ "$correlationId": update.0 }))?;
     spec.put(&mut event.data);
     let sent = log.append(&update.stream(), Expected::NoStream, vec![event]).await;
@@ -478,6 +504,7 @@ impl RunningWorker {
             clock: Arc::clone(clock),
             limits: Limits::default(),
         };
+
         let (stop, stopped) = watch::channel(Stop::No);
         let commands: Arc<dyn Commands> = commands.clone();
         let task = tokio::spawn(worker.run_with(commands, StartPoint::Checkpoint, stopped));

@@ -150,6 +150,7 @@ impl Report {
             None if timed_out => Exit::TimedOut,
             None => Exit::Other,
         };
+
         if !writes_intact {
             remarks.push(
                 "acknowledged events were lost or duplicated; this is a bug, please report it with the seed".to_owned(),
@@ -158,16 +159,12 @@ impl Report {
         if let Some(broken) = &state.broken {
             remarks.push(format!("the history is inconsistent: {broken}"));
         }
-        let recorded = match &state.end {
-            Some(End::Completed(e)) => Some(e.elections),
-            Some(End::Failed(e)) => Some(e.elections),
-            Some(End::Cancelled(e)) => Some(e.elections),
-            Some(End::Superseded(e)) => Some(e.elections),
-            Some(End::Rejected(_)) | None => None,
-        };
-        if let Some(recorded) = recorded.filter(|recorded| u64::from(*recorded) != elections) {
+        if let Some(recorded) = recorded_elections(state)
+            && u64::from(recorded) != elections
+        {
             remarks.push(format!("the update recorded {recorded} elections, but the simulator counted {elections}"));
         }
+
         Report {
             verdict: RehearsalVerdict::of(state),
             seed,
@@ -191,10 +188,14 @@ impl Report {
     /// Formats the wall-clock time. It is compared with the minimum only if instances were stopped, because a task's
     /// duration is not known in advance.
     fn wall_time(&self) -> String {
-        let (wall, times) = (self.wall_seconds, self.times_unavoidable());
-        if self.nodes.iter().flat_map(|node| &node.seconds).all(|seconds| seconds.stop == 0.0) {
+        let wall = self.wall_seconds;
+        let has_stopped_an_instance =
+            self.nodes.iter().flat_map(|node| &node.seconds).any(|seconds| seconds.stop != 0.0);
+        if !has_stopped_an_instance {
             return format!("{wall:.1} s");
         }
+
+        let times = self.times_unavoidable();
         let Waits { unavoidable_seconds, gates_seconds, ratio } = self.waits;
         format!(
             "{wall:.1} s, {times:.2} × the minimum for EC2, boot, catch-up and one election ({unavoidable_seconds:.1} s)\n\
@@ -220,11 +221,23 @@ impl Report {
             ["NODE", "ROLE", "FROM", "TO", "PREPARE", "STOP", "MODIFY", "START", "REJOIN", "CATCH-UP", "TOTAL"];
         let mut screen = Screen::default();
         if !self.nodes.is_empty() {
-            screen.append(Screen::of_table(&TITLES, self.rows()));
+            screen.append(Screen::of_table(&TITLES, self.nodes.iter().map(NodeReport::row)));
             screen.push("");
         }
+
+        for (name, value) in self.figures() {
+            screen.push_all(format!("{name:<18}{value}").lines());
+        }
+        for remark in &self.remarks {
+            screen.push(format!("{:<18}{remark}", "note"));
+        }
+        screen
+    }
+
+    /// The label and value of each figure in the summary.
+    fn figures(&self) -> [(&'static str, String); 6] {
         let Writes { acknowledged, lost, duplicated, longest_gap_ms, longest_gap_at } = self.writes;
-        let figures = [
+        [
             ("verdict", self.verdict.name().to_owned()),
             ("elections caused", self.elections.to_string()),
             ("events recorded", self.events.to_string()),
@@ -237,35 +250,45 @@ impl Report {
             ),
             ("wall time", self.wall_time()),
             ("to repeat", format!("--seed {} --speed {}", self.seed, self.speed)),
-        ];
-        for (name, value) in figures {
-            screen.push_all(format!("{name:<18}{value}").lines());
-        }
-        for remark in &self.remarks {
-            screen.push(format!("{:<18}{remark}", "note"));
-        }
-        screen
+        ]
     }
+}
 
-    fn rows(&self) -> Vec<Vec<String>> {
-        let mut rows = Vec::new();
-        for node in &self.nodes {
-            let of = |t: &Option<InstanceType>| t.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
-            let role = node.role_at_selection.map_or_else(|| "-".to_owned(), |r| r.to_string());
-            let mut row = vec![node.name.to_string(), role, of(&node.from_type), of(&node.to_type)];
-            match &node.seconds {
-                Some(PhaseSeconds { prepare, stop, modify, start, rejoin, catch_up, total }) => {
-                    row.extend([prepare, stop, modify, start, rejoin, catch_up, total].map(|s| format!("{s:.1}s")));
-                }
-                None if node.result == NodeResult::Pending => row.push("in progress".into()),
-                None => row.push(node.result.to_string()),
+impl NodeReport {
+    fn row(&self) -> Vec<String> {
+        let mut row = vec![
+            self.name.to_string(),
+            or_dash(self.role_at_selection.as_ref()),
+            or_dash(self.from_type.as_ref()),
+            or_dash(self.to_type.as_ref()),
+        ];
+
+        match &self.seconds {
+            Some(PhaseSeconds { prepare, stop, modify, start, rejoin, catch_up, total }) => {
+                row.extend([prepare, stop, modify, start, rejoin, catch_up, total].map(|s| format!("{s:.1}s")));
             }
-            if node.result == NodeResult::RolledBack {
-                row.push(node.result.to_string());
-            }
-            rows.push(row);
+            None if self.result == NodeResult::Pending => row.push("in progress".into()),
+            None => row.push(self.result.to_string()),
         }
-        rows
+        if self.result == NodeResult::RolledBack {
+            row.push(self.result.to_string());
+        }
+        row
+    }
+}
+
+fn or_dash(value: Option<&impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), ToString::to_string)
+}
+
+/// The number of elections that the update recorded when it ended.
+fn recorded_elections(state: &State) -> Option<u32> {
+    match state.end.as_ref()? {
+        End::Completed(end) => Some(end.elections),
+        End::Failed(end) => Some(end.elections),
+        End::Cancelled(end) => Some(end.elections),
+        End::Superseded(end) => Some(end.elections),
+        End::Rejected(_) => None,
     }
 }
 
@@ -284,14 +307,16 @@ fn nodes(history: &[Recorded], state: &State) -> Vec<NodeReport> {
             result,
         });
     };
+
     for recorded in history {
         let Body::Event(event) = &recorded.body else { continue };
-        if let Event::NodeUpdated(e) = &**event {
-            report(&e.node, Some(&e.instance_type), Some(&e.seconds), NodeResult::Updated);
-        } else if let Event::NodeRolledBack(e) = &**event {
-            report(&e.node, Some(&e.instance_type), Some(&e.seconds), NodeResult::RolledBack);
-        } else if let Event::NodeFailed(e) = &**event {
-            report(&e.node, state.types.get(&e.node), None, NodeResult::Failed);
+        match &**event {
+            Event::NodeUpdated(e) => report(&e.node, Some(&e.instance_type), Some(&e.seconds), NodeResult::Updated),
+            Event::NodeRolledBack(e) => {
+                report(&e.node, Some(&e.instance_type), Some(&e.seconds), NodeResult::RolledBack)
+            }
+            Event::NodeFailed(e) => report(&e.node, state.types.get(&e.node), None, NodeResult::Failed),
+            _ => {}
         }
     }
     if let Some(in_hand) = &state.in_hand {

@@ -56,15 +56,22 @@ const OFFERED: [(&str, [&str; 4]); 2] = [
     ("t2 t3 t3a t4g", ["medium", "large", "xlarge", "2xlarge"]),
 ];
 
-/// Returns each offered instance type with its architecture.
-fn offered() -> impl Iterator<Item = (String, String)> {
-    let of = |(families, sizes): (&'static str, [&'static str; 4])| {
-        families.split(' ').flat_map(move |family| sizes.map(|size| format!("{family}.{size}")))
-    };
-    OFFERED.into_iter().flat_map(of).map(|name| {
-        let architecture = architecture(&name).to_owned();
-        (name, architecture)
-    })
+/// Returns each offered instance type with its architecture: those of [`OFFERED`], and then the `requested` ones.
+fn offered_types<'a>(requested: impl Iterator<Item = &'a InstanceType>) -> Vec<(String, String)> {
+    let mut names = Vec::new();
+    for (families, sizes) in OFFERED {
+        for family in families.split(' ') {
+            names.extend(sizes.map(|size| format!("{family}.{size}")));
+        }
+    }
+
+    for InstanceType(name) in requested {
+        if !names.contains(name) && looks_like_a_type(name) {
+            names.push(name.clone());
+        }
+    }
+
+    names.iter().map(|name| (name.clone(), architecture(name).to_owned())).collect()
 }
 
 /// The fault that turns the resize into one to a type that is too small. It is a property of the cluster, and the
@@ -149,15 +156,11 @@ pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldCon
             format!("`{}`", wishes.version),
         );
     }
+
     let scaled = |real: Duration| real.div_f64(wishes.speed);
-    let mut offered: Vec<(String, String)> = offered().collect();
-    let wanted: Vec<InstanceType> =
+    let target_types: Vec<InstanceType> =
         wanted_types(wishes.target_type.as_str()).into_iter().map(|(_, wanted)| wanted).collect();
-    for wanted in wishes.fallback_types.iter().chain(&wanted) {
-        if !offered.iter().any(|(t, _)| t == wanted.as_str()) && looks_like_a_type(wanted.as_str()) {
-            offered.push((wanted.0.clone(), architecture(wanted.as_str()).to_owned()));
-        }
-    }
+    let start_type = if wishes.is_overloaded() { OVERLOAD_START_TYPE } else { START_TYPE };
     let mut config = WorldConfig {
         seed: wishes.seed,
         voters: wishes.voters,
@@ -165,8 +168,8 @@ pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldCon
         names: (1..=addresses.len()).map(|n| format!("esdb-{n}")).collect(),
         addresses,
         version: wishes.version.clone(),
-        instance_type: START_TYPE.to_owned(),
-        offered_types: offered,
+        instance_type: start_type.to_owned(),
+        offered_types: offered_types(wishes.fallback_types.iter().chain(&target_types)),
         ec2_stop: scaled(EC2_STOP),
         ec2_start: scaled(EC2_START),
         boot: scaled(BOOT),
@@ -175,17 +178,14 @@ pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldCon
         initial_log_bytes: INITIAL_LOG,
         faults: Vec::new(),
     };
-    if wishes.is_overloaded() {
-        config.instance_type = OVERLOAD_START_TYPE.to_owned();
-    }
+
+    let first_target = target_types.first().map_or("", InstanceType::as_str);
     for name in wishes.faults.iter().filter(|name| *name != OVERLOAD) {
-        match Fault::by_name(name, &config, wanted.first().map_or("", InstanceType::as_str)) {
-            Some(fault) => config.faults.push(fault),
-            None => {
-                let known: Vec<&str> = known_faults().map(|(name, _)| name).collect();
-                return bad("the fault", &format!("one of {}", known.join(", ")), format!("`{name}`"));
-            }
-        }
+        let Some(fault) = Fault::by_name(name, &config, first_target) else {
+            let known: Vec<&str> = known_faults().map(|(name, _)| name).collect();
+            return bad("the fault", &format!("one of {}", known.join(", ")), format!("`{name}`"));
+        };
+        config.faults.push(fault);
     }
     Ok(config)
 }
@@ -202,11 +202,11 @@ fn looks_like_a_version(text: &str) -> bool {
 /// Checks for `family.size`. The simulated EC2 does not offer a name in any other format, so a request for one is
 /// refused as an unknown type.
 fn looks_like_a_type(name: &str) -> bool {
-    name.split_once('.').is_some_and(|(family, size)| {
-        let word =
-            |t: &str| !t.is_empty() && t.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-        word(family) && word(size) && family.bytes().any(|b| b.is_ascii_digit())
-    })
+    let Some((family, size)) = name.split_once('.') else { return false };
+    let is_word = |text: &str| {
+        !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
+    };
+    is_word(family) && is_word(size) && family.bytes().any(|b| b.is_ascii_digit())
 }
 
 /// Infers the architecture from the type's name: Graviton families have a `g` after the generation.
@@ -284,10 +284,12 @@ impl Stage {
         let blocks = 20..=250_u8;
         // Each process tries a different block first, so that concurrent processes rarely collide.
         let offset = std::process::id() as usize % blocks.len();
-        let mut last = None;
+
+        let mut last_error = None;
         for block in blocks.clone().cycle().skip(offset).take(blocks.len()) {
             let socket = |n: usize| u8::try_from(n + 1).map(|n| socket_of(block, n));
             let Ok(sockets) = (0..count).map(socket).collect::<Result<Vec<_>, _>>() else { break };
+
             let free = sockets.iter().try_for_each(|at| TcpListener::bind(at).map(drop));
             let opened = match free {
                 Ok(()) => {
@@ -298,11 +300,13 @@ impl Stage {
             };
             match opened {
                 // The block is in use. Try the next one.
-                Err(StageError::Serve(error)) if error.kind() == io::ErrorKind::AddrInUse => last = Some(error),
+                Err(StageError::Serve(error)) if error.kind() == io::ErrorKind::AddrInUse => last_error = Some(error),
                 other => return other,
             }
         }
-        Err(StageError::Serve(last.unwrap_or_else(|| io::Error::other("no block of loopback addresses is free"))))
+
+        let error = last_error.unwrap_or_else(|| io::Error::other("no block of loopback addresses is free"));
+        Err(StageError::Serve(error))
     }
 
     /// Maps each node to its instance explicitly.
@@ -342,12 +346,14 @@ impl Stage {
             }
         };
         let options = Options { security, atom_pub: wishes.atom_pub };
+
         let mut world = World::new(config);
         if wishes.is_overloaded() {
             world.set_leader_load(OVERLOAD_VCPUS);
         }
         world.begin_at(SystemClock::start().wall().as_second());
         let world = SimWorld::new(world);
+
         let mut follower = JoinSet::new();
         let (wire, region, ec2_url) = match ec2 {
             Ec2Of::World(at) => {
@@ -412,33 +418,43 @@ impl Stage {
 
     /// Returns the text of a configuration file for this cluster. `user` applies only with TLS.
     pub fn config_file(&self, user: &str) -> String {
-        let quoted: Vec<String> = self.addresses.iter().map(|a| format!("\"{a}\"")).collect();
+        let seeds: Vec<String> = self.addresses.iter().map(|address| format!("\"{address}\"")).collect();
         let voters = self.world.with(|w| w.config().voters);
-        let (tls, files) = match &self.secrets {
-            None => (false, String::new()),
-            Some(secrets) => {
-                let quoted = |path: PathBuf| toml::Value::from(path.display().to_string()).to_string();
-                let (ca, login) = (quoted(secrets.ca_file()), quoted(secrets.credentials_file(user)));
-                (true, format!("ca_file = {ca}\ncredentials_file = {login}\n"))
-            }
-        };
+        let tls = self.secrets.is_some();
+        let files = self.secret_file_keys(user);
         let has_group = self.world.with(|w| !w.groups().is_empty());
         let group = if has_group { "auto_scaling_groups = \"suspend\"\n" } else { "" };
-        let mut nodes = String::new();
-        for (name, NodeMapping { instance, address, .. }) in &self.nodes {
-            nodes += &format!("\n[clusters.{CLUSTER}.nodes.{name}]\ninstance_id = \"{instance}\"\n");
-            if let Some(address) = address {
-                nodes += &format!("address = \"{address}\"\n");
-            }
-        }
+        let nodes = self.node_sections();
+
         format!(
             "[store]\nconnection = \"{}\"\n{files}\n[clusters.{CLUSTER}]\nseeds = [{}]\nvoters = {voters}\ntls = {tls}\n{files}\
              {group}aws = {{ region = \"{}\", endpoint = \"{}\" }}\n{nodes}",
             self.connection(),
-            quoted.join(", "),
+            seeds.join(", "),
             self.region,
             self.ec2_url,
         )
+    }
+
+    /// The lines of the configuration that name the CA certificate and `user`'s credentials, if TLS is enabled.
+    fn secret_file_keys(&self, user: &str) -> String {
+        let Some(secrets) = &self.secrets else { return String::new() };
+        let quoted = |path: PathBuf| toml::Value::from(path.display().to_string()).to_string();
+        let ca = quoted(secrets.ca_file());
+        let login = quoted(secrets.credentials_file(user));
+        format!("ca_file = {ca}\ncredentials_file = {login}\n")
+    }
+
+    /// The sections of the configuration that map nodes to instances.
+    fn node_sections(&self) -> String {
+        let mut sections = String::new();
+        for (name, NodeMapping { instance, address, .. }) in &self.nodes {
+            sections += &format!("\n[clusters.{CLUSTER}.nodes.{name}]\ninstance_id = \"{instance}\"\n");
+            if let Some(address) = address {
+                sections += &format!("address = \"{address}\"\n");
+            }
+        }
+        sections
     }
 
     /// Returns the environment variables that point the AWS SDK and CLI at this EC2. Access keys are included only for the

@@ -22,7 +22,9 @@ impl Application {
     /// Starts to write with an application's permissions, and waits for the first acknowledgement.
     pub async fn start(stage: &Stage, clock: Arc<dyn Clock>) -> Result<Self, RehearsalError> {
         let client = Arc::new(EventStoreLog::new(stage.store("probe", "app"))?);
-        let (probe, since) = (Probe::start(client, clock.clone(), "application", Uuid::nil()), clock.now());
+        let probe = Probe::start(client, clock.clone(), "application", Uuid::nil());
+
+        let since = clock.now();
         while probe.seen().acknowledged == 0 {
             if clock.now().since(since) > PROBE_START_TIMEOUT {
                 tracing::error!(error = probe.trouble(), "the probe cannot write");
@@ -47,7 +49,9 @@ impl Application {
 
     /// Stops writing, and compares the acknowledgements with the stream. Retries during a leader election.
     pub async fn finish(mut self) -> Result<Writes, RehearsalError> {
-        let (Seen { longest_gap, longest_gap_at, .. }, since) = (self.seen(), self.clock.now());
+        let Seen { longest_gap, longest_gap_at, .. } = self.seen();
+
+        let since = self.clock.now();
         let writes = loop {
             match self.probe.finish().await {
                 Ok(writes) => break writes,
@@ -57,8 +61,13 @@ impl Application {
                 Err(source) => return Err(RehearsalError::Read { what: "the probe's stream", source }),
             }
         };
-        let longest_gap_ms = u64::try_from(longest_gap.as_millis()).unwrap_or(u64::MAX);
-        let (acknowledged, lost, duplicated) = (writes.acknowledged, writes.missing, writes.doubled);
-        Ok(Writes { acknowledged, lost, duplicated, longest_gap_ms, longest_gap_at })
+
+        Ok(Writes {
+            acknowledged: writes.acknowledged,
+            lost: writes.missing,
+            duplicated: writes.doubled,
+            longest_gap_ms: u64::try_from(longest_gap.as_millis()).unwrap_or(u64::MAX),
+            longest_gap_at,
+        })
     }
 }
