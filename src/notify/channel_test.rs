@@ -94,7 +94,8 @@ async fn record(
     let stream = stream();
     let mut tries = 0;
     loop {
-        let last = log.read_last(&stream).await.map_err(|error| error.to_string())?.map(|event| event.revision);
+        let last_event = log.read_last(&stream).await.map_err(|error| error.to_string())?;
+        let last = last_event.map(|event| event.revision);
         let event = encode_record(&stream, EVENT_TYPE, test_event, last, writer, clock.wall())
             .map_err(|error| error.to_string())?;
         match log.append(&stream, Expected::after(last), vec![event]).await {
@@ -110,7 +111,7 @@ fn read(events: &[StoredEvent]) -> impl Iterator<Item = TestEvent> {
     events
         .iter()
         .filter(|event| event.event_type == EVENT_TYPE)
-        .filter_map(|e| serde_json::from_value(e.data.clone()).ok())
+        .filter_map(|event| serde_json::from_value(event.data.clone()).ok())
 }
 
 /// Sends a test message to one channel.
@@ -125,6 +126,7 @@ pub async fn try_out(
     if let Some(worker) = worker {
         message = message.sent_by(worker);
     }
+
     let answer = tokio::time::timeout(CHANNEL_TIMEOUT, to.receiver.try_out(&message)).await;
     let answer = answer.unwrap_or_else(|_| Err(NotTaken::later("timed out")));
     TrialOutcome {
@@ -153,6 +155,7 @@ impl TestResponder {
                 Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         };
+
         let mut responses = JoinSet::new();
         loop {
             wait_for_change(&mut changes, &[stream()]).await;
@@ -160,7 +163,7 @@ impl TestResponder {
             match read_all(&*self.log, &stream(), next).await {
                 Ok(events) => {
                     next = events.last().map_or(next, |last| last.revision.next());
-                    if let Some((test, receivers)) = pending_request(&events) {
+                    if let Some(TestRequest { test, receivers }) = pending_request(&events) {
                         responses.spawn(self.clone().respond(test, receivers));
                     }
                 }
@@ -174,6 +177,7 @@ impl TestResponder {
         let wanted: Vec<&Addressee> = self.addressees.iter().filter(|to| receivers.contains(&to.name)).collect();
         let receivers = wanted.iter().map(|to| to.name.clone()).collect();
         self.record(&TestEvent::Begun { test, worker: worker.clone(), receivers }).await;
+
         let tried = wanted.into_iter().map(|to| try_out(to, &self.clusters, Some(&worker), self.clock.wall()));
         let outcomes = join_all(tried).await;
         for TrialOutcome { receiver, taken, answer, .. } in &outcomes {
@@ -189,17 +193,23 @@ impl TestResponder {
     }
 }
 
+/// An operator's request to test these channels.
+struct TestRequest {
+    test: Uuid,
+    receivers: Vec<String>,
+}
+
 /// Returns the latest test request, unless its requester has stopped waiting.
-fn pending_request(events: &[StoredEvent]) -> Option<(Uuid, Vec<String>)> {
-    let mut wanted = None;
+fn pending_request(events: &[StoredEvent]) -> Option<TestRequest> {
+    let mut pending = None;
     for test_event in read(events) {
         match test_event {
-            TestEvent::Asked { test, receivers } => wanted = Some((test, receivers)),
-            TestEvent::Over { test } => wanted = wanted.filter(|(other, _)| *other != test),
+            TestEvent::Asked { test, receivers } => pending = Some(TestRequest { test, receivers }),
+            TestEvent::Over { test } => pending = pending.filter(|request| request.test != test),
             TestEvent::Begun { .. } | TestEvent::Done { .. } => {}
         }
     }
-    wanted
+    pending
 }
 
 /// The workers' responses to one test.
@@ -225,6 +235,15 @@ impl Responses {
             }
         }
         responses
+    }
+
+    /// How long the test lasts, unless more responses arrive.
+    fn timeout(&self) -> Duration {
+        if self.begun.is_empty() {
+            return RESPONSE_TIMEOUT;
+        }
+        let is_complete = self.begun.keys().all(|worker| self.done.contains_key(worker));
+        if is_complete { MIN_WAIT } else { TEST_TIMEOUT }
     }
 
     /// The workers that responded, and the result of each message. A missing result counts as a failure.
@@ -260,13 +279,16 @@ pub async fn ask_workers(
 ) -> Result<(BTreeSet<WorkerName>, Vec<TrialOutcome>), String> {
     let test = writer.incarnation.0;
     let request = TestEvent::Asked { test, receivers };
-    let request_revision = tokio::time::timeout(RESPONSE_TIMEOUT, record(log, clock, writer, &request)).await;
-    let request_revision = request_revision
-        .map_err(|_| format!("the event store did not respond within {} s", RESPONSE_TIMEOUT.as_secs()))??;
+    let Ok(recorded) = tokio::time::timeout(RESPONSE_TIMEOUT, record(log, clock, writer, &request)).await else {
+        return Err(format!("the event store did not respond within {} s", RESPONSE_TIMEOUT.as_secs()));
+    };
+    let request_revision = recorded?;
+
     let started = clock.now();
     if let Err(error) = log.set_max_count(&stream(), MAX_EVENTS).await {
         tracing::debug!(%error, "cannot limit the length of the notification test stream");
     }
+
     let mut responses = Responses::default();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -274,17 +296,11 @@ pub async fn ask_workers(
         if let Ok(events) = read_all(log, &stream(), request_revision.next()).await {
             responses = Responses::to(test, &events);
         }
-        let waited = clock.now().since(started);
-        let is_complete = responses.begun.keys().all(|worker| responses.done.contains_key(worker));
-        let timeout = match (responses.begun.is_empty(), is_complete) {
-            (true, _) => RESPONSE_TIMEOUT,
-            (false, true) => MIN_WAIT,
-            (false, false) => TEST_TIMEOUT,
-        };
-        if waited >= timeout {
+        if clock.now().since(started) >= responses.timeout() {
             break;
         }
     }
+
     if let Err(error) = record(log, clock, writer, &TestEvent::Over { test }).await {
         tracing::debug!(error, "cannot record the end of the notification test");
     }

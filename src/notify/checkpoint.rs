@@ -90,16 +90,18 @@ impl OpenAlert {
 
     /// Adds the problems that another worker has reported, so that their incidents are also resolved later.
     fn merge(mut self, theirs: &Self) -> Self {
-        for key in theirs.keys.iter().filter(|key| !self.keys.contains(key)).cloned().collect::<Vec<_>>() {
-            self.add(&key);
-            self.unsure.retain(|unsure| *unsure != key || theirs.unsure.contains(&key));
+        let new_keys: Vec<&String> = theirs.keys.iter().filter(|key| !self.keys.contains(key)).collect();
+        for key in new_keys {
+            self.add(key);
+            if !theirs.unsure.contains(key) {
+                self.unsure.retain(|unsure| unsure != key);
+            }
         }
         self
     }
 
     fn is_delivered(&self, key: &str) -> bool {
-        let is = |all: &[String]| all.iter().any(|other| other == key);
-        is(&self.keys) && !is(&self.unsure)
+        self.keys.iter().any(|known| known == key) && !self.unsure.iter().any(|unsure| unsure == key)
     }
 
     /// The incident id for a problem of this alert.
@@ -184,8 +186,12 @@ impl Checkpoint {
         if snapshot.took_over.as_ref().map(|by| by.revision) > self.took_over {
             return Some(Due::TookOver);
         }
-        let resolves = self.resolved(snapshot).next().is_some() || self.repaired(snapshot).next().is_some();
-        (resolves && unchanged >= RECOVERY_DELAY).then_some(Due::GoesOn)
+
+        let resolves_an_incident = self.resolved(snapshot).next().is_some() || self.repaired(snapshot).next().is_some();
+        if resolves_an_incident && unchanged >= RECOVERY_DELAY {
+            return Some(Due::GoesOn);
+        }
+        None
     }
 
     /// Whether the alert about a problem was delivered. If a worker crashed while sending one, it may not have been.
@@ -198,18 +204,20 @@ impl Checkpoint {
         self.trouble.iter().flat_map(|trouble| &trouble.keys).map(String::as_str)
     }
 
-    /// The keys of the incidents to resolve: the notice is gone, and the evidence shows the repair. One problem of the
-    /// update can hide another, so those also wait until none is left, and the nodes that were down with one are back.
-    /// The evidence shows the event store itself, so its incident waits for no other problem.
+    /// The keys of the incidents to resolve: the notice is gone, and the evidence shows the repair.
     pub fn resolved<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a str> {
         let mut were_down = self.trouble.iter().flat_map(|trouble| &trouble.down);
         let is_still_down = were_down.any(|node| snapshot.down.iter().any(|down| down.node == *node));
+
         self.open_keys().filter(move |key| {
             let subject = Subject::of(key);
             let remains = match subject {
+                // The evidence shows the event store itself, so its incident waits for no other problem.
                 Subject::Update if is_about_the_store(key) => {
                     snapshot.problems().any(|problem| is_about_the_store(&problem.key)) || is_still_down
                 }
+                // One problem of the update can hide another, so this waits until none is left, and the nodes that
+                // were down with one are back.
                 Subject::Update => snapshot.problem.is_some() || is_still_down,
                 _ => snapshot.problems().any(|problem| problem.key == *key),
             };
@@ -246,21 +254,29 @@ impl Checkpoint {
 
     /// Merges in another worker's checkpoint for the same update.
     pub fn merge(&self, theirs: &Self) -> Self {
-        let mut trouble =
-            self.trouble.iter().chain(&theirs.trouble).cloned().reduce(|ours, theirs| ours.merge(&theirs));
+        let mut trouble = match (&self.trouble, &theirs.trouble) {
+            (Some(our_alert), Some(their_alert)) => Some(our_alert.clone().merge(their_alert)),
+            (Some(alert), None) | (None, Some(alert)) => Some(alert.clone()),
+            (None, None) => None,
+        };
+
         // The worker that has resolved more may have resolved an incident that only the other lists. If its problem
         // exists, the alert must be sent again.
         if let Some(trouble) = &mut trouble
             && self.troubles_over != theirs.troubles_over
         {
             let ahead = if self.troubles_over > theirs.troubles_over { self } else { theirs };
-            for key in trouble.keys.clone().iter().filter(|key| ahead.open_keys().all(|open| open != *key)) {
-                trouble.add(key);
+            for key in trouble.keys.clone() {
+                if !ahead.open_keys().any(|open| open == key) {
+                    trouble.add(&key);
+                }
             }
         }
+
+        let inherited = if theirs.ended && !self.ended { &theirs.inherited } else { &self.inherited };
         Self {
             trouble,
-            inherited: if theirs.ended && !self.ended { &theirs.inherited } else { &self.inherited }.clone(),
+            inherited: inherited.clone(),
             started: self.started || theirs.started,
             ended: self.ended || theirs.ended,
             troubles_over: self.troubles_over.max(theirs.troubles_over),
@@ -283,19 +299,32 @@ impl Checkpoint {
                 next.troubles_over += 1;
                 if let Some(trouble) = &mut next.trouble {
                     trouble.keys.retain(|key| self.resolved(snapshot).all(|resolved| resolved != key));
+                    if trouble.keys.is_empty() {
+                        next.trouble = None;
+                    }
                 }
-                next.trouble.take_if(|trouble| trouble.keys.is_empty());
             }
             Due::TookOver => next.took_over = snapshot.took_over.as_ref().map(|by| by.revision),
-            Due::Ended => (next.ended, next.trouble) = (true, None),
+            Due::Ended => {
+                next.ended = true;
+                next.trouble = None;
+            }
         }
+
         if matches!(what, Due::GoesOn | Due::Ended) {
-            let open = self.inherited.iter().filter_map(|incident| incident.after(&snapshot.findings));
-            next.inherited =
-                open.chain(FinalIncident::of(&snapshot.findings, |key| incident(snapshot.update, key))).collect();
-            next.inherited.drain(..next.inherited.len().saturating_sub(INHERITED_MAX));
+            next.inherited = self.inherited_after(snapshot);
         }
         next
+    }
+
+    /// The incidents of ended updates that are open after this snapshot, oldest first.
+    fn inherited_after(&self, snapshot: &Snapshot) -> Vec<FinalIncident> {
+        let mut open = Vec::from_iter(self.inherited.iter().filter_map(|incident| incident.after(&snapshot.findings)));
+        open.extend(FinalIncident::of(&snapshot.findings, |key| incident(snapshot.update, key)));
+
+        let excess = open.len().saturating_sub(INHERITED_MAX);
+        open.drain(..excess);
+        open
     }
 }
 

@@ -82,23 +82,29 @@ impl CheckpointStore {
 
     /// Reloads the checkpoint, and merges any unsaved changes into it. Returns `None` if none exists yet.
     pub async fn read(&mut self) -> Result<Option<&Checkpoint>, ReadError> {
-        let found = self.log.read_last(&self.stream).await?;
-        let known = std::mem::replace(&mut self.last, found.as_ref().map(|event| event.revision));
-        let stored = found.as_ref().and_then(read);
-        if let (Some(ours), Some(theirs)) = (&self.checkpoint, &stored)
-            && known != self.last
+        let last_event = self.log.read_last(&self.stream).await?;
+        let revision = last_event.as_ref().map(|event| event.revision);
+        let has_changed = revision != self.last;
+        self.last = revision;
+        let stored = last_event.as_ref().and_then(read);
+
+        if has_changed
+            && let (Some(ours), Some(theirs)) = (&self.checkpoint, &stored)
             && (theirs.update != ours.update || theirs.is_end_claimed())
         {
             self.set_aside_unstored();
         }
-        match (&self.checkpoint, stored) {
-            (_, stored) if !self.dirty => self.checkpoint = stored,
+
+        if !self.dirty {
+            self.checkpoint = stored;
+        } else if has_changed && let (Some(ours), Some(theirs)) = (&self.checkpoint, stored) {
             // Another worker considered this process dead, or could not see its claim.
-            (Some(ours), Some(theirs)) if known != self.last => {
-                self.dirty = ours.update == theirs.update;
-                self.checkpoint = Some(if self.dirty { ours.merge(&theirs) } else { theirs });
+            if ours.update == theirs.update {
+                self.checkpoint = Some(ours.merge(&theirs));
+            } else {
+                self.checkpoint = Some(theirs);
+                self.dirty = false;
             }
-            _ => {}
         }
         Ok(self.checkpoint.as_ref())
     }
@@ -108,7 +114,8 @@ impl CheckpointStore {
         let Some(checkpoint) = &self.checkpoint else { return Ok(()) };
         let claimed = checkpoint.sending(what, snapshot, &self.me());
         self.append(&claimed).await?;
-        (self.checkpoint, self.dirty) = (Some(claimed), false);
+        self.checkpoint = Some(claimed);
+        self.dirty = false;
         Ok(())
     }
 
@@ -130,7 +137,11 @@ impl CheckpointStore {
 
     fn set_aside_unstored(&mut self) {
         let keys = std::mem::take(&mut self.unstored_keys);
-        self.never_stored.extend(self.checkpoint.as_ref().and_then(|checkpoint| checkpoint.with_only(&keys)));
+        if let Some(checkpoint) = &self.checkpoint
+            && let Some(unstored) = checkpoint.with_only(&keys)
+        {
+            self.never_stored.push(unstored);
+        }
     }
 
     /// The open incidents that this process could not store in time, with one checkpoint for each update.
@@ -141,15 +152,19 @@ impl CheckpointStore {
     /// Replaces the checkpoint and tries to save it, merging concurrent changes.
     pub async fn save(&mut self, checkpoint: Checkpoint) {
         self.checkpoint = Some(checkpoint);
-        (self.dirty, self.next_write) = (true, self.clock.now());
+        self.dirty = true;
+        self.next_write = self.clock.now();
         self.flush().await;
     }
 
     /// Saves any unsaved changes, unless a failed write is still backing off.
     pub async fn flush(&mut self) {
         for _ in 0..SAVE_ATTEMPTS {
-            let is_due = self.dirty && self.clock.now() >= self.next_write;
-            let Some(checkpoint) = self.checkpoint.clone().filter(|_| is_due) else { return };
+            if !self.dirty || self.clock.now() < self.next_write {
+                return;
+            }
+            let Some(checkpoint) = self.checkpoint.clone() else { return };
+
             match self.append(&checkpoint).await {
                 Ok(()) => self.dirty = false,
                 Err(AppendError::Conflict { .. }) => {
@@ -173,6 +188,7 @@ impl CheckpointStore {
         let appended = self.log.append(&self.stream, Expected::after(self.last), vec![event]).await?;
         self.last = Some(appended.last);
         self.unstored_keys.clear();
+
         if !self.limited {
             self.limited = true;
             if let Err(error) = self.log.set_max_count(&self.stream, 1).await {
@@ -186,5 +202,8 @@ impl CheckpointStore {
 /// Parses a checkpoint. An unreadable checkpoint, for example from a newer worker, is ignored, because a duplicate
 /// notification is better than a lost notification.
 fn read(event: &StoredEvent) -> Option<Checkpoint> {
-    serde_json::from_value(event.data.clone()).ok().filter(|_| event.event_type == EVENT_TYPE)
+    if event.event_type != EVENT_TYPE {
+        return None;
+    }
+    serde_json::from_value(event.data.clone()).ok()
 }

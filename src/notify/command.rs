@@ -1,7 +1,7 @@
 //! The command channel: runs a user's program with the message as JSON on stdin, and its main fields in environment
 //! variables.
 
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -45,18 +45,27 @@ fn last_line(output: &[u8]) -> String {
     plain(last).chars().take(OUTPUT_MAX).collect()
 }
 
+fn describe_failure(program: &str, output: &Output) -> String {
+    let detail = last_line(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
+    let detail = if detail.is_empty() { detail } else { format!(": {detail}") };
+    format!("{program} failed with {}{detail}", output.status)
+}
+
 #[async_trait]
 impl Receiver for CommandReceiver {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
-        let (program, arguments) =
-            self.line.split_first().ok_or_else(|| NotTaken::Never("the command is empty".into()))?;
+        let Some((program, arguments)) = self.line.split_first() else {
+            return Err(NotTaken::Never("the command is empty".into()));
+        };
         let json = serde_json::to_vec(message).map_err(|error| NotTaken::Never(error.to_string()))?;
+
         let mut command = Command::new(program);
         command.args(arguments).envs(variables(message));
         // Remove only the event store's credentials. The program may need other variables, such as those for AWS.
         command.env_remove("ESDB_ROLLOUT_STORE_PASSWORD").env_remove("ESDB_ROLLOUT_STORE");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(|error| NotTaken::later(format!("cannot run {program}: {error}")))?;
+
         let input = child.stdin.take();
         let run = async {
             let write = async {
@@ -66,18 +75,14 @@ impl Receiver for CommandReceiver {
                 }
             };
             // Read the output concurrently, because the program may write before it reads.
-            tokio::join!(write, child.wait_with_output()).1
+            let ((), output) = tokio::join!(write, child.wait_with_output());
+            output
         };
-        let output = match tokio::time::timeout(TIMEOUT, run).await {
-            Ok(Ok(output)) => output,
-            Ok(Err(error)) => return Err(NotTaken::later(format!("{program}: {error}"))),
-            Err(_) => return Err(NotTaken::later(format!("{program} timed out after {} s", TIMEOUT.as_secs()))),
-        };
-        if output.status.success() {
-            return Ok(format!("{program} exited with code 0"));
+        match tokio::time::timeout(TIMEOUT, run).await {
+            Ok(Ok(output)) if output.status.success() => Ok(format!("{program} exited with code 0")),
+            Ok(Ok(output)) => Err(NotTaken::later(describe_failure(program, &output))),
+            Ok(Err(error)) => Err(NotTaken::later(format!("{program}: {error}"))),
+            Err(_) => Err(NotTaken::later(format!("{program} timed out after {} s", TIMEOUT.as_secs()))),
         }
-        let detail = last_line(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
-        let detail = if detail.is_empty() { detail } else { format!(": {detail}") };
-        Err(NotTaken::later(format!("{program} failed with {}{detail}", output.status)))
     }
 }

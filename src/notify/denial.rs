@@ -44,15 +44,17 @@ impl DenialWatch {
             return;
         }
         self.tested_at = Some(now);
+
         let results = futures::future::join_all(streams.iter().map(|stream| test_append(log, stream))).await;
         if results.iter().all(Result::is_ok) {
             self.denial = None;
         }
         for error in results.into_iter().filter_map(Result::err) {
-            match error {
-                AppendError::Denied { .. } => return self.note_denial(error.to_string(), now),
-                _ => tracing::debug!(%error, "cannot test the permission to append"),
+            if let AppendError::Denied { .. } = error {
+                self.note_denial(error.to_string(), now);
+                return;
             }
+            tracing::debug!(%error, "cannot test the permission to append");
         }
     }
 

@@ -37,19 +37,22 @@ impl WorkerHealth {
     }
 
     pub async fn is_healthy(&mut self) -> bool {
-        let found = self.log.read_last(&self.me.worker.stream()).await.ok().flatten();
-        let beat = beat_of(found.as_ref()).filter(|(incarnation, _)| *incarnation == self.me.incarnation);
-        let beat = beat.map(|(_, revision)| revision);
-        let is_new = beat > self.last;
-        self.last = beat.or(self.last);
+        let last_event = self.log.read_last(&self.me.worker.stream()).await.ok().flatten();
+        let Some((incarnation, revision)) = beat_of(last_event.as_ref()) else { return false };
+        if incarnation != self.me.incarnation {
+            return false;
+        }
+
+        let is_new = Some(revision) > self.last;
+        self.last = Some(revision);
         is_new
     }
 }
 
 /// Converts a worker's name for use in a URL. healthchecks.io allows only lowercase letters, digits, `-` and `_`.
 fn slug(worker: &WorkerName) -> String {
-    let one = |c: char| if c.is_ascii_alphanumeric() || "-_".contains(c) { c.to_ascii_lowercase() } else { '-' };
-    worker.as_str().chars().map(one).collect()
+    let convert = |c: char| if c.is_ascii_alphanumeric() || "-_".contains(c) { c.to_ascii_lowercase() } else { '-' };
+    worker.as_str().chars().map(convert).collect()
 }
 
 /// The heartbeat URL of one worker.
@@ -87,12 +90,14 @@ pub(super) async fn run(target: HeartbeatUrl, log: Arc<dyn EventLog>, clock: Arc
     loop {
         let started = clock.now();
         if !health.is_healthy().await {
-            if !std::mem::replace(&mut was_unhealthy, true) {
+            if !was_unhealthy {
                 tracing::warn!(to, "skipping the heartbeat URL: the event store has no new heartbeat from this worker");
             }
+            was_unhealthy = true;
             tokio::time::sleep(RECHECK_DELAY).await;
             continue;
         }
+
         was_unhealthy = false;
         match target.ping().await {
             Ok(answer) => tracing::debug!(answer, "pinged the heartbeat URL"),

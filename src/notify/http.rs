@@ -78,8 +78,12 @@ fn secret(file: &Path) -> Result<String, NotTaken> {
 
 /// Reads a URL from a one-line file. Errors omit the content, because even an invalid URL may be secret.
 fn secret_address(file: &Path) -> Result<String, NotTaken> {
-    let bad = || NotTaken::later(format!("{}: expected {AN_ADDRESS}, found other text (not shown)", file.display()));
-    Some(secret(file)?).filter(|line| is_address(line)).ok_or_else(bad)
+    let line = secret(file)?;
+    if !is_address(&line) {
+        let found = format!("{}: expected {AN_ADDRESS}, found other text (not shown)", file.display());
+        return Err(NotTaken::later(found));
+    }
+    Ok(line)
 }
 
 /// The statuses after which a delivery is not retried, because the receiver has rejected the message itself. Other
@@ -98,32 +102,60 @@ struct Delivery {
 
 impl HttpReceiver {
     fn delivery(&self, message: &Message) -> Result<Delivery, NotTaken> {
-        let never = |error: serde_json::Error| NotTaken::Never(error.to_string());
-        let post = |url: &str, body: &Value| self.client.post(url).json(body);
-        let to = |url: &str, requests, secret| Ok(Delivery { requests, host: host(url).to_owned(), secret });
-        let one = |url: &str, body: &Value| to(url, vec![post(url, body)], None);
         match &self.service {
             Service::Webhook { url, headers, secret_file } => {
                 let secret = secret_file.as_deref().map(secret).transpose()?;
-                let with = |text: &str| secret.as_ref().map_or(text.to_owned(), |secret| text.replace(SECRET, secret));
-                let mut request = post(&with(url), &serde_json::to_value(message).map_err(never)?);
-                for (name, value) in headers {
-                    request = request.header(name, with(value));
-                }
-                let is_placed = url.contains(SECRET) || headers.values().any(|value| value.contains(SECRET));
-                if let Some(secret) = secret.as_ref().filter(|_| !is_placed) {
-                    request = request.bearer_auth(secret);
-                }
-                to(url, vec![request.header("Idempotency-Key", message.id.to_string())], secret)
+                let request = self.webhook_request(url, headers, secret.as_deref(), message)?;
+                Ok(Delivery { requests: vec![request], host: host(url).to_owned(), secret })
             }
-            Service::Slack { url_file } => one(&secret_address(url_file)?, &slack(message)),
-            Service::Teams { url_file } => one(&secret_address(url_file)?, &teams(message)),
+            Service::Slack { url_file } => {
+                let url = secret_address(url_file)?;
+                Ok(self.single_post(&url, &slack(message)))
+            }
+            Service::Teams { url_file } => {
+                let url = secret_address(url_file)?;
+                Ok(self.single_post(&url, &teams(message)))
+            }
             Service::PagerDuty { key_file, url } => {
                 let url = url.as_deref().unwrap_or(PAGERDUTY);
                 let key = secret(key_file)?;
-                to(url, pagerduty(message, &key).iter().map(|event| post(url, event)).collect(), Some(key))
+                let requests = pagerduty(message, &key).iter().map(|event| self.post(url, event)).collect();
+                Ok(Delivery { requests, host: host(url).to_owned(), secret: Some(key) })
             }
         }
+    }
+
+    /// The secret replaces each of its placeholders. Without a placeholder, it is sent as a bearer token.
+    fn webhook_request(
+        &self,
+        url: &str,
+        headers: &BTreeMap<String, String>,
+        secret: Option<&str>,
+        message: &Message,
+    ) -> Result<RequestBuilder, NotTaken> {
+        let with_secret = |text: &str| match secret {
+            Some(secret) => text.replace(SECRET, secret),
+            None => text.to_owned(),
+        };
+        let body = serde_json::to_value(message).map_err(|error| NotTaken::Never(error.to_string()))?;
+        let mut request = self.post(&with_secret(url), &body);
+        for (name, value) in headers {
+            request = request.header(name, with_secret(value));
+        }
+
+        let has_placeholder = url.contains(SECRET) || headers.values().any(|value| value.contains(SECRET));
+        if !has_placeholder && let Some(secret) = secret {
+            request = request.bearer_auth(secret);
+        }
+        Ok(request.header("Idempotency-Key", message.id.to_string()))
+    }
+
+    fn single_post(&self, url: &str, body: &Value) -> Delivery {
+        Delivery { requests: vec![self.post(url, body)], host: host(url).to_owned(), secret: None }
+    }
+
+    fn post(&self, url: &str, body: &Value) -> RequestBuilder {
+        self.client.post(url).json(body)
     }
 }
 
@@ -132,18 +164,22 @@ impl Receiver for HttpReceiver {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
         let Delivery { requests, host, secret } = self.delivery(message)?;
         let answers = join_all(requests.into_iter().map(|request| send(request, &host, secret.as_deref()))).await;
+
         // If one request needs a retry, all are sent again. That is safe because each request names its incident.
-        let first = answers.into_iter().min_by_key(|answer| match answer {
+        let worst = answers.into_iter().min_by_key(|answer| match answer {
             Err(NotTaken::Later { .. }) => 0,
             Err(NotTaken::Never(_)) => 1,
             Ok(_) => 2,
         });
-        first.unwrap_or_else(|| Ok("nothing to send".to_owned()))
+        worst.unwrap_or_else(|| Ok("nothing to send".to_owned()))
     }
 
     async fn try_out(&self, test: &Message) -> Result<String, NotTaken> {
+        if !matches!(self.service, Service::PagerDuty { .. }) {
+            return self.take(&without_incident(test)).await;
+        }
+
         // PagerDuty accepts nothing but incidents.
-        let Service::PagerDuty { .. } = &self.service else { return self.take(&without_incident(test)).await };
         let answer = self.take(test).await?;
         self.take(&test.clone().resolved()).await?;
         Ok(answer)
@@ -156,8 +192,12 @@ pub(super) async fn send(request: RequestBuilder, to: &str, secret: Option<&str>
     let (client, request) = request.build_split();
     let request = request.map_err(failed)?;
     let mut secrets = secrets_in(&request);
-    secrets.extend(secret.map(str::to_owned));
-    classify(client.execute(request).await.map_err(failed)?, to, &secrets).await
+    if let Some(secret) = secret {
+        secrets.push(secret.to_owned());
+    }
+
+    let response = client.execute(request).await.map_err(failed)?;
+    classify(response, to, &secrets).await
 }
 
 /// Every configured part of a request that may be secret, as it is sent and as its receiver may decode it.
@@ -166,8 +206,12 @@ fn secrets_in(request: &Request) -> Vec<String> {
     let mut secrets = vec![percent_decode_str(&target).decode_utf8_lossy().into_owned(), target];
     for (_, value) in request.headers().iter().filter(|(name, _)| **name != CONTENT_TYPE) {
         let value = value.as_bytes();
-        let login = value.strip_prefix(b"Basic ").and_then(|encoded| BASE64_STANDARD.decode(encoded).ok());
-        secrets.extend(login.as_deref().into_iter().chain([value]).map(|text| String::from_utf8_lossy(text).into()));
+        if let Some(encoded) = value.strip_prefix(b"Basic ")
+            && let Ok(login) = BASE64_STANDARD.decode(encoded)
+        {
+            secrets.push(String::from_utf8_lossy(&login).into_owned());
+        }
+        secrets.push(String::from_utf8_lossy(value).into_owned());
     }
     secrets
 }
@@ -189,20 +233,35 @@ async fn start_of(mut response: Response) -> String {
 /// Classifies a response as a success, a temporary error or a permanent error.
 async fn classify(response: Response, from: &str, secrets: &[String]) -> Result<String, NotTaken> {
     let status = response.status();
-    let after = response.headers().get(RETRY_AFTER).and_then(|after| after.to_str().ok()?.parse().ok());
-    let elsewhere = response.headers().get(LOCATION).and_then(|to| to.to_str().ok()).filter(|to| is_address(to));
-    let moved = elsewhere.map(|to| format!(" with a redirect to {}: configure the new URL", host(to)));
-    let moved = moved.filter(|_| status.is_redirection()).unwrap_or_default();
+    let after = retry_after(&response);
+    let moved = match redirect_target(&response) {
+        Some(target) => format!(" with a redirect to {}: configure the new URL", host(target)),
+        None => String::new(),
+    };
     let excerpt = excerpt(&plain(start_of(response).await.trim()), secrets);
     let excerpt = if excerpt.is_empty() { excerpt } else { format!(": {excerpt}") };
     let found = format!("{from} responded {status}{moved}{excerpt}");
+
     if status.is_success() {
         Ok(found)
     } else if PERMANENT_ERRORS.contains(&status) {
         Err(NotTaken::Never(found))
     } else {
-        Err(NotTaken::Later { found, after: after.map(Duration::from_secs) })
+        Err(NotTaken::Later { found, after })
     }
+}
+
+fn retry_after(response: &Response) -> Option<Duration> {
+    let seconds = response.headers().get(RETRY_AFTER)?.to_str().ok()?;
+    seconds.parse().ok().map(Duration::from_secs)
+}
+
+fn redirect_target(response: &Response) -> Option<&str> {
+    if !response.status().is_redirection() {
+        return None;
+    }
+    let location = response.headers().get(LOCATION)?.to_str().ok()?;
+    is_address(location).then_some(location)
 }
 
 #[cfg(test)]

@@ -33,11 +33,13 @@ impl LivenessCheck {
         if self.last_poll.is_none_or(|at| now.since(at) >= interval) {
             self.last_poll = Some(now);
             match log.read_last(&self.to.worker.stream()).await {
-                Ok(found) => {
-                    let beat = beat_of(found.as_ref()).filter(|(incarnation, _)| *incarnation == self.to.incarnation);
-                    let beat = beat.map(|(_, revision)| revision);
-                    if beat > self.last {
-                        (self.last, self.since) = (beat, clock.now());
+                Ok(last_event) => {
+                    if let Some((incarnation, revision)) = beat_of(last_event.as_ref())
+                        && incarnation == self.to.incarnation
+                        && Some(revision) > self.last
+                    {
+                        self.last = Some(revision);
+                        self.since = clock.now();
                     }
                 }
                 Err(_) => self.since = clock.now(),

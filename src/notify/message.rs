@@ -134,36 +134,52 @@ struct Wording {
     command: String,
 }
 
+impl Wording {
+    /// The wording of a message that reports no problem.
+    fn informational(subject: String, lines: Vec<String>, update: UpdateId) -> Self {
+        Self { subject, lines, code: None, found: None, remedy: None, command: status_command(update) }
+    }
+}
+
+/// The incident that a message opens, and the incidents that it resolves.
+struct Incidents {
+    opens: Option<Uuid>,
+    closes: Vec<Uuid>,
+}
+
+impl Incidents {
+    fn action(&self) -> Option<Incident> {
+        if self.opens.is_some() {
+            Some(Incident::Trigger)
+        } else if !self.closes.is_empty() {
+            Some(Incident::Resolve)
+        } else {
+            None
+        }
+    }
+}
+
 impl Message {
     /// Builds the message that is due for a channel with this checkpoint.
     pub(super) fn of(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Timestamp) -> Self {
-        let Wording { subject, lines, code, found, remedy, command } = wording(due, snapshot, checkpoint, at);
-        let by = snapshot.progress.by.as_ref().map(|by| format!(", requested by {by}")).unwrap_or_default();
-        let why = snapshot.progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-        let worker = snapshot.progress.worker.as_ref().map(|worker| format!("; worker {worker}")).unwrap_or_default();
-        let about = format!("Cluster {}, {}{by}{why}{worker}.", snapshot.cluster, snapshot.progress.what());
-        let task_failure =
-            snapshot.progress.task_failure.clone().filter(|_| matches!(due, Due::NeedsPerson | Due::Ended));
-        let failure = task_failure.iter().flat_map(failure_lines).collect::<Vec<_>>();
-        let lines: Vec<String> = failure.iter().chain(&lines).chain([&about]).map(|line| sanitize(line)).collect();
-        let key = match (due, &snapshot.problem) {
-            (Due::NeedsPerson, Some(problem)) => problem.key.as_str(),
-            _ => "",
+        let Wording { subject, lines: body, code, found, remedy, command } = wording(due, snapshot, checkpoint, at);
+        let task_failure = match due {
+            Due::NeedsPerson | Due::Ended => snapshot.progress.task_failure.clone(),
+            Due::Started | Due::GoesOn | Due::TookOver => None,
         };
-        let took_over = snapshot.took_over.as_ref().filter(|_| due == Due::TookOver).map(|by| by.revision.0);
-        let (opens, closes) = incidents(due, snapshot, checkpoint);
-        let action = match (&opens, closes.is_empty()) {
-            (Some(_), _) => Some(Incident::Trigger),
-            (None, false) => Some(Incident::Resolve),
-            (None, true) => None,
-        };
-        let which = format!("{}\n{due:?}\n{}\n{key}\n{took_over:?}", snapshot.update, checkpoint.troubles_over);
+
+        let mut lines = task_failure.as_ref().map(failure_lines).unwrap_or_default();
+        lines.extend(body);
+        lines.push(context_line(snapshot));
+        let lines: Vec<String> = lines.iter().map(|line| sanitize(line)).collect();
+
+        let incidents = incidents(due, snapshot, checkpoint);
         Self {
-            id: Uuid::new_v5(&NAMESPACE, which.as_bytes()),
+            id: message_id(due, snapshot, checkpoint),
             moment: due.occasion().name(),
-            incident: action,
-            opens,
-            closes,
+            incident: incidents.action(),
+            opens: incidents.opens,
+            closes: incidents.closes,
             subject: sanitize(&subject),
             text: full_text(&lines, &command),
             cluster: snapshot.cluster.clone(),
@@ -173,7 +189,7 @@ impl Message {
             warnings: snapshot.progress.warnings.clone(),
             notices: snapshot.notices.clone(),
             steps: snapshot.steps.clone(),
-            drift: snapshot.progress.drift.clone().filter(|_| due == Due::Ended),
+            drift: if due == Due::Ended { snapshot.progress.drift.clone() } else { None },
             verdict: snapshot.progress.verdict,
             code,
             found,
@@ -290,20 +306,39 @@ fn full_text(lines: &[String], command: &str) -> String {
     format!("{}\n{}", lines.join("\n"), sanitize(command))
 }
 
-/// The incident that a message opens, and the incidents that it resolves.
-fn incidents(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> (Option<Uuid>, Vec<Uuid>) {
-    let of = |key: &str| match &checkpoint.trouble {
+fn message_id(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> Uuid {
+    let key = match (due, &snapshot.problem) {
+        (Due::NeedsPerson, Some(problem)) => problem.key.as_str(),
+        _ => "",
+    };
+    let took_over = match (due, &snapshot.took_over) {
+        (Due::TookOver, Some(takeover)) => Some(takeover.revision.0),
+        _ => None,
+    };
+
+    let identity = format!("{}\n{due:?}\n{}\n{key}\n{took_over:?}", snapshot.update, checkpoint.troubles_over);
+    Uuid::new_v5(&NAMESPACE, identity.as_bytes())
+}
+
+fn incidents(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> Incidents {
+    let incident_of = |key: &str| match &checkpoint.trouble {
         Some(trouble) => trouble.incident(snapshot.update, key),
         None => incident(snapshot.update, key),
     };
-    let over = || checkpoint.trouble.as_ref().map(|trouble| trouble.incidents(snapshot.update)).unwrap_or_default();
-    let (opens, mut closes) = match due {
-        Due::NeedsPerson => (snapshot.problem.as_ref().map(|problem| of(&problem.key)), Vec::new()),
+    let all_open = || checkpoint.trouble.as_ref().map(|trouble| trouble.incidents(snapshot.update)).unwrap_or_default();
+
+    let opens = match due {
+        Due::NeedsPerson => snapshot.problem.as_ref().map(|problem| incident_of(&problem.key)),
         // Ending with an unresolved problem opens a new incident, because no worker is handling it any more.
-        Due::Ended => (snapshot.findings.alert_key.map(of), over()),
-        Due::GoesOn if checkpoint.is_all_clear(snapshot) => (None, over()),
-        Due::GoesOn => (None, checkpoint.resolved(snapshot).map(of).collect()),
-        Due::Started | Due::TookOver => (None, Vec::new()),
+        Due::Ended => snapshot.findings.alert_key.map(incident_of),
+        Due::Started | Due::GoesOn | Due::TookOver => None,
+    };
+
+    let mut closes = match due {
+        Due::Ended => all_open(),
+        Due::GoesOn if checkpoint.is_all_clear(snapshot) => all_open(),
+        Due::GoesOn => checkpoint.resolved(snapshot).map(incident_of).collect(),
+        Due::Started | Due::NeedsPerson | Due::TookOver => Vec::new(),
     };
     if matches!(due, Due::GoesOn | Due::Ended) {
         closes.extend(checkpoint.repaired(snapshot).map(|incident| incident.id));
@@ -315,7 +350,16 @@ fn incidents(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> (Option<
             }
         }
     }
-    (opens, closes)
+    Incidents { opens, closes }
+}
+
+/// Names the cluster, the operation, its requester and its worker.
+fn context_line(snapshot: &Snapshot) -> String {
+    let Snapshot { cluster, progress, .. } = snapshot;
+    let by = progress.by.as_ref().map(|by| format!(", requested by {by}")).unwrap_or_default();
+    let why = progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+    let worker = progress.worker.as_ref().map(|worker| format!("; worker {worker}")).unwrap_or_default();
+    format!("Cluster {cluster}, {}{by}{why}{worker}.", progress.what())
 }
 
 /// A task's failure and the end of its output. More output would push the remedy past Slack's size limit.
@@ -354,149 +398,169 @@ fn down_line(down: &Down, at: jiff::Timestamp) -> String {
     }
 }
 
+fn down_lines(snapshot: &Snapshot, at: jiff::Timestamp) -> Vec<String> {
+    snapshot.down.iter().map(|down| down_line(down, at)).collect()
+}
+
+fn status_command(update: UpdateId) -> String {
+    format!("esdb-rollout status {update}")
+}
+
 fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Timestamp) -> Wording {
+    match (due, &snapshot.problem) {
+        (Due::Started, _) => started(snapshot),
+        (Due::NeedsPerson, Some(problem)) => alert(snapshot, problem, at),
+        (Due::GoesOn, _) | (Due::NeedsPerson, None) => recovered(snapshot, checkpoint),
+        (Due::TookOver, _) => took_over(snapshot, at),
+        (Due::Ended, _) => ended(snapshot, at),
+    }
+}
+
+fn started(snapshot: &Snapshot) -> Wording {
     let Snapshot { update, cluster, what, progress, .. } = snapshot;
-    let status = format!("esdb-rollout status {update}");
-    let down = snapshot.down.iter().map(|down| down_line(down, at));
-    let informational = |subject: String, lines: Vec<String>| Wording {
+    let order: Vec<&str> = progress.nodes.iter().map(|node| NodeName::as_str(&node.name)).collect();
+    let nodes = format!("Nodes are updated one at a time: {}.", order.join(", "));
+    Wording::informational(format!("{cluster}: {what} has started"), vec![nodes], *update)
+}
+
+fn alert(snapshot: &Snapshot, problem: &Notice, at: jiff::Timestamp) -> Wording {
+    let Snapshot { update, cluster, what, .. } = snapshot;
+    let Notice { code, message, remedy, .. } = problem;
+
+    let is_outage = code == STORE_AWAY
+        || is_of_the_cluster(code)
+        || snapshot.down.iter().any(|down| Some(&down.node) == problem.node.as_ref());
+    let subject = match &problem.title {
+        Some(title) if is_outage => format!("{cluster}: {title}; {what} needs attention"),
+        Some(_) | None => format!("{cluster}: {what} needs attention: {code}"),
+    };
+
+    let mut lines = down_lines(snapshot, at);
+    lines.push(format!("Cause: {code}: {message}"));
+    if !problem.in_steps
+        && let Some(remedy) = remedy
+    {
+        lines.push(format!("What to do: {remedy}"));
+    }
+    lines.extend(steps::lines(&snapshot.steps));
+    lines.extend(notes(snapshot));
+
+    let skips_a_safeguard = snapshot.steps.iter().any(|step| step.is_alternative && step.command == problem.command);
+    let command = if skips_a_safeguard { steps::next_command(&snapshot.steps) } else { problem.command.as_deref() };
+    Wording {
         subject,
         lines,
-        code: None,
-        found: None,
-        remedy: None,
-        command: status.clone(),
-    };
-    match (due, &snapshot.problem) {
-        (Due::Started, _) => {
-            let order: Vec<&str> = progress.nodes.iter().map(|node| NodeName::as_str(&node.name)).collect();
-            let nodes = format!("Nodes are updated one at a time: {}.", order.join(", "));
-            informational(format!("{cluster}: {what} has started"), vec![nodes])
-        }
-        (Due::NeedsPerson, Some(problem)) => {
-            let Notice { code, message, remedy, .. } = problem;
-            let is_outage = code == STORE_AWAY
-                || is_of_the_cluster(code)
-                || snapshot.down.iter().any(|down| Some(&down.node) == problem.node.as_ref());
-            let subject = match problem.title.as_ref().filter(|_| is_outage) {
-                Some(title) => format!("{cluster}: {title}; {what} needs attention"),
-                None => format!("{cluster}: {what} needs attention: {code}"),
-            };
-            let what_to_do =
-                remedy.as_ref().filter(|_| !problem.in_steps).map(|remedy| format!("What to do: {remedy}"));
-            let skips_a_safeguard = snapshot.steps.iter().any(|s| s.is_alternative && s.command == problem.command);
-            let command =
-                if skips_a_safeguard { steps::next_command(&snapshot.steps) } else { problem.command.as_deref() };
-            Wording {
-                subject,
-                lines: down
-                    .chain([format!("Cause: {code}: {message}")])
-                    .chain(what_to_do)
-                    .chain(steps::lines(&snapshot.steps))
-                    .chain(notes(snapshot))
-                    .collect(),
-                code: Some(code.clone()),
-                found: Some(message.clone()),
-                remedy: remedy.clone(),
-                command: command.unwrap_or(&status).to_owned(),
-            }
-        }
-        (Due::GoesOn | Due::NeedsPerson, problem) => {
-            let resolved = Vec::from_iter(checkpoint.resolved(snapshot).map(Subject::of));
-            let mut back = Vec::from_iter(resolved.iter().filter_map(Subject::name));
-            for repaired in checkpoint.repaired(snapshot).flat_map(FinalIncident::subjects) {
-                if !back.contains(&repaired) {
-                    back.push(repaired);
-                }
-            }
-            let subject = match resolved.contains(&Subject::Update) {
-                true if snapshot.ended.is_some() => {
-                    format!("{cluster}: the problem is over, and {what} has ended ({})", progress.state().word())
-                }
-                true if problem.is_some() => {
-                    format!("{cluster}: the event store is available again, and {what} still needs attention")
-                }
-                true if progress.state() != UpdateState::Running => {
-                    format!("{cluster}: the problem is over, and {what} is still {}", progress.state().word())
-                }
-                true => format!("{cluster}: {what} is running again"),
-                false => {
-                    format!("{cluster}: {} {} back", back.join(" and "), if back.len() == 1 { "is" } else { "are" })
-                }
-            };
-            let is_observed = snapshot.evidence.is_healthy(&Subject::Update)
-                && snapshot.notices.iter().all(|notice| notice.code != reason::NODE_UNREACHABLE);
-            let rest = match problem {
-                Some(problem) => {
-                    Some(format!("The update still needs attention: {}: {}", problem.code, problem.message))
-                }
-                None if snapshot.ended.is_some() => {
-                    Some("The update has ended, so check the status for anything that is left to do.".to_owned())
-                }
-                None if !snapshot.steps.is_empty() => None,
-                // Only a pause by `apply` has no step while the node is out of service.
-                None if snapshot.pause.is_some() => Some(format!(
-                    "Next: `apply` is bringing its node back, and then pauses the update. To continue it: {}",
-                    steps::apply_command(*update)
-                )),
-                None if is_observed && checkpoint.is_all_clear(snapshot) => {
-                    Some("No further action is required.".to_owned())
-                }
-                None => Some("It is not yet known whether everything else is healthy, so check the status.".to_owned()),
-            };
-            informational(
-                subject,
-                rest.into_iter().chain(steps::lines(&snapshot.steps)).chain(notes(snapshot)).collect(),
-            )
-        }
-        (Due::TookOver, _) => {
-            let from = snapshot.took_over.as_ref().map_or("(unknown)", |by| by.from.as_str());
-            let by = progress.worker.as_ref().map_or("(unknown)", |worker| worker.as_str());
-            let cause = format!("Worker {from} stopped sending heartbeats during the update. Worker {by} took over.");
-            let restart = snapshot.took_over.as_ref().filter(|takeover| !takeover.is_from_apply()).map(|_| {
-                format!("What to do: restart {from}. Until then, there may be no worker left to take over from {by}.")
-            });
-            let lines = [cause].into_iter().chain(restart).chain(steps::lines(&snapshot.steps));
-            informational(
-                format!("{cluster}: worker {by} took over {what} from unresponsive worker {from}"),
-                down.chain(lines).collect(),
-            )
-        }
-        (Due::Ended, _) => ended(snapshot, down.collect(), status),
+        code: Some(code.clone()),
+        found: Some(message.clone()),
+        remedy: remedy.clone(),
+        command: command.map_or_else(|| status_command(*update), str::to_owned),
     }
+}
+
+fn recovered(snapshot: &Snapshot, checkpoint: &Checkpoint) -> Wording {
+    let mut lines = Vec::new();
+    if let Some(line) = what_remains(snapshot, checkpoint) {
+        lines.push(line);
+    }
+    lines.extend(steps::lines(&snapshot.steps));
+    lines.extend(notes(snapshot));
+    Wording::informational(recovered_subject(snapshot, checkpoint), lines, snapshot.update)
+}
+
+fn recovered_subject(snapshot: &Snapshot, checkpoint: &Checkpoint) -> String {
+    let Snapshot { cluster, what, progress, .. } = snapshot;
+    let resolved = Vec::from_iter(checkpoint.resolved(snapshot).map(Subject::of));
+    if !resolved.contains(&Subject::Update) {
+        let mut back = Vec::from_iter(resolved.iter().filter_map(Subject::name));
+        for repaired in checkpoint.repaired(snapshot).flat_map(FinalIncident::subjects) {
+            if !back.contains(&repaired) {
+                back.push(repaired);
+            }
+        }
+        return format!("{cluster}: {} {} back", back.join(" and "), if back.len() == 1 { "is" } else { "are" });
+    }
+
+    if snapshot.ended.is_some() {
+        format!("{cluster}: the problem is over, and {what} has ended ({})", progress.state().word())
+    } else if snapshot.problem.is_some() {
+        format!("{cluster}: the event store is available again, and {what} still needs attention")
+    } else if progress.state() != UpdateState::Running {
+        format!("{cluster}: the problem is over, and {what} is still {}", progress.state().word())
+    } else {
+        format!("{cluster}: {what} is running again")
+    }
+}
+
+/// What is left to do after a recovery. `None` if the snapshot's steps say that.
+fn what_remains(snapshot: &Snapshot, checkpoint: &Checkpoint) -> Option<String> {
+    if let Some(problem) = &snapshot.problem {
+        return Some(format!("The update still needs attention: {}: {}", problem.code, problem.message));
+    }
+    if snapshot.ended.is_some() {
+        return Some("The update has ended, so check the status for anything that is left to do.".to_owned());
+    }
+    if !snapshot.steps.is_empty() {
+        return None;
+    }
+
+    // Only a pause by `apply` has no step while the node is out of service.
+    if snapshot.pause.is_some() {
+        return Some(format!(
+            "Next: `apply` is bringing its node back, and then pauses the update. To continue it: {}",
+            steps::apply_command(snapshot.update)
+        ));
+    }
+
+    let is_observed = snapshot.evidence.is_healthy(&Subject::Update)
+        && snapshot.notices.iter().all(|notice| notice.code != reason::NODE_UNREACHABLE);
+    if is_observed && checkpoint.is_all_clear(snapshot) {
+        Some("No further action is required.".to_owned())
+    } else {
+        Some("It is not yet known whether everything else is healthy, so check the status.".to_owned())
+    }
+}
+
+fn took_over(snapshot: &Snapshot, at: jiff::Timestamp) -> Wording {
+    let Snapshot { update, cluster, what, progress, .. } = snapshot;
+    let from = snapshot.took_over.as_ref().map_or("(unknown)", |takeover| takeover.from.as_str());
+    let by = progress.worker.as_ref().map_or("(unknown)", |worker| worker.as_str());
+    let subject = format!("{cluster}: worker {by} took over {what} from unresponsive worker {from}");
+
+    let mut lines = down_lines(snapshot, at);
+    lines.push(format!("Worker {from} stopped sending heartbeats during the update. Worker {by} took over."));
+    if snapshot.took_over.as_ref().is_some_and(|takeover| !takeover.is_from_apply()) {
+        lines.push(format!(
+            "What to do: restart {from}. Until then, there may be no worker left to take over from {by}."
+        ));
+    }
+    lines.extend(steps::lines(&snapshot.steps));
+    Wording::informational(subject, lines, *update)
 }
 
 /// The lines for the notices that need no action, such as a past outage or a suspended group.
 fn notes(snapshot: &Snapshot) -> Vec<String> {
     let all: Vec<&Notice> = snapshot.notices.iter().filter(|notice| notice.severity == Severity::Info).collect();
-    all[all.len().saturating_sub(NOTES_MAX)..].iter().map(|notice| format!("Note: {}.", notice.message)).collect()
+    let shown = &all[all.len().saturating_sub(NOTES_MAX)..];
+    shown.iter().map(|notice| format!("Note: {}.", notice.message)).collect()
 }
 
-fn ended(snapshot: &Snapshot, mut lines: Vec<String>, status: String) -> Wording {
-    let Snapshot { cluster, what, progress, .. } = snapshot;
-    let mut harm: Vec<String> = snapshot.lost_data.iter().map(|node| format!("{node} LOST ITS DATA")).collect();
-    if !snapshot.down.is_empty() {
-        let left = if snapshot.down.len() == 1 { "was left" } else { "were left" };
-        harm.push(format!("{} {left} DOWN", names(&snapshot.down)));
-    }
-    let subject = match (harm.is_empty(), progress.state().word()) {
-        (false, state) => format!("{cluster}: {}: {what} has ended ({state})", harm.join(" and ")),
-        (true, "failed") => format!("{cluster}: {what} FAILED; all nodes are running"),
-        (true, "completed") => format!("{cluster}: {what} has completed"),
-        (true, state) => format!("{cluster}: {what} was {state}"),
-    };
-    let subject = match progress.warnings.len() {
-        0 => subject,
-        warnings => format!("{subject}, with {}", count(warnings, "warning")),
-    };
-    lines.push(format!("{}.", progress.headline()));
-    lines.extend(progress.not_undone_in_words().map(|line| format!("Rollback: {line}.")));
-    lines.extend(progress.warnings.iter().map(|warning| format!("Warning: {}.", warning.message)));
-    lines.extend(progress.writes_in_words().map(|line| format!("Writes: {line}.")));
+fn ended(snapshot: &Snapshot, at: jiff::Timestamp) -> Wording {
+    let progress = &snapshot.progress;
     let reason = progress.reasons.first();
     let code = progress.code.clone().or_else(|| reason.map(|reason| reason.code.clone()));
-    let remedy = progress.remedy.clone().or_else(|| reason.map(|reason| reason.remedy.clone()));
-    let remedy = remedy.or_else(|| snapshot.notices.iter().find(|n| n.severity == Severity::Alert)?.remedy.clone());
     let found = reason.map(|reason| reason.found.clone());
+    let remedy = ended_remedy(snapshot);
+
+    let mut lines = down_lines(snapshot, at);
+    lines.push(format!("{}.", progress.headline()));
+    if let Some(line) = progress.not_undone_in_words() {
+        lines.push(format!("Rollback: {line}."));
+    }
+    lines.extend(progress.warnings.iter().map(|warning| format!("Warning: {}.", warning.message)));
+    if let Some(line) = progress.writes_in_words() {
+        lines.push(format!("Writes: {line}."));
+    }
+
     if let Some(code) = &code {
         let found = found.as_ref().map(|found| format!(": {found}")).unwrap_or_default();
         lines.push(format!("Cause: {code}{found}"));
@@ -504,11 +568,46 @@ fn ended(snapshot: &Snapshot, mut lines: Vec<String>, status: String) -> Wording
     if !snapshot.down.is_empty() {
         lines.push("Restore the node first: the update has ended, so no worker will start it.".to_owned());
     }
-    lines.extend(remedy.as_ref().map(|remedy| format!("What to do: {remedy}")));
+    if let Some(remedy) = &remedy {
+        lines.push(format!("What to do: {remedy}"));
+    }
+
     lines.extend(notes(snapshot));
     if let Some(drift) = &progress.drift {
         lines.push(format!("Drift: {}", drift.message));
         lines.extend(drift.nodes.iter().map(ToString::to_string));
     }
-    Wording { subject, lines, code, found, remedy, command: status }
+
+    Wording { subject: ended_subject(snapshot), lines, code, found, remedy, command: status_command(snapshot.update) }
+}
+
+fn ended_subject(snapshot: &Snapshot) -> String {
+    let Snapshot { cluster, what, progress, .. } = snapshot;
+    let mut harm: Vec<String> = snapshot.lost_data.iter().map(|node| format!("{node} LOST ITS DATA")).collect();
+    if !snapshot.down.is_empty() {
+        let left = if snapshot.down.len() == 1 { "was left" } else { "were left" };
+        harm.push(format!("{} {left} DOWN", names(&snapshot.down)));
+    }
+
+    let subject = match progress.state().word() {
+        state if !harm.is_empty() => format!("{cluster}: {}: {what} has ended ({state})", harm.join(" and ")),
+        "failed" => format!("{cluster}: {what} FAILED; all nodes are running"),
+        "completed" => format!("{cluster}: {what} has completed"),
+        state => format!("{cluster}: {what} was {state}"),
+    };
+    match progress.warnings.len() {
+        0 => subject,
+        warnings => format!("{subject}, with {}", count(warnings, "warning")),
+    }
+}
+
+fn ended_remedy(snapshot: &Snapshot) -> Option<String> {
+    if let Some(remedy) = &snapshot.progress.remedy {
+        return Some(remedy.clone());
+    }
+    if let Some(reason) = snapshot.progress.reasons.first() {
+        return Some(reason.remedy.clone());
+    }
+    let first_alert = snapshot.notices.iter().find(|notice| notice.severity == Severity::Alert)?;
+    first_alert.remedy.clone()
 }

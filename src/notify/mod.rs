@@ -95,6 +95,13 @@ pub struct Addressee {
     pub receiver: Arc<dyn Receiver>,
 }
 
+impl Addressee {
+    /// Whether the channel is notified about this cluster.
+    fn covers(&self, cluster: &ClusterName) -> bool {
+        self.clusters.is_empty() || self.clusters.contains(cluster)
+    }
+}
+
 /// Builds the notification channels from the configuration.
 ///
 /// # Errors
@@ -111,11 +118,11 @@ pub fn addressees(notify: &Notify) -> Result<Vec<Addressee>, NotTaken> {
         };
         Arc::new(HttpReceiver { client: client.clone(), service })
     };
-    let addressee = |r: &configured::Receiver| Addressee {
-        name: r.name.clone(),
-        clusters: r.clusters.clone(),
-        on: r.on.clone(),
-        receiver: receiver_for(&r.way),
+    let addressee = |channel: &configured::Receiver| Addressee {
+        name: channel.name.clone(),
+        clusters: channel.clusters.clone(),
+        on: channel.on.clone(),
+        receiver: receiver_for(&channel.way),
     };
     Ok(notify.receivers.iter().map(addressee).collect())
 }
@@ -160,12 +167,14 @@ impl Notifier {
         let changes = ChangeFeed::new();
         let mut tasks = JoinSet::new();
         for position in 0..self.clusters.len() {
-            let (notifier, ending, changes) = (self.clone(), ending.clone(), changes.clone());
+            let notifier = self.clone();
+            let ending = ending.clone();
+            let changes = changes.clone();
             let handle = handles.get(&self.clusters[position]).cloned();
             let successor = successor.clone();
             tasks.spawn(async move {
                 while let Err(panic) =
-                    notifier.run_cluster(position, handle.clone(), &changes, (ending.clone(), successor.clone())).await
+                    notifier.run_cluster(position, handle.clone(), &changes, ending.clone(), successor.clone()).await
                 {
                     let cluster = &notifier.clusters[position];
                     tracing::error!(%cluster, error = %panic, "the notification task panicked; restarting it");
@@ -173,17 +182,23 @@ impl Notifier {
                 }
             });
         }
+
         let mut background = JoinSet::new();
         let mut testable = self.addressees.clone();
         if let Some(heartbeat_url) = self.heartbeat_url() {
-            let (name, receiver) = (HEARTBEAT.to_owned(), Arc::new(heartbeat_url.clone()));
-            testable.push(Addressee { name, clusters: BTreeSet::new(), on: BTreeSet::new(), receiver });
+            testable.push(Addressee {
+                name: HEARTBEAT.to_owned(),
+                clusters: BTreeSet::new(),
+                on: BTreeSet::new(),
+                receiver: Arc::new(heartbeat_url.clone()),
+            });
             background.spawn(heartbeat::run(heartbeat_url, self.log.clone(), self.clock.clone(), self.me()));
         }
         if !testable.is_empty() {
             background.spawn(self.test_responder(testable).run(changes.subscribe()));
             background.spawn(changes.run(self.log.clone()));
         }
+
         // A closed channel also means that the worker has stopped.
         let _ = ending.wait_for(|ending| *ending).await;
         while tasks.join_next().await.is_some() {}
@@ -220,26 +235,32 @@ impl Notifier {
         position: usize,
         handle: Option<ClusterHandle>,
         changes: &ChangeFeed,
-        (ending, successor): (watch::Receiver<bool>, Successor),
+        ending: watch::Receiver<bool>,
+        successor: Successor,
     ) -> Result<(), JoinError> {
         let cluster = &self.clusters[position];
-        let channels = self.addressees.iter().filter(|a| a.clusters.is_empty() || a.clusters.contains(cluster));
-        let channels: Vec<&Addressee> = channels.collect();
+        let channels: Vec<&Addressee> = self.addressees.iter().filter(|channel| channel.covers(cluster)).collect();
         if channels.is_empty() {
             return Ok(());
         }
+
         let (view, seen) = watch::channel(ClusterView::default());
         let mut tasks = JoinSet::new();
         for addressee in channels {
-            let (log, clock) = (self.log.clone(), self.clock.clone());
-            let store = CheckpointStore::new(log.clone(), clock.clone(), self.writer.clone(), cluster, &addressee.name);
+            let store = CheckpointStore::new(
+                self.log.clone(),
+                self.clock.clone(),
+                self.writer.clone(),
+                cluster,
+                &addressee.name,
+            );
             let sender = ChannelSender {
                 cluster: cluster.clone(),
                 name: addressee.name.clone(),
                 to: addressee.receiver.clone(),
                 on: addressee.on.clone(),
-                log,
-                clock,
+                log: self.log.clone(),
+                clock: self.clock.clone(),
                 store,
                 view: seen.clone(),
                 handle: handle.clone(),
@@ -247,12 +268,14 @@ impl Notifier {
             };
             tasks.spawn(sender.run());
         }
+
         let watcher = Watcher {
             cluster: cluster.clone(),
             log: self.log.clone(),
             clock: self.clock.clone(),
             me: self.me(),
-            position: (position, self.clusters.len()),
+            position,
+            cluster_count: self.clusters.len(),
             changes: changes.subscribe(),
             ending,
             successor,
@@ -267,6 +290,7 @@ impl Notifier {
                 None => watcher.run(&publisher).await,
             }
         });
+
         while let Some(ended) = tasks.join_next().await {
             ended?;
         }

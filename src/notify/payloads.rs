@@ -21,18 +21,18 @@ fn escaped(text: &str) -> String {
 
 /// Escapes text and truncates it to `max` characters, without splitting an escape.
 fn escaped_within(text: &str, max: usize) -> String {
-    let mut found = String::new();
-    let mut left = max;
+    let mut truncated = String::new();
+    let mut room = max;
     for c in text.chars() {
-        let one = escaped(c.encode_utf8(&mut [0; 4]));
-        let length = one.chars().count();
-        if length > left {
+        let piece = escaped(c.encode_utf8(&mut [0; 4]));
+        let length = piece.chars().count();
+        if length > room {
             break;
         }
-        left -= length;
-        found.push_str(&one);
+        room -= length;
+        truncated.push_str(&piece);
     }
-    found
+    truncated
 }
 
 /// The payload for a Slack incoming webhook: blocks, and a one-line fallback text.
@@ -81,23 +81,35 @@ pub(super) fn teams(message: &Message) -> Value {
 
 /// The PagerDuty events for a message: the trigger first, then the resolves. Empty if the message affects no incident.
 pub(super) fn pagerduty(message: &Message, routing_key: &str) -> Vec<Value> {
-    let event = |action: &str, incident: &Uuid| json!({ "routing_key": routing_key, "event_action": action, "dedup_key": format!("esdb-rollout/{incident}") });
-    let opened = message.opens.iter().map(|incident| {
-        let mut event = event("trigger", incident);
-        event["client"] = "esdb-rollout".into();
-        event["payload"] = payload(message);
-        event
-    });
-    opened.chain(message.closes.iter().map(|incident| event("resolve", incident))).collect()
+    let event = |action: &str, incident: &Uuid| {
+        json!({
+            "routing_key": routing_key,
+            "event_action": action,
+            "dedup_key": format!("esdb-rollout/{incident}"),
+        })
+    };
+
+    let mut events = Vec::new();
+    if let Some(incident) = &message.opens {
+        let mut trigger = event("trigger", incident);
+        trigger["client"] = "esdb-rollout".into();
+        trigger["payload"] = payload(message);
+        events.push(trigger);
+    }
+    events.extend(message.closes.iter().map(|incident| event("resolve", incident)));
+    events
 }
 
 fn payload(message: &Message) -> Value {
     let source = message.down.first().map_or(message.cluster.as_str(), |down| down.node.as_str());
-    let severity = match (message.test, message.down.is_empty()) {
-        (true, _) => "info",
-        (false, false) => "critical",
-        (false, true) => "error",
+    let severity = if message.test {
+        "info"
+    } else if !message.down.is_empty() {
+        "critical"
+    } else {
+        "error"
     };
+
     json!({
         "summary": message.subject.chars().take(SUMMARY_MAX).collect::<String>(),
         "source": source,

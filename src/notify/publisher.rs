@@ -47,6 +47,26 @@ pub(super) struct UpdateView {
     pub changed: Moment,
 }
 
+impl UpdateView {
+    /// Keeps the times of the `previous` view, if that is of the same update.
+    fn new(snapshot: Snapshot, previous: Option<&Self>, now: Moment) -> Self {
+        let previous = previous.filter(|previous| previous.snapshot.update == snapshot.update);
+
+        let mut since = BTreeMap::new();
+        for problem in snapshot.problems() {
+            let known = previous.and_then(|previous| previous.since.get(&problem.key)).copied();
+            let appeared = known.unwrap_or(Moment(now.0.saturating_sub(problem.lasted)));
+            since.insert(problem.key.clone(), appeared);
+        }
+
+        let changed = match previous {
+            Some(previous) if previous.since == since => previous.changed,
+            Some(_) | None => now,
+        };
+        Self { snapshot, since, changed }
+    }
+}
+
 /// The active update as it was last read.
 pub(super) struct ReadUpdate {
     pub update: UpdateId,
@@ -64,6 +84,17 @@ impl ReadUpdate {
     /// The node whose outage is part of the update.
     fn expected_down(&self) -> Option<&NodeName> {
         self.history.update().current_node().filter(|current| current.is_restart_expected).map(|current| current.node)
+    }
+
+    /// Whether the snapshot may judge this poll against the update's history.
+    fn is_comparable_with(&self, poll: &ClusterPoll) -> bool {
+        if self.history.state().end.is_some() {
+            return false;
+        }
+
+        // A node that another worker has stopped since would look like an outage, but only a leader lets it continue.
+        let has_leader = poll.nodes.iter().any(|node| node.state == Some(NodeState::Leader));
+        !(self.may_be_stale && has_leader)
     }
 }
 
@@ -104,12 +135,13 @@ impl Publisher {
         active_id: Option<UpdateId>,
     ) {
         let mut latest = self.latest();
+        let was_expected_down = latest.read.as_deref().and_then(ReadUpdate::expected_down);
+        let expected_down = read.as_ref().and_then(ReadUpdate::expected_down);
         // The poll may predate the return of the node that the update had stopped.
-        if latest.read.as_deref().and_then(ReadUpdate::expected_down)
-            != read.as_ref().and_then(ReadUpdate::expected_down)
-        {
+        if expected_down != was_expected_down {
             latest.poll = None;
         }
+
         if latest.read.as_ref().map(|read| read.update) != read.as_ref().map(|read| read.update) {
             latest.evidence = Evidence::default();
         }
@@ -121,31 +153,38 @@ impl Publisher {
         }
         latest.read = read.map(Arc::new);
         drop(latest);
-        self.publish(|view| (view.admitted, view.active_id) = (admitted, active_id));
+
+        self.publish(|view| {
+            view.admitted = admitted;
+            view.active_id = active_id;
+        });
     }
 
     /// Polls the nodes while an update is planned and unfinished. Never returns.
     pub async fn poll_nodes(&self, cluster: &ClusterHandle) {
-        let (mut poller, mut described) = (ClusterPoller::of_handle(cluster), None::<Moment>);
+        let mut poller = ClusterPoller::of_handle(cluster);
+        let mut described_at: Option<Moment> = None;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let read = self.latest().read.clone().filter(|read| read.history.state().end.is_none());
-            let Some((read, plan)) = read.as_ref().and_then(|read| Some((read, read.history.state().plan.as_ref()?)))
-            else {
+            let plan = read.as_ref().and_then(|read| read.history.state().plan.as_ref());
+            let (Some(read), Some(plan)) = (&read, plan) else {
                 self.latest().poll = None;
                 continue;
             };
+
             let poll = poller.poll(&plan.members, &*self.clock).await;
-            let mut others = plan.members.iter().filter(|member| Some(&member.node) != read.expected_down());
-            let has_silent = others.any(|member| poll.unresponsive().any(|node| node.address == member.address));
-            if has_silent && described.is_none_or(|at| self.clock.now().since(at) >= DESCRIBE_INTERVAL) {
-                described = Some(self.clock.now());
-                let result =
+            let mut expected_up = plan.members.iter().filter(|member| Some(&member.node) != read.expected_down());
+            let has_silent = expected_up.any(|member| poll.unresponsive().any(|node| node.address == member.address));
+            if has_silent && described_at.is_none_or(|at| self.clock.now().since(at) >= DESCRIBE_INTERVAL) {
+                described_at = Some(self.clock.now());
+                let describe =
                     tokio::time::timeout(DESCRIBE_TIMEOUT, poller.describe_silent(&plan.members, &*cluster.fleet));
-                if let result @ (Err(_) | Ok(Err(_))) = result.await {
+                if let result @ (Err(_) | Ok(Err(_))) = describe.await {
                     tracing::debug!(cluster = %self.cluster, ?result, "cannot describe the instances of silent nodes");
                 }
             }
+
             let members = Status::of(&self.cluster, Some(poller.latest()), &read.history, self.clock.wall()).members;
             self.latest().evidence.note_poll(&members, &read.history, self.clock.now());
             self.latest().poll = Some(poller.latest().clone());
@@ -155,33 +194,24 @@ impl Publisher {
 
     fn snapshot(&self) -> Option<Snapshot> {
         let Latest { read, poll, evidence } = &*self.latest();
-        let ReadUpdate { update, history, heard, may_be_stale, is_abandoned, .. } = &**read.as_ref()?;
-        let poll = poll.as_ref().filter(|_| history.state().end.is_none());
-        // A node that another worker has stopped since would look like an outage, but only a leader lets it continue.
-        let has_leader = |poll: &&ClusterPoll| poll.nodes.iter().any(|node| node.state == Some(NodeState::Leader));
-        let poll = poll.filter(|poll| !(*may_be_stale && has_leader(poll)));
-        let heard = heard.clone().with_poll(history.state(), poll);
-        let snapshot = Snapshot::of(*update, &self.cluster, history, &heard, self.clock.wall());
+        let read = read.as_ref()?;
+
+        let poll = poll.as_ref().filter(|poll| read.is_comparable_with(poll));
+        let heard = read.heard.clone().with_poll(read.history.state(), poll);
+        let snapshot = Snapshot::of(read.update, &self.cluster, &read.history, &heard, self.clock.wall());
         let snapshot = Snapshot { evidence: evidence.clone(), ..snapshot };
-        Some(if *is_abandoned { snapshot.abandoned() } else { snapshot })
+        Some(if read.is_abandoned { snapshot.abandoned() } else { snapshot })
     }
 
     fn publish(&self, change: impl FnOnce(&mut ClusterView)) {
-        let (snapshot, now) = (self.snapshot(), self.clock.now());
+        let snapshot = self.snapshot();
+        let now = self.clock.now();
         self.view.send_if_modified(|view| {
-            let (was, admitted) = (view.active.take(), view.admitted.clone());
+            let was_active = view.active.take();
+            let was_admitted = view.admitted.clone();
             change(view);
-            view.active = snapshot.map(|snapshot| {
-                let before = was.as_ref().filter(|was| was.snapshot.update == snapshot.update);
-                let since = snapshot.problems().map(|problem| {
-                    let known = before.and_then(|before| before.since.get(&problem.key)).copied();
-                    (problem.key.clone(), known.unwrap_or(Moment(now.0.saturating_sub(problem.lasted))))
-                });
-                let since: BTreeMap<String, Moment> = since.collect();
-                let changed = before.filter(|before| before.since == since).map_or(now, |before| before.changed);
-                Arc::new(UpdateView { snapshot, since, changed })
-            });
-            view.active.is_some() || was.is_some() || view.admitted != admitted
+            view.active = snapshot.map(|snapshot| Arc::new(UpdateView::new(snapshot, was_active.as_deref(), now)));
+            view.active.is_some() || was_active.is_some() || view.admitted != was_admitted
         });
     }
 }

@@ -46,9 +46,7 @@ pub trait Receiver: Send + Sync {
 
 /// A test message that needs no second message to resolve it.
 pub(super) fn without_incident(test: &Message) -> Message {
-    let mut message = test.clone();
-    (message.incident, message.opens) = (None, None);
-    message
+    Message { incident: None, opens: None, ..test.clone() }
 }
 
 /// Makes one delivery attempt, with a time limit.

@@ -88,16 +88,21 @@ impl Evidence {
     pub fn note_poll(&mut self, members: &[Member], history: &History, now: Moment) {
         let any_serves = members.iter().any(|member| member.serves);
         let is_listed = |member: &Member| any_serves && member.state.is_none() && !member.is_down();
-        let is_up = |m: &&Member| m.serves || is_listed(m) && self.has_recorded_return(Some(&m.name), history);
-        let up = Vec::from_iter(members.iter().filter(is_up));
+        let has_returned = |member: &Member| is_listed(member) && self.has_recorded_return(Some(&member.name), history);
+        let up = Vec::from_iter(members.iter().filter(|member| member.serves || has_returned(member)));
+
         let mut healthy = Vec::from_iter(up.iter().map(|member| Subject::Member(member.name.clone())));
         if let Some(plan) = &history.state().plan {
-            let voters = up.iter().filter(|member| member.voter).count();
-            let listed = members.iter().filter(|member| member.voter && (member.serves || is_listed(member))).count();
-            if plan.voters.is_majority(if self.has_recorded_return(None, history) { listed } else { voters }) {
+            let voters_up = up.iter().filter(|member| member.voter).count();
+            let voters_in_quorum = if self.has_recorded_return(None, history) {
+                members.iter().filter(|member| member.voter && (member.serves || is_listed(member))).count()
+            } else {
+                voters_up
+            };
+            if plan.voters.is_majority(voters_in_quorum) {
                 healthy.push(Subject::Quorum);
             }
-            if voters >= plan.voters.0 as usize {
+            if voters_up >= plan.voters.0 as usize {
                 healthy.push(Subject::AllVoters);
             }
         }
@@ -108,7 +113,8 @@ impl Evidence {
     pub fn note_records(&mut self, history: &History, now: Moment) {
         let nodes = history.update().outages().iter().map(|outage| outage.node.clone());
         let returned = nodes.filter(|node| self.has_recorded_return(node.as_ref(), history));
-        self.note_cluster(returned.map(|node| node.map_or(Subject::Quorum, Subject::Member)).collect(), now);
+        let healthy = returned.map(|node| node.map_or(Subject::Quorum, Subject::Member)).collect();
+        self.note_cluster(healthy, now);
     }
 
     /// Whether the stream is current, and has the end of the last outage of a node, or else of the quorum.
@@ -125,6 +131,7 @@ impl Evidence {
     }
 
     fn confirm(&mut self, subject: Subject, now: Moment) {
-        self.0.entry(subject).or_insert((now, now)).1 = now;
+        let (_first, last) = self.0.entry(subject).or_insert((now, now));
+        *last = now;
     }
 }

@@ -34,10 +34,9 @@ pub async fn look_out_for_aws(worker: Worker, addressees: Vec<Addressee>) {
                     for event in new_events {
                         tracing::warn!(%cluster, "{}", event.what(at));
                         let message = Message::scheduled_event(cluster, &event, at);
-                        addressees
-                            .iter()
-                            .filter(|channel| is_subscribed(channel, cluster))
-                            .for_each(|channel| spawn_delivery(channel, &message));
+                        for channel in addressees.iter().filter(|channel| is_subscribed(channel, cluster)) {
+                            spawn_delivery(channel.clone(), message.clone());
+                        }
                     }
                 }
                 Err(why) => tracing::debug!(%cluster, why, "cannot check for AWS scheduled events"),
@@ -48,11 +47,10 @@ pub async fn look_out_for_aws(worker: Worker, addressees: Vec<Addressee>) {
 }
 
 fn is_subscribed(channel: &Addressee, cluster: &ClusterName) -> bool {
-    channel.on.contains(&Occasion::NeedsPerson) && (channel.clusters.is_empty() || channel.clusters.contains(cluster))
+    channel.on.contains(&Occasion::NeedsPerson) && channel.covers(cluster)
 }
 
-fn spawn_delivery(channel: &Addressee, message: &Message) {
-    let (channel, message) = (channel.clone(), message.clone());
+fn spawn_delivery(channel: Addressee, message: Message) {
     tokio::spawn(async move {
         for _ in 0..MAX_ATTEMPTS {
             match channel.receiver.take(&message).await {

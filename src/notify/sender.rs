@@ -84,11 +84,10 @@ struct Delivery {
 
 impl Delivery {
     fn new(snapshot: &Snapshot, due: Due, now: Moment) -> Self {
-        let (update, key) = (snapshot.update, Self::key(snapshot, due));
         Self {
-            update,
+            update: snapshot.update,
             due,
-            key,
+            key: Self::key(snapshot, due),
             since: now,
             attempts: 0,
             next_attempt: now,
@@ -98,12 +97,26 @@ impl Delivery {
         }
     }
 
-    fn key(snapshot: &Snapshot, due: Due) -> Option<String> {
-        snapshot.problem.as_ref().filter(|_| due == Due::NeedsPerson).map(|problem| problem.key.clone())
+    /// Continues the `previous` delivery if the same notification is still due, and otherwise starts a new one.
+    fn continue_or_start(previous: Option<Self>, snapshot: &Snapshot, due: Due, now: Moment) -> Self {
+        let fresh = Self::new(snapshot, due, now);
+        let Some(previous) = previous else { return fresh };
+        if previous.update != fresh.update || previous.due != fresh.due {
+            return fresh;
+        }
+        if previous.key == fresh.key {
+            return previous;
+        }
+
+        // The problem has changed, but the timers keep running because the alert is still outstanding.
+        Self { since: previous.since, claim_failing: previous.claim_failing, liveness: previous.liveness, ..fresh }
     }
 
-    fn is(&self, snapshot: &Snapshot, due: Due) -> bool {
-        self.due == due && self.update == snapshot.update && self.key == Self::key(snapshot, due)
+    fn key(snapshot: &Snapshot, due: Due) -> Option<String> {
+        if due != Due::NeedsPerson {
+            return None;
+        }
+        snapshot.problem.as_ref().map(|problem| problem.key.clone())
     }
 }
 
@@ -120,25 +133,17 @@ impl ChannelSender {
             let is_last = self.view.has_changed().is_err();
             let is_last_chance = is_last && matches!(self.successor, Successor::None { .. });
             let seen = self.next_update(&view, &mut past).await;
+
             // After a takeover, reload the checkpoint, which the previous lease holder may have advanced.
             let current_holder = seen.as_ref().and_then(|seen| seen.snapshot.holder.clone());
             if current_holder.is_some() && current_holder != holder && self.store.read().await.is_ok() {
                 holder = current_holder;
                 continue;
             }
+
             match seen.as_ref().and_then(|seen| self.due(seen, is_last_chance)) {
                 Some((snapshot, due)) => {
-                    let now = self.clock.now();
-                    let mut current = match delivery.take() {
-                        Some(delivery) if delivery.is(&snapshot, due) => delivery,
-                        // The problem has changed, but the timers keep running because the alert is still outstanding.
-                        Some(Delivery { update, due: before, since, claim_failing, liveness, .. })
-                            if (update, before) == (snapshot.update, due) =>
-                        {
-                            Delivery { since, claim_failing, liveness, ..Delivery::new(&snapshot, due, now) }
-                        }
-                        Some(_) | None => Delivery::new(&snapshot, due, now),
-                    };
+                    let mut current = Delivery::continue_or_start(delivery.take(), &snapshot, due, self.clock.now());
                     if self.deliver(&mut current, &snapshot).await {
                         continue;
                     }
@@ -146,9 +151,12 @@ impl ChannelSender {
                 }
                 None => delivery = None,
             }
-            if is_last && !(is_last_chance && delivery.is_some()) {
+
+            let keeps_retrying = is_last_chance && delivery.is_some();
+            if is_last && !keeps_retrying {
                 return;
             }
+
             self.start_late_resolutions(&mut late_resolutions);
             let all_sent = self.store.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.ended);
             let is_idle = all_sent && self.store.is_saved() && view.active_id.is_none();
@@ -166,6 +174,7 @@ impl ChannelSender {
                 tracing::error!(receiver = self.name, %error, "cannot resolve an incident; resolve it by hand");
             }
         }
+
         for open in self.store.take_never_stored() {
             if self.on.contains(&Occasion::GoesOn) {
                 let resolution = LateResolution {
@@ -184,12 +193,14 @@ impl ChannelSender {
 
     /// The next notification, and the snapshot with the problem that it is about.
     fn due(&self, seen: &UpdateView, is_last_chance: bool) -> Option<(Snapshot, Due)> {
-        let (checkpoint, now) = (self.store.checkpoint.as_ref()?, self.clock.now());
-        let lasted = |problem: &Notice| {
+        let checkpoint = self.store.checkpoint.as_ref()?;
+        let now = self.clock.now();
+
+        let has_lasted = |problem: &Notice| {
             // Without a worker, a problem of the update cannot clear. A short outage of a member still can.
-            let is_lasting = is_last_chance && !is_of_the_cluster(&problem.code);
-            let lasted = now.since(seen.since.get(&problem.key).copied().unwrap_or(now));
-            if is_lasting { lasted.max(problem.delay) } else { lasted }
+            let cannot_clear = is_last_chance && !is_of_the_cluster(&problem.code);
+            let appeared = seen.since.get(&problem.key).copied().unwrap_or(now);
+            cannot_clear || now.since(appeared) >= problem.delay
         };
         // The alert about the quorum names the voters that are down, and the event store recovers later than the quorum.
         let is_covered = |problem: &Notice| match problem.code.as_str() {
@@ -198,7 +209,8 @@ impl ChannelSender {
             _ => false,
         };
         let mut problems = seen.snapshot.problems().filter(|problem| !is_covered(problem));
-        let unsent = problems.find(|p| !checkpoint.has_sent(&p.key) && lasted(p) >= p.delay);
+        let unsent = problems.find(|problem| !checkpoint.has_sent(&problem.key) && has_lasted(problem));
+
         let problem = unsent.or(seen.snapshot.problem.as_ref()).cloned();
         let snapshot = Snapshot { problem, ..seen.snapshot.clone() };
         let due = checkpoint.due(&snapshot, unsent.is_some(), now.since(seen.changed))?;
@@ -212,44 +224,45 @@ impl ChannelSender {
         if self.store.checkpoint.is_none() && !self.initialize(admitted, view.active_id).await {
             return None;
         }
+
         loop {
             let checkpoint = self.store.checkpoint.as_ref()?;
-            let at = checkpoint.update.and_then(|update| admitted.iter().position(|other| *other == update));
-            let update = match (at, checkpoint.ended) {
-                (Some(at), false) => admitted[at],
-                (Some(at), true) => *admitted.get((at + 1).max(admitted.len().saturating_sub(MAX_BACKLOG)))?,
-                // There has been no update yet, or the log was restored and no longer has the checkpoint's update.
-                (None, _) => *admitted.get(admitted.len().saturating_sub(if checkpoint.update.is_none() {
-                    MAX_BACKLOG
-                } else {
-                    1
-                }))?,
-            };
+            let update = first_unreported(checkpoint, admitted)?;
             if checkpoint.update != Some(update) {
                 self.store.skip_to(checkpoint.start_of(update));
             }
+
             if view.active_id == Some(update) {
                 *past = None;
                 return view.active.clone().filter(|seen| seen.snapshot.update == update);
             }
+
             if past.as_ref().is_none_or(|seen| seen.snapshot.update != update) {
                 *past = match self.read_past(update).await {
+                    Ok(seen) => Some(Arc::new(seen)),
                     Err(ReadError::Unavailable { .. }) => return None,
-                    found => found.ok().map(Arc::new),
+                    Err(ReadError::Denied { .. } | ReadError::Refused { .. }) => None,
                 };
             }
-            let is_last = admitted.last() == Some(&update);
-            let is_reportable = |seen: &UpdateView| {
-                let age = seen.snapshot.ended.map(|at| self.clock.wall().duration_since(at).as_secs_f64());
-                let raises_alert = is_last && seen.snapshot.findings.alert_key.is_some();
-                age.is_some_and(|age| raises_alert || age < MAX_REPORT_AGE.as_secs_f64())
-            };
-            if let Some(seen) = past.as_ref().filter(|seen| is_reportable(seen)) {
+            let is_latest = admitted.last() == Some(&update);
+            if let Some(seen) = past
+                && self.is_reportable(&seen.snapshot, is_latest)
+            {
                 return Some(seen.clone());
             }
+
             // Skip an update that is unreadable, never ended, or ended too long ago.
-            self.store.skip_to(self.store.checkpoint.as_ref()?.end_of(Some(update)));
+            let checkpoint = self.store.checkpoint.as_ref()?;
+            self.store.skip_to(checkpoint.end_of(Some(update)));
         }
+    }
+
+    /// Whether to report an update that is no longer active.
+    fn is_reportable(&self, snapshot: &Snapshot, is_latest: bool) -> bool {
+        let Some(ended) = snapshot.ended else { return false };
+        let age = self.clock.wall().duration_since(ended).as_secs_f64();
+        let raises_alert = is_latest && snapshot.findings.alert_key.is_some();
+        raises_alert || age < MAX_REPORT_AGE.as_secs_f64()
     }
 
     /// Loads the checkpoint, or creates one that skips all past updates. Returns false if the event store is
@@ -267,8 +280,9 @@ impl ChannelSender {
                 "cannot access the notification checkpoint, so notifications are repeated by each worker and after a restart; give the workers' user read and write permission on that stream"
             ),
         }
-        let old = admitted.iter().rev().find(|update| Some(**update) != active);
-        self.store.save(Checkpoint::default().end_of(old.copied())).await;
+
+        let last_inactive = admitted.iter().rev().find(|update| Some(**update) != active);
+        self.store.save(Checkpoint::default().end_of(last_inactive.copied())).await;
         true
     }
 
@@ -282,14 +296,14 @@ impl ChannelSender {
     /// Makes a delivery attempt if one is due. Returns whether the message is finished: sent, skipped or dropped.
     async fn deliver(&mut self, delivery: &mut Delivery, snapshot: &Snapshot) -> bool {
         let due = delivery.due;
-        let raises_alert = due == Due::Ended && snapshot.findings.alert_key.is_some();
-        if !(self.on.contains(&due.occasion()) || raises_alert && self.on.contains(&Occasion::NeedsPerson)) {
+        if !self.is_subscribed(due, snapshot) {
             self.skip(due, snapshot).await;
             return true;
         }
         if self.clock.now() < delivery.next_attempt {
             return false;
         }
+
         if delivery.attempts > 0 && !self.holds_claim(snapshot.update).await {
             *delivery = Delivery::new(snapshot, due, delivery.since);
             return false;
@@ -297,12 +311,15 @@ impl ChannelSender {
         if !delivery.claimed && !self.claim(delivery, snapshot).await {
             return false;
         }
+
         let Some(checkpoint) = self.store.checkpoint.clone() else { return false };
         if due == Due::GoesOn && !self.is_still_resolved(&checkpoint, snapshot) {
             return false;
         }
+
         let message = Message::of(due, snapshot, &checkpoint, self.clock.wall());
-        let (receiver, update) = (self.name.as_str(), snapshot.update);
+        let receiver = self.name.as_str();
+        let update = snapshot.update;
         match take_in_time(&*self.to, &message).await {
             Ok(answer) => {
                 tracing::info!(receiver, %update, moment = message.moment, answer, "notification sent");
@@ -314,16 +331,18 @@ impl ChannelSender {
                 let backoff = retry::backoff(delivery.attempts, after);
                 delivery.next_attempt = self.clock.now().after(backoff);
                 tracing::warn!(receiver, %update, moment = message.moment, found, again_in = ?backoff, "notification failed; will retry");
-                let given_up = retry::is_exhausted(due, delivery.attempts);
-                // Drop a failing `started` notification rather than delay an alert.
-                let overtaken = due == Due::Started && snapshot.problem.is_some();
-                if given_up {
+
+                let is_exhausted = retry::is_exhausted(due, delivery.attempts);
+                if is_exhausted {
                     tracing::error!(receiver, %update, moment = message.moment, "notification dropped after too many attempts");
                 }
-                if given_up || overtaken {
+                // Drop a failing `started` notification rather than delay an alert.
+                let delays_an_alert = due == Due::Started && snapshot.problem.is_some();
+                let is_dropped = is_exhausted || delays_an_alert;
+                if is_dropped {
                     self.store.save(checkpoint.sent(due, snapshot)).await;
                 }
-                given_up || overtaken
+                is_dropped
             }
             Err(NotTaken::Never(found)) => {
                 tracing::error!(
@@ -334,6 +353,12 @@ impl ChannelSender {
                 true
             }
         }
+    }
+
+    /// Whether the channel receives this notification. An end that raises an alert also counts as an alert.
+    fn is_subscribed(&self, due: Due, snapshot: &Snapshot) -> bool {
+        let raises_alert = due == Due::Ended && snapshot.findings.alert_key.is_some();
+        self.on.contains(&due.occasion()) || (raises_alert && self.on.contains(&Occasion::NeedsPerson))
     }
 
     /// Whether the latest snapshot resolves the same incidents. A claim takes seconds if the problem has just returned.
@@ -356,11 +381,10 @@ impl ChannelSender {
         if self.store.read().await.is_err() {
             return true;
         }
-        let me = self.store.me();
-        let ours = |checkpoint: &Checkpoint| {
-            checkpoint.sending.as_ref().is_some_and(|sending| sending.incarnation == me.incarnation)
-        };
-        self.store.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.update == Some(update) && ours(checkpoint))
+
+        let Some(checkpoint) = &self.store.checkpoint else { return false };
+        let Some(claim) = &checkpoint.sending else { return false };
+        checkpoint.update == Some(update) && claim.incarnation == self.store.me().incarnation
     }
 
     /// Claims the message if this process is responsible for it or has waited long enough. Returns whether it may send.
@@ -376,6 +400,7 @@ impl ChannelSender {
             }
             return false;
         }
+
         let started = self.clock.now();
         match self.store.claim(delivery.due, snapshot).await {
             Ok(()) => delivery.claimed = true,
@@ -387,14 +412,8 @@ impl ChannelSender {
             }
             Err(error) => {
                 tracing::debug!(receiver = self.name, %error, "cannot claim the notification in its checkpoint");
-                let claim_failing = self.clock.now().since(*delivery.claim_failing.get_or_insert(started));
-                // Without a quorum the claim cannot succeed, unless the event store is another cluster.
-                let timeout = match snapshot.problem.as_ref().filter(|problem| problem.code == QUORUM_LOST) {
-                    _ if !is_responsible => STANDBY_DELAY,
-                    Some(_) => Duration::ZERO,
-                    None => UNRECORDED_SEND_DELAY,
-                };
-                if claim_failing >= timeout {
+                let failing_since = *delivery.claim_failing.get_or_insert(started);
+                if self.clock.now().since(failing_since) >= unrecorded_send_delay(snapshot, is_responsible) {
                     self.store.claim_in_memory(delivery.due, snapshot);
                     delivery.claimed = true;
                 }
@@ -406,20 +425,49 @@ impl ChannelSender {
     /// Whether this process should send the message. The responsible worker is the claimant or, without a claim, the
     /// lease holder. Returns true if the responsible worker is this one or is unresponsive.
     async fn is_responsible(&mut self, delivery: &mut Delivery, snapshot: &Snapshot) -> bool {
-        let claimant = self.store.checkpoint.as_ref().and_then(|checkpoint| checkpoint.sending.as_ref());
-        let claimant =
-            claimant.map(|sending| WorkerProcess { worker: sending.worker.clone(), incarnation: sending.incarnation });
-        let Some(other) = claimant.or_else(|| snapshot.holder.clone()) else { return true };
-        // Worker names are unique among live processes, so `other` is this process or its dead predecessor.
-        if other.worker == self.store.me().worker {
+        let claim = self.store.checkpoint.as_ref().and_then(|checkpoint| checkpoint.sending.as_ref());
+        let responsible = match (claim, &snapshot.holder) {
+            (Some(claim), _) => WorkerProcess { worker: claim.worker.clone(), incarnation: claim.incarnation },
+            (None, Some(holder)) => holder.clone(),
+            (None, None) => return true,
+        };
+        // Worker names are unique among live processes, so that is this process or its dead predecessor.
+        if responsible.worker == self.store.me().worker {
             return true;
         }
-        if delivery.liveness.as_ref().is_none_or(|liveness| !liveness.is_for(&other)) {
-            delivery.liveness = Some(LivenessCheck::to(&other, self.clock.now()));
+
+        if delivery.liveness.as_ref().is_none_or(|liveness| !liveness.is_for(&responsible)) {
+            delivery.liveness = Some(LivenessCheck::to(&responsible, self.clock.now()));
         }
         match &mut delivery.liveness {
             Some(liveness) => liveness.silent_for(&*self.log, &*self.clock, HEARTBEAT_EVERY).await >= LEASE,
             None => false,
         }
     }
+}
+
+/// The admitted update whose end is the next to be sent, if there is one.
+fn first_unreported(checkpoint: &Checkpoint, admitted: &[UpdateId]) -> Option<UpdateId> {
+    let backlog_start = admitted.len().saturating_sub(MAX_BACKLOG);
+    let Some(update) = checkpoint.update else { return admitted.get(backlog_start).copied() };
+    let Some(position) = admitted.iter().position(|other| *other == update) else {
+        // The log was restored, and no longer has the checkpoint's update.
+        return admitted.last().copied();
+    };
+
+    if !checkpoint.ended {
+        return Some(update);
+    }
+    admitted.get(backlog_start.max(position + 1)).copied()
+}
+
+/// How long a claim must have been failing before the message is sent without a stored one.
+fn unrecorded_send_delay(snapshot: &Snapshot, is_responsible: bool) -> Duration {
+    if !is_responsible {
+        return STANDBY_DELAY;
+    }
+
+    // Without a quorum the claim cannot succeed, unless the event store is another cluster.
+    let is_quorum_lost = snapshot.problem.as_ref().is_some_and(|problem| problem.code == QUORUM_LOST);
+    if is_quorum_lost { Duration::ZERO } else { UNRECORDED_SEND_DELAY }
 }

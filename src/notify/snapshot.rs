@@ -97,35 +97,32 @@ impl Snapshot {
         let findings = Findings::of(history, &account);
         let losses = history.update().unreviewed_data_losses(update).losses;
         let Account { progress, status, absences, .. } = account;
+
         let down = absences.into_iter().filter(|absence| absence.is_down).map(|absence| Down {
             instance: state.member(&absence.node).map(|member| member.instance.clone()),
             node: absence.node,
             since: absence.since,
         });
-        let down = down.collect();
-        let what = match (progress.operation(), &progress.target_instance_type) {
-            (Some(Operation::Resize), Some(_)) => format!("the {}", progress.what()),
-            (Some(Operation::Resize) | None, _) => "the update".to_owned(),
-            (Some(operation), _) => format!("the {}", with_arguments(operation)),
-        };
-        let problem = status.alerts().next().filter(|_| state.end.is_none()).cloned();
+        let problem = if state.end.is_none() { status.alerts().next().cloned() } else { None };
+        let pause = if state.cancelled.is_none() { state.expected_pause() } else { None };
+
         Self {
             update,
             cluster: cluster.clone(),
             holder: state
                 .holder
                 .as_ref()
-                .map(|h| WorkerProcess { worker: h.worker.clone(), incarnation: h.incarnation }),
-            begun: state.in_hand.is_some() || state.results.values().any(|of| of.result != NodeResult::Skipped),
+                .map(|holder| WorkerProcess { worker: holder.worker.clone(), incarnation: holder.incarnation }),
+            begun: state.in_hand.is_some() || state.results.values().any(|node| node.result != NodeResult::Skipped),
             problem,
-            pause: state.expected_pause().filter(|_| state.cancelled.is_none()),
+            pause,
             took_over: took_over(history.recorded()),
             former_holder_keys: former_holder_keys(history),
-            down,
-            ended: state.end.as_ref().and(state.last_at),
+            down: down.collect(),
+            ended: if state.end.is_some() { state.last_at } else { None },
             lost_data: losses.into_iter().filter(|loss| loss.update == update).map(|loss| loss.node).collect(),
             findings,
-            what,
+            what: operation_phrase(&progress),
             progress,
             notices: status.notices,
             steps: status.steps,
@@ -148,6 +145,14 @@ impl Snapshot {
     }
 }
 
+fn operation_phrase(progress: &Overview) -> String {
+    match (progress.operation(), &progress.target_instance_type) {
+        (Some(Operation::Resize), Some(_)) => format!("the {}", progress.what()),
+        (Some(Operation::Resize) | None, _) => "the update".to_owned(),
+        (Some(operation), _) => format!("the {}", with_arguments(operation)),
+    }
+}
+
 fn former_holder_keys(history: &History) -> Vec<String> {
     let state = history.state();
     let holder = state.holder.as_ref().map(|holder| holder.incarnation);
@@ -161,17 +166,24 @@ fn former_holder_keys(history: &History) -> Vec<String> {
     keys_about_the_store(state.plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node))
 }
 
+/// The latest assignment, if it was a takeover.
 fn took_over(history: &[Recorded]) -> Option<Takeover> {
-    let mut before: Option<&WorkerName> = None;
-    let mut last = None;
+    let mut previous_worker: Option<&WorkerName> = None;
+    let mut takeover = None;
     for recorded in history {
         let Body::Event(event) = &recorded.body else { continue };
-        let Event::WorkerAssigned(e) = &**event else { continue };
-        // A restart under the same name is not reported, because that worker's supervisor handles it.
-        let other = before.replace(&e.worker).filter(|from| **from != e.worker && e.reason == AssignedBecause::Silent);
-        last = other.map(|from| Takeover { revision: recorded.revision, from: from.clone() });
+        let Event::WorkerAssigned(assigned) = &**event else { continue };
+
+        takeover = match previous_worker {
+            // A restart under the same name is not reported, because that worker's supervisor handles it.
+            Some(from) if *from != assigned.worker && assigned.reason == AssignedBecause::Silent => {
+                Some(Takeover { revision: recorded.revision, from: from.clone() })
+            }
+            Some(_) | None => None,
+        };
+        previous_worker = Some(&assigned.worker);
     }
-    last
+    takeover
 }
 
 #[cfg(test)]

@@ -69,8 +69,9 @@ pub(super) struct Watcher {
     pub log: Arc<dyn EventLog>,
     pub clock: Arc<dyn Clock>,
     pub me: WorkerProcess,
-    /// The index of this cluster, and the number of clusters.
-    pub position: (usize, usize),
+    /// The index of this cluster among the notifier's clusters.
+    pub position: usize,
+    pub cluster_count: usize,
     /// Signals that a stream has changed.
     pub changes: broadcast::Receiver<Change>,
     /// Becomes true when the worker stops.
@@ -80,7 +81,7 @@ pub(super) struct Watcher {
 
 impl Watcher {
     fn idle_interval(&self) -> Duration {
-        let clusters = u32::try_from(self.position.1).unwrap_or(u32::MAX);
+        let clusters = u32::try_from(self.cluster_count).unwrap_or(u32::MAX);
         IDLE_POLL_INTERVAL.max(Duration::from_secs(1) * clusters / IDLE_POLLS_PER_SECOND)
     }
 
@@ -88,8 +89,9 @@ impl Watcher {
     pub async fn run(mut self, publisher: &Publisher) {
         let admissions = self.cluster.admission_stream();
         // Stagger the polls of different clusters.
-        let offset = self.idle_interval().mul_f64(self.position.0 as f64 / self.position.1.max(1) as f64);
+        let offset = self.idle_interval().mul_f64(self.position as f64 / self.cluster_count.max(1) as f64);
         self.wait(offset, std::slice::from_ref(&admissions)).await;
+
         let mut queue = AdmittedUpdates::default();
         let mut followed: Option<FollowedUpdate> = None;
         let mut unavailable_since: Option<Moment> = None;
@@ -98,39 +100,50 @@ impl Watcher {
             if is_last && followed.is_none() {
                 return;
             }
+
             let started = self.clock.now();
             let mut responded = true;
-            let under_way = followed.as_ref().is_some_and(|f| f.tracked.state().end.is_none());
+            let under_way = followed.as_ref().is_some_and(|followed| followed.tracked.state().end.is_none());
             // No other update can be admitted while one is in progress.
             if !under_way || queue.read.is_none_or(|at| started.since(at) >= self.idle_interval()) {
                 responded = self.read_admissions(&mut queue).await;
-                if followed.as_ref().map(|f| f.tracked.update) != queue.admissions.active {
+                if followed.as_ref().map(|followed| followed.tracked.update) != queue.admissions.active {
                     followed = queue.admissions.active.map(FollowedUpdate::new);
                 }
             }
+
             let mut is_read = false;
-            if let Some(followed) = followed.as_mut().filter(|_| responded) {
-                let error = self.read_update(followed).await.err();
-                is_read = error.is_none();
-                responded = error.is_none_or(|error| self.is_response(&error));
+            if responded && let Some(followed) = &mut followed {
+                match self.read_update(followed).await {
+                    Ok(()) => is_read = true,
+                    Err(error) => responded = self.is_response(&error),
+                }
             }
-            unavailable_since = if responded { None } else { unavailable_since.or(Some(started)) };
+
+            if responded {
+                unavailable_since = None;
+            } else if unavailable_since.is_none() {
+                unavailable_since = Some(started);
+            }
             let outage = unavailable_since
                 .map(|since| self.clock.now().since(since))
                 .filter(|outage| *outage >= OUTAGE_THRESHOLD);
+
             let read = match &mut followed {
-                Some(followed) if !followed.tracked.history.recorded().is_empty() => {
-                    Some(self.observe(followed, is_read, outage).await)
-                }
+                Some(followed) if !followed.tracked.is_empty() => Some(self.observe(followed, is_read, outage).await),
                 Some(_) | None => None,
             };
             let is_busy = read.as_ref().is_some_and(|read| read.history.state().plan.is_some());
-            publisher.publish_read(read, queue.read.map(|_| queue.admitted.clone()), queue.admissions.active);
+            let admitted = queue.read.is_some().then(|| queue.admitted.clone());
+            publisher.publish_read(read, admitted, queue.admissions.active);
             if is_last {
                 return;
             }
-            let streams: Vec<StreamName> =
-                queue.admissions.active.map(UpdateId::stream).into_iter().chain([admissions.clone()]).collect();
+
+            let streams = match queue.admissions.active {
+                Some(active) => vec![active.stream(), admissions.clone()],
+                None => vec![admissions.clone()],
+            };
             let interval = match unavailable_since {
                 // The poll that makes the outage reportable is not delayed.
                 Some(since) if outage.is_none() => {
@@ -174,8 +187,11 @@ impl Watcher {
     /// Reads new events, and checks that this worker may still record events and heartbeats.
     async fn read_update(&self, followed: &mut FollowedUpdate) -> Result<(), ReadError> {
         let FollowedUpdate { tracked, denials, .. } = followed;
-        let read = tracked.catch_up(&*self.log, &*self.clock).await;
-        read.inspect_err(|error| denials.note_failed_read(error, self.clock.now()))?;
+        if let Err(error) = tracked.catch_up(&*self.log, &*self.clock).await {
+            denials.note_failed_read(&error, self.clock.now());
+            return Err(error);
+        }
+
         if tracked.state().end.is_none() {
             denials.test_appends(&[tracked.update.stream(), self.me.worker.stream()], &*self.log, &*self.clock).await;
         }
@@ -194,22 +210,21 @@ impl Watcher {
 
     async fn observe(&self, followed: &mut FollowedUpdate, is_read: bool, outage: Option<Duration>) -> ReadUpdate {
         let mut is_healthy = false;
-        let heard = match outage {
-            Some(outage) => {
-                let heard = read_without_leader(&*self.log, &*self.clock, followed.tracked.update, outage).await;
-                heard.map_or_else(|| Heard::with_store_away(outage), |(.., heard)| heard)
+        let heard = if let Some(outage) = outage {
+            match read_without_leader(&*self.log, &*self.clock, followed.tracked.update, outage).await {
+                Some((_, heard)) => heard,
+                None => Heard::with_store_away(outage),
             }
-            None => match followed.denials.heard() {
-                Some(denied) => denied,
-                None => {
-                    let state = followed.tracked.state();
-                    let heard = followed.monitor.poll(&*self.log, &*self.clock, state, HEARTBEAT_POLL_INTERVAL).await;
-                    is_healthy =
-                        is_read && !followed.denials.is_denied() && heard.silent.or(heard.store_away).is_none();
-                    self.reportable(heard, followed)
-                }
-            },
+        } else if let Some(denied) = followed.denials.heard() {
+            denied
+        } else {
+            let state = followed.tracked.state();
+            let heard = followed.monitor.poll(&*self.log, &*self.clock, state, HEARTBEAT_POLL_INTERVAL).await;
+            let has_heartbeats = heard.silent.is_none() && heard.store_away.is_none();
+            is_healthy = is_read && !followed.denials.is_denied() && has_heartbeats;
+            self.reportable(heard, followed)
         };
+
         let is_abandoned = self.successor.is_exit_unattended() && self.holds(followed);
         ReadUpdate {
             update: followed.tracked.update,
@@ -223,9 +238,10 @@ impl Watcher {
 
     /// Missing heartbeats are reported only after another worker could have taken over.
     fn reportable(&self, mut heard: Heard, followed: &FollowedUpdate) -> Heard {
-        for lasted in [&mut heard.silent, &mut heard.store_away] {
-            *lasted = lasted.filter(|seconds| *seconds >= OUTAGE_THRESHOLD.as_secs_f64());
-        }
+        let is_long_enough = |seconds: &f64| *seconds >= OUTAGE_THRESHOLD.as_secs_f64();
+        heard.silent = heard.silent.filter(is_long_enough);
+        heard.store_away = heard.store_away.filter(is_long_enough);
+
         match heard.silent {
             // This process is the lease holder and is alive, so the event store must be rejecting its heartbeats.
             Some(silent) if self.holds(followed) => Heard::with_store_away(Duration::from_secs_f64(silent)),
