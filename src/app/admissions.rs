@@ -11,10 +11,10 @@ use crate::worker::{is_deleted, read_all, read_recent_admissions};
 
 /// Reads a cluster's admission stream, which lists its past updates and the active one.
 pub async fn admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Admissions, Failure> {
-    let events = read_all(log, &cluster.admission_stream(), Revision(0)).await;
-    events
-        .map(|e| Admissions::fold(&e))
-        .map_err(|e| Failure::from(e).during(format!("reading the updates of {cluster}")))
+    match read_all(log, &cluster.admission_stream(), Revision(0)).await {
+        Ok(events) => Ok(Admissions::fold(&events)),
+        Err(error) => Err(Failure::from(error).during(format!("reading the updates of {cluster}"))),
+    }
 }
 
 /// Like [`admissions`], but reads only as much as is needed for the active update and this many of the latest.
@@ -23,8 +23,10 @@ pub(crate) async fn recent_admissions(
     cluster: &ClusterName,
     updates: usize,
 ) -> Result<Admissions, Failure> {
-    let read = read_recent_admissions(log, cluster, updates).await.map(|events| Admissions::fold(&events));
-    read.map_err(|e| Failure::from(e).during(format!("reading the updates of {cluster}")))
+    match read_recent_admissions(log, cluster, updates).await {
+        Ok(events) => Ok(Admissions::fold(&events)),
+        Err(error) => Err(Failure::from(error).during(format!("reading the updates of {cluster}"))),
+    }
 }
 
 /// How many deleted updates are passed over in search of earlier ones.
@@ -32,9 +34,12 @@ pub(crate) const DELETED_MAX: usize = 25;
 
 /// The cluster's last admitted update whose stream has not been deleted.
 pub(crate) async fn latest_kept(log: &dyn EventLog, cluster: &ClusterName) -> Result<Option<UpdateId>, Failure> {
-    for update in recent_admissions(log, cluster, DELETED_MAX + 1).await?.ever.into_iter().rev() {
-        if !is_deleted(log, update).await.map_err(|e| Failure::from(e).during(format!("reading update {update}")))? {
-            return Ok(Some(update));
+    let admitted = recent_admissions(log, cluster, DELETED_MAX + 1).await?;
+    for update in admitted.ever.into_iter().rev() {
+        match is_deleted(log, update).await {
+            Ok(true) => {}
+            Ok(false) => return Ok(Some(update)),
+            Err(error) => return Err(Failure::from(error).during(format!("reading update {update}"))),
         }
     }
     Ok(None)
@@ -72,16 +77,26 @@ pub(crate) async fn supersede_status(
     update: UpdateId,
     state: &State,
 ) -> Result<Option<SupersedeStatus>, Failure> {
-    let waits = state.holder.is_none() && state.end.is_none();
-    let Some(request) = state.request.as_ref().filter(|r| waits && r.supersedes.is_some()) else { return Ok(None) };
-    let active = match recent_admissions(log, &request.cluster, 1).await?.active.filter(|active| *active != update) {
+    if state.holder.is_some() || state.end.is_some() {
+        return Ok(None);
+    }
+    let Some(request) = &state.request else { return Ok(None) };
+    if request.supersedes.is_none() {
+        return Ok(None);
+    }
+
+    let admitted = recent_admissions(log, &request.cluster, 1).await?;
+    let active = match admitted.active {
         // The stream of the active update may have been deleted.
-        Some(active) => Some(Tracked::read_if_any(log, clock, active).await?),
-        None => None,
+        Some(active) if active != update => Some(Tracked::read_if_any(log, clock, active).await?),
+        Some(_) | None => None,
     };
-    let (active, now) = (active.as_ref().map(|active| (active.update, active.state(), &active.history)), clock.wall());
+
+    let now = clock.wall();
+    let active = active.as_ref().map(|active| (active.update, active.state(), &active.history));
     let predecessor = active.map(|(update, state, history)| {
-        (state.cancelled.is_some(), why_in(update, state, history, now).map(|why| why.code))
+        let waits_for = why_in(update, state, history, now).map(|why| why.code);
+        (state.cancelled.is_some(), waits_for)
     });
     Ok(awaiting_predecessor(state, active, now).map(|why| SupersedeStatus { why, predecessor }))
 }

@@ -44,13 +44,16 @@ pub(crate) async fn append_event(
     metadata.insert("at".into(), json!(clock.wall()));
     let data = serde_json::to_value(payload).map_err(Failure::other)?;
     let event = NewEvent { id: fresh_id(), event_type: event_type.into(), data, metadata: Value::Object(metadata) };
+
     let mut retries = 0;
     loop {
         let last = log.read_last(stream).await.map_err(Failure::from)?;
-        if last.as_ref().is_some_and(|e| e.id == event.id) {
+        if last.as_ref().is_some_and(|last| last.id == event.id) {
             return Ok(());
         }
-        match log.append(stream, Expected::after(last.map(|e| e.revision)), vec![event.clone()]).await {
+
+        let expected = Expected::after(last.map(|last| last.revision));
+        match log.append(stream, expected, vec![event.clone()]).await {
             Ok(_) => return Ok(()),
             Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => {
                 return Err(Failure::from(error));
@@ -106,25 +109,22 @@ pub async fn append_command(
     let name = command.type_name();
     let event = encode(command, update, clock)?;
     let mut tracked = Tracked::read(log, clock, update).await?;
+
     for _ in 0..MAX_CONFLICTS {
         if tracked.state().end.is_some() {
             return Err(already_ended(&tracked));
         }
-        match append_with_retries(
-            log,
-            update,
-            Expected::after(tracked.state().last_revision()),
-            std::slice::from_ref(&event),
-        )
-        .await
-        {
+
+        let expected = Expected::after(tracked.state().last_revision());
+        match append_with_retries(log, update, expected, std::slice::from_ref(&event)).await {
             Ok(revision) => return Ok(revision),
             Err(AppendError::Conflict { .. }) => {}
             Err(error) => return Err(Failure::from(error).during(format!("writing {name} to update {update}"))),
         }
+
         tracked.catch_up(log, clock).await.map_err(|e| Failure::from(e).during(format!("reading update {update}")))?;
         // An earlier attempt with an unknown outcome may have succeeded.
-        if let Some(written) = tracked.history.recorded().iter().find(|r| r.id == event.id) {
+        if let Some(written) = tracked.history.recorded().iter().find(|recorded| recorded.id == event.id) {
             return Ok(written.revision);
         }
     }

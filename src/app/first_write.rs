@@ -39,16 +39,20 @@ pub(crate) async fn untouched_cluster<'a>(
     clusters: impl Iterator<Item = Candidate<'a>>,
 ) -> Option<&'a ClusterName> {
     // Without a leader nothing is written, and the read would only delay the command.
-    let has_leader = |view: &View| view.members.iter().any(|m| m.is_alive && m.state == NodeState::Leader);
+    let has_leader =
+        |view: &View| view.members.iter().any(|member| member.is_alive && member.state == NodeState::Leader);
     let store = log.membership().map(|view| view.filter(has_leader).ok_or(()));
     let uninitialised = exists(log, CHECKPOINT_STREAM.into()).map(|exists| if exists { Err(()) } else { Ok(()) });
+    // Either `Err` ends the wait for the other read.
     let (store, ()) = future::try_join(store, uninitialised).await.ok()?;
     let cluster = cluster_of(&store, clusters).await?;
-    let named = [cluster.admission_stream(), freeze_stream(cluster), probe_stream(cluster), REVIEW_STREAM.into()];
-    let named = future::join_all(named.map(|stream| exists(log, stream)));
-    let (named, recent) = future::join(named, log.read_back(&STREAM_PREFIXES, 1, LOOK_BACK)).await;
-    let has_events = named.contains(&true) || recent.is_ok_and(|(events, _)| !events.is_empty());
-    (!has_events).then_some(cluster)
+
+    let named_streams =
+        [cluster.admission_stream(), freeze_stream(cluster), probe_stream(cluster), REVIEW_STREAM.into()];
+    let read_named = future::join_all(named_streams.map(|stream| exists(log, stream)));
+    let (named_exist, recent) = future::join(read_named, log.read_back(&STREAM_PREFIXES, 1, LOOK_BACK)).await;
+    let has_events = named_exist.contains(&true) || recent.is_ok_and(|(events, _)| !events.is_empty());
+    if has_events { None } else { Some(cluster) }
 }
 
 /// An unreadable stream counts as missing, because a user who still needs a grant is about to make the first write.
@@ -72,9 +76,11 @@ pub(crate) async fn cluster_of<'a>(
             is_store.then_some(name)
         });
     }
-    loop {
-        if let Some(name) = answers.next().await? {
+
+    while let Some(answer) = answers.next().await {
+        if let Some(name) = answer {
             return Some(name);
         }
     }
+    None
 }

@@ -39,27 +39,33 @@ impl Resolved {
         let clusters = Vec::from_iter(subject.cluster().cloned());
         let alone =
             Self::decide(instruction, vec![subject.clone()], clock).unwrap_or_else(|_| unreachable!("it is named"));
-        let is_final = match (instruction.verb, &alone.resolution.meaning) {
-            (Verb::Retry(_), meaning) => !matches!(meaning, Meaning::Submit(_)),
-            (Verb::Rollback { .. }, _) => !subject.history.update().spec().operation.is_reversible(),
+        let is_final = match instruction.verb {
+            Verb::Retry(_) => !matches!(alone.resolution.meaning, Meaning::Submit(_)),
+            Verb::Rollback { .. } => !subject.history.update().spec().operation.is_reversible(),
         };
         if is_final {
             return Ok(alone);
         }
-        match (recent_updates::read(&clusters, Some(&subject), log, clock, warn).await, &alone.resolution.meaning) {
-            (Ok(recent), _) => Ok(Self::decide(instruction, recent, clock).unwrap_or(alone)),
-            (Err(failure), _) if failure.exit() == Exit::Unreachable => Err(failure),
-            (Err(failure), Meaning::Submit(new))
-                if subject.state().end.is_some() && new.spec.operation.is_reversible() =>
-            {
-                Err(Failure::refused(format!("cannot check whether this would overwrite a later resize: {failure}"))
-                    .with_remedy(format!("to do it on purpose: `{}`", new.spec.apply_command(&new.request))))
-            }
-            (Err(failure), _) => {
-                warn(&format!("cannot check whether another update does this already: {failure}"));
-                Ok(alone)
-            }
+
+        let failure = match recent_updates::read(&clusters, Some(&subject), log, clock, warn).await {
+            Ok(recent) => return Ok(Self::decide(instruction, recent, clock).unwrap_or(alone)),
+            Err(failure) => failure,
+        };
+        if failure.exit() == Exit::Unreachable {
+            return Err(failure);
         }
+
+        if let Meaning::Submit(new) = &alone.resolution.meaning
+            && subject.state().end.is_some()
+            && new.spec.operation.is_reversible()
+        {
+            return Err(Failure::refused(format!(
+                "cannot check whether this would overwrite a later resize: {failure}"
+            ))
+            .with_remedy(format!("to do it on purpose: `{}`", new.spec.apply_command(&new.request))));
+        }
+        warn(&format!("cannot check whether another update does this already: {failure}"));
+        Ok(alone)
     }
 
     /// Resolves a rollback that names no update, among the updates of `clusters`.
@@ -70,7 +76,8 @@ impl Resolved {
         clock: &dyn Clock,
         warn: Warn,
     ) -> Result<Result<Self, Unresolved>, Failure> {
-        Ok(Self::decide(instruction, recent_updates::read(clusters, None, log, clock, warn).await?, clock))
+        let recent = recent_updates::read(clusters, None, log, clock, warn).await?;
+        Ok(Self::decide(instruction, recent, clock))
     }
 
     fn decide(instruction: &Instruction, recent: Vec<Tracked>, clock: &dyn Clock) -> Result<Self, Unresolved> {
@@ -95,11 +102,15 @@ impl Resolved {
 
     /// Warns that a new update applies a change again that was rolled back.
     pub fn caveat(&self, follow_up: &FollowUp) -> Option<&'static str> {
-        if follow_up.spec.rolls_back == Some(self.subject.update) {
+        if self.rolls_back_subject(follow_up) {
             let is_undo = self.subject.history.update().spec().rolls_back.is_some();
             return is_undo.then_some("That update is itself a rollback, so this applies what it undid again.");
         }
         self.is_rolled_back().then_some("That update was ROLLED BACK, and the retry applies it again.")
+    }
+
+    fn rolls_back_subject(&self, follow_up: &FollowUp) -> bool {
+        follow_up.spec.rolls_back == Some(self.subject.update)
     }
 
     fn is_rolled_back(&self) -> bool {
@@ -108,11 +119,11 @@ impl Resolved {
 
     /// The nodes that keep the subject's new type, if the instruction starts its rollback.
     pub fn kept_nodes(&self) -> Option<KeptNodes> {
-        let starts_it = match &self.resolution.meaning {
-            Meaning::Submit(follow_up) => follow_up.spec.rolls_back == Some(self.subject.update),
+        let starts_rollback = match &self.resolution.meaning {
+            Meaning::Submit(follow_up) => self.rolls_back_subject(follow_up),
             meaning => matches!(meaning, Meaning::Append(Event::RollbackRequested(_))),
         };
-        if starts_it { self.query(|recent, subject| recent.kept_by_rollback_of(subject)) } else { None }
+        if starts_rollback { self.query(|recent, subject| recent.kept_by_rollback_of(subject)) } else { None }
     }
 
     /// The `apply` that makes the change of a follow-up without its start time. It selects only unfinished nodes.
@@ -130,10 +141,12 @@ impl Resolved {
     /// Says that the subject has nothing to roll back, and which nodes have its new type nevertheless.
     fn nothing_to_roll_back(&self) -> String {
         let kept = self.query(|recent, subject| recent.with_type_of(subject));
-        let found = match &kept {
-            _ if self.is_rolled_back() => format!("is already rolled back{}", self.subject.state().rollback_target()),
-            Some(_) => "changed no node's instance type".to_owned(),
-            None => "changed no node's instance type, so there is nothing to roll back".to_owned(),
+        let found = if self.is_rolled_back() {
+            format!("is already rolled back{}", self.subject.state().rollback_target())
+        } else if kept.is_some() {
+            "changed no node's instance type".to_owned()
+        } else {
+            "changed no node's instance type, so there is nothing to roll back".to_owned()
         };
         let advice = kept.map(|kept| format!("\n{}", kept_nodes::advice(&kept))).unwrap_or_default();
         format!("update {} {found}{advice}", self.subject.update)
@@ -145,6 +158,7 @@ impl Resolved {
         let state = history.state();
         let check = |update: &UpdateId| format!("check its status: esdb-rollout status {update}");
         let refused = |found: String| Failure::refused(format!("update {id} {found}"));
+
         match refusal {
             Refusal::UnreadableRequest => Failure::refused(format!("cannot read the request of update {id}"))
                 .with_remedy("start a new update with `esdb-rollout apply`"),

@@ -80,9 +80,13 @@ impl PlannedFollowUp<'_> {
     }
 
     fn binds_every_machine(&self, refusal: &Reason, is_planned_later: bool) -> bool {
+        if refusal.code == reason::CLUSTER_BUSY {
+            return true;
+        }
+
         // If no member has an instance, this machine probably has other AWS settings than the worker.
         let has_members = self.plan.voters.is_some();
-        refusal.code == reason::CLUSTER_BUSY || is_planned_later && has_members && is_lasting(refusal)
+        is_planned_later && has_members && is_lasting(refusal)
     }
 
     /// The alternative, if each of the `refusals` is a busy cluster or a check that the `original` update waived.
@@ -92,8 +96,13 @@ impl PlannedFollowUp<'_> {
         let mut needs_a_waiver = false;
         for refusal in refusals {
             if refusal.code == reason::CLUSTER_BUSY {
+                let unfinished = self.unfinished?;
                 // A request that waits to supersede an update cannot be superseded itself.
-                supersedes = Some(self.unfinished.filter(|other| other.state().holder.is_some())?.update);
+                let is_assigned = unfinished.state().holder.is_some();
+                if !is_assigned {
+                    return None;
+                }
+                supersedes = Some(unfinished.update);
             } else if original.state().waivers.iter().any(|waiver| waiver.check == refusal.code) {
                 needs_a_waiver = true;
             } else {

@@ -44,9 +44,11 @@ pub(crate) async fn require_known_cluster(
 
 /// Whether an admission or a heartbeat has the cluster's name.
 async fn is_in_store(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterName) -> Result<bool, String> {
-    if log.read_last(&cluster.admission_stream()).await.map_err(|error| error.to_string())?.is_some() {
+    let last_admission = log.read_last(&cluster.admission_stream()).await.map_err(|error| error.to_string())?;
+    if last_admission.is_some() {
         return Ok(true);
     }
+
     match was_served(log, cluster).await.map_err(|error| error.to_string())? {
         Some(is_named) => Ok(is_named),
         // In a busy event store, the recent events may cover less than the time between two heartbeats.
@@ -75,7 +77,14 @@ pub(crate) async fn replace_freeze(
     freeze: &Freeze,
     warn: impl FnOnce(&ReadError),
 ) -> Result<Option<Freeze>, Failure> {
-    let previous = frozen(log, cluster, clock.wall()).await.inspect_err(warn).ok().flatten();
+    let previous = match frozen(log, cluster, clock.wall()).await {
+        Ok(previous) => previous,
+        Err(error) => {
+            warn(&error);
+            None
+        }
+    };
+
     set_freeze(log, clock, cluster, freeze).await?;
     Ok(previous.filter(|previous| previous.until > freeze.until))
 }

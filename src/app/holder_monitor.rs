@@ -16,13 +16,22 @@ pub(crate) struct HolderMonitor(Option<(Hearing, Moment)>);
 impl HolderMonitor {
     /// Returns the holder's health. The same holder's heartbeat is read at most once per `interval`.
     pub async fn poll(&mut self, log: &dyn EventLog, clock: &dyn Clock, state: &State, interval: Duration) -> Heard {
-        let (now, holder) = (clock.now(), state.holder.as_ref().filter(|_| state.end.is_none()));
-        self.0.take_if(|(hearing, _)| holder.is_none_or(|holder| holder.incarnation != hearing.incarnation()));
-        let Some(holder) = holder else { return Heard::default() };
-        let is_due = self.0.as_ref().is_none_or(|(_, read)| now.since(*read) >= interval);
-        let (hearing, read) = self.0.get_or_insert_with(|| (Hearing::of(holder, now), now));
+        let now = clock.now();
+        let holder = match &state.holder {
+            Some(holder) if state.end.is_none() => holder,
+            Some(_) | None => {
+                self.0 = None;
+                return Heard::default();
+            }
+        };
+        if self.0.as_ref().is_some_and(|(hearing, _)| hearing.incarnation() != holder.incarnation) {
+            self.0 = None;
+        }
+
+        let is_due = self.0.as_ref().is_none_or(|(_, read_at)| now.since(*read_at) >= interval);
+        let (hearing, read_at) = self.0.get_or_insert_with(|| (Hearing::of(holder, now), now));
         if is_due {
-            *read = now;
+            *read_at = now;
             listen(hearing, log, clock).await;
         }
         hearing.heard(clock.now())

@@ -15,13 +15,13 @@ pub(crate) async fn read(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Option<KeptNodes>, Failure> {
-    let Some((resize, cluster)) = tracked.as_recent().ended_rollback_of().zip(tracked.cluster()) else {
-        return Ok(None);
-    };
+    let Some(resize) = tracked.as_recent().ended_rollback_of() else { return Ok(None) };
+    let Some(cluster) = tracked.cluster() else { return Ok(None) };
     let resize = Tracked::read_if_any(log, clock, resize).await?;
     if resize.is_empty() {
         return Ok(None);
     }
+
     let recent = admitted(cluster, Some(&resize), log, clock).await?;
     let updates = Vec::from_iter(recent.iter().map(Tracked::as_recent));
     Ok(Recent(&updates).kept_after(tracked.as_recent()))
@@ -49,11 +49,13 @@ fn command(kept: &KeptNodes, when: &str) -> String {
 
 fn nodes_by_type(kept: &KeptNodes, singular: &str, plural: &str) -> String {
     let mut by_type: BTreeMap<_, Vec<&str>> = BTreeMap::new();
-    for (node, has) in &kept.types {
-        by_type.entry(has).or_default().push(node.as_str());
+    for (node, instance_type) in &kept.types {
+        by_type.entry(instance_type).or_default().push(node.as_str());
     }
-    let clauses = by_type
-        .iter()
-        .map(|(has, nodes)| format!("{} {} {has}", nodes.join(", "), if nodes.len() == 1 { singular } else { plural }));
+
+    let clauses = by_type.iter().map(|(instance_type, nodes)| {
+        let verb = if nodes.len() == 1 { singular } else { plural };
+        format!("{} {verb} {instance_type}", nodes.join(", "))
+    });
     plain(&Vec::from_iter(clauses).join("; "))
 }

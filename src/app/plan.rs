@@ -8,8 +8,9 @@ use crate::app::sizes;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{is_same_request, only_needs_to_end, unfinished_update};
 use crate::app::validation::KnownCommands;
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::{self, Code};
-use crate::ports::{Clock, EventLog};
+use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Reason;
 use crate::update::plan::{Waiver, waiver_refusal};
 use crate::views::plan::{OperationPlan, PlannedFreeze};
@@ -19,7 +20,7 @@ use crate::worker::{ClusterHandle, Neighbours, frozen, preview_for};
 ///
 /// `extra_check` runs while the cluster is observed, and can add one more reason to refuse the plan.
 pub(crate) async fn make_plan(
-    Submission { request, waivers }: &Submission,
+    submission: &Submission,
     spec: &Spec,
     commands: &KnownCommands,
     (cluster, neighbours): (&ClusterHandle, &Neighbours),
@@ -27,45 +28,44 @@ pub(crate) async fn make_plan(
     clock: &Arc<dyn Clock>,
     extra_check: impl Future<Output = Option<Reason>>,
 ) -> (OperationPlan, Vec<sizes::Size>) {
-    let (name, spec) = (&request.cluster, commands.resolve(spec, &request.cluster));
-    let accepted: Vec<Waiver> = waivers.iter().filter_map(|w| Waiver::of(w.answers, w)).collect();
-    let (preview, freeze, other) = tokio::join!(
+    let Submission { request, waivers } = submission;
+    let name = &request.cluster;
+    let spec = commands.resolve(spec, name);
+    let accepted: Vec<Waiver> = waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect();
+    let (preview, freeze, extra_refusal) = tokio::join!(
         preview_for(cluster, neighbours, log, clock, &spec, request, &accepted),
         frozen(log, name, clock.wall()),
         extra_check
     );
-    let (mut refused, now) = (preview.refused, clock.wall());
+    let now = clock.wall();
+
+    let mut refused = preview.refused;
     if let Some(busy) = refused.iter_mut().find(|reason| reason.code == reason::CLUSTER_BUSY) {
         match unfinished_update(log, &**clock, name).await {
-            Ok(Some(old)) if only_needs_to_end(&old) => {
-                busy.remedy = format!(
-                    "update {0} is cancelled; without a standing worker, finish that: `esdb-rollout apply --update {0}`",
-                    old.update
-                );
-            }
+            Ok(Some(old)) if only_needs_to_end(&old) => busy.remedy = remedy_for_cancelled(old.update),
             Ok(Some(same)) if is_same_request(&same, request, spec.spec()) => {
-                let (update, is_scavenge) = (same.update, matches!(spec.operation(), Operation::Scavenge(_)));
-                let then = if is_scavenge { ", and then run a new scavenge" } else { "" };
-                busy.remedy = format!(
-                    "update {update} has the same request, so `apply` with these options would continue it{then}; to \
-                     check it first: `esdb-rollout status {update}`"
-                );
+                busy.remedy = remedy_for_same_request(same.update, spec.operation());
             }
             Ok(_) => {}
             // The general remedy also applies to the same request.
             Err(error) => tracing::debug!(%error, "cannot read the unfinished update"),
         }
     }
-    refused.extend(waivers.iter().filter_map(waiver_refusal).chain(other));
-    let freeze = freeze.unwrap_or_else(|error| {
-        if refused.iter().all(|reason| reason.code != reason::STORE_NOT_READ) {
-            let remedy = "check the connection to the event store and the user's permissions, then run `plan` again";
-            let wanted = format!("a readable change freeze status for {name}");
-            refused.push(Reason::of(Code::STORE_NOT_READ, error.to_string(), wanted, remedy));
+    refused.extend(waivers.iter().filter_map(waiver_refusal));
+    if let Some(refusal) = extra_refusal {
+        refused.push(refusal);
+    }
+
+    let freeze = match freeze {
+        Ok(freeze) => freeze.map(|freeze| PlannedFreeze::new(freeze.until, freeze.told(name, now))),
+        Err(error) => {
+            if refused.iter().all(|reason| reason.code != reason::STORE_NOT_READ) {
+                refused.push(unreadable_freeze(name, &error));
+            }
+            None
         }
-        None
-    });
-    let freeze = freeze.map(|freeze| PlannedFreeze::new(freeze.until, freeze.told(name, now)));
+    };
+
     let mut plan = OperationPlan::new((request, spec), &preview.assessment, refused, commands.hooks(name), freeze, now);
     if let Some(old) = request.supersedes {
         match Box::pin(Tracked::read_if_any(log, &**clock, old)).await {
@@ -73,8 +73,29 @@ pub(crate) async fn make_plan(
             Err(error) => tracing::warn!(%error, "cannot check whether the superseded update waits for a node"),
         }
     }
+
     let sizes = sizes::sizes(plan.view(), &preview.survey, &*cluster.admin).await;
     (plan, sizes)
+}
+
+fn remedy_for_cancelled(update: UpdateId) -> String {
+    format!(
+        "update {update} is cancelled; without a standing worker, finish that: `esdb-rollout apply --update {update}`"
+    )
+}
+
+fn remedy_for_same_request(update: UpdateId, operation: &Operation) -> String {
+    let then = if matches!(operation, Operation::Scavenge(_)) { ", and then run a new scavenge" } else { "" };
+    format!(
+        "update {update} has the same request, so `apply` with these options would continue it{then}; to \
+         check it first: `esdb-rollout status {update}`"
+    )
+}
+
+fn unreadable_freeze(cluster: &ClusterName, error: &ReadError) -> Reason {
+    let wanted = format!("a readable change freeze status for {cluster}");
+    let remedy = "check the connection to the event store and the user's permissions, then run `plan` again";
+    Reason::of(Code::STORE_NOT_READ, error.to_string(), wanted, remedy)
 }
 
 #[cfg(test)]

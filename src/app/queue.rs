@@ -9,7 +9,7 @@ use crate::app::failure::Failure;
 use crate::app::standing_workers::live_worker;
 use crate::app::tracked::Tracked;
 use crate::config::{Config, DEFAULT_MAX_CONCURRENT};
-use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::ports::{Clock, EventLog};
@@ -48,12 +48,13 @@ pub(crate) async fn queue_waits(
     config: &Config,
     updates: &[Tracked],
 ) -> Result<BTreeMap<UpdateId, Why>, Failure> {
+    let states = Vec::from_iter(updates.iter().map(Tracked::state));
+    let Some(mut queue) = read_queue(log, config, &states).await? else { return Ok(BTreeMap::new()) };
+
     let mut waits = BTreeMap::new();
-    if let Some(mut queue) = read_queue(log, config, &Vec::from_iter(updates.iter().map(Tracked::state))).await? {
-        for Tracked { update, .. } in updates.iter().filter(|tracked| is_unassigned(tracked.state())) {
-            if let Some(why) = queue_wait_in(&mut queue, log, clock, config, *update).await? {
-                waits.insert(*update, why);
-            }
+    for Tracked { update, .. } in updates.iter().filter(|tracked| is_unassigned(tracked.state())) {
+        if let Some(why) = queue_wait_in(&mut queue, log, clock, config, *update).await? {
+            waits.insert(*update, why);
         }
     }
     Ok(waits)
@@ -95,7 +96,9 @@ pub async fn queue_wait_in(
     let tracked = Tracked::read_if_any(log, clock, update).await?;
     let Some(request) = &tracked.state().request else { return Ok(None) };
     let queued = QueuedUpdate { log, clock, update, is_exempt: tracked.history.update().is_exempt_from_limits() };
-    let (ahead, limit) = (queued.ahead_in(queue).await, concurrency_limit(config));
+
+    let ahead = queued.ahead_in(queue).await;
+    let limit = concurrency_limit(config);
     if let Some(Ahead { first, count }) = &ahead
         && *count >= limit
     {
@@ -106,8 +109,10 @@ pub async fn queue_wait_in(
     if let Some(why) = queued.wait_for_review(queue).await? {
         return Ok(Some(why));
     }
-    let holder = ahead.iter().filter_map(|ahead| ahead.first.state().holder.as_ref());
-    let worker = match live_worker(log, clock, &request.cluster, holder.map(|holder| &holder.worker).collect()).await {
+
+    let holder_ahead = ahead.as_ref().and_then(|ahead| ahead.first.state().holder.as_ref());
+    let likely_workers = BTreeSet::from_iter(holder_ahead.map(|holder| &holder.worker));
+    let worker = match live_worker(log, clock, &request.cluster, likely_workers).await {
         Ok(Some(worker)) => worker,
         Ok(None) => return Ok(None),
         Err(error) => {
@@ -115,6 +120,7 @@ pub async fn queue_wait_in(
             return Ok(None);
         }
     };
+
     let ahead = if worker.clusters.iter().all(|cluster| config.clusters.contains_key(cluster)) {
         ahead
     } else {
@@ -125,17 +131,20 @@ pub async fn queue_wait_in(
         }
         queued.ahead_in(&queue).await
     };
-    let name = &worker.worker;
-    Ok(Some(match ahead {
-        Some(Ahead { first, count }) => {
-            let why = waits_for_room(&first, count, &format!("worker {name} has a lower concurrency limit"), clock);
-            Why { numbers: vec![number("updates ahead", count)], ..why }.remedy(
-                "to start sooner, raise the worker's `max_concurrent_updates` and any --max-concurrent-updates, and \
-                 restart it",
-            )
-        }
-        None => Why::of(Code::NOT_BEGUN, format!("worker {name} is running, and has not started the update yet")),
-    }))
+    Ok(Some(waits_for_worker(&worker.worker, ahead, clock)))
+}
+
+/// The wait of an update that neither this configuration's concurrency limit nor a review blocks.
+fn waits_for_worker(name: &WorkerName, ahead: Option<Ahead>, clock: &dyn Clock) -> Why {
+    let Some(Ahead { first, count }) = ahead else {
+        return Why::of(Code::NOT_BEGUN, format!("worker {name} is running, and has not started the update yet"));
+    };
+
+    let why = waits_for_room(&first, count, &format!("worker {name} has a lower concurrency limit"), clock);
+    Why { numbers: vec![number("updates ahead", count)], ..why }.remedy(
+        "to start sooner, raise the worker's `max_concurrent_updates` and any --max-concurrent-updates, and \
+         restart it",
+    )
 }
 
 struct QueuedUpdate<'a> {
@@ -158,7 +167,9 @@ impl QueuedUpdate<'_> {
         if self.is_exempt || count == 0 {
             return None;
         }
-        let mut first = Tracked::empty(queue.unfinished().first()?.0);
+
+        let (oldest, _) = *queue.unfinished().first()?;
+        let mut first = Tracked::empty(oldest);
         if let Err(error) = first.catch_up(self.log, self.clock).await {
             tracing::debug!(%error, "cannot read the update ahead");
         }
@@ -171,11 +182,15 @@ impl QueuedUpdate<'_> {
         }
         let failed = queue.failures_in_a_row(self.log, self.clock, MAX_FAILURES_COUNTED).await;
         let failed = failed.map_err(|e| Failure::from(e).during("reading the previous updates".to_owned()))?;
+        if failed == 0 {
+            return Ok(None);
+        }
+
         let detail = "the previous updates failed, and workers that run with --stop-after-failures start no new ones";
         let remedy = "review the failures with `list`, then run: `esdb-rollout resume --after-failures`; if the \
                       workers lack that option, check that one is running";
         let why = Why::of(Code::FAILURES_IN_A_ROW, detail).remedy(remedy);
-        Ok((failed > 0).then(|| Why { numbers: vec![number("failed", failed)], ..why }))
+        Ok(Some(Why { numbers: vec![number("failed", failed)], ..why }))
     }
 }
 
@@ -216,6 +231,7 @@ impl QueueMonitor {
         if is_unassigned(state) && self.read_at.is_some_and(|at| clock.now().since(at) < MONITOR_INTERVAL) {
             return None;
         }
+
         self.read_at = Some(clock.now());
         match queue_wait(log, clock, &self.config, tracked.update, state).await {
             Ok(why) if why != self.why => {
@@ -245,8 +261,14 @@ pub(crate) async fn updates_ahead(
         let unfinished = queue.unfinished().into_iter().map(|(update, _)| Tracked::read_if_any(log, clock, update));
         futures::future::try_join_all(unfinished).await
     };
-    let mut ahead =
-        read.await.inspect_err(|error| tracing::warn!(%error, "cannot read the other clusters' updates")).ok()?;
+    let mut ahead = match read.await {
+        Ok(ahead) => ahead,
+        Err(error) => {
+            tracing::warn!(%error, "cannot read the other clusters' updates");
+            return None;
+        }
+    };
+
     ahead.retain(|other| other.state().request.is_some() && other.state().end.is_none());
     let ahead = Vec::from_iter(ahead.iter().map(|other| other.account(&Heard::default(), clock).progress));
     behind(&ahead, concurrency_limit(config))

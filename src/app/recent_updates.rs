@@ -34,10 +34,14 @@ pub(super) async fn read(
     for request in waiting.into_iter().chain(named.cloned()) {
         insert(request, &mut updates);
     }
-    let undone = Vec::from_iter(updates.iter().filter_map(|tracked| tracked.history.update().spec().rolls_back));
-    for update in undone {
-        if named.is_none() && updates.iter().all(|known| known.update != update) {
-            insert(Tracked::read_if_any(log, clock, update).await?, &mut updates);
+
+    if named.is_none() {
+        let undone = Vec::from_iter(updates.iter().filter_map(|tracked| tracked.history.update().spec().rolls_back));
+        for update in undone {
+            if updates.iter().all(|known| known.update != update) {
+                let tracked = Tracked::read_if_any(log, clock, update).await?;
+                insert(tracked, &mut updates);
+            }
         }
     }
     Ok(updates)
@@ -55,31 +59,42 @@ pub(super) async fn admitted(
         Some(named) if admitted.contains(&named.update) => tracked.update == named.update,
         // Only its time orders a request that was never admitted.
         Some(named) => tracked.state().requested_at.is_some_and(|at| Some(at) <= named.state().requested_at),
-        None => tracked.as_recent().is_resize() || tracked.cluster().is_some() && !tracked.as_recent().has_ended(),
+        None => {
+            let is_unfinished = tracked.cluster().is_some() && !tracked.as_recent().has_ended();
+            tracked.as_recent().is_resize() || is_unfinished
+        }
     };
+
     let most = if named.is_some() { usize::MAX } else { SEARCHED };
     let mut reads = read_many(log, clock, admitted.iter().rev().take(most).copied().collect());
     let mut updates = Vec::new();
     while !updates.last().is_some_and(is_subject)
         && let Some((update, read)) = reads.next().await
     {
-        updates.push(read.map_err(|error| Failure::from(error).during(format!("reading update {update}")))?);
+        let tracked = read.map_err(|error| Failure::from(error).during(format!("reading update {update}")))?;
+        updates.push(tracked);
     }
+
     // Without an id, the operator may mean the resize before the unfinished update.
     let is_ended_resize = |tracked: &Tracked| tracked.as_recent().is_resize() && tracked.as_recent().has_ended();
-    let has_started = |tracked: &Tracked| tracked.as_recent().is_resize() && !tracked.state().order.is_empty();
-    let mut is_found = named.is_some() || updates.last().is_some_and(has_started);
+    let is_started_resize = |tracked: &Tracked| tracked.as_recent().is_resize() && !tracked.state().order.is_empty();
+    let mut is_subject_read = named.is_some() || updates.last().is_some_and(is_started_resize);
     let mut earlier = 0;
     while earlier < EARLIER
         && let Some((update, read)) = reads.next().await
     {
-        is_found |= updates.last().is_some_and(is_ended_resize);
-        earlier += usize::from(is_found);
+        if updates.last().is_some_and(is_ended_resize) {
+            is_subject_read = true;
+        }
+        if is_subject_read {
+            earlier += 1;
+        }
         match read {
             Ok(tracked) => updates.push(tracked),
             Err(error) => tracing::warn!(%update, %error, "cannot read an earlier update"),
         }
     }
+
     updates.reverse();
     Ok(updates)
 }
@@ -89,7 +104,9 @@ fn insert(new: Tracked, updates: &mut Vec<Tracked>) {
     if updates.iter().any(|known| known.update == new.update) {
         return;
     }
+
     let is_later =
         |known: &Tracked| known.cluster() == new.cluster() && known.state().requested_at > new.state().requested_at;
-    updates.insert(updates.iter().position(is_later).unwrap_or(updates.len()), new);
+    let position = updates.iter().position(is_later).unwrap_or(updates.len());
+    updates.insert(position, new);
 }

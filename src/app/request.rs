@@ -99,58 +99,89 @@ pub(crate) fn from_document(
     other_fields: &[&str],
     config: &Config,
 ) -> Result<(UpdateRequested, Spec), Failure> {
-    let refuse = |found: String, remedy: String| Failure::usage(found).with_remedy(remedy).during(INVALID_DOCUMENT);
     let named = match &document["cluster"] {
         Value::String(name) => Some(name.as_str()),
         Value::Null => None,
-        other => return Err(refuse(format!("`cluster` is {other}"), "use a cluster name".into())),
+        other => return Err(refuse_document(format!("`cluster` is {other}"), "use a cluster name".into())),
     };
     let cluster = cluster_or_only(cluster.or(named), config)?;
     if document["nodes"] == json!([]) {
-        return Err(refuse("`nodes` is empty".into(), "name a node, or remove it to update every node".into()));
+        return Err(refuse_document(
+            "`nodes` is empty".into(),
+            "name a node, or remove it to update every node".into(),
+        ));
     }
-    let of_nodes = UnusedField::within(&document, "EventStoreNodeUpdates", ARTICLE_NODE_FIELDS);
+
+    let unused_in_nodes = UnusedField::within(&document, "EventStoreNodeUpdates", ARTICLE_NODE_FIELDS);
     if article::Input::recognises(&document) {
         convert_article_fields(&mut document).map_err(invalid(INVALID_DOCUMENT))?;
     }
     if let Some(fields) = document.as_object_mut() {
         fields.insert("cluster".into(), json!(cluster));
     }
-    let ParsedRequest { request, spec, unused } = ParsedRequest::read(document).map_err(invalid(INVALID_DOCUMENT))?;
-    let unused: Vec<UnusedField> = unused.into_iter().chain(of_nodes).collect();
-    let mistakes = unused.iter().filter_map(|field| field.mistake.clone());
-    let (found, mut remedies): (Vec<_>, Vec<_>) = mistakes.map(|mistake| (mistake.found, mistake.remedy)).unzip();
-    remedies.dedup();
-    match (unused.first(), spec.rolls_back) {
-        _ if !found.is_empty() => Err(refuse(found.join("; "), remedies.join("; "))),
-        (Some(UnusedField { path, .. }), _) => {
-            let valid = format!(". Valid fields: {}", [FIELDS, other_fields].concat().join(", "));
-            let valid = if path.contains('.') { "" } else { &valid };
-            Err(refuse(format!("unknown field `{path}`"), format!("correct or remove it{valid}")))
-        }
-        // `rollbackOf` exempts an update from a change freeze, so a copied request must not carry it.
-        (None, Some(undone)) => Err(refuse(
+    let ParsedRequest { request, spec, mut unused } =
+        ParsedRequest::read(document).map_err(invalid(INVALID_DOCUMENT))?;
+
+    unused.extend(unused_in_nodes);
+    require_no_unused_fields(&unused, other_fields)?;
+
+    // `rollbackOf` exempts an update from a change freeze, so a copied request must not carry it.
+    if let Some(undone) = spec.rolls_back {
+        return Err(refuse_document(
             "only a rollback sets `rollbackOf`".into(),
             format!("remove it, or run: `esdb-rollout rollback {undone}`"),
-        )),
-        (None, None) => Ok((request, spec)),
+        ));
     }
+    Ok((request, spec))
+}
+
+/// Reports every recognised mistake, or else the first unknown field.
+fn require_no_unused_fields(unused: &[UnusedField], other_fields: &[&str]) -> Result<(), Failure> {
+    let mistakes = unused.iter().filter_map(|field| field.mistake.clone());
+    let (found, mut remedies): (Vec<_>, Vec<_>) = mistakes.map(|mistake| (mistake.found, mistake.remedy)).unzip();
+    if !found.is_empty() {
+        remedies.dedup();
+        return Err(refuse_document(found.join("; "), remedies.join("; ")));
+    }
+
+    let Some(UnusedField { path, .. }) = unused.first() else { return Ok(()) };
+    let is_nested = path.contains('.');
+    let valid = if is_nested {
+        String::new()
+    } else {
+        format!(". Valid fields: {}", [FIELDS, other_fields].concat().join(", "))
+    };
+    Err(refuse_document(format!("unknown field `{path}`"), format!("correct or remove it{valid}")))
+}
+
+fn refuse_document(found: String, remedy: String) -> Failure {
+    Failure::usage(found).with_remedy(remedy).during(INVALID_DOCUMENT)
 }
 
 /// Replaces the article's fields with a request's, and keeps all others. `nodes` overrides the selection that
 /// `EventStoreNodeUpdates` implies, as `--nodes` does.
 fn convert_article_fields(document: &mut Value) -> Result<(), String> {
     for (article, own) in ARTICLE_NAMES {
-        let (first, second) = (&document[article], &document[own]);
-        let is_repeated = first == second && !first.is_number();
-        if !first.is_null() && !second.is_null() && !is_repeated {
+        let article_value = &document[article];
+        let own_value = &document[own];
+        let is_repeated = article_value == own_value && !article_value.is_number();
+        if !article_value.is_null() && !own_value.is_null() && !is_repeated {
             return Err(format!("`{article}` and `{own}` are the same option, so only one may be set"));
         }
     }
+
     let spec = article::take_spec(document)?;
-    let names = ARTICLE_NAMES.iter().map(|(article, _)| *article).chain(["ClusterUpdateStatus"]);
-    let input: Map<String, Value> = names.filter_map(|name| document.as_object_mut()?.remove_entry(name)).collect();
-    let converted = json!(read_meant::<article::Input>(input.into())?.into_request("".into()));
+    let mut article_fields = Map::new();
+    if let Some(fields) = document.as_object_mut() {
+        for name in ARTICLE_NAMES.iter().map(|(article, _)| *article).chain(["ClusterUpdateStatus"]) {
+            if let Some((name, value)) = fields.remove_entry(name) {
+                article_fields.insert(name, value);
+            }
+        }
+    }
+    let input: article::Input = read_meant(article_fields.into())?;
+
+    let converted = json!(input.into_request("".into()));
     for (name, value) in converted.as_object().into_iter().flatten() {
         if document[name].is_null() {
             document[name] = value.clone();
@@ -173,8 +204,10 @@ pub(crate) fn finalize(
     if let Some(window) = &mut request.window {
         window.cron = with_short_names(&window.cron);
     }
+
     let data = serde_json::to_value(request).map_err(Failure::other)?;
-    Ok(ParsedRequest::read(data).map_err(invalid("invalid request"))?.request)
+    let parsed = ParsedRequest::read(data).map_err(invalid("invalid request"))?;
+    Ok(parsed.request)
 }
 
 fn invalid(what: &'static str) -> impl Fn(String) -> Failure {

@@ -12,22 +12,35 @@ use crate::views::short_seconds;
 /// One line for each option that differs. Every field is compared, so a new one needs no change here.
 pub(crate) fn differences(unfinished: &Tracked, request: &UpdateRequested, spec: &Spec) -> Vec<String> {
     let Some(stored) = &unfinished.state().request else { return Vec::new() };
-    let (old, new) = (fields(stored, unfinished.history.update().spec()), fields(request, spec));
+    let old = fields(stored, unfinished.history.update().spec());
+    let new = fields(request, spec);
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    let line = |name: &String| {
-        let [old, new] = [&old, &new].map(|fields| text(name, fields.get(name).unwrap_or(&Value::Null)));
-        format!("{}: {old} in that update, {new} in this command", option(name))
-    };
-    let mistakes = unfinished.history.update().request_mistakes().into_iter().map(|mistake| mistake.found);
-    names.into_iter().filter(|name| old.get(*name) != new.get(*name)).map(line).chain(mistakes).collect()
+
+    let mut lines = Vec::new();
+    for name in names {
+        if old.get(name) != new.get(name) {
+            let old_text = text(name, old.get(name).unwrap_or(&Value::Null));
+            let new_text = text(name, new.get(name).unwrap_or(&Value::Null));
+            lines.push(format!("{}: {old_text} in that update, {new_text} in this command", option(name)));
+        }
+    }
+    lines.extend(unfinished.history.update().request_mistakes().into_iter().map(|mistake| mistake.found));
+    lines
 }
 
+/// Flattens a request and its spec to one field for each option.
 fn fields(request: &UpdateRequested, spec: &Spec) -> BTreeMap<String, Value> {
-    let (mut request, mut spec) = (json!(request.comparable()), json!(spec));
-    let (operation, limit) = (spec["operation"].take(), spec["probe"].get("maxWriteGapSeconds").cloned());
-    (request["strategy"], spec["maxWriteGapSeconds"]) = (Value::Null, json!(limit));
-    spec["probe"] = json!(spec["probe"].is_object().then_some(true));
-    spec["canarySeconds"] = spec["canary"].take()["seconds"].clone();
+    let mut request = json!(request.comparable());
+    request["strategy"] = Value::Null;
+
+    let mut spec = json!(spec);
+    let operation = spec["operation"].take();
+    let probe = spec["probe"].take();
+    spec["maxWriteGapSeconds"] = probe["maxWriteGapSeconds"].clone();
+    spec["probe"] = if probe.is_object() { Value::Bool(true) } else { Value::Null };
+    let canary = spec["canary"].take();
+    spec["canarySeconds"] = canary["seconds"].clone();
+
     [request, spec, operation].iter().filter_map(Value::as_object).flat_map(Clone::clone).collect()
 }
 
@@ -42,8 +55,15 @@ fn option(field: &str) -> String {
         "supersedes" => "supersede",
         _ => field.trim_end_matches("Seconds").trim_end_matches("Percent"),
     };
-    let kebab = |c: char| c.is_ascii_uppercase().then_some('-').into_iter().chain([c.to_ascii_lowercase()]);
-    "--".chars().chain(name.chars().flat_map(kebab)).collect()
+
+    let mut option = String::from("--");
+    for c in name.chars() {
+        if c.is_ascii_uppercase() {
+            option.push('-');
+        }
+        option.push(c.to_ascii_lowercase());
+    }
+    option
 }
 
 fn text(field: &str, value: &Value) -> String {
@@ -58,11 +78,12 @@ fn text(field: &str, value: &Value) -> String {
         Value::Object(pairs) => {
             Vec::from_iter(pairs.iter().map(|(key, value)| format!("{key}={}", text("", value)))).join(",")
         }
-        _ => match value.as_f64().filter(|_| field.ends_with("Seconds")) {
+        _ if field.ends_with("Seconds") => match value.as_f64() {
             Some(seconds) if seconds % 60.0 == 0.0 => short_seconds(seconds),
             // Rounding could hide the difference.
             Some(seconds) => format!("{seconds}s"),
             None => value.to_string(),
         },
+        _ => value.to_string(),
     }
 }

@@ -60,7 +60,8 @@ pub(crate) async fn sizes(plan: &PlanView, survey: &Survey, admin: &dyn ClusterA
 
 async fn size(step: &PlannedStep, survey: &Survey, admin: &dyn ClusterAdmin) -> Size {
     let (usage, disk) = tokio::join!(admin.usage(&step.address), admin.disk(&step.address));
-    let (usage, disk) = (usage.ok().flatten(), disk.ok().flatten());
+    let usage = usage.ok().flatten();
+    let disk = disk.ok().flatten();
     Size {
         node: step.node.clone(),
         load: usage.and_then(|usage| usage.load),
@@ -119,6 +120,7 @@ pub(crate) fn screen(sizes: &[Size]) -> Screen {
     if sizes.is_empty() {
         return Screen::default();
     }
+
     let titles = ["NODE", "LOAD (15 MIN)", "MEMORY IN USE", "DISK FREE", "CURRENT SIZE", "TARGET SIZE"];
     let rows = sizes.iter().map(|size| {
         let disk = size.disk_free_bytes.zip(size.disk_bytes);
@@ -131,10 +133,11 @@ pub(crate) fn screen(sizes: &[Size]) -> Screen {
             describe(&size.then),
         ]
     });
-    let shrinks = |size: &Size| is_less(size.then.memory_bytes, size.now.memory_bytes);
+
+    let loses_memory = |size: &Size| is_less(size.then.memory_bytes, size.now.memory_bytes);
     let mut screen = Screen::of_lines([""]);
     screen.append(Screen::of_table(&titles, rows));
-    if sizes.iter().any(shrinks) {
+    if sizes.iter().any(loses_memory) {
         screen.push("MEMORY IN USE includes caches, which grow with the free memory, so a node may need less");
     }
     screen

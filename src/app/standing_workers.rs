@@ -24,8 +24,11 @@ fn heartbeat_for(cluster: &ClusterName, event: &StoredEvent) -> Option<WorkerHea
 /// Whether a heartbeat has named the cluster. `None` if no recent one has, and older events were not searched.
 pub(crate) async fn was_served(log: &dyn EventLog, cluster: &ClusterName) -> Result<Option<bool>, ReadError> {
     let (events, searched) = log.read_back(&[WORKER_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await?;
-    let is_named = events.iter().any(|event| heartbeat_for(cluster, event).is_some());
-    Ok((is_named || searched < RECENT_EVENTS).then_some(is_named))
+    if events.iter().any(|event| heartbeat_for(cluster, event).is_some()) {
+        return Ok(Some(true));
+    }
+    let has_searched_all = searched < RECENT_EVENTS;
+    Ok(if has_searched_all { Some(false) } else { None })
 }
 
 /// The last heartbeat of a worker that serves the cluster and has not missed its lease. The workers in `likely` are
@@ -39,11 +42,14 @@ pub(crate) async fn live_worker(
     let live = |event: &StoredEvent| {
         if written_at(event) > clock.wall() - LEASE { heartbeat_for(cluster, event) } else { None }
     };
+
     for worker in likely {
-        if let Some(heartbeat) = log.read_last(&worker.stream()).await?.as_ref().and_then(live) {
+        let last_event = log.read_last(&worker.stream()).await?;
+        if let Some(heartbeat) = last_event.as_ref().and_then(live) {
             return Ok(Some(heartbeat));
         }
     }
+
     let (events, _) = log.read_back(&[WORKER_PREFIX], LATEST_HEARTBEATS, RECENT_EVENTS).await?;
     Ok(events.iter().find_map(live))
 }

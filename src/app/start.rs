@@ -36,11 +36,16 @@ pub(crate) fn encode_request(
     if let Some(request) = data.first_mut() {
         spec.put(request);
     }
+
     let metadata = command_metadata(update, clock.wall());
-    let ids = (0..).map(|place: u32| Uuid::new_v5(&update.0, format!("{place}\n{}", json!(data)).as_bytes()));
-    let events = events.iter().zip(ids).map(|(event, id)| encode_command(event, id, metadata.clone()));
-    let events = events.collect::<Result<Vec<_>, _>>().map_err(Failure::other)?;
-    Ok(events.into_iter().zip(data).map(|(event, data)| NewEvent { data, ..event }).collect())
+    let whole_submission = json!(data);
+    let mut encoded = Vec::new();
+    for (position, (event, data)) in events.iter().zip(data).enumerate() {
+        let id = Uuid::new_v5(&update.0, format!("{position}\n{whole_submission}").as_bytes());
+        let event = encode_command(event, id, metadata.clone()).map_err(Failure::other)?;
+        encoded.push(NewEvent { data, ..event });
+    }
+    Ok(encoded)
 }
 
 /// Requests an update under a new id, and returns the id.
@@ -51,7 +56,8 @@ pub(crate) async fn submit(
     clock: &dyn Clock,
 ) -> Result<UpdateId, Failure> {
     let update = UpdateId(fresh_id());
-    append_request(log, update, &encode_request(update, submission, spec, clock)?).await?;
+    let events = encode_request(update, submission, spec, clock)?;
+    append_request(log, update, &events).await?;
     Ok(update)
 }
 
@@ -66,10 +72,7 @@ pub(crate) async fn await_response(
     let mut tracked = Tracked::empty(update);
     loop {
         let read = tracked.catch_up(log, clock).await;
-        let state = tracked.state();
-        let starts_later = || state.request.as_ref().is_some_and(|r| r.not_before > Some(clock.wall()));
-        let waits = state.delayed.is_some() || state.holder.is_some() && starts_later();
-        if state.end.is_some() || state.plan.is_some() || state.broken.is_some() || waits {
+        if has_response(tracked.state(), clock) {
             return Ok(tracked);
         }
         if clock.now().since(started) >= timeout {
@@ -77,6 +80,12 @@ pub(crate) async fn await_response(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn has_response(state: &State, clock: &dyn Clock) -> bool {
+    let starts_later = || state.request.as_ref().is_some_and(|request| request.not_before > Some(clock.wall()));
+    let waits = state.delayed.is_some() || (state.holder.is_some() && starts_later());
+    state.end.is_some() || state.plan.is_some() || state.broken.is_some() || waits
 }
 
 /// Returns the reasons for which a worker rejected the request, if one did.

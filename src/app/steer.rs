@@ -87,7 +87,8 @@ pub(crate) fn action_for(
         Some(pending) => Err(SteeringError::WrongRevision(pending)),
         None => Err(SteeringError::NothingPending),
     };
-    Ok(SteeringAction::Append(match command {
+
+    let event: Event = match command {
         SteeringCommand::Rollback => {
             let verb = Verb::Rollback { of: Some(id), in_window: false };
             return Ok(SteeringAction::Resolve(Instruction { verb, by, why }));
@@ -106,5 +107,6 @@ pub(crate) fn action_for(
             let answers = confirm(state.awaited.as_ref().map(|awaited| awaited.revision))?;
             ApprovalGranted { answers, check: None, node: None, until: None, by, why }.into()
         }
-    }))
+    };
+    Ok(SteeringAction::Append(event))
 }

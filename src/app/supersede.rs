@@ -32,18 +32,26 @@ pub(crate) async fn lasting_refusals(
     log: &dyn EventLog,
     clock: &Arc<dyn Clock>,
 ) -> Result<Vec<Reason>, String> {
-    let (spec, neighbours) = (commands.resolve(spec, &request.cluster), Neighbours::new());
-    let waivers: Vec<Waiver> = waivers.iter().filter_map(|w| Waiver::of(w.answers, w)).collect();
+    let spec = commands.resolve(spec, &request.cluster);
+    let neighbours = Neighbours::new();
+    let waivers: Vec<Waiver> = waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect();
     let preview = preview_within(Duration::ZERO, (cluster, &neighbours), log, clock, &spec, request, &waivers);
     let Ok(Preview { assessment, survey, .. }) = tokio::time::timeout(TIMEOUT, Box::pin(preview)).await else {
         return Err(format!("the nodes or EC2 did not respond within {} s", TIMEOUT.as_secs()));
     };
+
     // If no member has an instance, this machine probably has other AWS settings than the worker.
-    let lasting: Vec<Reason> =
-        assessment.reasons.into_iter().filter(|reason| !survey.members.is_empty() && is_lasting(reason)).collect();
-    match survey.reasons.into_iter().map(|reason| reason.found).chain(survey.missing).next() {
-        Some(error) if lasting.is_empty() => Err(error),
-        Some(_) | None => Ok(lasting),
+    if !survey.members.is_empty() {
+        let lasting: Vec<Reason> = assessment.reasons.into_iter().filter(is_lasting).collect();
+        if !lasting.is_empty() {
+            return Ok(lasting);
+        }
+    }
+
+    let mut survey_errors = survey.reasons.into_iter().map(|reason| reason.found).chain(survey.missing);
+    match survey_errors.next() {
+        Some(error) => Err(error),
+        None => Ok(Vec::new()),
     }
 }
 

@@ -40,17 +40,24 @@ pub(crate) async fn unfinished_update(
     cluster: &ClusterName,
 ) -> Result<Option<Tracked>, Failure> {
     let admitted = match recent_admissions(log, cluster, 1).await {
+        Ok(admitted) => admitted,
         Err(failure) if failure.exit() == Exit::Unreachable => {
-            let active = admissions_without_leader(log, cluster).await.active.ok_or(failure)?;
+            let Some(active) = admissions_without_leader(log, cluster).await.active else { return Err(failure) };
             let tracked = read_even_without_leader(log, clock, active).await?;
-            return Ok(Some(tracked).filter(|tracked| tracked.state().end.is_none()));
+            return Ok(unless_ended(tracked));
         }
-        admitted => admitted?,
+        Err(failure) => return Err(failure),
     };
+
     let Some(&latest) = admitted.ever.last() else { return Ok(None) };
-    let Some(update) = heir(log, clock, latest, cluster).await?.or(admitted.active) else { return Ok(None) };
+    let superseding = heir(log, clock, latest, cluster).await?;
+    let Some(update) = superseding.or(admitted.active) else { return Ok(None) };
     let tracked = read_even_without_leader(log, clock, update).await?;
-    Ok(Some(tracked).filter(|tracked| tracked.state().end.is_none()))
+    Ok(unless_ended(tracked))
+}
+
+fn unless_ended(tracked: Tracked) -> Option<Tracked> {
+    tracked.state().end.is_none().then_some(tracked)
 }
 
 /// Returns the cluster's latest update that has a plan, which has the names and instances of the nodes. An update that
@@ -61,10 +68,11 @@ pub(crate) async fn latest_planned_update(
     cluster: &ClusterName,
     known: Option<&Tracked>,
 ) -> Result<Option<Tracked>, Failure> {
-    for update in recent_admissions(log, cluster, RECENT_UPDATES).await?.ever.into_iter().rev() {
-        let tracked = match known.filter(|known| known.update == update) {
-            Some(known) => known.clone(),
-            None => Tracked::read_if_any(log, clock, update).await?,
+    let admitted = recent_admissions(log, cluster, RECENT_UPDATES).await?;
+    for update in admitted.ever.into_iter().rev() {
+        let tracked = match known {
+            Some(known) if known.update == update => known.clone(),
+            Some(_) | None => Tracked::read_if_any(log, clock, update).await?,
         };
         if tracked.state().plan.is_some() {
             return Ok(Some(tracked));
@@ -79,9 +87,17 @@ pub(crate) async fn superseded_update(
     clock: &dyn Clock,
     tracked: &Tracked,
 ) -> Result<Option<Tracked>, Failure> {
-    let request = tracked.state().request.as_ref().filter(|_| tracked.state().holder.is_none());
-    let Some(old) = request.and_then(|request| request.supersedes) else { return Ok(None) };
-    Ok(Some(Tracked::read_if_any(log, clock, old).await?).filter(|old| !old.is_empty() && old.state().end.is_none()))
+    let state = tracked.state();
+    if state.holder.is_some() {
+        return Ok(None);
+    }
+    let Some(old) = state.request.as_ref().and_then(|request| request.supersedes) else { return Ok(None) };
+
+    let old = Tracked::read_if_any(log, clock, old).await?;
+    if old.is_empty() {
+        return Ok(None);
+    }
+    Ok(unless_ended(old))
 }
 
 /// The command that brings back the node of a cluster's unfinished update.
@@ -111,10 +127,12 @@ pub(crate) async fn abandoned_request(
     request: &UpdateRequested,
     spec: &Spec,
 ) -> Result<Option<UpdateId>, Failure> {
-    let mut reads = read_many(log, clock, recent_updates(log).await?);
+    let candidates = recent_updates(log).await?;
+    let mut reads = read_many(log, clock, candidates);
     while let Some((update, read)) = reads.next().await {
         // An unreadable update cannot be continued either.
         let Ok(tracked) = read else { continue };
+
         let state = tracked.state();
         let is_untouched = state.holder.is_none() && state.end.is_none() && state.cancelled.is_none();
         let digest = state.request.as_ref().and_then(|stored| stored.plan_digest.as_ref());

@@ -44,12 +44,12 @@ impl KnownCommands {
     /// Uses a client's configuration. If that configuration has no `[commands]` section, the worker's commands count as
     /// unknown.
     pub fn of_client(settings: &Settings) -> Self {
-        let clusters = settings.config.clusters.keys().filter(|_| !settings.commands.is_empty());
-        Self {
-            commands: Arc::new(Configured::of(settings)),
-            clusters: clusters.cloned().collect(),
-            expects_a_worker: settings.standing_worker,
-        }
+        let clusters = if settings.commands.is_empty() {
+            BTreeSet::new()
+        } else {
+            settings.config.clusters.keys().cloned().collect()
+        };
+        Self { commands: Arc::new(Configured::of(settings)), clusters, expects_a_worker: settings.standing_worker }
     }
 
     /// Warnings if the spec's command or the cluster's hooks would fail on this machine. They are no refusal, because a
@@ -69,8 +69,11 @@ impl KnownCommands {
             used.insert(("command", run.command.clone()));
         }
         for when in [AroundNode::BeforeNode, AroundNode::AfterNode, AroundNode::WhileOut] {
-            used.extend(self.commands.around(cluster, when).map(|run| ("hook", run.command)));
+            if let Some(hook) = self.commands.around(cluster, when) {
+                used.insert(("hook", hook.command));
+            }
         }
+
         let mut warnings = Vec::new();
         for (kind, name) in used {
             // A hook may be a URL.
@@ -114,9 +117,13 @@ impl KnownCommands {
     /// groups. For such a cluster, both waivers mean the same to a current worker. An older worker, however, would
     /// accept a waiver of `autoScalingGroup` and stop members without suspending their group.
     pub fn narrow_waivers(&self, submission: &mut Submission) {
-        if self.commands.group_access(&submission.request.cluster) != GroupAccess::Refuse {
-            let broad = submission.waivers.iter_mut().filter(|waiver| waiver.check.as_deref() == Some(GROUP_CHECK));
-            broad.for_each(|waiver| waiver.check = Some(VOLUME_CHECK.into()));
+        if self.commands.group_access(&submission.request.cluster) == GroupAccess::Refuse {
+            return;
+        }
+        for waiver in &mut submission.waivers {
+            if waiver.check.as_deref() == Some(GROUP_CHECK) {
+                waiver.check = Some(VOLUME_CHECK.into());
+            }
         }
     }
 
@@ -138,7 +145,9 @@ pub(crate) async fn validate(
     let mut reasons = spec.validate(request, &[]);
     reasons.extend(spec.check_digest(request));
     reasons.extend(waivers.iter().filter_map(waiver_refusal));
-    if let Some(old) = request.supersedes.filter(|_| reasons.is_empty())
+
+    if reasons.is_empty()
+        && let Some(old) = request.supersedes
         && let Ok(tracked) = Tracked::read(log, clock, old).await
     {
         reasons.extend(rollback_dropped(old, tracked.state(), request));

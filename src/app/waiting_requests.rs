@@ -16,7 +16,7 @@ use crate::codec::WorkerHeartbeat;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName};
 use crate::domain::reason::Code;
 use crate::foreground::LISTEN_FOR;
-use crate::ports::{Clock, EventLog, Feed, ReadError, StartFrom};
+use crate::ports::{Clock, EventLog, Feed, ReadError, StartFrom, StoredEvent};
 use crate::update::event::Reason;
 use crate::update::state::State;
 use crate::views::notice::Notice;
@@ -63,12 +63,18 @@ async fn recently_written(
         }
         Err(error @ ReadError::Unavailable { .. }) => return Err(error),
     };
+
     let mut seen = BTreeSet::new();
-    let candidates = events.iter().filter(|event| is_relevant(&event.event_type));
-    Ok(candidates
-        .filter_map(|event| UpdateId::from_stream(&event.stream))
-        .filter(|update| seen.insert(*update))
-        .collect())
+    let mut updates = Vec::new();
+    for event in &events {
+        if is_relevant(&event.event_type)
+            && let Some(update) = UpdateId::from_stream(&event.stream)
+            && seen.insert(update)
+        {
+            updates.push(update);
+        }
+    }
+    Ok(updates)
 }
 
 /// Whether an event of this type can end a request that has no worker.
@@ -101,9 +107,9 @@ pub(crate) async fn rejected_among(
     most: usize,
     warn: Warn,
 ) -> Result<Vec<Tracked>, Failure> {
-    let mut found = Vec::new();
+    let mut rejected = Vec::new();
     let mut reads = read_many(log, clock, candidates);
-    while found.len() < most
+    while rejected.len() < most
         && let Some((update, read)) = reads.next().await
     {
         let tracked = match read {
@@ -114,10 +120,10 @@ pub(crate) async fn rejected_among(
             }
         };
         if tracked.state().holder.is_none() && clusters.iter().any(|cluster| tracked.is_for(cluster)) {
-            found.push(tracked);
+            rejected.push(tracked);
         }
     }
-    Ok(found)
+    Ok(rejected)
 }
 
 /// The last part of a remedy, which suggests `apply` as the alternative to a standing worker.
@@ -140,6 +146,7 @@ pub(super) async fn listen_for_workers(
     let end = log.end_of_log().await.map_err(|error| error.to_string())?;
     let mut feed = log.subscribe(end.map_or(StartFrom::Beginning, StartFrom::After), &[WORKER_PREFIX]).await;
     let until = clock.now().after(LISTEN_FOR);
+
     let mut others = BTreeSet::new();
     let mut interrupted = None;
     loop {
@@ -150,13 +157,20 @@ pub(super) async fn listen_for_workers(
                     return Ok(Workers::Serving);
                 }
                 // Omit workers that `apply` started, which serve no cluster.
-                others.extend(Some(heartbeat.worker).filter(|_| !heartbeat.clusters.is_empty()));
+                if !heartbeat.clusters.is_empty() {
+                    others.insert(heartbeat.worker);
+                }
             }
             Ok(Some(Feed::Looked(_) | Feed::CaughtUp)) => {}
             Ok(Some(Feed::Reconnecting(why))) => interrupted = Some(why),
             Ok(None) => return Err("the subscription ended".into()),
-            Err(_) => return interrupted.map_or(Ok(Workers::Others(others)), Err),
+            Err(_) => break,
         }
+    }
+
+    match interrupted {
+        Some(why) => Err(why),
+        None => Ok(Workers::Others(others)),
     }
 }
 
@@ -177,6 +191,7 @@ pub(crate) async fn missing_worker(
             return None;
         }
     };
+
     let reason = |code: Code, found: String, remedy: String| {
         let wanted = format!("a running worker that has {cluster} in its configuration");
         Some(Reason::of(code, found, wanted, remedy))
@@ -207,24 +222,18 @@ pub(crate) async fn unassigned_requests(
         Ok((_, Some(from))) => from,
         // Without a checkpoint, workers process no request. `init` lists the requests that are already in the log.
         Ok((_, None)) => return Ok(Vec::new()),
-        Err(error) => return skip_unreadable(error, format!("{WAITING}: the checkpoint"), warn).map(|()| Vec::new()),
+        Err(error) => {
+            skip_unreadable(error, format!("{WAITING}: the checkpoint"), warn)?;
+            return Ok(Vec::new());
+        }
     };
+
     let mut requested: Vec<UpdateId> = Vec::new();
     let until = clock.now().after(SCAN_TIMEOUT);
     let mut feed = log.subscribe(StartFrom::After(from), &[UPDATE_PREFIX]).await;
     let interruption = loop {
         match tokio::time::timeout(until.since(clock.now()), feed.recv()).await {
-            Ok(Some(Feed::Event(event))) => {
-                // Only the first event of a stream is a request.
-                let update = UpdateId::from_stream(&event.stream).filter(|_| event.revision == Revision(0));
-                requested.extend(update);
-                if event.event_type == "WorkerAssigned" || can_end_unassigned(&event.event_type) {
-                    requested.retain(|update| update.stream() != event.stream);
-                }
-                if requested.len() > MAX_WAITING {
-                    requested.remove(0);
-                }
-            }
+            Ok(Some(Feed::Event(event))) => track_request(&mut requested, &event),
             Ok(Some(Feed::Looked(_))) => {}
             Ok(Some(Feed::CaughtUp)) => break None,
             Ok(Some(Feed::Reconnecting(why))) => break Some(why),
@@ -235,7 +244,8 @@ pub(crate) async fn unassigned_requests(
     if let Some(why) = interruption {
         warn(&format!("{WAITING} may be missing: {why}"));
     }
-    let mut found = Vec::new();
+
+    let mut waiting = Vec::new();
     let mut reads = read_many(log, clock, requested);
     while let Some((update, read)) = reads.next().await {
         let tracked = match read {
@@ -247,10 +257,26 @@ pub(crate) async fn unassigned_requests(
         };
         let is_wanted = clusters.iter().any(|cluster| tracked.is_for(cluster));
         if is_wanted && tracked.state().holder.is_none() && tracked.state().end.is_none() {
-            found.push(tracked);
+            waiting.push(tracked);
         }
     }
-    Ok(found)
+    Ok(waiting)
+}
+
+/// Applies an event to the list of requests that may still be waiting, oldest first.
+fn track_request(requested: &mut Vec<UpdateId>, event: &StoredEvent) {
+    // Only the first event of a stream is a request.
+    if event.revision == Revision(0)
+        && let Some(update) = UpdateId::from_stream(&event.stream)
+    {
+        requested.push(update);
+    }
+    if event.event_type == "WorkerAssigned" || can_end_unassigned(&event.event_type) {
+        requested.retain(|update| update.stream() != event.stream);
+    }
+    if requested.len() > MAX_WAITING {
+        requested.remove(0);
+    }
 }
 
 /// The notices about these unassigned requests, except those that were withdrawn.
@@ -304,13 +330,13 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     if state.holder.is_some() || state.end.is_some() {
         return Ok(None);
     }
-    let why = |code: Code, detail: &str, remedy: &str| Ok(Some(Why::of(code, detail).remedy(remedy)));
     if state.cancelled.is_some() {
         return Ok(Some(Why::of(
             Code::CANCELLING,
             "the request was cancelled before a worker picked it up, and will never run",
         )));
     }
+
     let checkpoint = match checkpoint(log).await {
         Ok((_, checkpoint)) => checkpoint,
         Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
@@ -322,27 +348,27 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
         }
     };
     let Some(checkpoint) = checkpoint else {
-        return why(
-            Code::STORE_NOT_INITIALISED,
-            "the event store is not initialized, so no worker will process this request",
-            "run `esdb-rollout init`, start a worker, and submit the request again",
-        );
+        let detail = "the event store is not initialized, so no worker will process this request";
+        let remedy = "run `esdb-rollout init`, start a worker, and submit the request again";
+        return Ok(Some(Why::of(Code::STORE_NOT_INITIALISED, detail).remedy(remedy)));
     };
-    if admissions(log, &request.cluster).await?.ever.contains(&update) {
+
+    let admitted = admissions(log, &request.cluster).await?;
+    if admitted.ever.contains(&update) {
         return Ok(None);
     }
-    let first = log.read(&update.stream(), Revision(0), 1).await;
-    let first = first.map_err(|e| Failure::from(e).during(format!("reading update {}", update)))?;
-    if first.first().and_then(|event| event.position).is_some_and(|at| at <= checkpoint) {
-        return why(
-            Code::ASKED_TOO_EARLY,
-            &format!(
-                "no worker will process this request, because it was submitted before `esdb-rollout init` or while \
-                 no running worker had {} in its configuration",
-                request.cluster
-            ),
-            "start a worker that has this cluster, and submit the request again",
+
+    let events = log.read(&update.stream(), Revision(0), 1).await;
+    let events = events.map_err(|error| Failure::from(error).during(format!("reading update {update}")))?;
+    let request_position = events.first().and_then(|event| event.position);
+    if request_position.is_some_and(|position| position <= checkpoint) {
+        let detail = format!(
+            "no worker will process this request, because it was submitted before `esdb-rollout init` or while \
+             no running worker had {} in its configuration",
+            request.cluster
         );
+        let remedy = "start a worker that has this cluster, and submit the request again";
+        return Ok(Some(Why::of(Code::ASKED_TOO_EARLY, detail).remedy(remedy)));
     }
     Ok(None)
 }

@@ -22,9 +22,13 @@ const CONCURRENT_CALLS: usize = 16;
 /// # Errors
 /// Fails if a permission cannot be tested.
 pub(crate) async fn denied(log: &dyn EventLog, config: &Config) -> Result<Vec<Need>, Failure> {
-    let test = |need: Need| async move { Ok::<_, Failure>((!is_allowed(log, &need).await?).then_some(need)) };
-    let tested = stream::iter(needs_of_updates(config)).map(test).buffered(CONCURRENT_CALLS);
-    Ok(tested.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+    let if_denied = |need: Need| async move {
+        let is_allowed = is_allowed(log, &need).await?;
+        Ok::<_, Failure>(if is_allowed { None } else { Some(need) })
+    };
+    let tests = stream::iter(needs_of_updates(config)).map(if_denied).buffered(CONCURRENT_CALLS);
+    let denials: Vec<Option<Need>> = tests.try_collect().await?;
+    Ok(denials.into_iter().flatten().collect())
 }
 
 async fn is_allowed(log: &dyn EventLog, need: &Need) -> Result<bool, Failure> {
@@ -34,6 +38,7 @@ async fn is_allowed(log: &dyn EventLog, need: &Need) -> Result<bool, Failure> {
         Streams::Prefixed(prefix) => format!("{prefix}{}", fresh_id()),
     };
     let stream = StreamName(if need.is_essential() { stream } else { format!("$${stream}") });
+
     match need.permission {
         Permission::Read | Permission::ReadMetadata => read_outcome(log.read_last(&stream).await),
         Permission::Write | Permission::WriteMetadata => match test_append(log, &stream).await {

@@ -72,13 +72,21 @@ pub(crate) async fn changes(
     if user.is_admin() {
         return Ok(Vec::new());
     }
+
     let needs = denied.unwrap_or_else(|| needs_of_updates(config));
-    let (acls_apply, policies) = if supports_policies { mechanisms(log).await? } else { (true, None) };
+    let Mechanisms { acls_apply, policies } =
+        if supports_policies { mechanisms(log).await? } else { Mechanisms::ONLY_ACLS };
+
     let mut changes = if acls_apply { acl_changes(log, user, &needs).await? } else { Vec::new() };
-    if let Some((revision, mut policies)) = policies {
+    if let Some(StoredPolicies { revision, mut policies }) = policies {
         // The features come first, because their wider prefixes make some other rules unnecessary.
-        let mut grants: Vec<Need> = needs_of_features(config).into_iter().chain(needs).collect();
-        grants.retain(|need| policies.grant(need, user));
+        let mut grants = Vec::new();
+        for need in needs_of_features(config).into_iter().chain(needs) {
+            let is_changed = policies.grant(&need, user);
+            if is_changed {
+                grants.push(need);
+            }
+        }
         let data = serde_json::to_value(policies).map_err(Failure::other)?;
         changes.push(Change {
             stream: POLICIES.into(),
@@ -88,20 +96,41 @@ pub(crate) async fn changes(
             grants,
         });
     }
+
     changes.retain(|change| !change.grants.is_empty());
     Ok(changes)
 }
 
-/// Returns whether ACLs may be in effect, and the policies if those may be.
-async fn mechanisms(log: &dyn EventLog) -> Result<(bool, Option<(Revision, Policies)>), Failure> {
+/// The access control mechanisms that may be in effect.
+struct Mechanisms {
+    acls_apply: bool,
+    policies: Option<StoredPolicies>,
+}
+
+impl Mechanisms {
+    const ONLY_ACLS: Self = Self { acls_apply: true, policies: None };
+}
+
+/// The latest valid policies, which are those that the server uses.
+struct StoredPolicies {
+    /// The stream's last revision, even if that event is invalid.
+    revision: Revision,
+    policies: Policies,
+}
+
+async fn mechanisms(log: &dyn EventLog) -> Result<Mechanisms, Failure> {
     // Without this event, the server's option `Authorization:DefaultPolicyType` decides, which clients cannot read. A
     // server writes default policies when it starts to use them, so without any, ACLs are in effect.
-    let Some(event) = read_last(log, POLICY_SETTINGS).await? else { return Ok((true, read_policies(log).await?)) };
+    let Some(event) = read_last(log, POLICY_SETTINGS).await? else {
+        let policies = read_policies(log).await?;
+        return Ok(Mechanisms { acls_apply: true, policies });
+    };
+
     let is_valid = event.event_type == "$authorization-policy-changed";
-    match event.data["streamAccessPolicyType"].as_str().filter(|_| is_valid) {
-        Some("acl") => Ok((true, None)),
-        Some("streampolicy") => match read_policies(log).await? {
-            Some(policies) => Ok((false, Some(policies))),
+    match event.data["streamAccessPolicyType"].as_str() {
+        Some("acl") if is_valid => Ok(Mechanisms::ONLY_ACLS),
+        Some("streampolicy") if is_valid => match read_policies(log).await? {
+            Some(policies) => Ok(Mechanisms { acls_apply: false, policies: Some(policies) }),
             None => Err(Failure::refused(format!(
                 "{POLICY_SETTINGS} selects stream policies, but {POLICIES} has no valid policy; check the server's \
                  license and log, or run updates as a member of $admins"
@@ -114,18 +143,19 @@ async fn mechanisms(log: &dyn EventLog) -> Result<(bool, Option<(Revision, Polic
     }
 }
 
-/// Returns the stream's last revision and the latest valid policies, which are those that the server uses.
-async fn read_policies(log: &dyn EventLog) -> Result<Option<(Revision, Policies)>, Failure> {
+async fn read_policies(log: &dyn EventLog) -> Result<Option<StoredPolicies>, Failure> {
     let mut next = read_last(log, POLICIES).await?;
     let Some(last) = next.as_ref().map(|event| event.revision) else { return Ok(None) };
     while let Some(event) = next {
         if event.event_type == POLICY_UPDATED
             && let Some(policies) = Policies::parse(json_of(&event)?)
         {
-            return Ok(Some((last, policies)));
+            return Ok(Some(StoredPolicies { revision: last, policies }));
         }
+
         let Some(previous) = event.revision.0.checked_sub(1).map(Revision) else { break };
-        next = log.read(&POLICIES.into(), previous, 1).await?.pop().filter(|event| event.revision == previous);
+        let mut events = log.read(&POLICIES.into(), previous, 1).await?;
+        next = events.pop().filter(|event| event.revision == previous);
     }
     Ok(None)
 }
@@ -136,20 +166,24 @@ async fn acl_changes(log: &dyn EventLog, user: &Grantee<'_>, needs: &[Need]) -> 
     for need in needs {
         let default = acl::default_roles(&settings.fields, need.streams.prefix(), need.permission);
         if let Streams::Named(name) = &need.streams {
-            let own = match metadata.entry(name) {
+            let document = match metadata.entry(name) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(Document::read(log, format!("$${name}")).await?),
             };
-            // An ACL on `$all` is narrower than the default for system streams. It overrides that default, so it starts
-            // with the default's roles.
-            let inherited = || (name == ALL).then(|| default.clone());
-            if let Some(roles) = acl::roles(&own.fields, acl::STREAM_ACL, need.permission).or_else(inherited) {
-                own.grant(acl::STREAM_ACL, roles, need, user);
+            let roles = match acl::roles(&document.fields, acl::STREAM_ACL, need.permission) {
+                // An ACL on `$all` is narrower than the default for system streams. It overrides that default, so it
+                // starts with the default's roles.
+                None if name == ALL => Some(default.clone()),
+                roles => roles,
+            };
+            if let Some(roles) = roles {
+                document.grant(acl::STREAM_ACL, roles, need, user);
                 continue;
             }
         }
         settings.grant(acl::USER_DEFAULT, default, need, user);
     }
+
     let of_streams = metadata.into_values().map(|document| document.into_change("$metadata"));
     Ok(of_streams.chain([settings.into_change("update-default-acl")]).collect())
 }
@@ -165,8 +199,11 @@ struct Document {
 impl Document {
     async fn read(log: &dyn EventLog, stream: String) -> Result<Self, Failure> {
         let last = read_last(log, &stream).await?;
-        // The server ignores data that is not an object, so nothing is lost by replacing it.
-        let fields = last.as_ref().map(json_of).transpose()?.and_then(Value::as_object).cloned().unwrap_or_default();
+        let fields = match &last {
+            // The server ignores data that is not an object, so nothing is lost by replacing it.
+            Some(event) => json_of(event)?.as_object().cloned().unwrap_or_default(),
+            None => Map::new(),
+        };
         Ok(Self { stream: StreamName(stream), revision: last.map(|event| event.revision), fields, grants: Vec::new() })
     }
 
@@ -195,11 +232,12 @@ async fn read_last(log: &dyn EventLog, stream: &str) -> Result<Option<StoredEven
 
 /// Fails for data that this program cannot parse. The server may still use it, so it must not be skipped or replaced.
 fn json_of(event: &StoredEvent) -> Result<&Value, Failure> {
-    event.is_json.then_some(&event.data).ok_or_else(|| {
-        Failure::refused(format!(
-            "event {} of {} is not standard JSON, or is too large to edit; append a corrected event, or grant the \
-             permissions manually (docs/reference/permissions.md)",
-            event.revision, event.stream
-        ))
-    })
+    if event.is_json {
+        return Ok(&event.data);
+    }
+    Err(Failure::refused(format!(
+        "event {} of {} is not standard JSON, or is too large to edit; append a corrected event, or grant the \
+         permissions manually (docs/reference/permissions.md)",
+        event.revision, event.stream
+    )))
 }

@@ -106,10 +106,11 @@ const APPEND_AND_LIMIT: &[Permission] =
     &[Permission::Read, Permission::Write, Permission::ReadMetadata, Permission::WriteMetadata];
 
 fn needs(table: impl IntoIterator<Item = (Streams, &'static [Permission])>) -> Vec<Need> {
-    let expand = |(streams, permissions): (Streams, &'static [Permission])| {
-        permissions.iter().map(move |&permission| Need { streams: streams.clone(), permission })
-    };
-    table.into_iter().flat_map(expand).collect()
+    let mut needs = Vec::new();
+    for (streams, permissions) in table {
+        needs.extend(permissions.iter().map(|&permission| Need { streams: streams.clone(), permission }));
+    }
+    needs
 }
 
 /// The stream of each configured cluster, or of any cluster if none is configured.
@@ -150,14 +151,19 @@ fn needs_of_features(config: &Config) -> Vec<Need> {
 /// Describes needs as in "read $all or write clusterUpdate-*, updateWorker-*". Long lists are abbreviated.
 pub(crate) fn describe(needs: &[Need]) -> String {
     const SHOWN: usize = 2;
-    let describe_one = |&permission: &Permission| {
-        let needs = needs.iter().filter(|need| need.permission == permission);
-        let streams: Vec<String> = needs.map(|need| need.streams.to_string()).collect();
-        let more = if streams.len() > SHOWN { format!(" and {} more", streams.len() - SHOWN) } else { String::new() };
+    let mut clauses = Vec::new();
+    for &permission in APPEND_AND_LIMIT {
+        let with_permission = needs.iter().filter(|need| need.permission == permission);
+        let streams: Vec<String> = with_permission.map(|need| need.streams.to_string()).collect();
+        if streams.is_empty() {
+            continue;
+        }
+
         let shown = streams[..streams.len().min(SHOWN)].join(", ");
-        (!streams.is_empty()).then(|| format!("{} {shown}{more}", permission.verb()))
-    };
-    APPEND_AND_LIMIT.iter().filter_map(describe_one).collect::<Vec<_>>().join(", or ")
+        let more = if streams.len() > SHOWN { format!(" and {} more", streams.len() - SHOWN) } else { String::new() };
+        clauses.push(format!("{} {shown}{more}", permission.verb()));
+    }
+    clauses.join(", or ")
 }
 
 /// The user who is to get permissions.

@@ -45,7 +45,7 @@ impl Policies {
     pub fn parse(data: &Value) -> Option<Self> {
         let policies = Self::deserialize(data).ok()?;
         let is_complete =
-            |policy: &Map<String, Value>| KEYS.iter().all(|k| policy.get(*k).is_some_and(Value::is_array));
+            |policy: &Map<String, Value>| KEYS.iter().all(|key| policy.get(*key).is_some_and(Value::is_array));
         let is_valid = policies.references().all(|name| policies.stream_policies.contains_key(name))
             && policies.stream_rules.iter().all(|rule| !rule.starts_with.is_empty())
             && policies.stream_policies.values().all(is_complete);
@@ -63,19 +63,29 @@ impl Policies {
             None if prefix.starts_with('$') => &self.default_stream_rules.system_streams,
             None => &self.default_stream_rules.user_streams,
         };
+
         // Earlier rules with a longer prefix decide for some of the streams.
-        let is_narrower = |rule: &Rule| matches!(streams, Streams::Prefixed(_)) && rule.starts_with.starts_with(prefix);
-        let mut rules: Vec<usize> = (0..at).filter(|&n| is_narrower(&self.stream_rules[n])).collect();
-        rules.retain(|&n| !self.allows(&self.stream_rules[n].policy, *permission, user));
+        let mut rules_to_extend = Vec::new();
+        for (index, rule) in self.stream_rules[..at].iter().enumerate() {
+            let is_narrower = matches!(streams, Streams::Prefixed(_)) && rule.starts_with.starts_with(prefix);
+            if is_narrower && !self.allows(&rule.policy, *permission, user) {
+                rules_to_extend.push(index);
+            }
+        }
+
         if !self.allows(policy, *permission, user) {
-            if covering.is_none_or(|at| self.stream_rules[at].starts_with != prefix) {
+            let has_exact_rule = covering.is_some_and(|at| self.stream_rules[at].starts_with == prefix);
+            if !has_exact_rule {
                 let rule = Rule { starts_with: prefix.to_owned(), policy: policy.clone(), other: Map::new() };
                 self.stream_rules.insert(at, rule);
             }
-            rules.push(at);
+            rules_to_extend.push(at);
         }
-        rules.iter().for_each(|&rule| self.add_to_rule(rule, *permission, user.name));
-        !rules.is_empty()
+
+        for &rule in &rules_to_extend {
+            self.add_to_rule(rule, *permission, user.name);
+        }
+        !rules_to_extend.is_empty()
     }
 
     /// The name of the policy of each rule, including the default rules.
@@ -87,7 +97,8 @@ impl Policies {
     /// Whether a policy is known to give the user a permission.
     fn allows(&self, policy: &str, permission: Permission, user: &Grantee<'_>) -> bool {
         // In a policy, the role `$all` excludes a user whose only group is `$ops`.
-        let is_in_all = user.groups.is_some_and(|groups| groups.is_empty() || groups.iter().any(|g| g != "$ops"));
+        let is_in_all =
+            user.groups.is_some_and(|groups| groups.is_empty() || groups.iter().any(|group| group != "$ops"));
         let roles = self.stream_policies[policy][permission.key()].as_array().into_iter().flatten();
         roles.filter_map(Value::as_str).any(|role| user.has_role(role) || (role == ALL && is_in_all))
     }
@@ -96,13 +107,15 @@ impl Policies {
     fn add_to_rule(&mut self, rule: usize, permission: Permission, role: &str) {
         let mut name = self.stream_rules[rule].policy.clone();
         let mut policy = self.stream_policies[&name].clone();
-        if self.references().filter(|used| **used == name).count() > 1 {
+        let is_shared = self.references().filter(|used| **used == name).count() > 1;
+        if is_shared {
             name = format!("esdb-rollout:{}", self.stream_rules[rule].starts_with);
             while self.stream_policies.contains_key(&name) {
                 name.push('+');
             }
             self.stream_rules[rule].policy.clone_from(&name);
         }
+
         if let Some(Value::Array(roles)) = policy.get_mut(permission.key()) {
             roles.push(role.into());
         }
