@@ -53,16 +53,16 @@ impl Access {
     /// includes a remedy.
     pub fn new(listen: SocketAddr, tokens: Option<&Path>) -> Result<Self, String> {
         let Some(path) = tokens else {
-            return if listen.ip().is_loopback() {
-                Ok(Self::default())
-            } else {
-                Err(format!(
-                    "--listen {listen}: this address is reachable from other hosts, so it requires authentication; \
-                     add --tokens FILE, or listen on 127.0.0.1:{}",
-                    listen.port()
-                ))
-            };
+            if listen.ip().is_loopback() {
+                return Ok(Self::default());
+            }
+            return Err(format!(
+                "--listen {listen}: this address is reachable from other hosts, so it requires authentication; \
+                 add --tokens FILE, or listen on 127.0.0.1:{}",
+                listen.port()
+            ));
         };
+
         let file = path.display();
         let bytes = text::read(path).map_err(|e| {
             format!(
@@ -85,22 +85,29 @@ impl Access {
         if self.tokens.is_empty() {
             return Ok(Caller::new(None, []));
         }
-        let header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let token = header
-            .and_then(|header| header.split_once(' '))
-            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        let Some((_, token)) = token else {
+
+        let Some(token) = bearer_token(headers) else {
             return Err(unauthorized(
                 "authentication required",
                 "send a token from the worker's --tokens file: `Authorization: Bearer TOKEN`",
             ));
         };
-        let digest = digest(token.trim());
-        let known = self.tokens.iter().find(|known| known.digest == digest).map(|known| known.caller.clone());
-        known.ok_or_else(|| {
-            unauthorized("invalid token", "use a token from the worker's --tokens file, which is read only at startup")
-        })
+
+        let digest = digest(token);
+        match self.tokens.iter().find(|known| known.digest == digest) {
+            Some(known) => Ok(known.caller.clone()),
+            None => Err(unauthorized(
+                "invalid token",
+                "use a token from the worker's --tokens file, which is read only at startup",
+            )),
+        }
     }
+}
+
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, token) = header.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 fn unauthorized(error: &str, remedy: &str) -> ApiProblem {
@@ -118,21 +125,12 @@ fn parse_tokens(text: &str) -> Result<Vec<Token>, String> {
         if line.trim().is_empty() || line.trim_start().starts_with('#') {
             continue;
         }
-        let mut words: Vec<&str> = line.split_whitespace().collect();
-        // A token may start with `#` too, so a comment starts only after a word that is no permission.
-        let is_token =
-            |word: &str| word.split(PERMISSION_SEPARATORS).any(|p| !p.is_empty() && Permission::parse(p).is_none());
-        let comment = (3..words.len()).find(|at| words[*at].starts_with('#') && is_token(words[at - 1]));
-        words.truncate(comment.unwrap_or(words.len()));
-        let [name, given @ .., token] = words.as_slice() else {
+
+        let words = words_before_comment(line);
+        let [name, permission_words @ .., token] = words.as_slice() else {
             return Err(format!("line {number} does not have a name, permissions and a token; {EXAMPLE}"));
         };
-        let given = given.iter().flat_map(|word| word.split(PERMISSION_SEPARATORS)).filter(|word| !word.is_empty());
-        let permissions = given
-            .map(Permission::parse)
-            .collect::<Option<BTreeSet<Permission>>>()
-            .filter(|permissions| !permissions.is_empty());
-        let Some(permissions) = permissions else {
+        let Some(permissions) = parse_permissions(permission_words) else {
             let all = Permission::ALL.map(Permission::name).join(", ");
             return Err(format!("line {number} has missing or unknown permissions (valid: {all}); {EXAMPLE}"));
         };
@@ -142,16 +140,39 @@ fn parse_tokens(text: &str) -> Result<Vec<Token>, String> {
                  rand -hex 16"
             ));
         }
+
         let digest = digest(token);
         if tokens.iter().any(|other| other.digest == digest) {
             return Err(format!("the token on line {number} is a duplicate; give each user a separate token"));
         }
         tokens.push(Token { digest, caller: Caller::new(Some(name), permissions) });
     }
+
     if tokens.is_empty() {
         return Err(format!("the file contains no tokens; {EXAMPLE}"));
     }
     Ok(tokens)
+}
+
+fn words_before_comment(line: &str) -> Vec<&str> {
+    let mut words: Vec<&str> = line.split_whitespace().collect();
+    // A token may start with `#` too, so a comment starts only after a word that is no permission.
+    let is_token = |word: &str| permission_names(word).any(|name| Permission::parse(name).is_none());
+    if let Some(comment) = (3..words.len()).find(|&at| words[at].starts_with('#') && is_token(words[at - 1])) {
+        words.truncate(comment);
+    }
+    words
+}
+
+/// Returns `None` if the words name no permission, or an unknown one.
+fn parse_permissions(words: &[&str]) -> Option<BTreeSet<Permission>> {
+    let names = words.iter().copied().flat_map(permission_names);
+    let permissions: Option<BTreeSet<Permission>> = names.map(Permission::parse).collect();
+    permissions.filter(|permissions| !permissions.is_empty())
+}
+
+fn permission_names(word: &str) -> impl Iterator<Item = &str> {
+    word.split(PERMISSION_SEPARATORS).filter(|name| !name.is_empty())
 }
 
 /// Middleware that attaches the [`Caller`] to a request, or responds with 401.

@@ -82,27 +82,24 @@ pub(super) struct Summary {
 impl Summary {
     pub fn of(cluster: &ClusterName, account: Account) -> Self {
         let overview = account.progress;
-        let (standing, what, strategy, operation) =
-            (overview.standing(), overview.what(), overview.strategy_name(), overview.operation().cloned());
-        let (state, progress, warnings) = (overview.state().word(), overview.progress, overview.warnings);
         Self {
-            update: progress.update,
+            update: overview.progress.update,
             cluster: cluster.clone(),
-            verdict: progress.verdict,
-            state,
-            standing,
-            what,
-            strategy,
-            operation,
-            warnings,
-            target_instance_type: progress.target_instance_type,
-            by: progress.by,
-            why: progress.why,
-            requested_at: progress.requested_at,
-            seconds: progress.seconds,
-            elections: progress.elections,
-            not_running: progress.not_running,
-            reasons: progress.reasons,
+            verdict: overview.progress.verdict,
+            state: overview.state().word(),
+            standing: overview.standing(),
+            what: overview.what(),
+            strategy: overview.strategy_name(),
+            operation: overview.operation().cloned(),
+            warnings: overview.warnings,
+            target_instance_type: overview.progress.target_instance_type,
+            by: overview.progress.by,
+            why: overview.progress.why,
+            requested_at: overview.progress.requested_at,
+            seconds: overview.progress.seconds,
+            elections: overview.progress.elections,
+            not_running: overview.progress.not_running,
+            reasons: overview.progress.reasons,
         }
     }
 
@@ -135,9 +132,18 @@ impl LoadedUpdate {
         Self { tracked: Arc::new(tracked), monitor: HolderMonitor::default(), heard: Heard::default() }
     }
 
+    pub(super) fn has_ended(&self) -> bool {
+        self.tracked.state().end.is_some()
+    }
+
+    /// Whether the update was cancelled in favour of another one.
+    fn is_superseded(&self) -> bool {
+        self.tracked.state().cancelled.as_ref().is_some_and(|cancelled| cancelled.superseded_by.is_some())
+    }
+
     /// Whether the update is still waiting for a worker.
     fn is_unassigned(&self) -> bool {
-        self.tracked.state().holder.is_none() && self.tracked.state().end.is_none()
+        self.tracked.state().holder.is_none() && !self.has_ended()
     }
 
     /// Builds the update's current status.
@@ -221,8 +227,14 @@ impl UpdateCache {
 struct CacheReader {
     context: ReadContext,
     clusters: Vec<ClusterReader>,
-    /// The admissions of all clusters, and the time at which they were read.
-    queue: (Queue, Option<Moment>),
+    queue: QueueCache,
+}
+
+/// The admissions of all clusters.
+#[derive(Default)]
+struct QueueCache {
+    admissions: Queue,
+    read_at: Option<Moment>,
 }
 
 /// The dependencies that every read needs.
@@ -251,16 +263,16 @@ pub(super) fn spawn(
     clock: Arc<dyn Clock>,
 ) -> OnDemand<UpdateCache> {
     let (publisher, cache) = on_demand(REFRESH_INTERVAL, MAX_AGE, clock.clone());
-    let of = |name: &ClusterName| ClusterReader {
+    let reader_of = |name: &ClusterName| ClusterReader {
         name: name.clone(),
         admissions: Admissions::default(),
         updates: ClusterUpdates::default(),
         read: None,
         failing_since: None,
     };
-    let clusters = config.clusters.keys().map(of).collect();
+    let clusters = config.clusters.keys().map(reader_of).collect();
     let reader =
-        CacheReader { context: ReadContext { config, me, log, clock }, clusters, queue: (Queue::default(), None) };
+        CacheReader { context: ReadContext { config, me, log, clock }, clusters, queue: QueueCache::default() };
     tokio::spawn(reader.run(publisher));
     cache
 }
@@ -284,25 +296,28 @@ impl CacheReader {
     async fn refresh(&mut self) -> UpdateCache {
         let Self { context, clusters, queue } = self;
         let workers = holders(clusters).chain([context.me.clone()]).collect::<BTreeSet<_>>();
+        let heartbeats = workers.into_iter().map(|worker| context.last_heartbeat(worker));
         let refreshes = clusters.iter_mut().map(|cluster| async {
             let started = context.clock.now();
             let result = cluster.read_updates(context).await;
             if result.is_ok() {
-                (cluster.read, cluster.failing_since) = (Some(started), None);
+                cluster.read = Some(started);
+                cluster.failing_since = None;
             } else if let Err(ReadError::Unavailable { .. }) = &result {
                 let since = *cluster.failing_since.get_or_insert(started);
                 cluster.refresh_without_leader(context.clock.now().since(since), context).await;
             }
             cluster.updates.read_error = result.err().map(|error| error.to_string());
         });
-        let (_, heartbeats) =
-            join(join_all(refreshes), join_all(workers.into_iter().map(|worker| context.last_heartbeat(worker)))).await;
-        let unassigned =
-            clusters.iter_mut().flat_map(|c| c.updates.loaded.values_mut()).filter(|loaded| loaded.is_unassigned());
-        context.explain_queued(unassigned.collect(), queue).await;
+        let (_, heartbeats) = join(join_all(refreshes), join_all(heartbeats)).await;
+
+        let loaded = clusters.iter_mut().flat_map(|cluster| cluster.updates.loaded.values_mut());
+        let unassigned = loaded.filter(|loaded| loaded.is_unassigned()).collect();
+        context.explain_queued(unassigned, queue).await;
+
         UpdateCache {
-            read: clusters.iter().map(|c| c.read).min().flatten(),
-            clusters: clusters.iter().map(|c| (c.name.clone(), c.updates.clone())).collect(),
+            read: clusters.iter().map(|cluster| cluster.read).min().flatten(),
+            clusters: clusters.iter().map(|cluster| (cluster.name.clone(), cluster.updates.clone())).collect(),
             heartbeats: heartbeats.into_iter().flatten().collect(),
         }
     }
@@ -321,8 +336,12 @@ impl CacheReader {
 
 /// Returns the lease holders as of the last refresh.
 fn holders(clusters: &[ClusterReader]) -> impl Iterator<Item = WorkerName> {
-    let states = clusters.iter().flat_map(|c| c.updates.loaded.values()).map(|loaded| loaded.tracked.state());
-    states.filter(|state| state.end.is_none()).filter_map(|state| Some(state.holder.as_ref()?.worker.clone()))
+    clusters
+        .iter()
+        .flat_map(|cluster| cluster.updates.loaded.values())
+        .filter(|loaded| !loaded.has_ended())
+        .filter_map(|loaded| loaded.tracked.state().holder.as_ref())
+        .map(|holder| holder.worker.clone())
 }
 
 impl ReadContext {
@@ -334,19 +353,22 @@ impl ReadContext {
 
     /// Reads the new events of an update, and checks its lease holder's heartbeat.
     async fn catch_up(&self, mut loaded: LoadedUpdate) -> Result<LoadedUpdate, ReadError> {
-        let (log, clock) = (&*self.log, &*self.clock);
+        let log = &*self.log;
+        let clock = &*self.clock;
         let entries =
             read_entries(log, loaded.tracked.update, loaded.tracked.history.next_revision(), clock.now()).await?;
         if !entries.is_empty() {
             Arc::make_mut(&mut loaded.tracked).history.extend(entries);
         }
-        let held_back = loaded.heard.held_back.take().filter(|_| loaded.is_unassigned());
+
+        // The poll replaces `heard`, but only `explain_queued` determines why an update has no worker.
+        let held_back = if loaded.is_unassigned() { loaded.heard.held_back.take() } else { None };
         let state = loaded.tracked.state();
         loaded.heard = loaded.monitor.poll(log, clock, state, Duration::ZERO).await;
         loaded.heard.held_back = held_back;
-        if state.holder.as_ref().is_some_and(|holder| holder.worker == self.me)
-            && let Some(silent) = loaded.heard.silent.take()
-        {
+
+        let is_held_by_me = state.holder.as_ref().is_some_and(|holder| holder.worker == self.me);
+        if is_held_by_me && let Some(silent) = loaded.heard.silent.take() {
             // This worker is alive, so its heartbeats are missing because the event store does not accept them.
             loaded.heard = Heard::with_store_away(Duration::from_secs_f64(silent));
         }
@@ -355,20 +377,23 @@ impl ReadContext {
 
     /// Determines why queued updates have no worker. The check is rate-limited, because it reads other clusters'
     /// streams and its result rarely changes.
-    async fn explain_queued(&self, unassigned: Vec<&mut LoadedUpdate>, (queue, read): &mut (Queue, Option<Moment>)) {
+    async fn explain_queued(&self, unassigned: Vec<&mut LoadedUpdate>, queue: &mut QueueCache) {
         let now = self.clock.now();
-        if unassigned.is_empty() || read.is_some_and(|read| now.since(read) < QUEUE_CHECK_INTERVAL) {
+        let is_recent = queue.read_at.is_some_and(|read_at| now.since(read_at) < QUEUE_CHECK_INTERVAL);
+        if unassigned.is_empty() || is_recent {
             return;
         }
+
         // The next refresh retries a failed read.
-        if queue.read(&*self.log, self.config.clusters.keys()).await.is_err() {
+        if queue.admissions.read(&*self.log, self.config.clusters.keys()).await.is_err() {
             return;
         }
         for loaded in unassigned {
-            let why = queue_wait_in(queue, &*self.log, &*self.clock, &self.config, loaded.tracked.update).await;
+            let update = loaded.tracked.update;
+            let why = queue_wait_in(&mut queue.admissions, &*self.log, &*self.clock, &self.config, update).await;
             loaded.heard.held_back = why.unwrap_or_default();
         }
-        *read = Some(now);
+        queue.read_at = Some(now);
     }
 }
 
@@ -376,24 +401,24 @@ impl ClusterReader {
     async fn read_updates(&mut self, context: &ReadContext) -> Result<(), ReadError> {
         let next = self.admissions.last.map_or(Revision(0), Revision::next);
         let stream = self.name.admission_stream();
-        let known = self.updates.loaded.values().filter(|loaded| loaded.tracked.state().end.is_none());
-        let known: Vec<LoadedUpdate> = known.cloned().collect();
+        let running = self.updates.loaded.values().filter(|loaded| !loaded.has_ended()).cloned().collect();
         let name = self.name.clone();
         let frozen = frozen(&*context.log, &name, context.clock.wall());
         let scheduled_events = events_of_aws(&*context.log, &name, context.clock.wall());
-        let (admitted, read, frozen, scheduled_events) =
-            join4(read_all(&*context.log, &stream, next), self.catch_up(known, context), frozen, scheduled_events)
+        let (admitted, caught_up, frozen, scheduled_events) =
+            join4(read_all(&*context.log, &stream, next), self.catch_up(running, context), frozen, scheduled_events)
                 .await;
+
         self.admissions.read_on(&admitted?);
         let latest = self.latest_kept(context).await?;
-        read?;
+        caught_up?;
         self.updates.frozen = frozen?;
         // A user who cannot read the AWS events can still see the updates.
         self.updates.scheduled_events = scheduled_events.unwrap_or_default();
+
         let Admissions { active, ever, .. } = &self.admissions;
         let superseding = match active.and_then(|active| self.updates.loaded.get(&active)) {
-            // A superseding update exists only if the active one was cancelled in its favour.
-            Some(loaded) if loaded.tracked.state().cancelled.as_ref().is_some_and(|c| c.superseded_by.is_some()) => {
+            Some(loaded) if loaded.is_superseded() => {
                 let superseding = heir(&*context.log, &*context.clock, loaded.tracked.update, &self.name).await?;
                 superseding.filter(|update| !ever.contains(update))
             }
@@ -401,19 +426,26 @@ impl ClusterReader {
         };
         self.updates.order = ever.iter().copied().chain(superseding).collect();
         self.updates.active = *active;
-        let kept: BTreeSet<UpdateId> = active.iter().chain(&latest).chain(&superseding).copied().collect();
+
+        let kept: BTreeSet<UpdateId> = [*active, latest, superseding].into_iter().flatten().collect();
+        self.evict_all_but(&kept, &*context.clock);
+        let missing = kept.into_iter().filter(|id| !self.updates.loaded.contains_key(id));
+        let unread = missing.map(|id| LoadedUpdate::of(Tracked::empty(id))).collect();
+        self.catch_up(unread, context).await
+    }
+
+    /// Drops the history of each update that is not in `kept`, and leaves its summary if it was admitted. An update
+    /// in `kept` loses its summary, so that it is not counted twice.
+    fn evict_all_but(&mut self, kept: &BTreeSet<UpdateId>, clock: &dyn Clock) {
         self.updates.ended.retain(|id, _| !kept.contains(id));
-        let loaded = std::mem::take(&mut self.updates.loaded);
-        let (loaded, evicted): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            loaded.into_iter().partition(|(id, _)| kept.contains(id));
-        self.updates.loaded = loaded;
-        for (id, loaded) in evicted.into_iter().filter(|(id, _)| ever.contains(id)) {
-            let summary = Summary::of_released(&self.name, &loaded.tracked, &*context.clock);
-            self.updates.ended.insert(id, Arc::new(summary));
+        for (id, loaded) in std::mem::take(&mut self.updates.loaded) {
+            if kept.contains(&id) {
+                self.updates.loaded.insert(id, loaded);
+            } else if self.admissions.ever.contains(&id) {
+                let summary = Summary::of_released(&self.name, &loaded.tracked, clock);
+                self.updates.ended.insert(id, Arc::new(summary));
+            }
         }
-        let unread = |id: UpdateId| LoadedUpdate::of(Tracked::empty(id));
-        let new = kept.into_iter().filter(|id| !self.updates.loaded.contains_key(id)).map(unread).collect();
-        self.catch_up(new, context).await
     }
 
     /// The last admitted update that is active or has a stream. The deleted ones after it count as ended.
@@ -423,7 +455,7 @@ impl ClusterReader {
             if ended.get(&id).is_some_and(|summary| summary.verdict == UNREADABLE) {
                 continue;
             }
-            let has_ended = loaded.get(&id).is_some_and(|loaded| loaded.tracked.state().end.is_some());
+            let has_ended = loaded.get(&id).is_some_and(LoadedUpdate::has_ended);
             if has_ended || self.admissions.active == Some(id) || !is_deleted(&*context.log, id).await? {
                 return Ok(Some(id));
             }
@@ -438,11 +470,14 @@ impl ClusterReader {
         if self.read.is_none() && self.updates.loaded.is_empty() {
             // The cache is empty if the page is first opened during the outage, as happens after an alert.
             let Admissions { active, ever, .. } = admissions_without_leader(&*context.log, &self.name).await;
-            (self.updates.active, self.updates.order) = (active, ever);
-            self.updates.loaded =
-                active.map(|active| (active, LoadedUpdate::of(Tracked::empty(active)))).into_iter().collect();
+            self.updates.active = active;
+            self.updates.order = ever;
+            if let Some(active) = active {
+                self.updates.loaded.insert(active, LoadedUpdate::of(Tracked::empty(active)));
+            }
         }
-        let running = self.updates.loaded.values_mut().filter(|loaded| loaded.tracked.state().end.is_none());
+
+        let running = self.updates.loaded.values_mut().filter(|loaded| !loaded.has_ended());
         join_all(running.map(|loaded| async move {
             let update = loaded.tracked.update;
             let Some((history, heard)) = read_without_leader(&*context.log, &*context.clock, update, away).await else {
@@ -471,6 +506,7 @@ impl ClusterReader {
         let ClusterUpdates { order, loaded, ended, ended_unreadable, .. } = &mut self.updates;
         let missing = order.iter().rev().filter(|id| !loaded.contains_key(id) && !ended.contains_key(id));
         let mut reads = read_many(&*context.log, &*context.clock, missing.copied().take(BATCH_SIZE).collect());
+
         *ended_unreadable = false;
         while let Some((id, read)) = reads.next().await {
             let summary = match read {

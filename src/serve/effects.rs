@@ -41,80 +41,103 @@ fn verb<'a>(nodes: &[&NodeName], one: &'a str, more: &'a str) -> &'a str {
 /// Describes the update of one node, such as `esdb-2 will be resized to m6i.xlarge.`
 fn node_update(state: &State, node: &NodeName, context: EffectContext<'_>) -> String {
     let member = state.member(node);
-    let to = member.map(|member| if state.goes_back() { &member.old_type } else { &member.new_type });
-    let done = match (context.operation, to) {
+    let target_type = member.map(|member| if state.goes_back() { &member.old_type } else { &member.new_type });
+    let change = match (context.operation, target_type) {
         (Operation::Resize, Some(to)) => format!("be resized to {to}"),
         (Operation::Resize, None) => "be resized".to_owned(),
         (Operation::Restart, _) => "be stopped and started".to_owned(),
         (Operation::Reboot, _) => "be rebooted".to_owned(),
         (operation, _) => format!("run the {}", with_arguments(operation)),
     };
+
     if context.leader == Some(node) {
-        format!("{node} will resign as leader ({ELECTION_IMPACT}), and then {done}.")
+        format!("{node} will resign as leader ({ELECTION_IMPACT}), and then {change}.")
     } else {
-        format!("{node} will {done}.")
+        format!("{node} will {change}.")
     }
 }
 
 /// Returns the current node if it has not been stopped yet, or else the next node.
 fn next(state: &State) -> Option<&NodeName> {
-    let current = state.in_hand.as_ref().filter(|current| current.step < Step::Stopping).map(|current| &current.node);
-    current.or_else(|| if state.goes_back() { state.to_roll_back().next() } else { state.remaining().next() })
+    match &state.in_hand {
+        Some(current) if current.step < Step::Stopping => Some(&current.node),
+        _ if state.goes_back() => state.to_roll_back().next(),
+        _ => state.remaining().next(),
+    }
+}
+
+/// Whether the current node runs a task during which it stays in service.
+fn runs_task_in_service(current: &InHand, operation: &Operation) -> bool {
+    Activity::of(current) == Activity::Task && operation.leaves_the_node_serving()
 }
 
 /// Describes what happens to the current node when its update is abandoned.
-fn abandon(current: &InHand, operation: &Operation) -> String {
+fn abandon(state: &State, operation: &Operation) -> String {
+    let Some(current) = &state.in_hand else { return String::new() };
     let node = &current.node;
-    match current.step {
-        step if step < Step::Stopping => format!("{node} is in service and will stay unchanged. "),
-        _ if Activity::of(current) == Activity::Task && operation.leaves_the_node_serving() => {
-            format!("The {} of {node} will be stopped. ", noun(operation))
-        }
-        step if step < Step::Starting => format!("{node} will be started again as {} first. ", current.old_type),
-        _ => format!("{node} will be returned to service first. "),
+    if current.step < Step::Stopping {
+        format!("{node} is in service and will stay unchanged. ")
+    } else if runs_task_in_service(current, operation) {
+        format!("The {} of {node} will be stopped. ", noun(operation))
+    } else if current.step < Step::Starting {
+        format!("{node} will be started again as {} first. ", current.old_type)
+    } else {
+        format!("{node} will be returned to service first. ")
     }
 }
 
 fn pause_effect(state: &State, context: EffectContext<'_>) -> String {
     let first = match &state.in_hand {
-        Some(current) if Activity::of(current) == Activity::Task && context.operation.leaves_the_node_serving() => {
+        Some(current) if runs_task_in_service(current, context.operation) => {
             format!("The {} of {} will be suspended. ", noun(context.operation), current.node)
         }
         Some(current) if current.step >= Step::Stopping => format!("{} will be finished first. ", current.node),
         Some(current) => format!("{} is in service and will not be stopped. ", current.node),
         None => String::new(),
     };
-    let next = next(state).filter(|_| state.in_hand.is_none()).map(|next| format!(" {next} would be next."));
-    format!("{first}No other node will be changed until the update is resumed.{}", next.unwrap_or_default())
+    let next = match next(state) {
+        Some(next) if state.in_hand.is_none() => format!(" {next} would be next."),
+        _ => String::new(),
+    };
+    format!("{first}No other node will be changed until the update is resumed.{next}")
+}
+
+/// Describes which nodes a rollback resizes, and to which types.
+fn rolled_back_nodes(steps: &[RollbackStep]) -> String {
+    match steps {
+        [] => String::new(),
+        [only] => format!("{} will be rolled back to {}. ", only.node, only.to_type),
+        [first, others @ ..] => {
+            let is_mixed = others.iter().any(|other| other.to_type != first.to_type);
+            let types = if is_mixed { "their previous types" } else { first.to_type.as_str() };
+            format!("{} nodes will be rolled back to {types}, one at a time. ", steps.len())
+        }
+    }
 }
 
 fn rollback_effect(state: &State, context: EffectContext<'_>) -> String {
-    let has_ended = state.end.is_some();
-    let steps = context.rollback_steps;
-    let first = state.in_hand.as_ref().map(|current| abandon(current, context.operation)).unwrap_or_default();
-    let back = match steps {
-        [] => String::new(),
-        [one] => format!("{} will be rolled back to {}. ", one.node, one.to_type),
-        [one, others @ ..] => {
-            let is_mixed = others.iter().any(|other| other.to_type != one.to_type);
-            let types = if is_mixed { "their previous types" } else { one.to_type.as_str() };
-            format!("{} nodes will be rolled back to {types}, one at a time. ", steps.len())
-        }
+    let first = abandon(state, context.operation);
+    let back = rolled_back_nodes(context.rollback_steps);
+    let outage = match context.outage {
+        Some(outage) => format!("The rollback may wait or pause while {outage}. "),
+        None => String::new(),
     };
-    let leader = steps.iter().find(|step| step.role == Some(Role::Leader));
-    let leader = leader
-        .map(|step| format!("When its turn comes, {} will resign as leader ({ELECTION_IMPACT}). ", step.node))
-        .unwrap_or_default();
+    let leader = match context.rollback_steps.iter().find(|step| step.role == Some(Role::Leader)) {
+        Some(step) => format!("When its turn comes, {} will resign as leader ({ELECTION_IMPACT}). ", step.node),
+        None => String::new(),
+    };
     let has_window = state.request.as_ref().is_some_and(|request| request.window.is_some());
     let window = if has_window { "The rollback will ignore the maintenance window. " } else { "" };
+
+    let has_ended = state.end.is_some();
     let end = if has_ended { "A separate update will do this." } else { "Then the update will end." };
-    let outage =
-        context.outage.map(|outage| format!("The rollback may wait or pause while {outage}. ")).unwrap_or_default();
     // Only a separate update stops at the request's gates.
-    let gates = match state.request.as_ref().and_then(|request| gates_line(request.gates.as_deref()?)) {
+    let requested_gates = state.request.as_ref().and_then(|request| request.gates.as_deref());
+    let gates = match requested_gates.and_then(gates_line) {
         Some(line) if has_ended => format!(" {line}"),
         _ => String::new(),
     };
+
     format!("{first}{back}{outage}{leader}{window}{end}{gates}")
 }
 
@@ -122,6 +145,7 @@ fn cancel_effect(state: &State, context: EffectContext<'_>) -> String {
     if state.plan.is_none() {
         return "The update will be cancelled before it starts.".to_owned();
     }
+
     let changed: Vec<&NodeName> = state.left_changed().collect();
     let untouched: Vec<&NodeName> = state.remaining().collect();
     let sentence = |nodes: &[&NodeName], predicate: &str| match nodes {
@@ -130,34 +154,31 @@ fn cancel_effect(state: &State, context: EffectContext<'_>) -> String {
     };
     format!(
         "{}{}{}Then the update will end.",
-        state.in_hand.as_ref().map(|current| abandon(current, context.operation)).unwrap_or_default(),
+        abandon(state, context.operation),
         sentence(&changed, "keep the new type"),
         sentence(&untouched, "stay unchanged")
     )
 }
 
-fn retry_effect(state: &State, operation: &Operation) -> String {
-    if state.end.is_some() && state.plan.is_none() {
-        return "The same request will be submitted again.".to_owned();
+/// The nodes that have one of these results, in the order of the plan.
+fn nodes_with_result<'a>(state: &'a State, results: &[NodeResult]) -> Vec<&'a NodeName> {
+    let planned = state.plan.iter().flat_map(|plan| &plan.order);
+    planned.filter(|node| state.results.get(*node).is_some_and(|outcome| results.contains(&outcome.result))).collect()
+}
+
+fn failed_nodes(state: &State) -> Vec<&NodeName> {
+    nodes_with_result(state, &[NodeResult::Failed, NodeResult::RolledBack])
+}
+
+fn retry_effect(state: &State, context: EffectContext<'_>) -> String {
+    if let Some(skipped) = context.skipped {
+        return skipped.effect.clone();
     }
-    if state.end.is_some() && matches!(operation, Operation::Scavenge(_)) {
-        return "A new update will scavenge every selected node, including those that this one finished.".to_owned();
-    }
-    let of = |results: &[NodeResult]| {
-        let has = |node: &&NodeName| state.results.get(*node).is_some_and(|found| results.contains(&found.result));
-        state.plan.iter().flat_map(|plan| &plan.order).filter(has).collect::<Vec<_>>()
-    };
-    let failed = of(&[NodeResult::Failed, NodeResult::RolledBack]);
     if state.end.is_some() {
-        let left: Vec<&NodeName> = failed.into_iter().chain(state.remaining()).collect();
-        let done = of(&[NodeResult::Updated, NodeResult::Skipped]);
-        let done = if done.is_empty() {
-            String::new()
-        } else {
-            format!(" {} {} already updated, and will be skipped.", list(&done), verb(&done, "is", "are"))
-        };
-        return format!("A new update will continue with {}.{done}", list(&left));
+        return retry_effect_after_end(state, context.operation);
     }
+
+    let failed = failed_nodes(state);
     match &state.in_hand {
         Some(current) => format!("The current step will be retried on {}.", current.node),
         None if failed.is_empty() => "The current step will be retried.".to_owned(),
@@ -165,48 +186,74 @@ fn retry_effect(state: &State, operation: &Operation) -> String {
     }
 }
 
+fn retry_effect_after_end(state: &State, operation: &Operation) -> String {
+    if state.plan.is_none() {
+        return "The same request will be submitted again.".to_owned();
+    }
+    if matches!(operation, Operation::Scavenge(_)) {
+        return "A new update will scavenge every selected node, including those that this one finished.".to_owned();
+    }
+
+    let left: Vec<&NodeName> = failed_nodes(state).into_iter().chain(state.remaining()).collect();
+    let done = nodes_with_result(state, &[NodeResult::Updated, NodeResult::Skipped]);
+    let skipped = if done.is_empty() {
+        String::new()
+    } else {
+        format!(" {} {} already updated, and will be skipped.", list(&done), verb(&done, "is", "are"))
+    };
+    format!("A new update will continue with {}.{skipped}", list(&left))
+}
+
+/// Describes how the update continues, if `node` is next.
+fn continuation(state: &State, node: Option<&NodeName>, context: EffectContext<'_>) -> String {
+    if let Some(outage) = context.outage {
+        format!("The update will continue, but will stop no healthy voter while {outage}.")
+    } else if let Some(canary) = context.canary {
+        format!("The canary {canary} will be tried as the leader. At each election, {ELECTION_IMPACT}.")
+    } else if let Some(node) = node {
+        node_update(state, node, context)
+    } else {
+        "The update will continue.".to_owned()
+    }
+}
+
+fn resume_effect(state: &State, context: EffectContext<'_>) -> String {
+    let acceptance = match &state.foreign {
+        Some(change) => format!("The external change to {} will be accepted. ", change.node),
+        None => String::new(),
+    };
+    let approval = if state.awaited.is_some() { "The update still needs the approval. After that: " } else { "" };
+    format!("{acceptance}{approval}{}", continuation(state, next(state), context))
+}
+
+fn approve_effect(state: &State, context: EffectContext<'_>) -> String {
+    let awaited = state.awaited.as_ref();
+    let gate = awaited.map(|awaited| awaited.gate);
+    let node = awaited.and_then(|awaited| awaited.node.as_ref()).or(next(state));
+    // This gate applies only to the leader.
+    let leader = if gate == Some(Gate::BeforeLeader) { node } else { context.leader };
+
+    let assumption = if gate == Some(Gate::DataUnknown) {
+        let unverified: Vec<&NodeName> = state.data_unknown.iter().map(|(_, node)| node).collect();
+        format!("{} will be assumed to have intact data. ", list(&unverified))
+    } else {
+        String::new()
+    };
+    let stays_paused = state.expected_pause().is_some();
+    let pause = if stays_paused { "The update will stay paused until it is resumed. After that: " } else { "" };
+    let releases_more = gate == Some(Gate::AfterFirst) && state.remaining().any(|other| Some(other) != node);
+    let rest = if releases_more { " The remaining nodes will follow, up to any further gate." } else { "" };
+
+    format!("{assumption}{pause}{}{rest}", continuation(state, node, EffectContext { leader, ..context }))
+}
+
 /// Describes what `command` would do in the update's current state.
 pub(super) fn describe_effect(command: SteeringCommand, state: &State, context: EffectContext<'_>) -> String {
-    let continues = |node: Option<&NodeName>, context: EffectContext<'_>| match (context.outage, context.canary, node) {
-        (Some(outage), ..) => format!("The update will continue, but will stop no healthy voter while {outage}."),
-        (None, Some(canary), _) => {
-            format!("The canary {canary} will be tried as the leader. At each election, {ELECTION_IMPACT}.")
-        }
-        (None, None, Some(node)) => node_update(state, node, context),
-        (None, None, None) => "The update will continue.".to_owned(),
-    };
     match command {
         SteeringCommand::Pause => pause_effect(state, context),
-        SteeringCommand::Resume => {
-            let accepts = state
-                .foreign
-                .as_ref()
-                .map(|change| format!("The external change to {} will be accepted. ", change.node));
-            let approval =
-                if state.awaited.is_some() { "The update still needs the approval. After that: " } else { "" };
-            format!("{}{approval}{}", accepts.unwrap_or_default(), continues(next(state), context))
-        }
-        SteeringCommand::Approve => {
-            let awaited = state.awaited.as_ref();
-            let node = awaited.and_then(|awaited| awaited.node.as_ref()).or(next(state));
-            let gate = awaited.map(|awaited| awaited.gate);
-            // This gate applies only to the leader.
-            let leader = if gate == Some(Gate::BeforeLeader) { node } else { context.leader };
-            let unverified: Vec<&NodeName> = state.data_unknown.iter().map(|(_, node)| node).collect();
-            let assumption = if gate == Some(Gate::DataUnknown) {
-                format!("{} will be assumed to have intact data. ", list(&unverified))
-            } else {
-                String::new()
-            };
-            let pause =
-                state.expected_pause().map_or("", |_| "The update will stay paused until it is resumed. After that: ");
-            let releases_more = gate == Some(Gate::AfterFirst) && state.remaining().any(|other| Some(other) != node);
-            let rest = if releases_more { " The remaining nodes will follow, up to any further gate." } else { "" };
-            format!("{assumption}{pause}{}{rest}", continues(node, EffectContext { leader, ..context }))
-        }
-        SteeringCommand::Retry => {
-            context.skipped.map_or_else(|| retry_effect(state, context.operation), |skipped| skipped.effect.clone())
-        }
+        SteeringCommand::Resume => resume_effect(state, context),
+        SteeringCommand::Approve => approve_effect(state, context),
+        SteeringCommand::Retry => retry_effect(state, context),
         SteeringCommand::Rollback => rollback_effect(state, context),
         SteeringCommand::Cancel => cancel_effect(state, context),
     }

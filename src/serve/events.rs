@@ -44,11 +44,13 @@ pub(super) async fn follow(
 ) -> Result<Response, ApiProblem> {
     let seen = headers.get("last-event-id").and_then(|id| id.to_str().ok()).and_then(|id| id.parse().ok());
     let next = seen.map_or(Revision(0), |revision| Revision(revision).next());
+
     let loaded = server.update(update).await?;
     let state = loaded.tracked.state();
     if state.end.is_some() && state.last_revision().is_some_and(|last| last < next) {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
+
     let subscription = Subscription { server, update, next, pending: VecDeque::new(), ended: false };
     let events = Sse::new(subscription.events()).keep_alive(KeepAlive::new().interval(KEEP_ALIVE_INTERVAL));
     Ok(([UNBUFFERED], events).into_response())
@@ -74,12 +76,13 @@ impl Subscription {
             if self.ended {
                 return None;
             }
+
             // The next poll retries a failed read.
             if let Ok(loaded) = self.server.update(self.update).await {
                 let history = &loaded.tracked.history;
                 let unsent = history.recorded().iter().filter(|recorded| recorded.revision >= self.next);
                 self.pending = unsent.map(|recorded| EventView::of(recorded, history)).collect();
-                self.ended = loaded.tracked.state().end.is_some();
+                self.ended = loaded.has_ended();
             }
             if self.pending.is_empty() && !self.ended {
                 tokio::time::sleep(POLL_INTERVAL).await;

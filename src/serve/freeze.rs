@@ -44,26 +44,31 @@ pub(super) async fn set_or_lift(
             cluster_list(&server.config),
         ));
     }
-    let invalid = |error: String, remedy: &str| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
+
     let tomorrow = server.clock.wall() + jiff::SignedDuration::from_hours(24);
     let example = format!(r#"{{"until": "{tomorrow:.0}", "why": "month-end run"}}"#);
     let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, &example))?;
     let why = Some(body.why.trim().to_owned()).filter(|why| !why.is_empty());
-    let (log, clock) = (&*server.log, &*server.clock);
+
+    let log = &*server.log;
+    let clock = &*server.clock;
     if !freezes {
         lift_freeze(log, clock, &cluster, &Thaw::new(by, why)).await?;
         return Ok(Json(json!({ "frozen": null })));
     }
+
     let Some(until) = body.until else {
-        return Err(invalid("`until` is missing".into(), &format!("send a body such as {example}")));
+        return Err(ApiProblem::unprocessable("`until` is missing", format!("send a body such as {example}")));
     };
     if until <= clock.wall() {
-        return Err(invalid(format!("{until} is in the past"), "use a time in the future"));
+        return Err(ApiProblem::unprocessable(format!("{until} is in the past"), "use a time in the future"));
     }
+
     let freeze = Freeze::until(until, by, why);
     let warn =
         |error: &ReadError| tracing::warn!(%error, %cluster, "cannot read the change freeze that is being replaced");
     let shortened = replace_freeze(log, clock, &cluster, &freeze, warn).await?;
+
     let mut response = json!({ "frozen": freeze });
     if let Some(shortened) = shortened {
         response["shortened"] = json!(shortened);

@@ -40,7 +40,9 @@ pub(super) fn watch(
         loop {
             publisher.requested().await;
             let Some(poll) = nodes.get_fresh(MAX_WAIT).await else { continue };
-            let (started, read_at) = (clock.now(), clock.wall());
+
+            let started = clock.now();
+            let read_at = clock.wall();
             let by_node = read(&cluster, &poll).await.unwrap_or_else(|error| {
                 tracing::warn!(cluster = %name, %error, "cannot read the instance types for the page");
                 BTreeMap::new()
@@ -65,25 +67,33 @@ async fn read(cluster: &ClusterHandle, poll: &ClusterPoll) -> Result<BTreeMap<Ad
         }
     };
     let addresses: Vec<Vec<IpAddr>> = join_all(Vec::from_iter(poll.nodes.iter().map(resolve))).await;
-    let all = BTreeSet::from_iter(addresses.iter().flatten().copied());
-    let instances = if !cluster.nodes.is_empty() && cluster.nodes.len() >= poll.nodes.len() {
+
+    let all_ips = BTreeSet::from_iter(addresses.iter().flatten().copied());
+    let maps_every_node = !cluster.nodes.is_empty() && cluster.nodes.len() >= poll.nodes.len();
+    let instances = if maps_every_node {
         let ids = Vec::from_iter(cluster.nodes.values().map(|node| node.instance.clone()));
         cluster.fleet.describe(&ids).await?
-    } else if all.is_empty() {
+    } else if all_ips.is_empty() {
         Vec::new()
     } else {
-        cluster.fleet.find(&Wanted::PrivateIps(all.into_iter().collect())).await?
+        cluster.fleet.find(&Wanted::PrivateIps(all_ips.into_iter().collect())).await?
     };
+
     let mut types = BTreeMap::new();
     for (node, ips) in poll.nodes.iter().zip(&addresses) {
-        let is_its = |instance: &&Instance| match &node.instance {
-            Some(id) => instance.id == *id,
-            None => ips.iter().any(|ip| instance.has_address(*ip) || instance.details.public_ip == Some(*ip)),
-        };
+        let candidates = Vec::from_iter(instances.iter().filter(|instance| is_instance_of(instance, node, ips)));
         // Several networks can have the same address.
-        if let [only] = Vec::from_iter(instances.iter().filter(is_its))[..] {
+        if let [only] = candidates[..] {
             types.insert(node.address.clone(), only.instance_type.clone());
         }
     }
     Ok(types)
+}
+
+/// Matches by instance ID if the node has one, and otherwise by `ips`, to which its host name resolves.
+fn is_instance_of(instance: &Instance, node: &PolledNode, ips: &[IpAddr]) -> bool {
+    match &node.instance {
+        Some(id) => instance.id == *id,
+        None => ips.iter().any(|ip| instance.has_address(*ip) || instance.details.public_ip == Some(*ip)),
+    }
 }

@@ -67,21 +67,25 @@ pub(super) async fn serve(listener: TcpListener, router: Router) {
     let persistent = Arc::new(Semaphore::new(MAX_PERSISTENT));
     let with_short_streams = router.clone().layer(map_response(shorten_event_stream));
     let mut next_warning = Instant::now();
+
     while let Ok(permit) = permits.clone().acquire_owned().await {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let stays_open = persistent.clone().try_acquire_owned().ok();
-                if stays_open.is_none() && Instant::now() >= next_warning {
+                let persistent_permit = persistent.clone().try_acquire_owned().ok();
+                let stays_open = persistent_permit.is_some();
+                if !stays_open && Instant::now() >= next_warning {
                     next_warning = Instant::now() + WARNING_INTERVAL;
                     tracing::warn!(
                         "{MAX_PERSISTENT} connections are open, so further ones are closed after one response, and \
                          their pages update more slowly; close unused pages"
                     );
                 }
-                let router = if stays_open.is_some() { router.clone() } else { with_short_streams.clone() };
+
+                let router = if stays_open { router.clone() } else { with_short_streams.clone() };
                 tokio::spawn(async move {
-                    serve_connection(stream, router, stays_open.is_some()).await;
-                    drop((permit, stays_open));
+                    serve_connection(stream, router, stays_open).await;
+                    drop(permit);
+                    drop(persistent_permit);
                 });
             }
             Err(error) => {

@@ -14,14 +14,17 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-use super::cache::{ClusterUpdates, Summary, UpdateCache};
+use super::cache::{ClusterUpdates, LoadedUpdate, Summary, UpdateCache};
 use super::call_metrics::CallMetrics;
-use super::view::{account, out_of_service};
+use super::view::{OutOfService, account, out_of_service};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::ports::Clock;
 use crate::report::summary::ended_at;
+use crate::update::state::State;
 use crate::views::final_alerts::final_alerts;
+use crate::views::notice::Notice;
+use crate::views::overview::Overview;
 use crate::views::status::{QUORUM_LOST, VOTER_DOWN};
 use crate::views::trouble::Account;
 
@@ -122,13 +125,16 @@ pub(super) fn text<'a>(
         let help = "Time at which the update streams were last read, which is the age of all update metrics";
         registry.register("last_read_timestamp_seconds", help, last);
     }
+
     let metrics = ClusterMetrics::default();
     for (name, updates) in &cache.clusters {
         metrics.cluster(name, updates, nodes(name), clock);
     }
     // The list is newest first. Iterating in reverse lets the newest value overwrite the others.
     for summary in rejected.iter().rev() {
-        if let Some((at, reason)) = summary.requested_at.zip(summary.reasons.first()) {
+        if let Some(at) = summary.requested_at
+            && let Some(reason) = summary.reasons.first()
+        {
             let labels = CodeLabels { cluster: summary.cluster.to_string(), code: reason.code.clone() };
             metrics.rejections.get_or_create(&labels).set(seconds(at));
         }
@@ -137,6 +143,14 @@ pub(super) fn text<'a>(
         metrics.heartbeats.get_or_create(&WorkerLabel { worker: worker.to_string() }).set(seconds(*at));
     }
     metrics.register(&mut registry);
+    register_calls(calls, &mut registry);
+
+    let mut text = String::new();
+    encode(&mut text, &registry)?;
+    Ok(text)
+}
+
+fn register_calls(calls: &CallMetrics, registry: &mut Registry) {
     let call = "Duration of calls";
     registry.register(
         "store_call_duration_seconds",
@@ -149,9 +163,6 @@ pub(super) fn text<'a>(
         format!("{call} to cluster nodes, by outcome"),
         calls.nodes.clone(),
     );
-    let mut text = String::new();
-    encode(&mut text, &registry)?;
-    Ok(text)
 }
 
 impl ClusterMetrics {
@@ -178,8 +189,10 @@ impl ClusterMetrics {
             "Time at which the latest update ended with the alert that the code names, otherwise 0",
             self.final_alerts,
         );
+
         to.register("frozen", "1 if a change freeze is in effect for the cluster, otherwise 0", self.frozen);
         to.register("frozen_until_timestamp_seconds", "Time at which the change freeze ends", self.frozen_until);
+
         to.register("elections", "Number of leader elections caused by updates", self.elections);
         to.register(
             "nodes_out_of_service",
@@ -191,6 +204,7 @@ impl ClusterMetrics {
             "Time at which an update took the node out of service",
             self.out_since,
         );
+
         to.register("update_start_timestamp_seconds", "Time at which the active update was accepted", self.started);
         to.register(
             "update_last_event_timestamp_seconds",
@@ -210,107 +224,163 @@ impl ClusterMetrics {
     }
 
     fn cluster(&self, name: &ClusterName, updates: &ClusterUpdates, nodes: Option<&ClusterPoll>, clock: &dyn Clock) {
-        let cluster = name.to_string();
-        let labels = ClusterLabel { cluster: cluster.clone() };
+        let labels = ClusterLabel { cluster: name.to_string() };
+        self.set_freeze(&labels, updates, clock);
+        self.count_updates(&labels, updates, nodes, clock);
+
+        let Some(latest) = updates.active_or_latest() else {
+            self.set_out_of_service(&labels, &[]);
+            return;
+        };
+        let history = &latest.tracked.history;
+        let polled = account(latest, nodes, clock);
+        self.set_out_of_service(&labels, &out_of_service(&polled, history));
+        self.set_progress(&labels, &polled.progress, latest.tracked.state());
+
+        let recorded = latest.account(clock);
+        self.set_final_alerts(&labels, latest, &recorded);
+        self.set_troubles(&labels, &problems(latest, &recorded, &polled));
+    }
+
+    fn set_freeze(&self, labels: &ClusterLabel, updates: &ClusterUpdates, clock: &dyn Clock) {
         let freeze = updates.frozen.as_ref().filter(|freeze| freeze.until > clock.wall());
-        self.frozen.get_or_create(&labels).set(freeze.is_some().into());
+        self.frozen.get_or_create(labels).set(freeze.is_some().into());
         if let Some(freeze) = freeze {
-            self.frozen_until.get_or_create(&labels).set(seconds(freeze.until));
+            self.frozen_until.get_or_create(labels).set(seconds(freeze.until));
         }
-        let state = |state| self.updates.get_or_create_owned(&StateLabels { cluster: cluster.clone(), state });
-        IN_PROGRESS.iter().for_each(|label| drop(state(label)));
+    }
+
+    /// Counts the updates in each state, and their elections.
+    fn count_updates(
+        &self,
+        labels: &ClusterLabel,
+        updates: &ClusterUpdates,
+        nodes: Option<&ClusterPoll>,
+        clock: &dyn Clock,
+    ) {
+        let series = |state| self.updates.get_or_create_owned(&StateLabels { cluster: labels.cluster.clone(), state });
+        // Creating a series exports a zero for a state that no update is in.
+        for state in IN_PROGRESS {
+            series(state);
+        }
+
         // Totals are omitted until every update has been read, because loading would otherwise look like new activity.
         let is_complete = updates.is_complete();
         if is_complete {
-            ENDED.iter().for_each(|label| drop(state(label)));
+            for state in ENDED {
+                series(state);
+            }
             let elections = updates.ended.values().map(|ended| u64::from(ended.elections)).sum::<u64>()
                 + updates.loaded.values().map(|loaded| u64::from(loaded.tracked.state().elections)).sum::<u64>();
-            self.elections.get_or_create(&labels).inc_by(elections);
+            self.elections.get_or_create(labels).inc_by(elections);
             for ended in updates.ended.values() {
-                state(ended.verdict).inc();
+                series(ended.verdict).inc();
             }
         }
+
         for loaded in updates.loaded.values() {
-            if loaded.tracked.state().end.is_none() || is_complete {
-                state(state_label(&account(loaded, nodes, clock))).inc();
+            if !loaded.has_ended() || is_complete {
+                series(state_label(&account(loaded, nodes, clock))).inc();
             }
         }
-        let latest = updates.active_or_latest().map(|loaded| (loaded, account(loaded, nodes, clock)));
-        let down = latest
-            .as_ref()
-            .map(|(loaded, account)| out_of_service(account, &loaded.tracked.history))
-            .unwrap_or_default();
-        self.out_of_service.get_or_create(&labels).set(i64::try_from(down.len()).unwrap_or(i64::MAX));
-        for node in &down {
+    }
+
+    fn set_out_of_service(&self, labels: &ClusterLabel, nodes: &[OutOfService]) {
+        self.out_of_service.get_or_create(labels).set(i64::try_from(nodes.len()).unwrap_or(i64::MAX));
+        for node in nodes {
             if let Some(since) = node.since {
-                let labels = NodeLabels { cluster: cluster.clone(), node: node.node.to_string() };
+                let labels = NodeLabels { cluster: labels.cluster.clone(), node: node.node.to_string() };
                 self.out_since.get_or_create(&labels).set(seconds(since));
             }
         }
-        let Some((loaded, account)) = latest else { return };
-        let (own, Account { progress, status, .. }) = (account.own_problem().cloned(), account);
+    }
+
+    fn set_progress(&self, labels: &ClusterLabel, progress: &Overview, state: &State) {
         if let Some(operation) = progress.operation() {
-            self.operations
-                .get_or_create(&OperationLabels { cluster: cluster.clone(), operation: operation.name() })
-                .set(1);
+            let labels = OperationLabels { cluster: labels.cluster.clone(), operation: operation.name() };
+            self.operations.get_or_create(&labels).set(1);
         }
-        self.warnings.get_or_create(&labels).set(i64::try_from(progress.warnings.len()).unwrap_or(i64::MAX));
-        let trouble_gauge = |node: Option<NodeName>, code| {
-            let node = node.map(|node| node.to_string()).unwrap_or_default();
-            self.troubles.get_or_create_owned(&TroubleLabels { cluster: cluster.clone(), node, code })
-        };
-        let (state, recorded) = (loaded.tracked.state(), loaded.account(clock));
-        let ended = ended_at(loaded.tracked.history.recorded());
-        for (code, applies) in final_alerts(&loaded.tracked.history, &recorded) {
-            let labels = CodeLabels { cluster: cluster.clone(), code: code.into() };
-            self.final_alerts.get_or_create(&labels).set(ended.filter(|_| applies).map_or(0.0, seconds));
-        }
-        // The poll is from the previous scrape, so a member's outage counts only once it is recorded. A lost quorum
-        // cannot be recorded while it lasts. The cluster is not monitored between updates.
-        let outages = recorded.status.alerts().filter(|alert| alert.code == VOTER_DOWN);
-        let outages = outages.chain(status.alerts().filter(|alert| alert.code == QUORUM_LOST));
-        let mut problems: Vec<(Option<NodeName>, String)> =
-            outages.filter(|_| state.end.is_none()).map(|alert| (alert.node.clone(), alert.code.clone())).collect();
-        problems.extend(own.map(|own| (own.node, own.code)));
-        // A zero is exported if nothing needs attention, so that queries always return a series.
-        if problems.is_empty() {
-            trouble_gauge(None, String::new()).set(0);
-        }
-        for (node, code) in problems {
-            trouble_gauge(node, code).set(1);
-        }
+        self.warnings.get_or_create(labels).set(i64::try_from(progress.warnings.len()).unwrap_or(i64::MAX));
+
         if state.end.is_none() {
             if let Some(at) = state.accepted_at {
-                self.started.get_or_create(&labels).set(seconds(at));
+                self.started.get_or_create(labels).set(seconds(at));
             }
             if let Some(at) = state.last_at {
-                self.last_event.get_or_create(&labels).set(seconds(at));
+                self.last_event.get_or_create(labels).set(seconds(at));
             }
         }
-        for node in progress.progress.nodes {
-            let s = node.seconds;
+
+        for node in &progress.nodes {
             let phases = [
-                ("prepare", s.prepare),
-                ("stop", s.stop),
-                ("modify", s.modify),
-                ("start", s.start),
-                ("rejoin", s.rejoin),
-                ("catch_up", s.catch_up),
+                ("prepare", node.seconds.prepare),
+                ("stop", node.seconds.stop),
+                ("modify", node.seconds.modify),
+                ("start", node.seconds.start),
+                ("rejoin", node.seconds.rejoin),
+                ("catch_up", node.seconds.catch_up),
             ];
             for (phase, spent) in phases {
-                let labels = PhaseLabels { cluster: cluster.clone(), node: node.name.to_string(), phase };
+                let labels = PhaseLabels { cluster: labels.cluster.clone(), node: node.name.to_string(), phase };
                 self.phases.get_or_create(&labels).set(spent);
             }
         }
     }
+
+    fn set_final_alerts(&self, labels: &ClusterLabel, update: &LoadedUpdate, recorded: &Account) {
+        let history = &update.tracked.history;
+        let ended = ended_at(history.recorded());
+        for (code, applies) in final_alerts(history, recorded) {
+            let value = match ended {
+                Some(at) if applies => seconds(at),
+                _ => 0.0,
+            };
+            let labels = CodeLabels { cluster: labels.cluster.clone(), code: code.into() };
+            self.final_alerts.get_or_create(&labels).set(value);
+        }
+    }
+
+    fn set_troubles(&self, labels: &ClusterLabel, problems: &[&Notice]) {
+        let series = |node: Option<&NodeName>, code| {
+            let node = node.map(|node| node.to_string()).unwrap_or_default();
+            self.troubles.get_or_create_owned(&TroubleLabels { cluster: labels.cluster.clone(), node, code })
+        };
+        // A zero is exported if nothing needs attention, so that queries always return a series.
+        if problems.is_empty() {
+            series(None, String::new()).set(0);
+        }
+        for problem in problems {
+            series(problem.node.as_ref(), problem.code.clone()).set(1);
+        }
+    }
+}
+
+/// Returns what needs attention. `polled` is the update's status with a poll of its cluster, and `recorded` without.
+fn problems<'a>(update: &LoadedUpdate, recorded: &'a Account, polled: &'a Account) -> Vec<&'a Notice> {
+    let mut problems = Vec::new();
+    // The cluster is not monitored between updates.
+    if !update.has_ended() {
+        // The poll is from the previous scrape, so a member's outage counts only once it is recorded.
+        problems.extend(recorded.status.alerts().filter(|alert| alert.code == VOTER_DOWN));
+        // A lost quorum cannot be recorded while it lasts.
+        problems.extend(polled.status.alerts().filter(|alert| alert.code == QUORUM_LOST));
+    }
+    if let Some(problem) = polled.own_problem() {
+        problems.push(problem);
+    }
+    problems
 }
 
 /// Returns the `state` label of an update. Any update that waits for an operator counts as `parked`.
-fn state_label(account @ Account { progress, .. }: &Account) -> &'static str {
-    match (progress.waiting.is_some(), account.own_problem()) {
-        (false, _) => progress.verdict,
-        (true, Some(_)) => "parked",
-        (true, None) if progress.paused => "paused",
-        (true, None) => "running",
+fn state_label(account: &Account) -> &'static str {
+    let progress = &account.progress;
+    if progress.waiting.is_none() {
+        progress.verdict
+    } else if account.own_problem().is_some() {
+        "parked"
+    } else if progress.paused {
+        "paused"
+    } else {
+        "running"
     }
 }

@@ -171,16 +171,20 @@ impl ServerState {
         access: Access,
     ) -> Arc<Self> {
         let Sights { worker: me, config, log, admins, clock } = sights;
+
         let clusters = config.clusters.iter().filter_map(|(name, configured)| {
-            let poller = poller(configured, admins.get(name)?.clone());
+            let admin = admins.get(name)?;
+            let poller = poller(configured, admin.clone());
             Some((name.clone(), nodes::watch(poller, clock.clone())))
         });
         let clusters: BTreeMap<ClusterName, OnDemand<ClusterPoll>> = clusters.collect();
+
         let instance_types = handles.iter().filter_map(|(name, handle)| {
             let nodes = clusters.get(name)?.clone();
             Some((name.clone(), instance_types::watch(name.clone(), handle.clone(), nodes, clock.clone())))
         });
         let instance_types = instance_types.collect();
+
         let cache = cache::spawn(config.clone(), me.clone(), log.clone(), clock.clone());
         let rejected = rejected::watch(config.clusters.keys().cloned().collect(), log.clone(), clock.clone());
         Arc::new(Self {
@@ -211,6 +215,7 @@ impl ServerState {
         if let Some(loaded) = self.cache().await.0.loaded(update) {
             return Ok(loaded.clone());
         }
+
         let mut tracked = Tracked::empty(update);
         if tracked.catch_up(&*self.log, &*self.clock).await? == 0 {
             return Err(ApiProblem::new(

@@ -76,13 +76,15 @@ impl<T> OnDemand<T> {
     pub async fn get_when(&self, max_wait: Duration, is_ready: impl Fn(&T) -> bool) -> Option<Snapshot<T>> {
         let mut last = self.last.clone();
         let now = self.clock.now();
-        let is_younger =
-            |snapshot: &Option<Snapshot<T>>, age| snapshot.as_ref().is_some_and(|l| now.since(l.started) < age);
+        let is_younger = |snapshot: &Option<Snapshot<T>>, age| {
+            snapshot.as_ref().is_some_and(|snapshot| now.since(snapshot.started) < age)
+        };
         if !is_younger(&last.borrow(), self.refresh_interval) {
             self.demand.notify_one();
         }
+
         let is_usable = |snapshot: &Option<Snapshot<T>>| {
-            is_younger(snapshot, self.max_age) && snapshot.as_ref().is_some_and(|l| is_ready(&l.seen))
+            is_younger(snapshot, self.max_age) && snapshot.as_ref().is_some_and(|snapshot| is_ready(&snapshot.seen))
         };
         // After a timeout, or if the publisher has stopped, the caller gets the latest snapshot with its age.
         drop(timeout(max_wait, last.wait_for(is_usable)).await);

@@ -128,17 +128,25 @@ impl Caller {
     fn authorize_approval(&self, state: &State) -> Result<&str, ApiProblem> {
         let only_others =
             self.permissions.contains(&Permission::ApproveOthers) && !self.permissions.contains(&Permission::Approve);
-        let Some(name) = self.name.as_deref().filter(|_| only_others) else { return self.require(Permission::Approve) };
-        let by = state.request.as_ref().and_then(|request| request.by.as_deref()).map(str::trim);
-        let found = match by.filter(|by| !by.is_empty()) {
-            Some(by) if by.to_lowercase() != name.to_lowercase() => return Ok(name),
+        let name = match &self.name {
+            Some(name) if only_others => name,
+            _ => return self.require(Permission::Approve),
+        };
+
+        let requester = state.request.as_ref().and_then(|request| request.by.as_deref());
+        let requester = requester.map(str::trim).filter(|requester| !requester.is_empty());
+        if requester.is_some_and(|requester| requester.to_lowercase() != name.to_lowercase()) {
+            return Ok(name);
+        }
+
+        let error = match requester {
             Some(_) => format!("{name} requested this update, and may approve only updates requested by others"),
             None => format!(
                 "this update does not record its requester, and {name} may approve only updates requested by others"
             ),
         };
         let remedy = format!("ask a user with the `approve` permission, or {}", how_to_grant(name, "approve"));
-        Err(forbidden(found, remedy))
+        Err(forbidden(error, remedy))
     }
 }
 

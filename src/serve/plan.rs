@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::ServerState;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
-use super::start::{StartBody, cluster_list, parse_body};
+use super::start::{StartBody, parse_body, require_configured};
 use crate::app::plan::make_plan;
 use crate::app::queue::updates_ahead;
 use crate::app::sizes::Size;
@@ -38,29 +38,29 @@ pub(super) struct Plan {
 }
 
 fn openings(window: &Window, now: jiff::Timestamp) -> Vec<String> {
+    let mut openings = Vec::new();
     let mut from = now;
-    let next = std::iter::from_fn(|| {
-        let at = next_opening(window, from)?;
-        from = at.timestamp();
-        Some(date(&at, now))
-    });
-    next.take(OPENINGS).collect()
+    while openings.len() < OPENINGS
+        && let Some(opening) = next_opening(window, from)
+    {
+        from = opening.timestamp();
+        openings.push(date(&opening, now));
+    }
+    openings
 }
 
 /// Runs the same preflight checks against the cluster and EC2 as a worker does.
 pub(super) async fn preview(
     server: &ServerState,
     caller: &Caller,
-    wanted: Result<Json<StartBody>, JsonRejection>,
+    body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Json<Plan>, ApiProblem> {
     let by = caller.require(Permission::Start)?;
-    let (submission, spec) = parse_body(wanted)?.into_submission(by, &server.config)?;
+    let (submission, spec) = parse_body(body)?.into_submission(by, &server.config)?;
     caller.authorize_operation(&spec)?;
+
     let cluster = &submission.request.cluster;
-    if !server.config.clusters.contains_key(cluster) {
-        let error = format!("unknown cluster `{cluster}`");
-        return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, cluster_list(&server.config)));
-    }
+    require_configured(cluster, &server.config)?;
     let Some(handle) = server.handles.get(cluster) else {
         return Err(ApiProblem::new(
             StatusCode::NOT_IMPLEMENTED,
@@ -68,7 +68,9 @@ pub(super) async fn preview(
             "run `esdb-rollout plan`, or send the request to a worker that has this cluster",
         ));
     };
-    let (request, now) = (&submission.request, server.clock.wall());
+
+    let request = &submission.request;
+    let now = server.clock.wall();
     let others = neighbours(&server.handles, cluster);
     // This server is part of a running worker, so the check for a missing worker is unnecessary.
     let (view, sizes) =

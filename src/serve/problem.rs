@@ -33,6 +33,16 @@ impl ApiProblem {
         Self { status, error: error.into(), remedy: remedy.into() }
     }
 
+    /// Describes a request whose path or query cannot be parsed.
+    pub(super) fn bad_request(error: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, error, remedy)
+    }
+
+    /// Describes a request that was parsed, but has a missing or invalid value.
+    pub(super) fn unprocessable(error: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy)
+    }
+
     /// Describes a JSON body that could not be read. `example` is a valid body.
     pub fn invalid_body(rejection: JsonRejection, example: &str) -> Self {
         let status = rejection.status();
@@ -40,6 +50,7 @@ impl ApiProblem {
             let error = format!("the request body exceeds the limit of {MAX_BODY_KIB} KiB");
             return Self::new(status, error, "send a smaller body");
         }
+
         // The source is the parser's message, without axum's introduction.
         let cause = rejection.source().map_or_else(|| rejection.body_text(), ToString::to_string);
         let send_example = format!("send a JSON body such as {example}");
@@ -104,13 +115,13 @@ impl From<Failure> for ApiProblem {
 
 impl From<Vec<Reason>> for ApiProblem {
     fn from(reasons: Vec<Reason>) -> Self {
-        let found = |reason: &Reason| match reason.wanted.as_str() {
+        let describe = |reason: &Reason| match reason.wanted.as_str() {
             "" => format!("{}: {}", reason.code, reason.found),
             wanted => format!("{}: {}, expected {wanted}", reason.code, reason.found),
         };
-        let found: Vec<String> = reasons.iter().map(found).collect();
+        let errors: Vec<String> = reasons.iter().map(describe).collect();
         let mut remedies: Vec<&str> = reasons.iter().map(|reason| reason.remedy.as_str()).collect();
         remedies.dedup();
-        ApiProblem::new(StatusCode::CONFLICT, found.join("; "), remedies.join("; "))
+        ApiProblem::new(StatusCode::CONFLICT, errors.join("; "), remedies.join("; "))
     }
 }

@@ -45,6 +45,7 @@ pub(super) fn watch(
                 subscription = None;
                 continue;
             }
+
             let started = clock.now();
             let result = async {
                 let subscription = match &mut subscription {
@@ -54,6 +55,7 @@ pub(super) fn watch(
                 subscription.refresh(&clusters, &*log, &*clock).await?;
                 Ok::<_, Failure>(subscription.summaries(&*clock))
             };
+
             match result.await {
                 Ok(summaries) => {
                     has_succeeded = true;
@@ -79,14 +81,16 @@ struct Subscription {
     feed: mpsc::Receiver<Feed>,
     /// Updates that the subscription has reported and that have not been read yet.
     pending: Vec<UpdateId>,
-    found: Vec<Tracked>,
+    /// Newest first.
+    rejected: Vec<Tracked>,
 }
 
 impl Subscription {
     async fn open(clusters: &[ClusterName], log: &dyn EventLog, clock: &dyn Clock) -> Result<Self, Failure> {
         let end = log.end_of_log().await.map_err(Failure::from)?;
         let feed = log.subscribe(end.map_or(StartFrom::Beginning, StartFrom::After), &[UPDATE_PREFIX]).await;
-        Ok(Self { feed, pending: Vec::new(), found: rejected_requests(log, clock, clusters, MAX_KEPT, warn).await? })
+        let rejected = rejected_requests(log, clock, clusters, MAX_KEPT, warn).await?;
+        Ok(Self { feed, pending: Vec::new(), rejected })
     }
 
     async fn refresh(
@@ -98,25 +102,28 @@ impl Subscription {
         while let Ok(item) = self.feed.try_recv() {
             if let Feed::Event(event) = item
                 && can_end_unassigned(&event.event_type)
+                && let Some(update) = UpdateId::from_stream(&event.stream)
             {
-                self.pending.extend(UpdateId::from_stream(&event.stream));
+                self.pending.push(update);
             }
         }
-        self.pending.retain(|update| self.found.iter().all(|found| found.update != *update));
-        let mut newest =
-            rejected_among(self.pending.iter().rev().copied().collect(), log, clock, clusters, MAX_KEPT, warn).await?;
+        self.pending.retain(|update| self.rejected.iter().all(|known| known.update != *update));
+
+        let candidates = self.pending.iter().rev().copied().collect();
+        let mut newest = rejected_among(candidates, log, clock, clusters, MAX_KEPT, warn).await?;
         self.pending.clear();
-        newest.append(&mut self.found);
+
+        newest.append(&mut self.rejected);
         newest.truncate(MAX_KEPT);
-        self.found = newest;
+        self.rejected = newest;
         Ok(())
     }
 
     fn summaries(&self, clock: &dyn Clock) -> Vec<Summary> {
-        let of = |tracked: &Tracked| {
-            let cluster = &tracked.state().request.as_ref()?.cluster;
-            Some(Summary::of(cluster, tracked.account(&Heard::default(), clock)))
+        let summarize = |tracked: &Tracked| {
+            let request = tracked.state().request.as_ref()?;
+            Some(Summary::of(&request.cluster, tracked.account(&Heard::default(), clock)))
         };
-        self.found.iter().filter_map(of).collect()
+        self.rejected.iter().filter_map(summarize).collect()
     }
 }

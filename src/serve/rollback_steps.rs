@@ -22,30 +22,49 @@ pub(super) struct RollbackStep {
 
 /// The nodes that a rollback would resize, in the order that follows from `status`.
 pub(super) fn rollback_steps(state: &State, status: &Status) -> Vec<RollbackStep> {
-    // A node that has not been started yet returns with its old type, and needs no step.
-    let current = state.in_hand.iter().filter(|current| current.step >= Step::Starting && !current.rolling_back);
-    let nodes: Vec<&NodeName> = match state.end {
-        Some(_) => state.left_changed().collect(),
-        None => state.to_roll_back().chain(current.map(|current| &current.node)).collect(),
-    };
-    let step = |member: &PlannedMember| RollbackStep {
-        node: member.node.clone(),
-        role: match &status.leader {
-            _ if member.role == Role::ReadOnlyReplica => Some(member.role),
-            Some(leader) if *leader == member.node => Some(Role::Leader),
-            Some(_) => Some(Role::Follower),
-            None => None,
-        },
-        from_type: state.recorded_type(member).clone(),
-        to_type: member.old_type.clone(),
-    };
-    let mut steps = Vec::from_iter(nodes.into_iter().filter_map(|node| state.member(node)).map(step));
-    steps.retain(|step| step.from_type != step.to_type);
+    let members = nodes_to_roll_back(state).into_iter().filter_map(|node| state.member(node));
+    let mut steps: Vec<RollbackStep> = members
+        .map(|member| RollbackStep {
+            node: member.node.clone(),
+            role: current_role(member, status),
+            from_type: state.recorded_type(member).clone(),
+            to_type: member.old_type.clone(),
+        })
+        .filter(|step| step.from_type != step.to_type)
+        .collect();
+
     steps.sort_by_cached_key(|step| {
         let role = step.role.unwrap_or(Role::Follower);
-        let is_down = status.members.iter().any(|m| m.name == step.node && m.is_down() && !m.restart_expected);
+        let is_down = status
+            .members
+            .iter()
+            .any(|member| member.name == step.node && member.is_down() && !member.restart_expected);
         // A replica that is down goes last, and a voter that is down first.
         (is_down && role == Role::ReadOnlyReplica, !is_down, rank(role), step.node.clone())
     });
     steps
+}
+
+fn nodes_to_roll_back(state: &State) -> Vec<&NodeName> {
+    if state.end.is_some() {
+        return state.left_changed().collect();
+    }
+
+    let mut nodes: Vec<&NodeName> = state.to_roll_back().collect();
+    // A node that has not been started yet returns with its old type, and needs no step.
+    if let Some(current) = &state.in_hand
+        && current.step >= Step::Starting
+        && !current.rolling_back
+    {
+        nodes.push(&current.node);
+    }
+    nodes
+}
+
+fn current_role(member: &PlannedMember, status: &Status) -> Option<Role> {
+    if member.role == Role::ReadOnlyReplica {
+        return Some(Role::ReadOnlyReplica);
+    }
+    let leader = status.leader.as_ref()?;
+    Some(if *leader == member.node { Role::Leader } else { Role::Follower })
 }

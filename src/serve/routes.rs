@@ -83,7 +83,8 @@ pub(super) fn router(server: Arc<ServerState>) -> Router {
 }
 
 async fn not_found() -> ApiProblem {
-    let (page, api) = (links::link("/"), links::link("/api/openapi.json"));
+    let page = links::link("/");
+    let api = links::link("/api/openapi.json");
     let remedy = format!("the web page is at {page}, and {api} lists the API's paths");
     ApiProblem::new(StatusCode::NOT_FOUND, "path not found", remedy)
 }
@@ -104,23 +105,19 @@ async fn add_security_headers(mut response: Response) -> Response {
 type Id = Result<Path<String>, PathRejection>;
 
 fn id(path: Id) -> Result<UpdateId, ApiProblem> {
-    let bad_request = |found: String| {
-        ApiProblem::new(
-            StatusCode::BAD_REQUEST,
-            found,
-            "use a UUID from /api/updates, or a new UUID to start an update",
-        )
-    };
-    let Path(text) = path.map_err(|error| bad_request(error.body_text()))?;
-    update_id(&text).map_err(|_| bad_request(format!("`{text}` is not a valid update id")))
+    let remedy = "use a UUID from /api/updates, or a new UUID to start an update";
+    let Path(text) = path.map_err(|error| ApiProblem::bad_request(error.body_text(), remedy))?;
+    update_id(&text).map_err(|_| ApiProblem::bad_request(format!("`{text}` is not a valid update id"), remedy))
 }
 
 async fn scrape(State(server): State<Arc<ServerState>>) -> Result<Response, ApiProblem> {
     // A scrape does not wait for the nodes. The previous poll is recent enough to show whether a node has come back
     // after an update left it down.
-    let reads = (server.cache(), poll_all_nodes(&server, Duration::ZERO), server.rejected.get(Duration::ZERO));
-    let ((cache, read), seen, rejected) = tokio::join!(reads.0, reads.1, reads.2);
-    let nodes = |name: &ClusterName| seen.iter().find(|(n, _)| *n == name).and_then(|(_, nodes)| nodes.as_deref());
+    let ((cache, read), polls, rejected) =
+        tokio::join!(server.cache(), poll_all_nodes(&server, Duration::ZERO), server.rejected.get(Duration::ZERO));
+
+    let nodes =
+        |name: &ClusterName| polls.iter().find(|(cluster, _)| *cluster == name).and_then(|(_, poll)| poll.as_deref());
     let rejected = rejected.map(|snapshot| snapshot.seen).unwrap_or_default();
     let text =
         metrics::text(&cache, read, nodes, rejected.as_deref().unwrap_or_default(), &server.calls, &*server.clock);
@@ -146,14 +143,16 @@ async fn poll_all_nodes(server: &ServerState, max_wait: Duration) -> Vec<(&Clust
 async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Extension<Caller>) -> Json<Value> {
     let types =
         server.instance_types.iter().map(|(name, types)| async move { (name, types.get_fresh(TYPES_TIMEOUT).await) });
-    let ((cache, read), seen, types) =
+    let ((cache, read), polls, types) =
         tokio::join!(server.cache(), poll_all_nodes(&server, nodes::MAX_WAIT), join_all(types));
+
     let unread = ClusterUpdates::default();
-    let views = seen.iter().map(|(name, nodes)| {
+    let views = polls.iter().map(|(name, nodes)| {
         let updates = cache.clusters.get(name).unwrap_or(&unread);
-        let types = types.iter().find(|(of, _)| of == name).and_then(|(_, types)| types.as_deref());
+        let types = types.iter().find(|(cluster, _)| cluster == name).and_then(|(_, types)| types.as_deref());
         ClusterView::of(name, updates, nodes.as_deref(), types, &caller, &*server.clock)
     });
+
     Json(json!({
         "at": server.clock.wall(),
         "readAt": read,
@@ -179,20 +178,19 @@ async fn updates(
     query: Result<Query<ListQuery>, QueryRejection>,
 ) -> Result<Json<Value>, ApiProblem> {
     let Query(ListQuery { cluster, limit }) = query.map_err(|error| {
-        ApiProblem::new(
-            StatusCode::BAD_REQUEST,
-            error.body_text(),
-            "use `cluster` with a name, and `limit` with a number",
-        )
+        ApiProblem::bad_request(error.body_text(), "use `cluster` with a name, and `limit` with a number")
     })?;
     let wanted = cluster.map(ClusterName);
-    if let Some(name) = wanted.as_ref().filter(|name| !server.clusters.contains_key(name)) {
+    if let Some(name) = &wanted
+        && !server.clusters.contains_key(name)
+    {
         return Err(ApiProblem::new(
             StatusCode::NOT_FOUND,
             format!("unknown cluster `{name}`"),
             start::cluster_list(&server.config),
         ));
     }
+
     let is_wanted = |name: &ClusterName| wanted.as_ref().is_none_or(|wanted| wanted == name);
     let is_loading =
         |cache: &UpdateCache| cache.clusters.iter().any(|(name, updates)| is_wanted(name) && updates.is_loading());
@@ -201,18 +199,22 @@ async fn updates(
     let loading = cache.as_ref().is_none_or(|cache| is_loading(&cache.seen)) || rejected.is_none();
     let cache = cache.map(|snapshot| snapshot.seen).unwrap_or_default();
     let rejected = rejected.map(|snapshot| snapshot.seen).unwrap_or_default();
-    let mut found: Vec<Summary> = Vec::new();
+
+    let mut summaries: Vec<Summary> = Vec::new();
     let mut complete = cache.read.is_some() && rejected.is_some();
     for (name, updates) in cache.clusters.iter().filter(|(name, _)| is_wanted(name)) {
         complete &= updates.is_complete() && updates.read_error.is_none();
-        found.extend(updates.summaries(name, &*server.clock));
+        summaries.extend(updates.summaries(name, &*server.clock));
     }
-    let is_new = |one: &&Summary| is_wanted(&one.cluster) && found.iter().all(|known| known.update != one.update);
-    let rejected: Vec<Summary> = rejected.iter().flatten().filter(is_new).cloned().collect();
-    found.extend(rejected);
-    found.sort_by_key(|summary| std::cmp::Reverse(summary.requested_at));
-    found.truncate(limit.unwrap_or(DEFAULT_LIMIT));
-    Ok(Json(json!({ "complete": complete, "loading": loading, "updates": found })))
+    let is_listed = |update: UpdateId| summaries.iter().any(|summary| summary.update == update);
+    let rejected =
+        rejected.iter().flatten().filter(|request| is_wanted(&request.cluster) && !is_listed(request.update));
+    let rejected: Vec<Summary> = rejected.cloned().collect();
+    summaries.extend(rejected);
+
+    summaries.sort_by_key(|summary| std::cmp::Reverse(summary.requested_at));
+    summaries.truncate(limit.unwrap_or(DEFAULT_LIMIT));
+    Ok(Json(json!({ "complete": complete, "loading": loading, "updates": summaries })))
 }
 
 async fn update(
@@ -272,9 +274,8 @@ async fn thaw(
 }
 
 fn cluster_name(path: Name) -> Result<String, ApiProblem> {
-    let bad_request =
-        |error: PathRejection| ApiProblem::new(StatusCode::BAD_REQUEST, error.body_text(), "use a cluster name");
-    path.map(|Path(name)| name).map_err(bad_request)
+    let Path(name) = path.map_err(|error| ApiProblem::bad_request(error.body_text(), "use a cluster name"))?;
+    Ok(name)
 }
 
 async fn plan(
@@ -302,17 +303,14 @@ struct TimeZoneQuery {
 
 /// Parses the optional `timeZone` query parameter.
 fn zone(query: Result<Query<TimeZoneQuery>, QueryRejection>) -> Result<Option<TimeZone>, ApiProblem> {
-    let bad_request = |found: String| {
-        ApiProblem::new(
-            StatusCode::BAD_REQUEST,
-            found,
-            "set `timeZone` to an IANA name such as Europe/Madrid, or omit it",
-        )
-    };
-    let Query(TimeZoneQuery { time_zone }) = query.map_err(|error| bad_request(error.body_text()))?;
-    let zone =
-        time_zone.map(|name| TimeZone::get(&name).map_err(|_| bad_request(format!("unknown time zone `{name}`"))));
-    zone.transpose()
+    let remedy = "set `timeZone` to an IANA name such as Europe/Madrid, or omit it";
+    let Query(TimeZoneQuery { time_zone }) =
+        query.map_err(|error| ApiProblem::bad_request(error.body_text(), remedy))?;
+    let Some(name) = time_zone else { return Ok(None) };
+    match TimeZone::get(&name) {
+        Ok(zone) => Ok(Some(zone)),
+        Err(_) => Err(ApiProblem::bad_request(format!("unknown time zone `{name}`"), remedy)),
+    }
 }
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -323,7 +321,9 @@ async fn report(
     path: Id,
     query: Result<Query<TimeZoneQuery>, QueryRejection>,
 ) -> Result<Response, ApiProblem> {
-    let (zone, loaded) = (zone(query)?, server.update(id(path)?).await?);
+    let zone = zone(query)?;
+    let loaded = server.update(id(path)?).await?;
+
     let account = loaded.account(&*server.clock);
     let html = crate::report::render(&account, &loaded.tracked.history, server.clock.wall(), zone.as_ref());
     let name = format!("attachment; filename=\"update-{}.html\"", loaded.tracked.update);
@@ -337,7 +337,9 @@ async fn timeline(
     path: Id,
     query: Result<Query<TimeZoneQuery>, QueryRejection>,
 ) -> Result<Response, ApiProblem> {
-    let (zone, loaded) = (zone(query)?.unwrap_or(TimeZone::UTC), server.update(id(path)?).await?);
+    let zone = zone(query)?.unwrap_or(TimeZone::UTC);
+    let loaded = server.update(id(path)?).await?;
+
     let account = loaded.account(&*server.clock);
     let html = crate::report::timeline(&account, &loaded.tracked.history, server.clock.wall(), &zone);
     Ok(([(CONTENT_TYPE, HTML)], html).into_response())
@@ -349,13 +351,16 @@ async fn steer(
     path: Result<Path<(String, String)>, PathRejection>,
     body: Result<Json<SteeringBody>, JsonRejection>,
 ) -> Result<Response, ApiProblem> {
-    let Path((update, name)) = path
-        .map_err(|error| ApiProblem::new(StatusCode::BAD_REQUEST, error.body_text(), "use /api/updates/ID/COMMAND"))?;
-    let (update, wanted) = (id(Ok(Path(update)))?, parse_command(&name)?);
+    let Path((update, name)) =
+        path.map_err(|error| ApiProblem::bad_request(error.body_text(), "use /api/updates/ID/COMMAND"))?;
+    let update = id(Ok(Path(update)))?;
+    let command = parse_command(&name)?;
+
     let loaded = server.update(update).await?;
     let state = loaded.tracked.state();
-    let by = caller.authorize(wanted, state)?.to_owned();
+    let by = caller.authorize(command, state)?.to_owned();
+
     let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, r#"{"why": "month-end run"}"#))?;
-    let action = outcome(update, loaded.tracked.history.update(), wanted, body, by)?;
+    let action = outcome(update, loaded.tracked.history.update(), command, body, by)?;
     Box::pin(carry_out(&server, &caller, &loaded.tracked, action)).await
 }

@@ -52,18 +52,17 @@ pub(super) struct StartBody {
 impl StartBody {
     pub fn into_submission(self, by: &str, config: &Config) -> Result<(Submission, Spec), ApiProblem> {
         let Self { waive, waive_until, why, document: UniqueFields(mut document) } = self;
-        let invalid = |error: String, remedy: String| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
         if !document.contains_key("cluster") && config.clusters.len() > 1 {
-            return Err(invalid(
-                "the request does not specify a cluster".into(),
-                format!("add `cluster`; {}", cluster_list(config)),
-            ));
+            let remedy = format!("add `cluster`; {}", cluster_list(config));
+            return Err(ApiProblem::unprocessable("the request does not specify a cluster", remedy));
         }
+
         // The requester is always the token's owner, whatever the document says.
         document.remove("by");
         let waive = waive.iter().map(|text| parse_waiver(text)).collect::<Result<Vec<_>, _>>();
-        let waive = waive.map_err(|remedy| invalid("`waive` contains an invalid entry".into(), remedy))?;
+        let waive = waive.map_err(|remedy| ApiProblem::unprocessable("`waive` contains an invalid entry", remedy))?;
         let (request, spec) = from_document(None, document.into(), WAIVER_FIELDS, config)?;
+
         let by = Some(by.to_owned());
         let waivers = waive.iter().map(|waived| waived.event(waive_until, by.clone(), why.clone())).collect();
         let request = finalize(request, by, why)?;
@@ -83,6 +82,27 @@ pub(super) fn cluster_list(config: &Config) -> String {
     format!("this worker's clusters: {}", names.join(", "))
 }
 
+/// Refuses a request whose body names a cluster that this worker does not have.
+pub(super) fn require_configured(cluster: &ClusterName, config: &Config) -> Result<(), ApiProblem> {
+    if config.clusters.contains_key(cluster) {
+        return Ok(());
+    }
+    Err(ApiProblem::unprocessable(format!("unknown cluster `{cluster}`"), cluster_list(config)))
+}
+
+/// Checks the permissions that a request needs in addition to `start`.
+fn authorize_submission(caller: &Caller, submission: &Submission, spec: &Spec) -> Result<(), ApiProblem> {
+    caller.authorize_operation(spec)?;
+    if !submission.waivers.is_empty() {
+        caller.require(Permission::Waive)?;
+    }
+    if submission.request.supersedes.is_some() {
+        // Superseding an update cancels it.
+        caller.require(Permission::Steer)?;
+    }
+    Ok(())
+}
+
 /// Starts an update. A repeated request gets the same response as the first.
 pub(super) async fn start(
     server: &ServerState,
@@ -93,14 +113,8 @@ pub(super) async fn start(
     let by = caller.require(Permission::Start)?;
     let (mut submission, spec) = parse_body(body)?.into_submission(by, &server.config)?;
     server.commands.narrow_waivers(&mut submission);
-    caller.authorize_operation(&spec)?;
-    if !submission.waivers.is_empty() {
-        caller.require(Permission::Waive)?;
-    }
-    if submission.request.supersedes.is_some() {
-        // Superseding an update cancels it.
-        caller.require(Permission::Steer)?;
-    }
+    authorize_submission(caller, &submission, &spec)?;
+
     let events = encode_request(update, &submission, &spec, &*server.clock)?;
     // Check for a repeated request before validating it, because validation could now fail for an update that has
     // already started.
@@ -109,24 +123,23 @@ pub(super) async fn start(
         let is_repeated = events.first().is_some_and(|event| event.id == first.id);
         return if is_repeated { respond(server, update, Duration::ZERO).await } else { Err(id_in_use(update)) };
     }
+
     let cluster = &submission.request.cluster;
-    if !server.config.clusters.contains_key(cluster) {
-        let error = format!("unknown cluster `{cluster}`");
-        return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, cluster_list(&server.config)));
-    }
+    require_configured(cluster, &server.config)?;
     let mut reasons = validate(&submission, &spec, &server.commands, &*server.log, &*server.clock).await;
     if reasons.is_empty()
         && is_planned_later(&submission.request, &*server.clock)
         && let Some(handle) = server.handles.get(cluster)
     {
         match lasting_refusals(&submission, &spec, &server.commands, handle, &*server.log, &server.clock).await {
-            Ok(found) => reasons = found,
+            Ok(refusals) => reasons = refusals,
             Err(error) => tracing::warn!(%error, "a request was not checked against the cluster"),
         }
     }
     if !reasons.is_empty() {
         return Err(reasons.into());
     }
+
     append(server, update, events).await
 }
 
@@ -134,7 +147,8 @@ pub(super) async fn start(
 pub(super) async fn start_follow_up(server: &ServerState, follow_up: &FollowUp) -> Result<Response, ApiProblem> {
     let submission = prepare(follow_up, &*server.log, &*server.clock).await?;
     let update = UpdateId(fresh_id());
-    append(server, update, encode_request(update, &submission, &follow_up.spec, &*server.clock)?).await
+    let events = encode_request(update, &submission, &follow_up.spec, &*server.clock)?;
+    append(server, update, events).await
 }
 
 async fn append(server: &ServerState, update: UpdateId, events: Vec<NewEvent>) -> Result<Response, ApiProblem> {
@@ -167,6 +181,7 @@ async fn respond(server: &ServerState, update: UpdateId, timeout: Duration) -> R
             return Ok(started(update));
         }
     };
+
     let Some(reasons) = rejection(tracked.state()) else { return Ok(started(update)) };
     let ApiProblem { status, error, remedy } = reasons.to_vec().into();
     Err(ApiProblem::new(

@@ -48,31 +48,40 @@ pub(super) fn awaited(state: &State) -> Option<Revision> {
 
 /// Returns the commands that apply to the update in its current state.
 pub(super) fn offered(tracked: &Tracked) -> Vec<SteeringCommand> {
+    SteeringCommand::ALL.into_iter().filter(|command| applies(*command, tracked)).collect()
+}
+
+fn applies(command: SteeringCommand, tracked: &Tracked) -> bool {
     let folded = tracked.history.update();
     let state = folded.state();
-    let is_active = state.end.is_none() && state.cancelled.is_none();
-    let applies = |command: &SteeringCommand| match command {
-        SteeringCommand::Retry | SteeringCommand::Rollback if state.end.is_some() => {
-            let Ok(SteeringAction::Resolve(instruction)) =
-                action_for(tracked.update, state, *command, None, None, None)
-            else {
-                return false;
-            };
-            // The time matters only to another update that waits for its window.
-            follow_up::resolve(&instruction, Recent(&[tracked.as_recent()]), Default::default())
-                .is_ok_and(|resolution| !matches!(resolution.meaning, Meaning::Refuse(_)))
-        }
-        SteeringCommand::Approve => is_active && state.awaited.is_some(),
-        SteeringCommand::Retry => is_active && state.retryable_revision().is_some(),
-        SteeringCommand::Resume => is_active && state.expected_pause().is_some(),
-        SteeringCommand::Pause => is_active && state.expected_pause().is_none() && state.plan.is_some(),
-        SteeringCommand::Rollback if !folded.spec().operation.is_reversible() => false,
+    if state.end.is_some() {
+        return matches!(command, SteeringCommand::Retry | SteeringCommand::Rollback)
+            && can_follow_up(command, tracked);
+    }
+    if state.cancelled.is_some() {
+        return false;
+    }
+
+    match command {
+        SteeringCommand::Approve => state.awaited.is_some(),
+        SteeringCommand::Retry => state.retryable_revision().is_some(),
+        SteeringCommand::Resume => state.expected_pause().is_some(),
+        SteeringCommand::Pause => state.expected_pause().is_none() && state.plan.is_some(),
         SteeringCommand::Rollback => {
-            is_active && state.rollback.is_none() && (state.in_hand.is_some() || state.to_roll_back().next().is_some())
+            let has_node_to_undo = state.in_hand.is_some() || state.to_roll_back().next().is_some();
+            folded.spec().operation.is_reversible() && state.rollback.is_none() && has_node_to_undo
         }
-        SteeringCommand::Cancel => is_active,
-    };
-    SteeringCommand::ALL.into_iter().filter(applies).collect()
+        SteeringCommand::Cancel => true,
+    }
+}
+
+/// Whether a `retry` or `rollback` of an ended update would be accepted.
+fn can_follow_up(command: SteeringCommand, tracked: &Tracked) -> bool {
+    let action = action_for(tracked.update, tracked.state(), command, None, None, None);
+    let Ok(SteeringAction::Resolve(instruction)) = action else { return false };
+    // The time matters only to another update that waits for its window.
+    follow_up::resolve(&instruction, Recent(&[tracked.as_recent()]), Default::default())
+        .is_ok_and(|resolution| !matches!(resolution.meaning, Meaning::Refuse(_)))
 }
 
 /// Validates the body of a command, and decides what to write for it.
@@ -86,15 +95,15 @@ pub(super) fn outcome(
     let why = body.why.trim();
     // `pause` and `resume` require no reason, because pausing is harmless and can be urgent.
     if why.is_empty() && !matches!(command, SteeringCommand::Pause | SteeringCommand::Resume) {
-        return Err(ApiProblem::new(
-            StatusCode::UNPROCESSABLE_ENTITY,
+        return Err(ApiProblem::unprocessable(
             "`why` is required",
             "set `why` to a reason, which is recorded in the update's history",
         ));
     }
-    let (by, why) = (Some(by), Some(why.to_owned()).filter(|why| !why.is_empty()));
+    let why = (!why.is_empty()).then(|| why.to_owned());
+
     let conflict = |error: String, remedy: &str| ApiProblem::new(StatusCode::CONFLICT, error, remedy);
-    action_for(update, folded.state(), command, body.answers, by, why).map_err(|error| match error {
+    action_for(update, folded.state(), command, body.answers, Some(by), why).map_err(|error| match error {
         SteeringError::Ended => conflict(
             format!("update {update} has ended: {}", UpdateState::of_ended(folded).word()),
             "start a new update, or use `retry` or `rollback` on this one",
@@ -118,7 +127,8 @@ pub(super) async fn carry_out(
 ) -> Result<Response, ApiProblem> {
     match action {
         SteeringAction::Append(event) => {
-            Ok(accepted(append_command(&*server.log, &*server.clock, tracked.update, &event).await?))
+            let revision = append_command(&*server.log, &*server.clock, tracked.update, &event).await?;
+            Ok(accepted(revision))
         }
         SteeringAction::Resolve(instruction) => resolve(server, caller, tracked, &instruction).await,
     }
@@ -134,8 +144,12 @@ async fn resolve(
     let clock = &*server.clock;
     let warn = |warning: &str| tracing::warn!("{warning}");
     let resolved = Resolved::of_named(instruction, tracked.clone(), log, clock, warn).await?;
+
     match &resolved.resolution.meaning {
-        Meaning::Append(event) => Ok(accepted(append_command(log, clock, tracked.update, event).await?)),
+        Meaning::Append(event) => {
+            let revision = append_command(log, clock, tracked.update, event).await?;
+            Ok(accepted(revision))
+        }
         Meaning::Submit(follow_up) => {
             caller.require(Permission::Start)?;
             caller.authorize_operation(&follow_up.spec)?;

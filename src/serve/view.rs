@@ -10,7 +10,7 @@ use super::instance_types::InstanceTypes;
 use super::permissions::Caller;
 use super::rollback_steps::{RollbackStep, rollback_steps};
 use super::steer::{SteeringCommand, awaited, offered};
-use crate::aggregate::{History, NewEntry};
+use crate::aggregate::{History, NewEntry, Update};
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision};
@@ -81,43 +81,29 @@ impl UpdateView {
     pub fn of(loaded: &LoadedUpdate, account: Account, caller: &Caller) -> Self {
         let state = loaded.tracked.state();
         let update = loaded.tracked.history.update();
-        let operation = &update.spec().operation;
-        let offered = offered(&loaded.tracked).into_iter();
-        let continues = state.end.is_none() && state.cancelled.is_none() && state.rollback.is_none();
-        let commands: Vec<SteeringCommand> =
-            offered.filter(|command| caller.authorize(*command, state).is_ok()).collect();
-        let leader = account.status.leader.clone();
-        let current = state.in_hand.as_ref().map(|current| &current.node);
-        let gate = update.parked_gate().filter(|_| state.end.is_none());
-        let skipped = gate.and_then(|gate| Override::of(gate, update.hook_node().or(current)));
-        let canary = update.due_canary();
-        let outage = account.status.alerts().find(|alert| is_of_the_cluster(&alert.code));
-        let outage = outage.and_then(|alert| alert.title.as_deref());
-        let is_recommended = |command: &SteeringCommand| match command {
-            SteeringCommand::Approve | SteeringCommand::Resume => true,
-            SteeringCommand::Retry => skipped.is_none() && account.progress.verdict != "cancelled",
-            _ => false,
-        };
-        let advised = account.status.steps.iter().find_map(|step| match step.action {
-            Action::Resume => Some(SteeringCommand::Resume),
-            Action::Approve { .. } => Some(SteeringCommand::Approve),
-            _ => None,
-        });
-        let first = advised.filter(|command| commands.contains(command)).or(commands.first().copied());
+        let has_ended = state.end.is_some();
+        let goes_forward = !has_ended && state.cancelled.is_none() && state.rollback.is_none();
+
+        let mut commands = offered(&loaded.tracked);
+        commands.retain(|command| caller.authorize(*command, state).is_ok());
+        let skipped = gate_override(update);
         let may_roll_back = commands.contains(&SteeringCommand::Rollback);
         let rollback_steps = if may_roll_back { rollback_steps(state, &account.status) } else { Vec::new() };
+
+        let cluster_alert = account.status.alerts().find(|alert| is_of_the_cluster(&alert.code));
         let context = EffectContext {
-            outage,
-            leader: leader.as_ref(),
-            operation,
+            leader: account.status.leader.as_ref(),
+            operation: &update.spec().operation,
             skipped: skipped.as_ref(),
-            canary,
+            canary: update.due_canary(),
+            outage: cluster_alert.and_then(|alert| alert.title.as_deref()),
             rollback_steps: &rollback_steps,
         };
+
         let status_of = |node| NodeStatus::of(node, &account.progress, &loaded.tracked.history);
         Self {
             does: commands.iter().map(|command| (*command, describe_effect(*command, state, context))).collect(),
-            recommended: first.filter(is_recommended).filter(|_| !account.status.is_impaired()),
+            recommended: recommended(&commands, &account, skipped.as_ref()),
             what: account.progress.what(),
             summary: account.progress.headline(),
             pausing: account.progress.is_pausing(),
@@ -126,14 +112,51 @@ impl UpdateView {
             not_undone_message: account.progress.not_undone_in_words(),
             node_status: account.progress.nodes.iter().map(|node| (node.name.clone(), status_of(node))).collect(),
             account,
-            next: state.remaining().filter(|_| continues).cloned().collect(),
+            next: if goes_forward { state.remaining().cloned().collect() } else { Vec::new() },
             commands,
             rollback_steps,
-            awaited_gate: state.awaited.as_ref().filter(|_| state.end.is_none()).map(|awaited| awaited.gate),
+            awaited_gate: if has_ended { None } else { state.awaited.as_ref().map(|awaited| awaited.gate) },
             retry_skips: skipped.as_ref().map(|skipped| skipped.skips),
             last_revision: state.last_revision(),
-            awaits: awaited(state).filter(|_| state.end.is_none()),
+            awaits: if has_ended { None } else { awaited(state) },
         }
+    }
+}
+
+/// Describes the gate that `retry` would skip, if there is one.
+fn gate_override(update: &Update) -> Option<Override> {
+    let state = update.state();
+    if state.end.is_some() {
+        return None;
+    }
+    let gate = update.parked_gate()?;
+    let current = state.in_hand.as_ref().map(|current| &current.node);
+    Override::of(gate, update.hook_node().or(current))
+}
+
+/// Selects the one of `commands` that continues the update. `skipped` is the gate that `retry` would skip.
+fn recommended(commands: &[SteeringCommand], account: &Account, skipped: Option<&Override>) -> Option<SteeringCommand> {
+    // The cluster needs a repair first.
+    if account.status.is_impaired() {
+        return None;
+    }
+
+    let advised = account.status.steps.iter().find_map(|step| match step.action {
+        Action::Resume => Some(SteeringCommand::Resume),
+        Action::Approve { .. } => Some(SteeringCommand::Approve),
+        _ => None,
+    });
+    if let Some(advised) = advised
+        && commands.contains(&advised)
+    {
+        return Some(advised);
+    }
+
+    let first = *commands.first()?;
+    match first {
+        SteeringCommand::Approve | SteeringCommand::Resume => Some(first),
+        SteeringCommand::Retry if skipped.is_none() && account.progress.verdict != "cancelled" => Some(first),
+        _ => None,
     }
 }
 
@@ -166,9 +189,11 @@ impl EventView {
             (Body::Newer { .. }, added) => added.map(NewEntry::Added),
             (Body::Unreadable { .. }, _) => None,
         };
-        let mut data =
-            stored.and_then(|stored| stored.with_workloads(history.workloads(revision).cloned()).data().ok());
-        if let Some(request) = data.as_mut().filter(|_| revision == Revision(0) && history.state().request.is_some()) {
+        let workloads = history.workloads(revision).cloned();
+        let mut data = stored.and_then(|stored| stored.with_workloads(workloads).data().ok());
+
+        let is_request = revision == Revision(0) && history.state().request.is_some();
+        if is_request && let Some(request) = &mut data {
             history.update().spec().put(request);
         }
         Self { revision, at, type_name, node, what: essence, data }
@@ -189,12 +214,15 @@ pub(super) struct OutOfService {
 /// The released form of the absences for which an update is responsible.
 pub(super) fn out_of_service(account: &Account, history: &History) -> Vec<OutOfService> {
     let state = history.state();
-    let released = |Absence { node, since, .. }: &Absence| OutOfService {
-        node: node.clone(),
-        // The node may have been down before the update took it out of service.
-        since: down_since(history, node).max(*since).or(state.end.as_ref().and(state.last_at)),
-        comes_back: account.own_problem().is_none()
-            && account.problem().is_none_or(|alert| alert.node.as_ref() != Some(node)),
+    let ended_at = if state.end.is_some() { state.last_at } else { None };
+    let released = |Absence { node, since, .. }: &Absence| {
+        let has_alert = account.problem().is_some_and(|alert| alert.node.as_ref() == Some(node));
+        OutOfService {
+            node: node.clone(),
+            // The node may have been down before the update took it out of service.
+            since: down_since(history, node).max(*since).or(ended_at),
+            comes_back: account.own_problem().is_none() && !has_alert,
+        }
     };
     account.absences.iter().filter(|absence| absence.is_out_of_service).map(released).collect()
 }
@@ -233,6 +261,18 @@ enum Attention {
     Alert,
     /// Nothing is wrong, and the request asked for an approval.
     Approval,
+}
+
+impl Attention {
+    fn of(status: &Status, account: Option<&Account>) -> Option<Self> {
+        if account.is_some_and(Account::only_awaits_approval) {
+            Some(Attention::Approval)
+        } else if status.is_impaired() || status.alerts().next().is_some() {
+            Some(Attention::Alert)
+        } else {
+            None
+        }
+    }
 }
 
 /// A cluster, with its nodes and its most relevant update.
@@ -278,25 +318,16 @@ impl ClusterView {
             Some(account) => account.status.clone(),
             None => Status::of(name, nodes, &History::default(), clock.wall()),
         };
-        let attention = match account.is_some_and(Account::only_awaits_approval) {
-            true => Some(Attention::Approval),
-            false => (status.is_impaired() || status.alerts().next().is_some()).then_some(Attention::Alert),
+        let attention = Attention::of(&status, account);
+        let out_of_service = match (account, loaded) {
+            (Some(account), Some(loaded)) => out_of_service(account, &loaded.tracked.history),
+            _ => Vec::new(),
         };
-        let out_of_service =
-            account.zip(loaded).map(|(account, loaded)| out_of_service(account, &loaded.tracked.history));
-        let out_of_service = out_of_service.unwrap_or_default();
+
         let Status { headline, members, notices, steps, .. } = status;
-        let instance_type = |member: &Member| {
-            let types = types?;
-            // The update may have changed the type since EC2 was read.
-            let is_outdated = loaded.map(|loaded| loaded.tracked.state()).is_some_and(|state| {
-                state.order.contains(&member.name) && state.last_at.is_some_and(|at| at >= types.read_at)
-            });
-            if is_outdated { None } else { types.by_node.get(&member.address).cloned() }
-        };
-        let node = |member: Member| NodeView {
-            instance_type: instance_type(&member),
-            version: nodes.and_then(|poll| poll.node(&member.address)?.version.clone()),
+        let node_view = |member: Member| NodeView {
+            instance_type: types.and_then(|types| instance_type(&member, types, loaded)),
+            version: nodes.and_then(|poll| poll.node(&member.address)).and_then(|node| node.version.clone()),
             needs_attention: member.needs_attention()
                 || out_of_service.iter().any(|out| out.node == member.name && !out.comes_back),
             availability: member.availability,
@@ -306,6 +337,7 @@ impl ClusterView {
             serves: member.serves,
             tls_error: member.tls_error,
         };
+
         Self {
             name: name.clone(),
             trouble: updates.read_error.clone(),
@@ -319,9 +351,21 @@ impl ClusterView {
             attention,
             notices,
             steps,
-            nodes: members.into_iter().map(node).collect(),
+            nodes: members.into_iter().map(node_view).collect(),
             out_of_service,
             update,
         }
     }
+}
+
+/// Returns the type that EC2 reported for a member, unless `update` may have changed it since.
+fn instance_type(member: &Member, types: &InstanceTypes, update: Option<&LoadedUpdate>) -> Option<InstanceType> {
+    if let Some(update) = update {
+        let state = update.tracked.state();
+        let has_newer_event = state.last_at.is_some_and(|at| at >= types.read_at);
+        if state.order.contains(&member.name) && has_newer_event {
+            return None;
+        }
+    }
+    types.by_node.get(&member.address).cloned()
 }
