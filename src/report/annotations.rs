@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use super::elections::{LeaderTransfer, leader_transfers, voters_out_without_a_quorum};
 use super::node_updates::NodeUpdate;
 use super::operator_actions::operator_action;
+use super::steps::event_of;
 use super::text::{capitalize, list, quotation, who};
 use super::worker_gaps::WorkerGap;
 use crate::aggregate::{Activity, Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
@@ -15,7 +16,7 @@ use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::reason;
 use crate::update::event::{AssignedBecause, Event, Role, StepDelayed, UpdateRequested};
 use crate::update::measurement::Measurement;
-use crate::update::state::{Body, CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
+use crate::update::state::{CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
 use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
 use crate::views::operation::with_arguments;
 use crate::views::operator_actions::gate_position;
@@ -79,6 +80,31 @@ pub struct Wait {
     pub silent: Vec<NodeName>,
 }
 
+impl Wait {
+    /// Whether this wait continues after `recorded`, which leaves the update waiting for `cause`.
+    fn continues(&self, cause: &WaitCause, recorded: &Recorded) -> bool {
+        // Each freeze is recorded once, and replaces the previous one.
+        let is_new_freeze = cause.kind == WaitKind::Frozen
+            && matches!(event_of(recorded), Some(Event::StepDelayed(delay)) if delay.reason == FROZEN);
+        self.kind == cause.kind && self.code == cause.code && !is_new_freeze
+    }
+
+    fn end_with(&mut self, recorded: &Recorded) {
+        self.to = recorded.at.clamp(self.from, self.to);
+        self.is_over = true;
+        if let Some(Event::ApprovalGranted(granted)) = event_of(recorded) {
+            self.description = html! { (self.description) "; approved by " (who(granted.by.as_deref())) };
+        }
+    }
+}
+
+/// What an update is waiting for at one point of its history.
+struct WaitCause {
+    kind: WaitKind,
+    code: String,
+    description: Markup,
+}
+
 /// A numbered note below the timeline.
 #[derive(Debug)]
 pub struct Note {
@@ -92,13 +118,18 @@ impl Note {
     fn new(at: Timestamp, description: Markup) -> Self {
         Self { at, description, is_trouble: false }
     }
+
+    fn trouble(at: Timestamp, description: Markup) -> Self {
+        Self { at, description, is_trouble: true }
+    }
 }
 
-/// If an update in this state is waiting, returns the kind, code and description of the wait.
-fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, String, Markup)> {
+/// Returns `None` unless an update in this state has a wait that the timeline shows.
+fn wait_cause(update: UpdateId, state: &State, at: Timestamp) -> Option<WaitCause> {
     let why = blocker(update, state, at)?;
     let is_down = state.in_hand.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
     let is_reported = state.delayed.as_ref().is_some_and(|delay| delay.reason == why.code);
+
     let (kind, description) = match why.code.as_str() {
         _ if state.parked.is_some() || state.broken.is_some() => {
             (WaitKind::Parked, html! { "The update needed attention: " (why.detail) })
@@ -117,12 +148,12 @@ fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, Str
         _ if is_reported && !is_down => (WaitKind::Blocked, html! { "The update was delayed: " (why.detail) }),
         _ => return None,
     };
-    Some((kind, why.code, description))
+    Some(WaitCause { kind, code: why.code, description })
 }
 
 fn paused(state: &State) -> Markup {
-    let (by, why) =
-        state.paused.as_ref().map(|paused| (paused.by.as_deref(), paused.why.as_deref())).unwrap_or_default();
+    let by = state.paused.as_ref().and_then(|paused| paused.by.as_deref());
+    let why = state.paused.as_ref().and_then(|paused| paused.why.as_deref());
     html! {
         @if state.foreign.is_some() { "The update paused automatically" @if let Some(why) = why { ": " (why) } }
         @else if by == Some(PAUSED_BY_APPLY) { "Paused" @if let Some(why) = why { ": " bdi { (why) } } }
@@ -147,41 +178,35 @@ pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
     let mut state = State::default();
     let mut waits: Vec<Wait> = Vec::new();
     for recorded in history.recorded() {
-        let before = state.last_at.unwrap_or(recorded.at);
+        let previous_event_at = state.last_at.unwrap_or(recorded.at);
         state.evolve(recorded);
-        let found = wait(update, &state, recorded.at);
-        let open = waits.last_mut().filter(|wait| !wait.is_over);
-        // Each freeze is recorded once, and replaces the previous one.
-        let is_new_freeze = matches!(&recorded.body, Body::Event(event) if matches!(&**event, Event::StepDelayed(e) if e.reason == FROZEN));
-        if let (Some(open), Some((kind, code, _))) = (&open, &found)
-            && (open.kind, &open.code) == (*kind, code)
-            && !(is_new_freeze && *kind == WaitKind::Frozen)
-        {
-            continue;
-        }
-        if let Some(open) = open {
-            (open.to, open.is_over) = (recorded.at.clamp(open.from, open.to), true);
-            if let Body::Event(event) = &recorded.body
-                && let Event::ApprovalGranted(granted) = &**event
-            {
-                let description = std::mem::take(&mut open.description.0);
-                open.description =
-                    html! { (maud::PreEscaped(description)) "; approved by " (who(granted.by.as_deref())) };
+        let cause = wait_cause(update, &state, recorded.at);
+
+        if let Some(open) = waits.last_mut().filter(|wait| !wait.is_over) {
+            if cause.as_ref().is_some_and(|cause| open.continues(cause, recorded)) {
+                continue;
             }
+            open.end_with(recorded);
         }
-        let Some((kind, code, description)) = found else { continue };
-        // A check is recorded as blocking only after it has blocked for a while, so the wait really started at the
-        // previous event.
-        let idle = waits.last().map_or(before, |last| last.to.max(before));
-        let from = if kind == WaitKind::Blocked { idle.min(recorded.at) } else { recorded.at };
-        // No event marks the end of a delay between nodes.
-        let dwell =
-            state.request.as_ref().and_then(|request| request.dwell_seconds).filter(|_| kind == WaitKind::Delay);
-        let to = dwell.map_or(now, |dwell| later(from, dwell).min(now)).max(from);
+
+        let Some(WaitCause { kind, code, description }) = cause else { continue };
+        let from = if kind == WaitKind::Blocked {
+            // A check is recorded as blocking only after it has blocked for a while, so the wait really started at
+            // the previous event.
+            let idle_since = waits.last().map_or(previous_event_at, |last| last.to.max(previous_event_at));
+            idle_since.min(recorded.at)
+        } else {
+            recorded.at
+        };
+        let to = match state.request.as_ref().and_then(|request| request.dwell_seconds) {
+            // No event marks the end of a delay between nodes.
+            Some(dwell) if kind == WaitKind::Delay => later(from, dwell).min(now),
+            _ => now,
+        };
         waits.push(Wait {
             kind,
             from,
-            to,
+            to: to.max(from),
             is_over: false,
             code,
             description,
@@ -213,18 +238,24 @@ const MIN_NOTE_SECONDS: f64 = 10.0;
 
 fn note_of(wait: &Wait) -> Option<Note> {
     let seconds = wait.to.duration_since(wait.from).as_secs_f64();
-    let is_reported = wait.kind != WaitKind::Blocked || seconds >= MIN_NOTE_SECONDS;
+    if wait.kind == WaitKind::Blocked && seconds < MIN_NOTE_SECONDS {
+        return None;
+    }
+
     let lasted = short_seconds(seconds);
     let bound = if wait.kind == WaitKind::NoWorker { "up to " } else { "" };
     let description = html! { (wait.description) " (" (bound) (lasted) @if !wait.is_over { " so far" } ")" };
-    is_reported.then_some(Note { at: wait.from, description, is_trouble: wait.kind == WaitKind::Parked })
+    Some(Note { at: wait.from, description, is_trouble: wait.kind == WaitKind::Parked })
 }
 
 /// Each leader with the start and end of its term. After an election that the update did not cause, the new leader
 /// appears only once an event names it.
 pub fn leads(history: &History, now: Timestamp) -> Vec<(&NodeName, Timestamp, Timestamp)> {
     let selected = events(history.recorded()).filter_map(|(recorded, event)| match event {
-        Event::UpdatePlanned(e) => Some((&e.members.iter().find(|m| m.role == Role::Leader)?.node, recorded.at)),
+        Event::UpdatePlanned(e) => {
+            let leader = e.members.iter().find(|member| member.role == Role::Leader)?;
+            Some((&leader.node, recorded.at))
+        }
         Event::NodeSelected(e) if e.role == Role::Leader => Some((&e.node, recorded.at)),
         _ => None,
     });
@@ -235,16 +266,18 @@ pub fn leads(history: &History, now: Timestamp) -> Vec<(&NodeName, Timestamp, Ti
         _ => None,
     });
     let elected = leader_transfers(history).into_iter().map(|transfer| (transfer.to, transfer.seen));
+
     let mut leaders: Vec<(&NodeName, Timestamp)> = selected.chain(observed).chain(elected).collect();
     leaders.sort_by_key(|(_, since)| *since);
     leaders.dedup_by_key(|(leader, _)| *leader);
+
     let ends = leaders.iter().skip(1).map(|(_, since)| *since).chain([now]);
     leaders.iter().zip(ends).map(|((leader, since), until)| (*leader, *since, until)).collect()
 }
 
 /// The duration of an event store outage, if this delay records one that has ended.
 pub fn store_outage_seconds(delay: &StepDelayed) -> Option<f64> {
-    Measurement::Seconds.find_in(&delay.numbers).filter(|_| delay.reason == STORE_AWAY)
+    if delay.reason == STORE_AWAY { Measurement::Seconds.find_in(&delay.numbers) } else { None }
 }
 
 /// The periods in which the cluster may have accepted no writes: leadership transfers, recorded event store outages,
@@ -255,16 +288,19 @@ pub fn write_outages(
     history: &History,
     to: Timestamp,
 ) -> Vec<(Timestamp, Timestamp)> {
-    let changes = leader_transfers(history)
-        .into_iter()
-        .filter_map(|change| Some((earlier(change.seen, change.within?), change.seen)));
-    let outages = events(history.recorded()).filter_map(|(recorded, event)| {
-        let Event::StepDelayed(delay) = event else { return None };
-        Some((earlier(recorded.at, store_outage_seconds(delay)?), recorded.at))
+    let transfers = leader_transfers(history).into_iter().filter_map(|transfer| {
+        let seconds = transfer.within?;
+        Some((earlier(transfer.seen, seconds), transfer.seen))
     });
-    let stopped = voters_out_without_a_quorum(state, node_updates)
+    let store_outages = events(history.recorded()).filter_map(|(recorded, event)| {
+        let Event::StepDelayed(delay) = event else { return None };
+        let seconds = store_outage_seconds(delay)?;
+        Some((earlier(recorded.at, seconds), recorded.at))
+    });
+    let voter_stops = voters_out_without_a_quorum(state, node_updates)
         .map(|(node_update, out)| (out.from, out.to.unwrap_or(node_update.until)));
-    changes.chain(outages).chain(stopped).chain(outage_spans(history, None, to)).collect()
+    let quorum_losses = outage_spans(history, None, to);
+    transfers.chain(store_outages).chain(voter_stops).chain(quorum_losses).collect()
 }
 
 /// The recorded outages of a member, or of the quorum. One without a recorded end lasts until `to`.
@@ -275,10 +311,11 @@ pub fn outage_spans(history: &History, node: Option<&NodeName>, to: Timestamp) -
 
 /// The seconds that at least one of these periods covers.
 pub fn covered_seconds(spans: impl IntoIterator<Item = (Timestamp, Timestamp)>) -> f64 {
-    let (mut seconds, mut counted) = (0.0, Timestamp::MIN);
+    let mut seconds = 0.0;
+    let mut counted_until = Timestamp::MIN;
     for (from, to) in BTreeSet::from_iter(spans) {
-        seconds += to.duration_since(from.max(counted)).as_secs_f64().max(0.0);
-        counted = counted.max(to);
+        seconds += to.duration_since(from.max(counted_until)).as_secs_f64().max(0.0);
+        counted_until = counted_until.max(to);
     }
     seconds
 }
@@ -296,81 +333,93 @@ pub fn later(at: Timestamp, seconds: f64) -> Timestamp {
     at.checked_add(duration(seconds)).unwrap_or(at)
 }
 
-fn events(history: &[Recorded]) -> impl Iterator<Item = (&Recorded, &Event)> {
-    history.iter().filter_map(|recorded| match &recorded.body {
-        Body::Event(event) => Some((recorded, &**event)),
-        Body::Unreadable { .. } | Body::Newer { .. } => None,
-    })
+/// The readable events, each with its record.
+pub(super) fn events(history: &[Recorded]) -> impl Iterator<Item = (&Recorded, &Event)> {
+    history.iter().filter_map(|recorded| event_of(recorded).map(|event| (recorded, event)))
 }
 
 /// The notes in chronological order: requests, waits, deviations from the plan, and the outcome.
-pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec<Note> {
-    let history = full_history.recorded();
-    let refused: BTreeSet<Revision> = events(history)
-        .filter_map(|(_, event)| if let Event::CommandRefused(e) = event { Some(e.command.revision) } else { None })
-        .collect();
-    let mut failed: BTreeSet<(&NodeName, &InstanceType)> = BTreeSet::new();
-    // Only the first delay between nodes gets a note, because the others are the same.
-    let first_delay = waits.iter().position(|wait| wait.kind == WaitKind::Delay);
-    let description =
-        waits.iter().enumerate().filter(|(n, wait)| wait.kind != WaitKind::Delay || first_delay == Some(*n));
-    let mut notes: Vec<Note> = description.filter_map(|(_, wait)| note_of(wait)).collect();
-    notes.extend(leader_transfers(full_history).into_iter().map(|LeaderTransfer { from, to, seen, .. }| {
-        Note::new(seen, html! { "Leadership moved from " bdi { (from) } " to " bdi { (to) } })
-    }));
-    for (recorded, event) in events(history) {
-        let description = match event {
-            Event::UpdateRequested(e) if recorded.revision == Revision(0) => Some(
-                html! { (who(e.by.as_deref())) " requested " (request_summary(progress, e)) @if let Some(why) = &e.why { ": " (quotation(why)) } },
-            ),
-            Event::RollbackRequested(_) | Event::CancelRequested(_) if !refused.contains(&recorded.revision) => {
-                operator_action(recorded, history)
-                    .map(|(what, why)| html! { (what) @if let Some(why) = &why { ": " (quotation(why)) } })
-            }
-            Event::WorkerAssigned(e) if e.reason == AssignedBecause::Silent => {
-                Some(html! { "Worker " bdi { (e.worker) } " took over after the previous worker’s lease expired" })
-            }
-            Event::InstanceStartFailed(e) if failed.insert((&e.node, &e.instance_type)) => {
-                Some(html! { bdi { (e.node) } " failed to start as " (e.instance_type) ": " (e.code) })
-            }
-            Event::ForeignChangeSeen(e) => {
-                let change = describe_foreign_change(e, full_history.extension(recorded.revision));
-                let is_external = !Refusal::is_reported_as(&e.what);
-                Some(html! { @if is_external { "External change to " } bdi { (e.node) } ": " (change) })
-            }
-            Event::StepDelayed(e) if store_outage_seconds(e).is_some() => Some(html! { (capitalize(&e.detail)) }),
-            Event::NodeRolledBack(e) if progress.operation().is_some_and(|operation| !operation.is_reversible()) => {
-                Some(html! { "The update of " bdi { (e.node) } " was not completed: " (e.code) })
-            }
-            Event::NodeRolledBack(e) if ![CANCELLED, ROLLED_BACK].contains(&e.code.as_str()) => {
-                let is_restored = full_history.state().member(&e.node).is_some_and(|m| m.old_type == e.instance_type);
-                let how = if is_restored { " was rolled back to " } else { " was left as " };
-                Some(html! { bdi { (e.node) } (how) (e.instance_type) })
-            }
-            Event::NodeFailed(e) => {
-                notes.push(Note {
-                    is_trouble: true,
-                    ..Note::new(recorded.at, html! { bdi { (e.node) } " failed: " (e.code) })
-                });
-                None
-            }
-            Event::UpdateRejected(_) => Some(html! { "Rejected" }),
-            _ if event.ends_the_update() => {
-                notes.push(end(progress, recorded.at));
-                None
-            }
-            _ => None,
-        };
-        notes.extend(description.map(|description| Note::new(recorded.at, description)));
+pub fn notes(progress: &Overview, history: &History, waits: &[Wait]) -> Vec<Note> {
+    let mut notes = notes_of_waits(waits);
+    for LeaderTransfer { from, to, seen, .. } in leader_transfers(history) {
+        notes.push(Note::new(seen, html! { "Leadership moved from " bdi { (from) } " to " bdi { (to) } }));
     }
-    notes.extend(history.iter().filter_map(|recorded| note_of_added(recorded, full_history)));
-    notes.extend(full_history.update().outages().iter().map(|outage| Note {
-        at: outage.since,
-        description: html! { bdi { (outage_in_words(outage, full_history)) } },
-        is_trouble: true,
-    }));
+    notes.extend(notes_of_events(progress, history));
+    notes.extend(history.recorded().iter().filter_map(|recorded| note_of_added(recorded, history)));
+    for outage in history.update().outages() {
+        notes.push(Note::trouble(outage.since, html! { bdi { (outage_in_words(outage, history)) } }));
+    }
+
     notes.sort_by_key(|note| note.at);
     notes
+}
+
+fn notes_of_waits(waits: &[Wait]) -> Vec<Note> {
+    // Only the first delay between nodes gets a note, because the others are the same.
+    let first_delay = waits.iter().position(|wait| wait.kind == WaitKind::Delay);
+    let noted = waits.iter().enumerate().filter(|(n, wait)| wait.kind != WaitKind::Delay || first_delay == Some(*n));
+    noted.filter_map(|(_, wait)| note_of(wait)).collect()
+}
+
+/// The notes for events, except for refused commands and for repeated failures to start a node as the same type.
+fn notes_of_events(progress: &Overview, history: &History) -> Vec<Note> {
+    let refused: BTreeSet<Revision> = events(history.recorded())
+        .filter_map(|(_, event)| if let Event::CommandRefused(e) = event { Some(e.command.revision) } else { None })
+        .collect();
+
+    let mut failed_starts: BTreeSet<(&NodeName, &InstanceType)> = BTreeSet::new();
+    let mut notes = Vec::new();
+    for (recorded, event) in events(history.recorded()) {
+        let is_omitted = match event {
+            Event::RollbackRequested(_) | Event::CancelRequested(_) => refused.contains(&recorded.revision),
+            Event::InstanceStartFailed(e) => !failed_starts.insert((&e.node, &e.instance_type)),
+            _ => false,
+        };
+        if !is_omitted && let Some(note) = note_of_event(recorded, event, progress, history) {
+            notes.push(note);
+        }
+    }
+    notes
+}
+
+fn note_of_event(recorded: &Recorded, event: &Event, progress: &Overview, history: &History) -> Option<Note> {
+    let description = match event {
+        Event::UpdateRequested(e) if recorded.revision == Revision(0) => html! {
+            (who(e.by.as_deref())) " requested " (request_summary(progress, e))
+            @if let Some(why) = &e.why { ": " (quotation(why)) }
+        },
+        Event::RollbackRequested(_) | Event::CancelRequested(_) => {
+            let (what, why) = operator_action(recorded, history.recorded())?;
+            html! { (what) @if let Some(why) = &why { ": " (quotation(why)) } }
+        }
+        Event::WorkerAssigned(e) if e.reason == AssignedBecause::Silent => {
+            html! { "Worker " bdi { (e.worker) } " took over after the previous worker’s lease expired" }
+        }
+        Event::InstanceStartFailed(e) => {
+            html! { bdi { (e.node) } " failed to start as " (e.instance_type) ": " (e.code) }
+        }
+        Event::ForeignChangeSeen(e) => {
+            let change = describe_foreign_change(e, history.extension(recorded.revision));
+            let is_external = !Refusal::is_reported_as(&e.what);
+            html! { @if is_external { "External change to " } bdi { (e.node) } ": " (change) }
+        }
+        Event::StepDelayed(e) if store_outage_seconds(e).is_some() => html! { (capitalize(&e.detail)) },
+        Event::NodeRolledBack(e) if progress.operation().is_some_and(|operation| !operation.is_reversible()) => {
+            html! { "The update of " bdi { (e.node) } " was not completed: " (e.code) }
+        }
+        Event::NodeRolledBack(e) if ![CANCELLED, ROLLED_BACK].contains(&e.code.as_str()) => {
+            let is_restored = history.state().member(&e.node).is_some_and(|member| member.old_type == e.instance_type);
+            let how = if is_restored { " was rolled back to " } else { " was left as " };
+            html! { bdi { (e.node) } (how) (e.instance_type) }
+        }
+        Event::NodeFailed(e) => {
+            return Some(Note::trouble(recorded.at, html! { bdi { (e.node) } " failed: " (e.code) }));
+        }
+        Event::UpdateRejected(_) => html! { "Rejected" },
+        _ if event.ends_the_update() => return Some(end(progress, recorded.at)),
+        _ => return None,
+    };
+    Some(Note::new(recorded.at, description))
 }
 
 /// A note for a skipped hook, a failing health check, an unsuccessful task, a restart that was not observed, a change
@@ -389,10 +438,11 @@ fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
         }
         Extension::CanaryFailed(e) => {
             let description = html! { "The canary " bdi { (e.node) } " failed: " (e.found) };
-            return Some(Note { at: recorded.at, description, is_trouble: true });
+            return Some(Note::trouble(recorded.at, description));
         }
         _ => return None,
     };
+
     let Line { at, node, essence, .. } = Line::in_history(recorded, history);
     Some(Note { at, description: html! { @if let Some(node) = node { bdi { (node) } ": " } (essence) }, is_trouble })
 }
@@ -412,7 +462,8 @@ fn request_summary(progress: &Overview, request: &UpdateRequested) -> String {
 
 fn end(progress: &Overview, at: Timestamp) -> Note {
     let down: Vec<&str> = progress.not_running.iter().map(NodeName::as_str).collect();
-    let (how, is_trouble) = (capitalize(progress.state().word()), !down.is_empty());
+    let how = capitalize(progress.state().word());
+    let is_trouble = !down.is_empty();
     let description =
         html! { (how) @if is_trouble { ". Not running: " (list(&down)) } @else { ". All nodes are running" } };
     Note { at, description, is_trouble }

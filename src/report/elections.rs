@@ -5,12 +5,13 @@ use maud::{Markup, html};
 
 use super::annotations::{later, store_outage_seconds};
 use super::node_updates::{NodeUpdate, Outage};
+use super::steps::event_of;
 use super::text::{capitalize, since};
 use crate::aggregate::{Extension, History};
 use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::{Event, Role, StepDelayed};
-use crate::update::state::{Body, Recorded, State};
+use crate::update::state::{Recorded, State};
 use crate::views::overview::Overview;
 use crate::views::short_seconds;
 use crate::views::why::numbers;
@@ -26,39 +27,46 @@ pub struct LeaderTransfer<'a> {
 }
 
 pub fn leader_transfers(history: &History) -> Vec<LeaderTransfer<'_>> {
-    let (mut requested_at, mut resigning): (Option<Timestamp>, Option<&NodeName>) = (None, None);
-    let mut leader_transfers = Vec::new();
+    let mut requested_at: Option<Timestamp> = None;
+    let mut resigning: Option<&NodeName> = None;
+    let mut transfers = Vec::new();
     for recorded in history.recorded() {
-        let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
-        match (event, history.extension(recorded.revision)) {
-            (Some(Event::ResignationRequested(_)), _) => _ = requested_at.get_or_insert(recorded.at),
+        match (event_of(recorded), history.extension(recorded.revision)) {
+            (Some(Event::ResignationRequested(_)), _) => requested_at = requested_at.or(Some(recorded.at)),
             (Some(Event::LeadershipTransferred(e)), _) => {
                 let within = requested_at.take().map(|at| recorded.at.duration_since(at).as_secs_f64().max(0.0));
-                leader_transfers.push(LeaderTransfer { from: &e.node, to: &e.new_leader, seen: recorded.at, within });
+                transfers.push(LeaderTransfer { from: &e.node, to: &e.new_leader, seen: recorded.at, within });
             }
             (Some(Event::WorkerAssigned(_) | Event::NodeSelected(_)), _) => requested_at = None,
             (_, Some(Extension::ElectionRequested(e))) => {
-                (requested_at, resigning) = (Some(recorded.at), Some(&e.node))
+                requested_at = Some(recorded.at);
+                resigning = Some(&e.node);
             }
-            // This event follows the election by some seconds.
             (_, Some(Extension::ElectionEnded(e))) => {
-                let timed = requested_at.take().zip(e.seconds);
-                let (seen, within) = timed.map_or((recorded.at, None), |(at, took)| (later(at, took), Some(took)));
-                let from = resigning.take().filter(|from| **from != e.node);
-                leader_transfers.extend(from.map(|from| LeaderTransfer { from, to: &e.node, seen, within }));
+                // This event follows the election by some seconds.
+                let (seen, within) = match (requested_at, e.seconds) {
+                    (Some(at), Some(seconds)) => (later(at, seconds), Some(seconds)),
+                    _ => (recorded.at, None),
+                };
+                if let Some(from) = resigning
+                    && *from != e.node
+                {
+                    transfers.push(LeaderTransfer { from, to: &e.node, seen, within });
+                }
+                requested_at = None;
+                resigning = None;
             }
             _ => {}
         }
     }
-    leader_transfers
+    transfers
 }
 
 /// The recorded event store outages, each with its duration and the node that was current at the time.
 fn outages(history: &[Recorded]) -> impl Iterator<Item = &StepDelayed> {
-    history.iter().filter_map(|recorded| {
-        let Body::Event(event) = &recorded.body else { return None };
-        let Event::StepDelayed(e) = &**event else { return None };
-        store_outage_seconds(e).map(|_| e)
+    history.iter().filter_map(event_of).filter_map(|event| match event {
+        Event::StepDelayed(delay) if store_outage_seconds(delay).is_some() => Some(delay),
+        _ => None,
     })
 }
 
@@ -70,10 +78,12 @@ pub fn voters_out_without_a_quorum<'a>(
     state: &'a State,
     node_updates: &'a [NodeUpdate],
 ) -> impl Iterator<Item = (&'a NodeUpdate, &'a Outage)> {
-    let is_few = state.plan.as_ref().is_some_and(|plan| plan.voters.0 < ENOUGH_VOTERS);
-    let votes = |node: &NodeName| state.member(node).is_some_and(|member| member.role != Role::ReadOnlyReplica);
-    let missed = node_updates.iter().filter(move |node_update| is_few && votes(&node_update.node));
-    missed.filter_map(|node_update| Some((node_update, node_update.out.as_ref()?)))
+    let needs_every_voter = state.plan.as_ref().is_some_and(|plan| plan.voters.0 < ENOUGH_VOTERS);
+    let is_voter = |node: &NodeName| state.member(node).is_some_and(|member| member.role != Role::ReadOnlyReplica);
+    node_updates
+        .iter()
+        .filter(move |node_update| needs_every_voter && is_voter(&node_update.node))
+        .filter_map(|node_update| node_update.out.as_ref().map(|out| (node_update, out)))
 }
 
 pub fn elections(
@@ -87,6 +97,7 @@ pub fn elections(
     let leader_transfers = leader_transfers(history);
     let measured = progress.writes_in_words();
     let without_quorum: f64 = voters_out_without_a_quorum(state, node_updates).map(|(_, out)| out.seconds()).sum();
+
     html! {
         section aria-labelledby="elections" {
             h2 #elections { "Elections and writes" }
@@ -99,7 +110,7 @@ pub fn elections(
                 p {
                     "Leadership moved from " bdi { (from) } " to " bdi { (to) } " at " (since(started, *seen)) "."
                     // Rounded up, because it is an upper bound.
-                    @if let Some(within) = within.filter(|_| measured.is_none()) {
+                    @if let (Some(within), None) = (within, &measured) {
                         " Writes may have been blocked for up to " (short_seconds(within.ceil())) " before that."
                     }
                 }

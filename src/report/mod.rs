@@ -38,22 +38,20 @@ const STYLE: &str = concat!(include_str!("../serve/page/page.css"), include_str!
 
 /// Renders the report as of `at`. If the reader's time `zone` is known, the start and end are also shown in it.
 pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, zone: Option<&TimeZone>) -> String {
-    let (Account { progress, .. }, history) = (account, full_history.recorded());
+    let progress = &account.progress;
+    let history = full_history.recorded();
     let NodeUpdates { state, node_updates } = NodeUpdates::of(history, at);
     let began = state.accepted_at.or(state.requested_at).unwrap_or(at);
     let title = summary::title(account, &state, at);
-    let last = state.last_revision().map(|revision| revision.0).unwrap_or_default();
-    // The policy allows only this style sheet, as a second defence against injected markup.
-    let policy = format!(
-        "default-src 'none'; style-src 'sha256-{}'; base-uri 'none'; form-action 'none'",
-        STANDARD.encode(Sha256::digest(STYLE))
-    );
+    let last_revision = state.last_revision().map(|revision| revision.0).unwrap_or_default();
+    let chart = timeline::chart(progress, &state, &node_updates, full_history, at, &TimeZone::UTC, false);
+
     let page = html! {
         (DOCTYPE)
         html lang="en" {
             head {
                 meta charset="utf-8";
-                meta http-equiv="Content-Security-Policy" content=(policy);
+                meta http-equiv="Content-Security-Policy" content=(content_security_policy());
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (title) }
@@ -72,9 +70,8 @@ pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, z
                         }
                     }
                     (summary::summary(&title, account, &state, full_history, at, zone))
-                    @let picture = timeline::chart(progress, &state, &node_updates, full_history, at, &TimeZone::UTC, false);
-                    @if !picture.0.is_empty() {
-                        section aria-labelledby="timeline" { h2 #timeline { "Timeline" } (picture) }
+                    @if !chart.0.is_empty() {
+                        section aria-labelledby="timeline" { h2 #timeline { "Timeline" } (chart) }
                     }
                     (nodes::nodes(progress, &state, full_history, &node_updates, began, at))
                     (elections::elections(progress, &state, full_history, &node_updates, began))
@@ -84,7 +81,7 @@ pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, z
                 }
                 footer {
                     p {
-                        "Generated on " (text::moment(at)) " UTC by esdb-rollout " (env!("CARGO_PKG_VERSION")) " from events 0 to " (last) " of "
+                        "Generated on " (text::moment(at)) " UTC by esdb-rollout " (env!("CARGO_PKG_VERSION")) " from events 0 to " (last_revision) " of "
                         code { (progress.update.stream()) }
                     }
                     p {
@@ -97,8 +94,17 @@ pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, z
     text::sanitize(&page.into_string())
 }
 
+/// The policy allows only the report's style sheet, as a second defence against injected markup.
+fn content_security_policy() -> String {
+    format!(
+        "default-src 'none'; style-src 'sha256-{}'; base-uri 'none'; form-action 'none'",
+        STANDARD.encode(Sha256::digest(STYLE))
+    )
+}
+
 /// Renders only the timeline, for the web page, which has the same style sheet. Stream content is escaped.
 pub(crate) fn timeline(account: &Account, history: &History, at: Timestamp, zone: &TimeZone) -> String {
     let NodeUpdates { state, node_updates } = NodeUpdates::of(history.recorded(), at);
-    text::sanitize(&timeline::chart(&account.progress, &state, &node_updates, history, at, zone, true).into_string())
+    let chart = timeline::chart(&account.progress, &state, &node_updates, history, at, zone, true);
+    text::sanitize(&chart.into_string())
 }

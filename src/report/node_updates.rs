@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use jiff::Timestamp;
 
+use super::steps::event_of;
 use crate::domain::ids::NodeName;
 use crate::update::event::Event;
-use crate::update::state::{Body, InHand, Recorded, State, Step, round_ms};
+use crate::update::state::{InHand, Recorded, State, Step, round_ms};
 
 /// A phase of a node's time out of service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,17 +60,20 @@ pub struct Outage {
 
 impl Outage {
     fn of(current: &InHand, until: Timestamp) -> Option<Self> {
-        // A node whose process survived its task stayed in service.
         let was_restarted = current.marks.contains_key(&Step::Started) && !current.ran_on();
-        let (from, phases) = match current.marks.get(&Step::Stopping) {
-            Some(stop) => (*stop, Phase::ALL.as_slice()),
-            None => (current.task_started_at().filter(|_| was_restarted)?, Phase::TASK_PHASES.as_slice()),
+        let (from, phases) = match (current.marks.get(&Step::Stopping), current.task_started_at()) {
+            (Some(stop), _) => (*stop, Phase::ALL.as_slice()),
+            (None, Some(task)) if was_restarted => (task, Phase::TASK_PHASES.as_slice()),
+            // A node whose process survived its task stayed in service.
+            (None, _) => return None,
         };
+
         let was_stopped = current.marks.range(Step::Stopped..=Step::CaughtUp).next().is_some();
         // A stop that never took effect left the node in service.
         if !was_stopped && current.step != Step::Stopping {
             return None;
         }
+
         let mut spent = Vec::new();
         let mut since = from;
         for (phase, end) in phases.iter().copied() {
@@ -153,21 +157,24 @@ impl NodeUpdates {
         let mut node_updates = Vec::new();
         let mut first = 0;
         for (index, recorded) in history.iter().enumerate() {
-            let event = match &recorded.body {
-                Body::Event(event) => Some(&**event),
-                Body::Unreadable { .. } | Body::Newer { .. } => None,
-            };
             if state.in_hand.is_none() {
                 first = index;
             }
-            let current = state.in_hand.as_ref().filter(|_| event.is_some_and(ends_a_node_update)).cloned();
+
+            // The event that ends a node update also removes the current node from the state.
+            let event = event_of(recorded);
+            let ending = if event.is_some_and(ends_a_node_update) { state.in_hand.clone() } else { None };
             state.evolve(recorded);
-            if let Some(current) = current.filter(|_| state.in_hand.is_none()) {
-                node_updates.push(NodeUpdate::of(&current, first..index + 1, event, recorded.at));
+            if let Some(ended) = ending
+                && state.in_hand.is_none()
+            {
+                node_updates.push(NodeUpdate::of(&ended, first..index + 1, event, recorded.at));
             }
         }
-        node_updates
-            .extend(state.in_hand.as_ref().map(|current| NodeUpdate::of(current, first..history.len(), None, now)));
+
+        if let Some(current) = &state.in_hand {
+            node_updates.push(NodeUpdate::of(current, first..history.len(), None, now));
+        }
         Self { state, node_updates }
     }
 }

@@ -45,10 +45,12 @@ pub fn result(node: &NodeProgress, is_current: bool, history: &History) -> &'sta
 /// The condition in which a node was left, apart from its instance type.
 pub fn left_in(node: &NodeProgress, history: &History) -> Option<String> {
     node.left_in.as_ref()?;
-    match node.result {
-        NodeResult::Failed => history.state().results.get(&node.name)?.left_in.clone(),
-        _ => Some(history.side_effects(&node.name).join(", ")).filter(|effects| !effects.is_empty()),
+    if node.result == NodeResult::Failed {
+        let recorded = history.state().results.get(&node.name)?;
+        return recorded.left_in.clone();
     }
+    let effects = history.side_effects(&node.name).join(", ");
+    (!effects.is_empty()).then_some(effects)
 }
 
 /// The phases with their durations, and any time without a worker. Those under half a second are omitted.
@@ -58,7 +60,9 @@ fn phases(out: &Outage, gaps: &[WorkerGap]) -> Vec<String> {
     for (phase, seconds) in &out.spent {
         let to = later(from, *seconds);
         let (seconds, gap) = split(gaps, from, to);
-        phases.extend(gap);
+        if let Some(gap) = gap {
+            phases.push(gap);
+        }
         if seconds >= 0.5 {
             phases.push(format!("{} {}", phase.name(), short_seconds(seconds)));
         }
@@ -81,9 +85,10 @@ fn node_update(node_update: &NodeUpdate, context: &NodesContext<'_>) -> Markup {
     // A rollback or cancellation by an operator is not a failure.
     let trouble = node_update.trouble.as_ref().filter(|(code, _)| ![ROLLED_BACK, CANCELLED].contains(&code.as_str()));
     // The summary has the remedy of the failure that ended the update.
-    let last = node_update.facts.clone().last().and_then(|index| context.history.recorded().get(index));
-    let is_in_summary =
-        context.state.failure.as_ref().zip(last).is_some_and(|(first, last)| first.revision == last.revision);
+    let last_event = node_update.facts.clone().last().and_then(|index| context.history.recorded().get(index));
+    let failure = context.state.failure.as_ref();
+    let is_in_summary = failure.zip(last_event).is_some_and(|(failure, event)| failure.revision == event.revision);
+
     html! {
         @if let Some(out) = &node_update.out {
             div.turn {
@@ -118,6 +123,8 @@ fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContex
         (false, _) => result(node, progress.in_hand.as_ref() == Some(&node.name), context.history),
     };
     let zone = state.member(&node.name).and_then(|member| member.zone.as_deref());
+    let outages = context.history.update().outages().iter().filter(|outage| outage.node.as_ref() == Some(&node.name));
+
     html! {
         li data-state=(NodeStatus::of(node, progress, context.history).state.word()) {
             div.who {
@@ -128,7 +135,7 @@ fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContex
             div {
                 @for one in node_updates { (node_update(one, context)) }
                 @if node_updates.is_empty() { p.turn.soft { "Not stopped by this update" } }
-                @for outage in context.history.update().outages().iter().filter(|outage| outage.node.as_ref() == Some(&node.name)) {
+                @for outage in outages {
                     p.turn { bdi { (outage_in_words(outage, context.history)) } }
                 }
             }
@@ -152,15 +159,17 @@ pub fn nodes(
     if progress.nodes.is_empty() {
         return html! {};
     }
+
     let out: f64 = node_updates.iter().filter_map(|node_update| node_update.out.as_ref()).map(Outage::seconds).sum();
     let context =
         NodesContext { progress, state, history, began, gaps: worker_gaps(progress, history.recorded(), now) };
-    let of = |name: &NodeName| node_updates.iter().filter(|node_update| node_update.node == *name).collect::<Vec<_>>();
+    let updates_of =
+        |name: &NodeName| node_updates.iter().filter(|node_update| node_update.node == *name).collect::<Vec<_>>();
     html! {
         section aria-labelledby="nodes" {
             h2 #nodes { "Nodes, in update order" }
             @if out > 0.0 { p { "The update took nodes out of service one at a time, for " (short_seconds(out)) " in total." } }
-            ol.nodes { @for one in &progress.nodes { (node(one, &of(&one.name), &context)) } }
+            ol.nodes { @for one in &progress.nodes { (node(one, &updates_of(&one.name), &context)) } }
             @if let Some(others) = others(progress, state) { p.soft { (others) } }
         }
     }
@@ -168,9 +177,12 @@ pub fn nodes(
 
 /// Lists the cluster members that the request excluded.
 fn others(progress: &Progress, state: &State) -> Option<String> {
-    let members = state.plan.as_ref()?.members.iter().map(|member| &member.node);
-    let others: Vec<&str> =
-        members.filter(|name| progress.nodes.iter().all(|node| node.name != **name)).map(NodeName::as_str).collect();
-    let others = (!others.is_empty()).then_some(others)?;
-    Some(format!("Not part of the update: {}", list(&others)))
+    let plan = state.plan.as_ref()?;
+    let is_excluded = |name: &&NodeName| progress.nodes.iter().all(|node| node.name != **name);
+    let excluded: Vec<&str> =
+        plan.members.iter().map(|member| &member.node).filter(is_excluded).map(NodeName::as_str).collect();
+    if excluded.is_empty() {
+        return None;
+    }
+    Some(format!("Not part of the update: {}", list(&excluded)))
 }

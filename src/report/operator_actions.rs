@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use maud::{Markup, html};
 
+use super::annotations::events;
+use super::steps::event_of;
 use super::text::{quotation, remedy, since, words};
 use crate::domain::ids::Revision;
 use crate::update::event::{Event, Reason};
@@ -30,74 +32,84 @@ pub fn operator_action(recorded: &Recorded, history: &[Recorded]) -> Option<(Mar
 }
 
 /// Describes a pause or resumption by `apply`. Its `by` only marks it as such, and its reason names the person.
-fn action_of_apply(event: &Event) -> Option<(Markup, Option<String>)> {
+fn action_of_apply(event: &Event) -> Option<Markup> {
     let (by, why, action) = match event {
         Event::PauseRequested(e) => (&e.by, &e.why, "paused"),
         Event::ResumeRequested(e) => (&e.by, &e.why, "resumed"),
         _ => return None,
     };
-    let what = html! { "The update was " (action) @if let Some(why) = why { ": " bdi { (why) } } };
-    (by.as_deref() == Some(PAUSED_BY_APPLY)).then_some((what, None))
+    if by.as_deref() != Some(PAUSED_BY_APPLY) {
+        return None;
+    }
+    Some(html! { "The update was " (action) @if let Some(why) = why { ": " bdi { (why) } } })
 }
 
 /// Describes an event that makes the update wait for an operator. Returns `None` for other events.
-fn wait_for_operator(event: &Event, pause_requested: bool) -> Option<(Markup, Option<String>)> {
+fn wait_for_operator(event: &Event, pause_requested: bool) -> Option<Markup> {
     match event {
         Event::ApprovalAwaited(e) => {
-            Some((html! { "The update required approval " (gate_position(e.gate)) ": " (e.detail) }, None))
+            Some(html! { "The update required approval " (gate_position(e.gate)) ": " (e.detail) })
         }
         // No operator requested this pause, so an external change to an instance caused it.
         Event::UpdatePaused(e) if !pause_requested => {
-            Some((html! { "The update paused automatically" @if let Some(why) = &e.why { ": " (why) } }, None))
+            Some(html! { "The update paused automatically" @if let Some(why) = &e.why { ": " (why) } })
         }
-        Event::UpdateParked(e) => {
-            Some((html! { "The update needed attention: " (e.found) ". " (remedy(&e.remedy)) }, None))
-        }
+        Event::UpdateParked(e) => Some(html! { "The update needed attention: " (e.found) ". " (remedy(&e.remedy)) }),
         _ => None,
     }
 }
 
-fn all(history: &[Recorded]) -> Vec<ActionRow<'_>> {
-    let events = || {
-        history.iter().filter_map(|recorded| match &recorded.body {
-            Body::Event(event) => Some((recorded, &**event)),
-            Body::Unreadable { .. } | Body::Newer { .. } => None,
-        })
-    };
-    let refused: BTreeMap<Revision, &[Reason]> = events()
+/// The row for one event, if it has one. `refused` has the reasons why that event was refused.
+fn action_row<'a>(
+    recorded: &Recorded,
+    history: &[Recorded],
+    refused: &'a [Reason],
+    pause_requested: bool,
+) -> Option<ActionRow<'a>> {
+    let row = |what, why| ActionRow { at: recorded.at, what, why, refused };
+    match &recorded.body {
+        Body::Event(event) => {
+            if let Some(what) = action_of_apply(event) {
+                Some(row(what, None))
+            } else if let Some((what, why)) = operator_action(recorded, history) {
+                Some(row(what, why))
+            } else {
+                wait_for_operator(event, pause_requested).map(|what| row(what, None))
+            }
+        }
+        Body::Unreadable { type_name, .. } if !refused.is_empty() => {
+            Some(row(html! { "An unreadable “" (words(type_name)) "” event was appended" }, None))
+        }
+        Body::Unreadable { .. } | Body::Newer { .. } => None,
+    }
+}
+
+fn action_rows(history: &[Recorded]) -> Vec<ActionRow<'_>> {
+    let refusals: BTreeMap<Revision, &[Reason]> = events(history)
         .filter_map(|(_, event)| match event {
             Event::CommandRefused(e) => Some((e.command.revision, e.reasons.as_slice())),
             _ => None,
         })
         .collect();
+
     let mut pause_requested = false;
-    let mut actions = Vec::new();
+    let mut rows = Vec::new();
     for recorded in history {
-        let refused = refused.get(&recorded.revision).copied().unwrap_or_default();
-        let found = match &recorded.body {
-            Body::Event(event) => {
-                let found = action_of_apply(event)
-                    .or_else(|| operator_action(recorded, history))
-                    .or_else(|| wait_for_operator(event, pause_requested));
-                match &**event {
-                    Event::PauseRequested(_) => pause_requested = refused.is_empty(),
-                    Event::UpdatePaused(_) => pause_requested = false,
-                    _ => {}
-                }
-                found
-            }
-            Body::Unreadable { type_name, .. } if !refused.is_empty() => {
-                Some((html! { "An unreadable “" (words(type_name)) "” event was appended" }, None))
-            }
-            Body::Unreadable { .. } | Body::Newer { .. } => None,
-        };
-        actions.extend(found.map(|(what, why)| ActionRow { at: recorded.at, what, why, refused }));
+        let refused = refusals.get(&recorded.revision).copied().unwrap_or_default();
+        if let Some(row) = action_row(recorded, history, refused, pause_requested) {
+            rows.push(row);
+        }
+        match event_of(recorded) {
+            Some(Event::PauseRequested(_)) => pause_requested = refused.is_empty(),
+            Some(Event::UpdatePaused(_)) => pause_requested = false,
+            _ => {}
+        }
     }
-    actions
+    rows
 }
 
 pub fn operator_actions(history: &[Recorded], started: Timestamp) -> Markup {
-    let actions = all(history);
+    let actions = action_rows(history);
     html! {
         section aria-labelledby="decisions" {
             h2 #decisions { "Operator actions" }

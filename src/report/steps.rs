@@ -134,9 +134,10 @@ impl StepKind {
             OnFailure::RollBackAll => "the update fails and rolls back the updated nodes",
             OnFailure::Hold => "the update waits for an operator",
         };
-        let silent = state.request.as_ref().and_then(|request| request.on_silent_node);
+        let on_silent_node = state.request.as_ref().and_then(|request| request.on_silent_node);
         let current = state.in_hand.as_ref().filter(|current| current.node == *node);
-        let next = current.and_then(|current| current.return_types.get(1..)).unwrap_or_default();
+        let fallback_types = current.and_then(|current| current.return_types.get(1..)).unwrap_or_default();
+
         html! {
             @match self {
                 StepKind::PreStopChecks => "No node is stopped until all pre-stop checks pass.",
@@ -148,11 +149,15 @@ impl StepKind {
                     (lasting(STOP_TIMEOUT)) ", an alert is sent."
                 }
                 StepKind::ChangeType | StepKind::Start => {
-                    @if next.is_empty() { "The worker retries, and finally falls back to the previous instance type." }
-                    @else { "The worker retries, then falls back to " @for (n, other) in next.iter().enumerate() { @if n > 0 { ", then to " } (other) } "." }
+                    @if fallback_types.is_empty() { "The worker retries, and finally falls back to the previous instance type." }
+                    @else {
+                        "The worker retries, then falls back to "
+                        @for (n, fallback) in fallback_types.iter().enumerate() { @if n > 0 { ", then to " } (fallback) }
+                        "."
+                    }
                 }
                 StepKind::Rejoin => {
-                    @if silent == Some(OnSilentNode::Reboot) { "An unresponsive node is rebooted once. After that, an alert is sent." }
+                    @if on_silent_node == Some(OnSilentNode::Reboot) { "An unresponsive node is rebooted once. After that, an alert is sent." }
                     @else { "An alert is sent." }
                 }
                 StepKind::CatchUp => {
@@ -172,52 +177,95 @@ struct ReportedStep<'a> {
     is_over: bool,
 }
 
-fn event_of(recorded: &Recorded) -> Option<&Event> {
+/// Where a step is in relation to the step in progress.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    Past,
+    Now,
+    Ahead,
+}
+
+impl Position {
+    /// The position of the step at `index`.
+    fn of(index: usize, steps: &[ReportedStep<'_>], node_update: &NodeUpdate) -> Self {
+        if node_update.is_over {
+            return Position::Past;
+        }
+        match steps.iter().position(|step| !step.is_over) {
+            Some(current) if index < current => Position::Past,
+            Some(current) if index == current => Position::Now,
+            _ => Position::Ahead,
+        }
+    }
+
+    fn class(self) -> &'static str {
+        match self {
+            Position::Past => "past",
+            Position::Now => "now",
+            Position::Ahead => "ahead",
+        }
+    }
+}
+
+/// The event of a record, unless it is unreadable or of a newer type.
+pub(super) fn event_of(recorded: &Recorded) -> Option<&Event> {
     match &recorded.body {
         Body::Event(event) => Some(event),
         Body::Unreadable { .. } | Body::Newer { .. } => None,
     }
 }
 
-/// The steps of a node update, including future ones.
-fn steps<'a>(node_update: &NodeUpdate, full_history: &'a History) -> Vec<ReportedStep<'a>> {
-    let (history, operation) = (full_history.recorded(), &full_history.update().spec().operation);
-    let facts = history.get(node_update.facts.clone()).unwrap_or_default();
-    let mut found: Vec<ReportedStep<'a>> =
-        StepKind::ALL.map(|kind| ReportedStep { kind, facts: vec![], is_over: false }).into();
-    let mut at = 0;
-    let mut leads = false;
+/// Distributes the events of a node update over all steps, in execution order.
+fn group_by_step<'a>(facts: &'a [Recorded], history: &History) -> Vec<ReportedStep<'a>> {
+    let mut steps = Vec::from(StepKind::ALL.map(|kind| ReportedStep { kind, facts: vec![], is_over: false }));
+    let mut in_progress = StepKind::PreStopChecks;
     for recorded in facts {
         let event = event_of(recorded);
-        leads |= matches!(event, Some(Event::NodeSelected(e)) if e.role == Role::Leader);
-        let kind =
-            event.map_or_else(|| full_history.extension(recorded.revision).and_then(StepKind::of_added), StepKind::of);
-        at = kind.and_then(|kind| StepKind::ALL.iter().position(|one| *one == kind)).unwrap_or(at);
-        let is_about_it = kind.is_some() || matches!(event, Some(Event::StepDelayed(_) | Event::ForeignChangeSeen(_)));
-        if let Some(step) = found.get_mut(at).filter(|_| is_about_it) {
+        let kind = match event {
+            Some(Event::StepDelayed(_) | Event::ForeignChangeSeen(_)) => Some(in_progress),
+            Some(event) => StepKind::of(event),
+            None => history.extension(recorded.revision).and_then(StepKind::of_added),
+        };
+        if let Some(step) = steps.iter_mut().find(|step| Some(step.kind) == kind) {
+            in_progress = step.kind;
             step.facts.push(recorded);
             step.is_over |= event.is_some_and(StepKind::is_completed_by);
         }
     }
-    let is_tagged = history.iter().filter_map(event_of).any(|event| matches!(event, Event::TagRequested(_)));
-    let has_a_task = !operation.stops_the_instance();
-    let last = found.iter().rposition(|step| !step.facts.is_empty()).unwrap_or_default();
-    for step in found.iter_mut().take(last) {
+
+    // A step is also over once a later one has begun.
+    let last_begun = steps.iter().rposition(|step| !step.facts.is_empty()).unwrap_or_default();
+    for step in steps.iter_mut().take(last_begun) {
         step.is_over = true;
     }
-    found.retain(|step| {
+    steps
+}
+
+/// The steps of a node update, including future ones.
+fn steps<'a>(node_update: &NodeUpdate, history: &'a History) -> Vec<ReportedStep<'a>> {
+    let operation = &history.update().spec().operation;
+    let facts = history.recorded().get(node_update.facts.clone()).unwrap_or_default();
+    let is_tagged = history.recorded().iter().filter_map(event_of).any(|event| matches!(event, Event::TagRequested(_)));
+    let is_leader = facts
+        .iter()
+        .filter_map(event_of)
+        .any(|event| matches!(event, Event::NodeSelected(e) if e.role == Role::Leader));
+    let has_a_task = !operation.stops_the_instance();
+
+    let mut steps = group_by_step(facts, history);
+    steps.retain(|step| {
         let is_expected = match step.kind {
             StepKind::Tag => is_tagged,
-            StepKind::TransferLeadership => leads,
+            StepKind::TransferLeadership => is_leader,
             StepKind::Task => has_a_task,
             StepKind::Stop | StepKind::Start => !has_a_task,
             StepKind::ChangeType => *operation == Operation::Resize,
             StepKind::PreStopChecks | StepKind::Rejoin | StepKind::CatchUp | StepKind::Untag => true,
         };
         // A finished node update has no future steps.
-        !step.facts.is_empty() || is_expected && !node_update.is_over
+        !step.facts.is_empty() || (is_expected && !node_update.is_over)
     });
-    found
+    steps
 }
 
 /// Renders an event's stored evidence and EC2's response.
@@ -229,15 +277,16 @@ fn evidence(event: &Event) -> Markup {
         let parts = [text(ec2, "state"), text(ec2, "reason"), text(ec2, "requestId").map(|id| format!("request {id}"))];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
     });
-    let seen = data.get("observed").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+    let observations = data.get("observed").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+
     html! {
-        @if response.is_some() || !seen.is_empty() {
+        @if response.is_some() || !observations.is_empty() {
             ul {
                 @if let Some(response) = response { li { "EC2 response: " (response) } }
-                @for one in seen {
+                @for observed in observations {
                     li {
-                        (text(one, "by").unwrap_or_default()) ": " (text(one, "what").unwrap_or_default())
-                        @if let Some(age) = one.get("ageSeconds").and_then(Value::as_f64).filter(|age| *age >= 0.1) {
+                        (text(observed, "by").unwrap_or_default()) ": " (text(observed, "what").unwrap_or_default())
+                        @if let Some(age) = observed.get("ageSeconds").and_then(Value::as_f64).filter(|age| *age >= 0.1) {
                             " (" (format!("{age:.1}")) " s earlier)"
                         }
                     }
@@ -261,14 +310,17 @@ fn event_item(recorded: &Recorded, history: &History) -> Markup {
 /// The duration of each step in seconds, measured from the end of the previous step, and any time without a worker.
 fn durations(node_update: &NodeUpdate, steps: &[ReportedStep<'_>], gaps: &[WorkerGap]) -> Vec<(f64, Option<String>)> {
     let started_at = |n: usize| steps.get(n).and_then(|step| step.facts.first()).map(|first| first.at);
+    let is_completion = |fact: &Recorded| event_of(fact).is_some_and(StepKind::is_completed_by);
+
+    let mut durations = Vec::new();
     let mut since = node_update.taken;
-    let ends = steps.iter().enumerate().map(|(n, step)| {
-        let is_done = |fact: &&&Recorded| event_of(fact).is_some_and(StepKind::is_completed_by);
-        let done = step.facts.iter().rev().find(is_done).map(|fact| fact.at);
-        let end = done.or_else(|| started_at(n + 1)).unwrap_or(node_update.until).max(since);
-        split(gaps, std::mem::replace(&mut since, end), end)
-    });
-    ends.collect()
+    for (n, step) in steps.iter().enumerate() {
+        let completed_at = step.facts.iter().rfind(|fact| is_completion(fact)).map(|fact| fact.at);
+        let end = completed_at.or_else(|| started_at(n + 1)).unwrap_or(node_update.until).max(since);
+        durations.push(split(gaps, since, end));
+        since = end;
+    }
+    durations
 }
 
 /// Renders the steps of a node update. `id_prefix` makes the element ids unique within the page.
@@ -279,23 +331,26 @@ pub fn step_list(
     history: &History,
     gaps: &[WorkerGap],
 ) -> Markup {
-    let (steps, operation) = (steps(node_update, history), &history.update().spec().operation);
-    let now = steps.iter().position(|step| !step.is_over).filter(|_| !node_update.is_over);
-    let lasted = durations(node_update, &steps, gaps);
+    let operation = &history.update().spec().operation;
+    let steps = steps(node_update, history);
+    let durations = durations(node_update, &steps, gaps);
+
     html! {
         ol.steps {
-            @for (n, step) in steps.iter().enumerate() {
-                @let is = if node_update.is_over || now.is_some_and(|now| n < now) { "past" } else if now == Some(n) { "now" } else { "ahead" };
-                li class=(is) {
+            @for (n, (step, (seconds, gap))) in steps.iter().zip(durations).enumerate() {
+                @let position = Position::of(n, &steps, node_update);
+                li class=(position.class()) {
                     details id=(format!("step-{id_prefix}-{n}")) {
                         summary {
                             (step.kind.name(operation))
-                            @if let Some((lasted, gap)) = lasted.get(n).filter(|_| is != "ahead") {
-                                " " span { (short_seconds(*lasted)) @if let Some(gap) = gap { ", " (gap) } }
+                            @if position != Position::Ahead {
+                                " " span { (short_seconds(seconds)) @if let Some(gap) = gap { ", " (gap) } }
                             }
                         }
-                        @if !step.facts.is_empty() { ol { @for one in &step.facts { (event_item(one, history)) } } }
-                        @if is != "past" { p { strong { "If it fails: " } (step.kind.if_it_fails(&node_update.node, state, operation)) } }
+                        @if !step.facts.is_empty() { ol { @for fact in &step.facts { (event_item(fact, history)) } } }
+                        @if position != Position::Past {
+                            p { strong { "If it fails: " } (step.kind.if_it_fails(&node_update.node, state, operation)) }
+                        }
                     }
                 }
             }

@@ -39,29 +39,34 @@ pub fn ended_at(history: &[Recorded]) -> Option<Timestamp> {
 
 /// The result in one sentence.
 pub fn title(account: &Account, state: &State, at: Timestamp) -> String {
-    let (progress, word) = (&account.progress, account.progress.state_word());
+    let progress = &account.progress;
     let cluster = progress.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
+    if state.end.is_none()
+        && let Some(problem) = account.status.alerts().next()
+    {
+        return format!("The update of {cluster} needs attention: {}.", problem.headline(at));
+    }
+
+    let word = progress.state_word();
     let down: Vec<&str> = progress.not_running.iter().map(NodeName::as_str).collect();
-    let run = match down.len() {
+    let running = match down.len() {
         0 => "All nodes are running.".to_owned(),
         1 => format!("{} is not running.", list(&down)),
         _ => format!("{} are not running.", list(&down)),
     };
-    if let (None, Some(problem)) = (&state.end, account.status.alerts().next()) {
-        return format!("The update of {cluster} needs attention: {}.", problem.headline(at));
-    }
+
     match &state.end {
         Some(End::Completed(_)) if down.is_empty() => match progress.warnings.len() {
             0 => completed(progress, state, cluster),
-            some => format!("The update of {cluster} completed with {}.", count(some, "warning")),
+            warnings => format!("The update of {cluster} completed with {}.", count(warnings, "warning")),
         },
-        Some(End::Completed(_)) => format!("The update of {cluster} completed. {run}"),
-        Some(End::Failed(_)) => format!("The update of {cluster} failed. {run}"),
+        Some(End::Completed(_)) => format!("The update of {cluster} completed. {running}"),
+        Some(End::Failed(_)) => format!("The update of {cluster} failed. {running}"),
         Some(End::Cancelled(_) | End::Superseded(_)) if state.plan.is_none() => {
             format!("The update of {cluster} was {word} before it started. Nothing was changed.")
         }
-        Some(End::Cancelled(_)) => format!("The update of {cluster} was {word}. {run}"),
-        Some(End::Superseded(_)) => format!("The update of {cluster} was superseded by another update. {run}"),
+        Some(End::Cancelled(_)) => format!("The update of {cluster} was {word}. {running}"),
+        Some(End::Superseded(_)) => format!("The update of {cluster} was superseded by another update. {running}"),
         Some(End::Rejected(_)) => format!("The update of {cluster} was rejected. Nothing was changed."),
         None if progress.rollback.is_some() => format!("The rollback of {cluster} is {word}."),
         None => format!("The update of {cluster} is {word}."),
@@ -76,6 +81,7 @@ fn completed(progress: &Overview, state: &State, cluster: &str) -> String {
         all => format!("All {all} nodes"),
     };
     let were = if progress.nodes.len() == 1 { "was" } else { "were" };
+
     match (progress.operation(), &progress.target_instance_type) {
         (Some(Operation::Restart), _) => format!("{nodes} of {cluster} {were} restarted."),
         (Some(Operation::Reboot), _) => format!("{nodes} of {cluster} {were} rebooted."),
@@ -120,42 +126,66 @@ fn results(progress: &Progress, history: &History) -> String {
 
 /// Instances that may still have the update's tag, which would block the next update.
 fn tagged(history: &[Recorded]) -> Vec<&InstanceId> {
-    let mut tagged: BTreeMap<&InstanceId, bool> = BTreeMap::new();
+    let mut untag_failed: BTreeMap<&InstanceId, bool> = BTreeMap::new();
     for recorded in history {
         let Body::Event(event) = &recorded.body else { continue };
         if let Event::Untagged(e) = &**event {
-            tagged.insert(&e.instance, e.code.is_some());
+            untag_failed.insert(&e.instance, e.code.is_some());
         }
     }
-    tagged.into_iter().filter_map(|(instance, stands)| stands.then_some(instance)).collect()
+    untag_failed.into_iter().filter(|(_, failed)| *failed).map(|(instance, _)| instance).collect()
 }
 
 /// The follow-up actions for the operator, most urgent first.
-fn follow_up_actions(
-    account @ Account { progress, absences, status, .. }: &Account,
-    state: &State,
-    history: &History,
-) -> Vec<Markup> {
-    let update = progress.update;
+fn follow_up_actions(account: &Account, state: &State, history: &History) -> Vec<Markup> {
+    let progress = &account.progress;
     let mut actions: Vec<Markup> =
         progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
     let Some(end) = &state.end else {
-        if let Some(why) = &progress.waiting {
-            let advice = why.remedy.as_ref().filter(|_| !account.is_wait_in_steps());
-            actions.push(html! { (capitalize(progress.state_word())) ": " (why.detail) @if let Some(what) = advice { ". " (remedy(what)) } });
-        }
-        actions.extend(marked_lines(&status.steps).iter().map(|step| remedy(step)));
+        actions.extend(actions_while_running(account));
         return actions;
     };
-    for left in absences {
-        actions.push(
-            html! { bdi { (left.node) } " is not running" @if let Some(what) = &left.remedy { ". " (remedy(what)) } },
-        );
+
+    for absence in &account.absences {
+        actions.push(html! {
+            bdi { (absence.node) } " is not running" @if let Some(what) = &absence.remedy { ". " (remedy(what)) }
+        });
     }
-    actions.extend(progress.remedy.as_ref().map(|text| remedy(text)));
-    actions.extend(
-        progress.reasons.iter().map(|reason| html! { "Rejected: " (reason.found) ". " (remedy(&reason.remedy)) }),
-    );
+    if let Some(text) = &progress.remedy {
+        actions.push(remedy(text));
+    }
+    for reason in &progress.reasons {
+        actions.push(html! { "Rejected: " (reason.found) ". " (remedy(&reason.remedy)) });
+    }
+
+    actions.extend(nodes_to_check(progress, history));
+    for instance in tagged(history.recorded()) {
+        actions.push(html! {
+            "The tag of this update may still be on the instance and would block the next update. Remove it: "
+            code { "aws ec2 delete-tags" (state.region_option()) " --resources " (instance) " --tags Key=esdb-rollout:update" }
+        });
+    }
+    actions.extend(next_commands(end, progress, state));
+    actions
+}
+
+/// What an update that has not ended is waiting for, and the steps that an operator can take.
+fn actions_while_running(account: &Account) -> Vec<Markup> {
+    let mut actions = Vec::new();
+    if let Some(why) = &account.progress.waiting {
+        let advice = if account.is_wait_in_steps() { None } else { why.remedy.as_ref() };
+        actions.push(html! {
+            (capitalize(account.progress.state_word())) ": " (why.detail)
+            @if let Some(what) = advice { ". " (remedy(what)) }
+        });
+    }
+    actions.extend(marked_lines(&account.status.steps).iter().map(|step| remedy(step)));
+    actions
+}
+
+/// The nodes that did not fail, but were left with an unexpected type or with side effects.
+fn nodes_to_check(progress: &Overview, history: &History) -> Vec<Markup> {
+    let mut actions = Vec::new();
     for node in progress.nodes.iter().filter(|node| node.result != NodeResult::Failed) {
         let is_done = matches!(node.result, NodeResult::Updated | NodeResult::Skipped);
         let expected =
@@ -165,72 +195,99 @@ fn follow_up_actions(
                 "Check that this is intended: " bdi { (node.name) } " was left as " (node.instance_type) " instead of " (expected)
             });
         }
-        actions.extend(left_in(node, history).map(|how| html! { "Check " bdi { (node.name) } ": " (how) }));
-    }
-    for instance in tagged(history.recorded()) {
-        actions.push(html! {
-            "The tag of this update may still be on the instance and would block the next update. Remove it: "
-            code { "aws ec2 delete-tags" (state.region_option()) " --resources " (instance) " --tags Key=esdb-rollout:update" }
-        });
-    }
-    let changed = state.left_changed().count();
-    let is_half_done = changed > 0 && changed < progress.nodes.len();
-    let keeps_types = progress.operation().is_some_and(|operation| !operation.is_reversible());
-    let is_unfinished_task = keeps_types && state.remaining().next().is_some();
-    match end {
-        End::Superseded(e) => {
-            actions.push(html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } });
+        if let Some(how) = left_in(node, history) {
+            actions.push(html! { "Check " bdi { (node.name) } ": " (how) });
         }
-        // A retry would try the same type again.
-        End::Failed(e) if e.code == reason::CANARY_FAILED && changed > 0 => actions.push(html! {
-            "The new instance type is still on " (count(changed, "node")) ". To roll back" (state.rollback_target()) ": "
-            code { "esdb-rollout rollback " (update) }
-        }),
-        End::Cancelled(_) | End::Failed(_) if is_half_done => {
-            actions.push(html! {
-                "The new instance type is on " (changed) " of " (count(progress.nodes.len(), "node")) ". To update the rest: "
-                code { "esdb-rollout retry " (update) }
-            });
-            actions.push(html! { "Or, to roll back" (state.rollback_target()) ": " code { "esdb-rollout rollback " (update) } });
-        }
-        End::Cancelled(_) if is_unfinished_task => {
-            actions.push(
-                html! { "Not every node was finished. To finish the update: " code { "esdb-rollout retry " (update) } },
-            );
-        }
-        End::Completed(_) | End::Failed(_) | End::Cancelled(_) | End::Rejected(_) => {}
     }
     actions
 }
 
+/// The commands with which an operator can continue after this end.
+fn next_commands(end: &End, progress: &Overview, state: &State) -> Vec<Markup> {
+    let update = progress.update;
+    let changed = state.left_changed().count();
+    let is_half_done = changed > 0 && changed < progress.nodes.len();
+    let keeps_types = progress.operation().is_some_and(|operation| !operation.is_reversible());
+    let is_unfinished_task = keeps_types && state.remaining().next().is_some();
+
+    match end {
+        End::Superseded(e) => {
+            vec![html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } }]
+        }
+        // A retry would try the same type again.
+        End::Failed(e) if e.code == reason::CANARY_FAILED && changed > 0 => vec![html! {
+            "The new instance type is still on " (count(changed, "node")) ". To roll back" (state.rollback_target()) ": "
+            code { "esdb-rollout rollback " (update) }
+        }],
+        End::Cancelled(_) | End::Failed(_) if is_half_done => vec![
+            html! {
+                "The new instance type is on " (changed) " of " (count(progress.nodes.len(), "node")) ". To update the rest: "
+                code { "esdb-rollout retry " (update) }
+            },
+            html! { "Or, to roll back" (state.rollback_target()) ": " code { "esdb-rollout rollback " (update) } },
+        ],
+        End::Cancelled(_) if is_unfinished_task => {
+            vec![
+                html! { "Not every node was finished. To finish the update: " code { "esdb-rollout retry " (update) } },
+            ]
+        }
+        End::Completed(_) | End::Failed(_) | End::Cancelled(_) | End::Rejected(_) => Vec::new(),
+    }
+}
+
+/// The lines of the "Notices" row.
+fn notice_lines(account: &Account, state: &State, at: Timestamp) -> Vec<String> {
+    // Warnings, the update's own problem and the reclaimed space have rows of their own.
+    let notices = account.status.notices.iter().filter(|notice| match notice.severity {
+        Severity::Info => notice.code != SPACE_RECLAIMED,
+        _ => is_of_the_cluster(&notice.code),
+    });
+    // Only an unfinished update lists its steps.
+    let line =
+        |notice: &Notice| if notice.in_steps && state.end.is_none() { notice.line(at) } else { notice.advice(at) };
+    notices.map(line).collect()
+}
+
+/// The time of the request, if the update began much later.
+fn early_request(progress: &Overview, began: Timestamp) -> Option<Timestamp> {
+    progress.requested_at.filter(|requested_at| began.duration_since(*requested_at).as_secs_f64() > LATE_START_SECONDS)
+}
+
+/// The update's start, end and duration. The times are repeated in `zone` if it differs from UTC.
+fn when(began: Timestamp, state: &State, history: &History, at: Timestamp, zone: Option<&TimeZone>) -> Markup {
+    let ended = if state.end.is_some() { ended_at(history.recorded()) } else { None };
+    let seconds = ended.unwrap_or(at).duration_since(began).as_secs_f64();
+    let other_zone = zone.filter(|zone| zone.to_offset(began).seconds() != 0);
+    html! {
+        @if ended.is_none() { "Since " }
+        (span(began, ended, &TimeZone::UTC)) " UTC"
+        @if state.accepted_at.is_some() { ", " (short_seconds(seconds)) }
+        @if let Some(zone) = other_zone {
+            p.soft { (span(began, ended, zone)) " in " (zone.iana_name().unwrap_or("your time zone")) }
+        }
+    }
+}
+
 pub fn summary(
     title: &str,
-    account @ Account { progress, status, .. }: &Account,
+    account: &Account,
     state: &State,
     history: &History,
     at: Timestamp,
     zone: Option<&TimeZone>,
 ) -> Markup {
+    let progress = &account.progress;
     let began = state.accepted_at.or(state.requested_at);
-    let ended = state.end.as_ref().and_then(|_| ended_at(history.recorded()));
-    let elsewhere = zone.zip(began).filter(|(zone, began)| zone.to_offset(*began).seconds() != 0);
-    let asked_before = progress
-        .requested_at
-        .zip(began)
-        .filter(|(asked, began)| began.duration_since(*asked).as_secs_f64() > LATE_START_SECONDS);
+    let requested_earlier = began.and_then(|began| early_request(progress, began));
     let actions = follow_up_actions(account, state, history);
-    // Warnings, the update's own problem and the reclaimed space have rows of their own.
-    let notices = status.notices.iter().filter(|notice| match notice.severity {
-        Severity::Info => notice.code != SPACE_RECLAIMED,
-        _ => is_of_the_cluster(&notice.code),
-    });
-    let notices: Vec<&Notice> = notices.collect();
-    // Only an unfinished update lists its steps.
-    let worded = |n: &Notice| if n.in_steps && state.end.is_none() { n.line(at) } else { n.advice(at) };
+    let notices = notice_lines(account, state, at);
+
     // A requested approval gate is expected, so it is not styled as an alarm.
-    let asks = account.only_awaits_approval();
+    let awaits_approval = account.only_awaits_approval();
+    let is_alarm = account.problem().is_some() && !awaits_approval;
+
     html! {
-        section.summary.asks[asks].alarm[account.problem().is_some() && !asks] data-state=(progress.state().word()) {
+        section.summary.asks[awaits_approval].alarm[is_alarm] data-state=(progress.state().word()) {
             h1 { (title) }
             dl {
                 @if let Some(failure) = &progress.task_failure {
@@ -246,7 +303,7 @@ pub fn summary(
                 dd {
                     (who(progress.by.as_deref()))
                     @if let Some(why) = &progress.why { ": " (quotation(why)) } @else { ", no reason given" }
-                    @if let Some((asked, _)) = asked_before { p.soft { "Requested on " (moment(asked)) " UTC" } }
+                    @if let Some(requested_at) = requested_earlier { p.soft { "Requested on " (moment(requested_at)) " UTC" } }
                 }
                 dt { "Result" }
                 dd {
@@ -257,18 +314,11 @@ pub fn summary(
                 }
                 @if let Some(began) = began {
                     dt { "When" }
-                    dd {
-                        @if ended.is_none() { "Since " }
-                        (span(began, ended, &TimeZone::UTC)) " UTC"
-                        @if state.accepted_at.is_some() { ", " (short_seconds(ended.unwrap_or(at).duration_since(began).as_secs_f64())) }
-                        @if let Some((zone, _)) = elsewhere {
-                            p.soft { (span(began, ended, zone)) " in " (zone.iana_name().unwrap_or("your time zone")) }
-                        }
-                    }
+                    dd { (when(began, state, history, at, zone)) }
                 }
                 @if !notices.is_empty() {
                     dt { "Notices" }
-                    dd { ul { @for notice in notices { li { (remedy(&worded(notice))) } } } }
+                    dd { ul { @for notice in notices { li { (remedy(&notice)) } } } }
                 }
                 @if let Some(totals) = progress.reclaimed_in_words() {
                     dt { "Disk space" }

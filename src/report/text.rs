@@ -17,6 +17,7 @@ pub fn sanitize(html: &str) -> String {
         c => Some(c),
     };
     let html: String = html.chars().filter_map(shown).collect();
+
     // Each piece of text is cleaned separately, so that removing an escape sequence never removes markup along with it.
     let clean = |line: &str| line.split_inclusive(['<', '>']).map(plain).collect::<String>();
     html.split('\n').map(clean).collect::<Vec<_>>().join("\n")
@@ -108,10 +109,11 @@ pub fn moment(at: Timestamp) -> Markup {
 
 /// A time range in `zone`. The end includes its date only if that differs from the start's.
 pub fn span(from: Timestamp, to: Option<Timestamp>, zone: &TimeZone) -> Markup {
-    let (began, ended) = (from.to_zoned(zone.clone()), to.map(|to| to.to_zoned(zone.clone())));
+    let began = from.to_zoned(zone.clone());
     html! {
         time datetime=(from) { (day(&began)) ", " (time(&began)) }
-        @if let (Some(to), Some(ended)) = (to, ended) {
+        @if let Some(to) = to {
+            @let ended = to.to_zoned(zone.clone());
             " to "
             time datetime=(to) { @if day(&ended) != day(&began) { (day(&ended)) ", " } (time(&ended)) }
         }

@@ -40,40 +40,65 @@ fn seconds(from: Timestamp, to: Timestamp) -> f64 {
     to.duration_since(from).as_secs_f64().max(0.0)
 }
 
+/// A period of activity or of waiting, before it has a position.
+struct Period {
+    from: Timestamp,
+    /// In seconds.
+    duration: f64,
+    is_wait: bool,
+}
+
+/// Divides the time from `from` to `to` into alternating periods of activity and of waiting.
+fn periods(from: Timestamp, to: Timestamp, waits: impl IntoIterator<Item = (Timestamp, Timestamp)>) -> Vec<Period> {
+    let mut periods = Vec::new();
+    let mut since = from;
+    for (begin, end) in waits {
+        let begin = begin.clamp(since, to);
+        let end = end.clamp(since, to);
+        if end > begin {
+            periods.push(Period { from: since, duration: seconds(since, begin), is_wait: false });
+            periods.push(Period { from: begin, duration: seconds(begin, end), is_wait: true });
+            since = end;
+        }
+    }
+    periods.push(Period { from: since, duration: seconds(since, to), is_wait: false });
+    periods
+}
+
 impl TimeAxis {
     /// Creates an axis from `from` to `to`. `waits` are the periods that may be compressed, in chronological order.
     pub fn new(from: Timestamp, to: Timestamp, waits: impl IntoIterator<Item = (Timestamp, Timestamp)>) -> Self {
         let to = to.max(from + SignedDuration::from_secs(1));
-        let mut parts: Vec<(Timestamp, f64, bool)> = Vec::new();
-        let mut since = from;
-        for (begin, end) in waits {
-            let (begin, end) = (begin.clamp(since, to), end.clamp(since, to));
-            if end > begin {
-                parts.extend([(since, seconds(since, begin), false), (begin, seconds(begin, end), true)]);
-                since = end;
-            }
-        }
-        parts.push((since, seconds(since, to), false));
-        let sum =
-            |waits: bool| parts.iter().filter(|(.., waited)| *waited == waits).map(|(_, duration, _)| duration).sum();
-        let busy: f64 = sum(false);
+        let periods = periods(from, to, waits);
+
+        let active: f64 = periods.iter().filter(|period| !period.is_wait).map(|period| period.duration).sum();
         // If the update has done almost nothing but wait, there is no activity to make room for.
-        let longest = if busy < 1.0 { f64::INFINITY } else { busy * WAIT_SHARE };
-        let shown = |duration: f64, waited: bool| if waited { duration.min(longest) } else { duration };
-        let all: f64 = parts.iter().map(|(_, duration, waited)| shown(*duration, *waited)).sum();
-        let mut at = 0.0;
-        let segments = parts.into_iter().filter(|(_, duration, _)| *duration > 0.0).map(|(from, duration, waited)| {
-            let width = 100.0 * shown(duration, waited) / all;
-            at += width;
-            Segment { from, duration, at: at - width, width, is_compressed: waited && duration > longest }
-        });
-        Self { segments: segments.collect(), to }
+        let longest_wait = if active < 1.0 { f64::INFINITY } else { active * WAIT_SHARE };
+        let drawn = |period: &Period| if period.is_wait { period.duration.min(longest_wait) } else { period.duration };
+        let total: f64 = periods.iter().map(drawn).sum();
+
+        let mut segments = Vec::new();
+        let mut end = 0.0;
+        for period in periods.iter().filter(|period| period.duration > 0.0) {
+            let width = 100.0 * drawn(period) / total;
+            end += width;
+            segments.push(Segment {
+                from: period.from,
+                duration: period.duration,
+                at: end - width,
+                width,
+                is_compressed: period.is_wait && period.duration > longest_wait,
+            });
+        }
+        Self { segments, to }
     }
 
     /// The position of a time, in percent.
     pub fn at(&self, moment: Timestamp) -> f64 {
         let segment = self.segments.iter().rev().find(|segment| segment.from <= moment).or(self.segments.first());
-        segment.map_or(0.0, |p| p.at + p.width * (seconds(p.from, moment) / p.duration).min(1.0))
+        let Some(segment) = segment else { return 0.0 };
+        let elapsed_share = (seconds(segment.from, moment) / segment.duration).min(1.0);
+        segment.at + segment.width * elapsed_share
     }
 
     /// The positions of the axis breaks, in percent.
@@ -83,40 +108,54 @@ impl TimeAxis {
 
     /// The position and label of each tick, from left to right.
     pub fn marks(&self, zone: &TimeZone) -> Vec<(f64, String)> {
-        let drawn: f64 = self.segments.iter().filter(|p| !p.is_compressed).map(|p| p.duration).sum();
-        let step = TICK_INTERVALS
+        let step = self.tick_interval();
+        let mut previous_day = self.segments.first().map(|segment| segment.from.to_zoned(zone.clone()).date());
+        let mut marks = Vec::new();
+        for moment in self.ticks(step, zone) {
+            let local: Zoned = moment.to_zoned(zone.clone());
+            let pattern = if local.second() == 0 && step >= 60 { "%H:%M" } else { "%H:%M:%S" };
+            let time = local.strftime(pattern).to_string();
+            let is_new_day = previous_day != Some(local.date());
+            let label = if is_new_day { format!("{} {time}", local.strftime("%a")) } else { time };
+            marks.push((self.at(moment), label));
+            previous_day = Some(local.date());
+        }
+        marks
+    }
+
+    /// The shortest interval whose ticks fit on the axis, in seconds.
+    fn tick_interval(&self) -> i64 {
+        let to_scale = self.segments.iter().filter(|segment| !segment.is_compressed);
+        let duration: f64 = to_scale.map(|segment| segment.duration).sum();
+        TICK_INTERVALS
             .into_iter()
-            .find(|step| drawn / *step as f64 <= MAX_TICKS)
-            .unwrap_or(TICK_INTERVALS[TICK_INTERVALS.len() - 1]);
+            .find(|step| duration / *step as f64 <= MAX_TICKS)
+            .unwrap_or(TICK_INTERVALS[TICK_INTERVALS.len() - 1])
+    }
+
+    /// The times that get a tick, in chronological order.
+    fn ticks(&self, step: i64, zone: &TimeZone) -> Vec<Timestamp> {
         // The end of a compressed period gets a tick, because the time jumps there.
-        let jumps = self.segments.windows(2).filter(|two| two[0].is_compressed).map(|two| two[1].from);
-        let mut marks: Vec<Timestamp> = Vec::new();
+        let jumps = self.segments.windows(2).filter(|pair| pair[0].is_compressed).map(|pair| pair[1].from);
+        let mut ticks: Vec<Timestamp> = Vec::new();
         for moment in jumps.chain(self.round(step, zone)).filter(|moment| *moment <= self.to) {
-            if marks.iter().all(|other| (self.at(*other) - self.at(moment)).abs() >= MIN_TICK_SPACING) {
-                marks.push(moment);
+            if ticks.iter().all(|other| (self.at(*other) - self.at(moment)).abs() >= MIN_TICK_SPACING) {
+                ticks.push(moment);
             }
         }
-        marks.sort();
-        let mut day = self.segments.first().map(|segment| segment.from.to_zoned(zone.clone()).date());
-        let description = |moment: Timestamp| {
-            let local: Zoned = moment.to_zoned(zone.clone());
-            let is_new = day.replace(local.date()) != Some(local.date());
-            let time = if local.second() == 0 && step >= 60 { "%H:%M" } else { "%H:%M:%S" };
-            let shown = local.strftime(time).to_string();
-            (self.at(moment), if is_new { format!("{} {shown}", local.strftime("%a")) } else { shown })
-        };
-        marks.into_iter().map(description).collect()
+        ticks.sort();
+        ticks
     }
 
     /// The multiples of `step` in local time that fall within uncompressed periods.
     fn round(&self, step: i64, zone: &TimeZone) -> impl Iterator<Item = Timestamp> {
         let segments = self.segments.iter().filter(|segment| !segment.is_compressed);
         segments.flat_map(move |segment| {
-            let ahead = i64::from(zone.to_offset(segment.from).seconds());
-            let first = (segment.from.as_second() + ahead).div_euclid(step) + 1;
+            let utc_offset = i64::from(zone.to_offset(segment.from).seconds());
+            let first = (segment.from.as_second() + utc_offset).div_euclid(step) + 1;
             let count = (segment.duration / step as f64) as i64;
             (first..=first + count)
-                .filter_map(move |n| Timestamp::from_second(n * step - ahead).ok())
+                .filter_map(move |n| Timestamp::from_second(n * step - utc_offset).ok())
                 .filter(move |moment| seconds(segment.from, *moment) <= segment.duration)
         })
     }

@@ -38,8 +38,22 @@ const MARKER_SPACING: f64 = 6.5;
 /// The height of a line of markers, in pixels.
 const MARKER_LINE_HEIGHT: usize = 22;
 
-/// The width of a letter in percent: on a phone, and on a wide screen.
-const LETTER_WIDTH: (f64, f64) = (1.75, 1.2);
+/// The width of a letter on a phone, in percent.
+const LETTER_WIDTH_ON_PHONE: f64 = 1.75;
+
+/// The width of a letter on a wide screen, in percent.
+const LETTER_WIDTH_ON_WIDE_SCREEN: f64 = 1.2;
+
+/// The vertical position and the height of a bar within its row, in pixels.
+#[derive(Clone, Copy)]
+struct Lane {
+    y: u32,
+    height: u32,
+}
+
+const NODE_LANE: Lane = Lane { y: 7, height: 16 };
+const LEADER_LANE: Lane = Lane { y: 28, height: 3 };
+const WRITES_LANE: Lane = Lane { y: 2, height: 8 };
 
 /// Data shared by all parts of the chart.
 struct ChartContext<'a> {
@@ -62,51 +76,118 @@ fn percent(share: f64) -> String {
 }
 
 impl ChartContext<'_> {
-    /// A bar for a time range, at a vertical position within its row.
-    fn bar(&self, class: &str, (from, to): (Timestamp, Timestamp), (y, height): (u32, u32)) -> Markup {
+    fn bar(&self, class: &str, from: Timestamp, to: Timestamp, lane: Lane) -> Markup {
         let at = self.axis.at(from);
         let width = (self.axis.at(to) - at).max(MIN_BAR_WIDTH);
-        html! { rect class=(class) x=(percent(at.min(100.0 - width))) width=(percent(width)) y=(y) height=(height) {} }
+        let x = at.min(100.0 - width);
+        html! { rect class=(class) x=(percent(x)) width=(percent(width)) y=(lane.y) height=(lane.height) {} }
     }
 }
 
-/// The bars of a node update, each with its CSS class: selected, running a task, out of service, and catching up.
-fn parts(node_update: &NodeUpdate) -> Vec<(&'static str, Timestamp, Timestamp)> {
-    let mut parts = vec![("hand", node_update.taken, node_update.until)];
-    parts.extend(node_update.task.map(|since| ("task", since, node_update.until)));
+/// A part of a node update that is drawn as one bar.
+struct Part {
+    /// The CSS class.
+    class: &'static str,
+    from: Timestamp,
+    to: Timestamp,
+}
+
+/// The parts of a node update: selected, running a task, out of service, and catching up.
+fn parts(node_update: &NodeUpdate) -> Vec<Part> {
+    let mut parts = vec![Part { class: "hand", from: node_update.taken, to: node_update.until }];
+    if let Some(started) = node_update.task {
+        parts.push(Part { class: "task", from: started, to: node_update.until });
+    }
+
     let Some(out) = &node_update.out else { return parts };
-    let back = out.spent.iter().take_while(|(phase, _)| *phase != Phase::CatchUp).map(|(_, seconds)| seconds).sum();
-    let back = later(out.from, back);
+    let before_catch_up = out.spent.iter().take_while(|(phase, _)| *phase != Phase::CatchUp);
+    let rejoined = later(out.from, before_catch_up.map(|(_, seconds)| seconds).sum());
     let end = out.to.unwrap_or(node_update.until);
-    parts.push(("out", out.from, back.min(end)));
-    if back < end && out.spent.iter().any(|(phase, _)| *phase == Phase::CatchUp) {
-        parts.push(("catchUp", back, end));
+    parts.push(Part { class: "out", from: out.from, to: rejoined.min(end) });
+    if rejoined < end && out.spent.iter().any(|(phase, _)| *phase == Phase::CatchUp) {
+        parts.push(Part { class: "catchUp", from: rejoined, to: end });
     }
     parts
 }
 
 fn track(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &ChartContext<'_>) -> Markup {
-    const BAR: (u32, u32) = (7, 16);
     let outages = outage_spans(context.history, Some(&node.name), context.to);
     let is_down = context.progress.not_running.contains(&node.name) && context.progress.waiting.is_none();
+    let last_term_end = context.leads.last().map(|(_, _, to)| *to);
+
     html! {
         svg.track height="32" aria-hidden="true" {
             @for wait in context.waits.iter().filter(|wait| wait.silent.contains(&node.name)) {
-                (context.bar("silent", (wait.from, wait.to), BAR))
+                (context.bar("silent", wait.from, wait.to, NODE_LANE))
             }
-            @for span in &outages { (context.bar("down", *span, BAR)) }
-            @for (n, node_update) in node_updates.iter().enumerate() {
-                @for (class, from, to) in parts(node_update) { (context.bar(class, (from, to), BAR)) }
+            @for (from, to) in &outages { (context.bar("down", *from, *to, NODE_LANE)) }
+            @for node_update in node_updates {
+                @for part in parts(node_update) { (context.bar(part.class, part.from, part.to, NODE_LANE)) }
                 @if node_update.is_rollback {
-                    @let (from, to) = (percent(context.axis.at(node_update.taken)), percent(context.axis.at(node_update.until)));
+                    @let from = percent(context.axis.at(node_update.taken));
+                    @let to = percent(context.axis.at(node_update.until));
                     line.back x1=(from) x2=(to) y1="15" y2="15" {}
                 }
-                @if is_down && outages.is_empty() && n + 1 == node_updates.len() {
-                    (context.bar("down", (node_update.until, context.leads.last().map_or(node_update.until, |(_, _, to)| *to)), BAR))
+            }
+            @if is_down && outages.is_empty() {
+                @if let Some(last) = node_updates.last() {
+                    (context.bar("down", last.until, last_term_end.unwrap_or(last.until), NODE_LANE))
                 }
             }
             @for (_, from, to) in context.leads.iter().filter(|(leader, ..)| **leader == node.name) {
-                (context.bar("leads", (*from, *to), (28, 3)))
+                (context.bar("leads", *from, *to, LEADER_LANE))
+            }
+        }
+    }
+}
+
+/// The seconds for which a node was out of service, whether for its update or in an outage.
+fn seconds_out(node: &NodeName, node_updates: &[&NodeUpdate], context: &ChartContext<'_>) -> f64 {
+    let planned = node_updates.iter().filter_map(|node_update| node_update.out.as_ref());
+    let planned = planned.map(|out| (out.from, later(out.from, out.seconds())));
+    covered_seconds(planned.chain(outage_spans(context.history, Some(node), context.to)))
+}
+
+/// The words that precede a node's time out of service, if its outages were not observed exactly.
+fn uncertainty(node: &NodeName, history: &History) -> &'static str {
+    let outages = || history.update().outages().iter().filter(|outage| outage.node.as_ref() == Some(node));
+    if outages().any(|outage| outage.is_flapping) {
+        return "up to ";
+    }
+
+    let may_be_more = outages().any(|outage| began_unwatched(outage, history));
+    let may_be_less = outages().any(|outage| ended_unwatched(outage, history));
+    match (may_be_more, may_be_less) {
+        (true, true) => "possibly ",
+        (true, false) => "at least ",
+        (false, true) => "up to ",
+        (false, false) => "",
+    }
+}
+
+/// The part of a node's row that is always visible.
+fn row_summary(
+    node: &NodeProgress,
+    status: &NodeStatus,
+    node_updates: &[&NodeUpdate],
+    context: &ChartContext<'_>,
+) -> Markup {
+    let role = if node.planned_role == Role::ReadOnlyReplica {
+        "replica".to_owned()
+    } else {
+        format!("{} at start", role(node.planned_role))
+    };
+    let out = seconds_out(&node.name, node_updates, context);
+
+    html! {
+        p.who { strong { (node.name) } " " span { (role) } }
+        (track(node, node_updates, context))
+        p.became {
+            strong { (status.label) } " "
+            span {
+                @if context.state.end.is_some() { "left as " }
+                (node.instance_type)
+                @if out >= 0.5 { ", " (uncertainty(&node.name, context.history)) (short_seconds(out)) " out" }
             }
         }
     }
@@ -116,45 +197,68 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
     let is_current = context.progress.in_hand.as_ref() == Some(&node.name);
     let node_updates: Vec<&NodeUpdate> =
         context.node_updates.iter().filter(|node_update| node_update.node == node.name).collect();
-    let planned = node_updates.iter().filter_map(|node_update| node_update.out.as_ref());
-    let planned = planned.map(|out| (out.from, later(out.from, out.seconds())));
-    let out = covered_seconds(planned.chain(outage_spans(context.history, Some(&node.name), context.to)));
-    let outages =
-        || context.history.update().outages().iter().filter(|outage| outage.node.as_ref() == Some(&node.name));
-    let may_be_more = outages().any(|outage| began_unwatched(outage, context.history));
-    let may_be_less = outages().any(|outage| ended_unwatched(outage, context.history));
-    let bound = match (may_be_more, may_be_less) {
-        _ if outages().any(|outage| outage.is_flapping) => "up to ",
-        (true, true) => "possibly ",
-        (true, false) => "at least ",
-        (false, true) => "up to ",
-        (false, false) => "",
-    };
     let status = NodeStatus::of(node, context.progress, context.history);
-    let role = if node.planned_role == Role::ReadOnlyReplica {
-        "replica".to_owned()
-    } else {
-        format!("{} at start", role(node.planned_role))
-    };
-    let row = html! {
-        p.who { strong { (node.name) } " " span { (role) } }
-        (track(node, &node_updates, context))
-        p.became {
-            strong { (status.label) } " "
-            span { @if context.state.end.is_some() { "left as " } (node.instance_type) @if out >= 0.5 { ", " (bound) (short_seconds(out)) " out" } }
-        }
-    };
+    let summary = row_summary(node, &status, &node_updates, context);
     // The page keeps a row expanded across refreshes for as long as its id stays the same.
     let id = format!("{index}-{}{}", node_updates.len(), if is_current { "-now" } else { "" });
+
     html! {
         li data-state=(status.state.word()) {
-            @if node_updates.is_empty() || !context.expandable { div.row { (row) } }
+            @if node_updates.is_empty() || !context.expandable { div.row { (summary) } }
             @else {
                 details id=(format!("turn-{id}")) open[is_current] {
-                    summary.row { (row) }
-                    @for (n, node_update) in node_updates.iter().enumerate() { (step_list(node_update, &format!("{id}-{n}"), context.state, context.history, &context.worker_gaps)) }
+                    summary.row { (summary) }
+                    @for (n, node_update) in node_updates.iter().enumerate() {
+                        (step_list(node_update, &format!("{id}-{n}"), context.state, context.history, &context.worker_gaps))
+                    }
                 }
             }
+        }
+    }
+}
+
+/// The position of a note's number.
+struct Marker {
+    /// In percent.
+    at: f64,
+    line: usize,
+    is_trouble: bool,
+}
+
+/// Puts each note's marker in the first line that has room for it.
+fn place_markers(notes: &[Note], axis: &TimeAxis) -> Vec<Marker> {
+    let mut last_in_line: Vec<f64> = Vec::new();
+    let mut markers = Vec::new();
+    for note in notes {
+        let at = axis.at(note.at);
+        let line = last_in_line.iter().position(|last| at - last >= MARKER_SPACING).unwrap_or(last_in_line.len());
+        match last_in_line.get_mut(line) {
+            Some(last) => *last = at,
+            None => last_in_line.push(at),
+        }
+        markers.push(Marker { at, line, is_trouble: note.is_trouble });
+    }
+    markers
+}
+
+struct WaitLabel {
+    /// The centre of the wait, in percent.
+    at: f64,
+    text: &'static str,
+    needs_wide_screen: bool,
+}
+
+impl WaitLabel {
+    /// Returns `None` if the wait is too narrow for its label.
+    fn of(wait: &Wait, axis: &TimeAxis) -> Option<Self> {
+        let from = axis.at(wait.from);
+        let to = axis.at(wait.to);
+        let (_, text) = wait.kind.names();
+        let room_per_letter = (to - from) / text.len() as f64;
+        if room_per_letter >= LETTER_WIDTH_ON_WIDE_SCREEN {
+            Some(Self { at: (from + to) / 2.0, text, needs_wide_screen: room_per_letter < LETTER_WIDTH_ON_PHONE })
+        } else {
+            None
         }
     }
 }
@@ -162,34 +266,35 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
 /// Renders the numbered note markers, stacked in as many lines as needed. Below them, labels each wait that is wide
 /// enough for a label.
 fn markers(notes: &[Note], waits: &[Wait], axis: &TimeAxis) -> Markup {
-    let mut lines: Vec<f64> = Vec::new();
-    let mut placed: Vec<(f64, usize, bool)> = Vec::new();
-    for note in notes {
-        let at = axis.at(note.at);
-        let free = lines.iter().position(|last| at - last >= MARKER_SPACING).unwrap_or(lines.len());
-        lines.resize(lines.len().max(free + 1), at);
-        lines[free] = at;
-        placed.push((at, free * MARKER_LINE_HEIGHT, note.is_trouble));
-    }
-    let label_of = |wait: &Wait| {
-        let (from, to, label) = (axis.at(wait.from), axis.at(wait.to), wait.kind.names().1);
-        let each = (to - from) / label.len() as f64;
-        (each >= LETTER_WIDTH.1).then_some(((from + to) / 2.0, label, each < LETTER_WIDTH.0))
-    };
-    let labels: Vec<(f64, &str, bool)> = waits.iter().filter_map(label_of).collect();
-    let below = lines.len() * MARKER_LINE_HEIGHT;
+    let markers = place_markers(notes, axis);
+    let labels: Vec<WaitLabel> = waits.iter().filter_map(|wait| WaitLabel::of(wait, axis)).collect();
+
+    let lines = markers.iter().map(|marker| marker.line + 1).max().unwrap_or_default();
+    let markers_height = lines * MARKER_LINE_HEIGHT;
+    let labels_height = if labels.is_empty() { 0 } else { 18 };
+
     html! {
-        svg.flags height=(below + if labels.is_empty() { 0 } else { 18 }) aria-hidden="true" {
-            @for (n, (at, y, is_trouble)) in placed.iter().enumerate() {
-                svg x=(percent(*at)) y=(y) overflow="visible" {
-                    @if *is_trouble { rect.trouble x="-9" y="1" width="18" height="18" rx="3" {} }
+        svg.flags height=(markers_height + labels_height) aria-hidden="true" {
+            @for (n, marker) in markers.iter().enumerate() {
+                svg x=(percent(marker.at)) y=(marker.line * MARKER_LINE_HEIGHT) overflow="visible" {
+                    @if marker.is_trouble { rect.trouble x="-9" y="1" width="18" height="18" rx="3" {} }
                     @else { circle cy="10" r="9" {} }
-                    text.trouble[*is_trouble] y="14" text-anchor="middle" { (n + 1) }
+                    text.trouble[marker.is_trouble] y="14" text-anchor="middle" { (n + 1) }
                 }
             }
-            @for (at, label, is_wide) in labels { text.word.wide[is_wide] x=(percent(at)) y=(below + 12) text-anchor="middle" { (label) } }
+            @for label in labels {
+                text.word.wide[label.needs_wide_screen] x=(percent(label.at)) y=(markers_height + 12) text-anchor="middle" {
+                    (label.text)
+                }
+            }
         }
     }
+}
+
+/// The CSS class of a wait. Several kinds share one.
+fn class_of(kind: WaitKind) -> &'static str {
+    let (class, _) = kind.names();
+    class
 }
 
 /// The background: a band for each wait and a vertical line for each note.
@@ -197,8 +302,9 @@ fn background(waits: &[Wait], notes: &[Note], axis: &TimeAxis) -> Markup {
     html! {
         svg.behind aria-hidden="true" {
             @for wait in waits {
-                @let (from, to) = (axis.at(wait.from), axis.at(wait.to));
-                rect class=(wait.kind.names().0) x=(percent(from)) width=(percent((to - from).max(MIN_BAR_WIDTH))) height="100%" {}
+                @let from = axis.at(wait.from);
+                @let width = (axis.at(wait.to) - from).max(MIN_BAR_WIDTH);
+                rect class=(class_of(wait.kind)) x=(percent(from)) width=(percent(width)) height="100%" {}
             }
             @for note in notes {
                 @let at = percent(axis.at(note.at));
@@ -226,29 +332,30 @@ fn times(axis: &TimeAxis, zone: &TimeZone) -> Markup {
 
 /// The legend, limited to the symbols that the chart uses.
 fn legend(waits: &[Wait], context: &ChartContext<'_>, has_gaps: bool) -> Markup {
-    let drawn: BTreeSet<&str> = context.node_updates.iter().flat_map(parts).map(|(class, ..)| class).collect();
+    let drawn: BTreeSet<&str> = context.node_updates.iter().flat_map(parts).map(|part| part.class).collect();
     let parts = [
         ("hand", "selected, in service"),
         ("task", "running task"),
         ("out", "out of service"),
         ("catchUp", "catching up"),
     ];
-    let has = |kind: WaitKind| waits.iter().any(|wait| wait.kind.names().0 == kind.names().0);
+    let is_drawn = |kind: WaitKind| waits.iter().any(|wait| class_of(wait.kind) == class_of(kind));
     let kinds = [
         (WaitKind::Paused, "requested wait"),
         (WaitKind::Blocked, "blocked by a check"),
         (WaitKind::Parked, "needs attention"),
         (WaitKind::NoWorker, "no worker"),
     ];
-    let first = context.progress.nodes.first().map(|node| NodeStatus::of(node, context.progress, context.history));
+    let first_node = context.progress.nodes.first().map(|node| NodeStatus::of(node, context.progress, context.history));
+
     html! {
-        ul.legend data-state=[first.map(|status| status.state.word())] {
+        ul.legend data-state=[first_node.map(|status| status.state.word())] {
             @for (class, label) in parts.into_iter().filter(|(class, _)| drawn.contains(class)) { li { i class=(class) {} (label) } }
             @if context.node_updates.iter().any(|node_update| node_update.is_rollback) { li { i.back {} "rollback" } }
             @if context.history.update().outages().iter().any(|outage| outage.node.is_some()) { li { i.down {} "down" } }
             @if !context.leads.is_empty() { li { i.leads {} "leader" } }
             @if waits.iter().any(|wait| !wait.silent.is_empty()) { li { i.silent {} "not responding" } }
-            @for (kind, label) in kinds.into_iter().filter(|(kind, _)| has(*kind)) { li { i class=(kind.names().0) {} (label) } }
+            @for (kind, label) in kinds.into_iter().filter(|(kind, _)| is_drawn(*kind)) { li { i class=(class_of(kind)) {} (label) } }
             @if has_gaps { li { b { "//" } " long wait, not to scale" } }
         }
     }
@@ -273,10 +380,11 @@ fn writes(context: &ChartContext<'_>) -> Markup {
             ("No writes", spans, format!("up to {}{in_all}", short_seconds(lasted.ceil())))
         }
     };
+
     html! {
         div.writes {
             p { (label) }
-            svg height="12" aria-hidden="true" { @for span in &spans { (context.bar("none", *span, (2, 8))) } }
+            svg height="12" aria-hidden="true" { @for (from, to) in spans { (context.bar("none", from, to, WRITES_LANE)) } }
             p { (total) (unmeasured.unwrap_or_default()) }
         }
     }
@@ -292,13 +400,18 @@ pub fn chart(
     zone: &TimeZone,
     expandable: bool,
 ) -> Markup {
-    let Some(from) = state.accepted_at.filter(|_| !progress.nodes.is_empty()) else { return html! {} };
+    let Some(from) = state.accepted_at else { return html! {} };
+    if progress.nodes.is_empty() {
+        return html! {};
+    }
+
     let history = full_history.recorded();
-    let to = ended_at(history).filter(|_| state.end.is_some()).unwrap_or(at);
+    let to = if state.end.is_some() { ended_at(history).unwrap_or(at) } else { at };
     let worker_gaps = worker_gaps(progress, history, to);
     let waits = with_worker_gaps(waits(progress.update, full_history, to), &worker_gaps);
     let notes = notes(progress, full_history, &waits);
     let axis = TimeAxis::new(from, to, waits.iter().map(|wait| (wait.from, wait.to)));
+
     let context = ChartContext {
         progress,
         state,
@@ -312,6 +425,7 @@ pub fn chart(
         worker_gaps,
     };
     let axis = &context.axis;
+
     html! {
         figure.timeline {
             div.field {

@@ -26,14 +26,19 @@ pub fn worker_gaps(progress: &Progress, history: &[Recorded], now: Timestamp) ->
             Body::Event(event) if event.kind() == Kind::Command => continue,
             Body::Event(event) if event.ends_the_update() => return gaps,
             Body::Event(event) if is_takeover(event) => {
-                gaps.extend(last_fact.map(|from| WorkerGap { from, to: recorded.at, is_over: true }));
+                if let Some(from) = last_fact {
+                    gaps.push(WorkerGap { from, to: recorded.at, is_over: true });
+                }
             }
             Body::Event(_) | Body::Newer { .. } => {}
         }
         last_fact = Some(recorded.at);
     }
-    if progress.worker_silent_seconds.is_some() {
-        gaps.extend(last_fact.map(|from| WorkerGap { from, to: now, is_over: false }));
+
+    if progress.worker_silent_seconds.is_some()
+        && let Some(from) = last_fact
+    {
+        gaps.push(WorkerGap { from, to: now, is_over: false });
     }
     gaps
 }
@@ -45,7 +50,8 @@ fn is_takeover(event: &Event) -> bool {
 /// Splits a period into its seconds with a worker, and a description of the rest, if there is any.
 pub fn split(gaps: &[WorkerGap], from: Timestamp, to: Timestamp) -> (f64, Option<String>) {
     let overlap = |gap: &WorkerGap| gap.to.min(to).duration_since(gap.from.max(from)).as_secs_f64().max(0.0);
-    let without: f64 = gaps.iter().map(overlap).sum();
-    let description = (without >= 0.5).then(|| format!("no worker for up to {}", short_seconds(without)));
-    ((to.duration_since(from).as_secs_f64() - without).max(0.0), description)
+    let without_worker: f64 = gaps.iter().map(overlap).sum();
+    let with_worker = (to.duration_since(from).as_secs_f64() - without_worker).max(0.0);
+    let description = (without_worker >= 0.5).then(|| format!("no worker for up to {}", short_seconds(without_worker)));
+    (with_worker, description)
 }
