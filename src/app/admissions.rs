@@ -65,9 +65,15 @@ pub async fn supersede_wait(
 /// Why a superseding request has not started.
 pub(crate) struct SupersedeStatus {
     pub why: Why,
-    /// Whether the active update is being cancelled, and the code of what it is waiting for. Unlike `why`, this does
-    /// not change with time.
-    pub predecessor: Option<(bool, Option<String>)>,
+    pub predecessor: Option<PredecessorStatus>,
+}
+
+/// The status of the active update, which must end first. Unlike a [`Why`], it does not change with time.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct PredecessorStatus {
+    is_cancelled: bool,
+    /// The code of what it is waiting for.
+    waits_for: Option<String>,
 }
 
 /// Like [`supersede_wait`], with the status of the update that must end first.
@@ -94,9 +100,9 @@ pub(crate) async fn supersede_status(
 
     let now = clock.wall();
     let active = active.as_ref().map(|active| (active.update, active.state(), &active.history));
-    let predecessor = active.map(|(update, state, history)| {
-        let waits_for = why_in(update, state, history, now).map(|why| why.code);
-        (state.cancelled.is_some(), waits_for)
+    let predecessor = active.map(|(update, state, history)| PredecessorStatus {
+        is_cancelled: state.cancelled.is_some(),
+        waits_for: why_in(update, state, history, now).map(|why| why.code),
     });
     Ok(awaiting_predecessor(state, active, now).map(|why| SupersedeStatus { why, predecessor }))
 }

@@ -4,7 +4,7 @@ use crate::app::Warn;
 use crate::app::append::append_event;
 use crate::app::failure::Failure;
 use crate::app::names::configured_clusters;
-use crate::app::standing_workers::was_served;
+use crate::app::standing_workers::{Served, was_served};
 use crate::app::waiting_requests::{Workers, listen_for_workers};
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
@@ -50,9 +50,10 @@ async fn is_in_store(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterNam
     }
 
     match was_served(log, cluster).await.map_err(|error| error.to_string())? {
-        Some(is_named) => Ok(is_named),
+        Served::Yes => Ok(true),
+        Served::Never => Ok(false),
         // In a busy event store, the recent events may cover less than the time between two heartbeats.
-        None => Ok(matches!(listen_for_workers(log, clock, cluster).await?, Workers::Serving)),
+        Served::NotRecently => Ok(matches!(listen_for_workers(log, clock, cluster).await?, Workers::Serving)),
     }
 }
 

@@ -16,6 +16,13 @@ use crate::update::plan::{Waiver, waiver_refusal};
 use crate::views::plan::{OperationPlan, PlannedFreeze};
 use crate::worker::{ClusterHandle, Neighbours, frozen, preview_for};
 
+/// The cluster to plan for, and the other configured clusters, which it must not overlap.
+#[derive(Clone, Copy)]
+pub(crate) struct PlanTarget<'a> {
+    pub cluster: &'a ClusterHandle,
+    pub neighbours: &'a Neighbours,
+}
+
 /// Builds the plan that `plan` and the API show.
 ///
 /// `extra_check` runs while the cluster is observed, and can add one more reason to refuse the plan.
@@ -23,12 +30,13 @@ pub(crate) async fn make_plan(
     submission: &Submission,
     spec: &Spec,
     commands: &KnownCommands,
-    (cluster, neighbours): (&ClusterHandle, &Neighbours),
+    target: PlanTarget<'_>,
     log: &dyn EventLog,
     clock: &Arc<dyn Clock>,
     extra_check: impl Future<Output = Option<Reason>>,
 ) -> (OperationPlan, Vec<sizes::Size>) {
     let Submission { request, waivers } = submission;
+    let PlanTarget { cluster, neighbours } = target;
     let name = &request.cluster;
     let spec = commands.resolve(spec, name);
     let accepted: Vec<Waiver> = waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect();
@@ -144,9 +152,8 @@ mod tests {
         let submission = Submission { request, waivers: Vec::new() };
         let spec = Spec::new(Operation::Resize);
         let commands = KnownCommands::default();
-        let cluster = (&handle, &Neighbours::new());
-        let plan =
-            || Box::pin(make_plan(&submission, &spec, &commands, cluster, &*rig.log, &rig.clock, async { None }));
+        let target = PlanTarget { cluster: &handle, neighbours: &Neighbours::new() };
+        let plan = || Box::pin(make_plan(&submission, &spec, &commands, target, &*rig.log, &rig.clock, async { None }));
         let text = plan().await.0.text(false);
         assert!(text.contains("can start"), "{text}");
 

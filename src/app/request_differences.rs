@@ -19,8 +19,8 @@ pub(crate) fn differences(unfinished: &Tracked, request: &UpdateRequested, spec:
     let mut lines = Vec::new();
     for name in names {
         if old.get(name) != new.get(name) {
-            let old_text = text(name, old.get(name).unwrap_or(&Value::Null));
-            let new_text = text(name, new.get(name).unwrap_or(&Value::Null));
+            let old_text = value_text(name, old.get(name).unwrap_or(&Value::Null));
+            let new_text = value_text(name, new.get(name).unwrap_or(&Value::Null));
             lines.push(format!("{}: {old_text} in that update, {new_text} in this command", option(name)));
         }
     }
@@ -66,17 +66,19 @@ fn option(field: &str) -> String {
     option
 }
 
-fn text(field: &str, value: &Value) -> String {
+fn value_text(field: &str, value: &Value) -> String {
     match value {
         Value::Null => "not set".into(),
         Value::Bool(true) => "set".into(),
         Value::String(word) => word.clone(),
-        Value::Array(items) if !items.is_empty() => Vec::from_iter(items.iter().map(|item| text("", item))).join(","),
+        Value::Array(items) if !items.is_empty() => {
+            Vec::from_iter(items.iter().map(|item| value_text("", item))).join(",")
+        }
         Value::Object(_) if field == "window" => {
-            ["cron", "minutes", "timeZone"].map(|key| text("", &value[key])).join("/")
+            ["cron", "minutes", "timeZone"].map(|key| value_text("", &value[key])).join("/")
         }
         Value::Object(pairs) => {
-            Vec::from_iter(pairs.iter().map(|(key, value)| format!("{key}={}", text("", value)))).join(",")
+            Vec::from_iter(pairs.iter().map(|(key, value)| format!("{key}={}", value_text("", value)))).join(",")
         }
         _ if field.ends_with("Seconds") => match value.as_f64() {
             Some(seconds) if seconds % 60.0 == 0.0 => short_seconds(seconds),

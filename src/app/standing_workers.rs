@@ -21,14 +21,21 @@ fn heartbeat_for(cluster: &ClusterName, event: &StoredEvent) -> Option<WorkerHea
     heartbeat.clusters.contains(cluster).then_some(heartbeat)
 }
 
-/// Whether a heartbeat has named the cluster. `None` if no recent one has, and older events were not searched.
-pub(crate) async fn was_served(log: &dyn EventLog, cluster: &ClusterName) -> Result<Option<bool>, ReadError> {
+/// Whether a past heartbeat has named a cluster.
+pub(crate) enum Served {
+    Yes,
+    Never,
+    /// No recent heartbeat has, and older events were not searched.
+    NotRecently,
+}
+
+pub(crate) async fn was_served(log: &dyn EventLog, cluster: &ClusterName) -> Result<Served, ReadError> {
     let (events, searched) = log.read_back(&[WORKER_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await?;
     if events.iter().any(|event| heartbeat_for(cluster, event).is_some()) {
-        return Ok(Some(true));
+        return Ok(Served::Yes);
     }
     let has_searched_all = searched < RECENT_EVENTS;
-    Ok(if has_searched_all { Some(false) } else { None })
+    Ok(if has_searched_all { Served::Never } else { Served::NotRecently })
 }
 
 /// The last heartbeat of a worker that serves the cluster and has not missed its lease. The workers in `likely` are

@@ -3,7 +3,7 @@
 use crate::app::admissions::recent_admissions;
 use crate::app::failure::Failure;
 use crate::app::names::configured_clusters;
-use crate::app::standing_workers::was_served;
+use crate::app::standing_workers::{Served, was_served};
 use crate::app::waiting_requests::unassigned_requests;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
@@ -23,7 +23,7 @@ pub(crate) async fn unknown_cluster(
         || config.clusters.contains_key(cluster)
         || !Box::pin(requests).await?.is_empty()
         || recent_admissions(log, cluster, 1).await?.last.is_some()
-        || matches!(was_served(log, cluster).await, Ok(Some(true)));
+        || matches!(was_served(log, cluster).await, Ok(Served::Yes));
     if is_known {
         return Ok(None);
     }

@@ -148,7 +148,7 @@ struct Incidents {
 }
 
 impl Incidents {
-    fn action(&self) -> Option<Incident> {
+    fn incident_action(&self) -> Option<Incident> {
         if self.opens.is_some() {
             Some(Incident::Trigger)
         } else if !self.closes.is_empty() {
@@ -177,7 +177,7 @@ impl Message {
         Self {
             id: message_id(due, snapshot, checkpoint),
             moment: due.occasion().name(),
-            incident: incidents.action(),
+            incident: incidents.incident_action(),
             opens: incidents.opens,
             closes: incidents.closes,
             subject: sanitize(&subject),

@@ -218,6 +218,7 @@ impl ChannelSender {
     }
 
     /// The update to report on: the checkpoint's update until its end has been sent, then the next admitted one.
+    /// Returns `None` if every update has been reported, or if the next one cannot be read yet.
     async fn next_update(&mut self, view: &ClusterView, past: &mut Option<Arc<UpdateView>>) -> Option<Arc<UpdateView>> {
         let admitted = view.admitted.as_ref()?;
         self.store.flush().await;

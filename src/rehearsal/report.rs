@@ -319,8 +319,8 @@ fn nodes(history: &[Recorded], state: &State) -> Vec<NodeReport> {
             _ => {}
         }
     }
-    if let Some(in_hand) = &state.in_hand {
-        report(&in_hand.node, None, None, NodeResult::Pending);
+    if let Some(current) = &state.in_hand {
+        report(&current.node, None, None, NodeResult::Pending);
     }
     nodes
 }

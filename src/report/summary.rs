@@ -125,7 +125,7 @@ fn results(progress: &Progress, history: &History) -> String {
 }
 
 /// Instances that may still have the update's tag, which would block the next update.
-fn tagged(history: &[Recorded]) -> Vec<&InstanceId> {
+fn possibly_tagged_instances(history: &[Recorded]) -> Vec<&InstanceId> {
     let mut untag_failed: BTreeMap<&InstanceId, bool> = BTreeMap::new();
     for recorded in history {
         let Body::Event(event) = &recorded.body else { continue };
@@ -159,7 +159,7 @@ fn follow_up_actions(account: &Account, state: &State, history: &History) -> Vec
     }
 
     actions.extend(nodes_to_check(progress, history));
-    for instance in tagged(history.recorded()) {
+    for instance in possibly_tagged_instances(history.recorded()) {
         actions.push(html! {
             "The tag of this update may still be on the instance and would block the next update. Remove it: "
             code { "aws ec2 delete-tags" (state.region_option()) " --resources " (instance) " --tags Key=esdb-rollout:update" }

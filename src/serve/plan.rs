@@ -9,7 +9,7 @@ use super::ServerState;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
 use super::start::{StartBody, parse_body, require_configured};
-use crate::app::plan::make_plan;
+use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::queue::updates_ahead;
 use crate::app::sizes::Size;
 use crate::update::event::Window;
@@ -72,10 +72,10 @@ pub(super) async fn preview(
     let request = &submission.request;
     let now = server.clock.wall();
     let others = neighbours(&server.handles, cluster);
+    let target = PlanTarget { cluster: handle, neighbours: &others };
     // This server is part of a running worker, so the check for a missing worker is unnecessary.
     let (view, sizes) =
-        make_plan(&submission, &spec, &server.commands, (handle, &others), &*server.log, &server.clock, async { None })
-            .await;
+        make_plan(&submission, &spec, &server.commands, target, &*server.log, &server.clock, async { None }).await;
     Ok(Json(Plan {
         sizes,
         queued: updates_ahead(&*server.log, &*server.clock, &server.config, cluster).await,

@@ -178,11 +178,11 @@ async fn respond(server: &ServerState, update: UpdateId, timeout: Duration) -> R
         Ok(tracked) => tracked,
         Err(error) => {
             tracing::debug!(%update, %error, "cannot read the worker's response");
-            return Ok(started(update));
+            return Ok(started_response(update));
         }
     };
 
-    let Some(reasons) = rejection(tracked.state()) else { return Ok(started(update)) };
+    let Some(reasons) = rejection(tracked.state()) else { return Ok(started_response(update)) };
     let ApiProblem { status, error, remedy } = reasons.to_vec().into();
     Err(ApiProblem::new(
         status,
@@ -191,7 +191,7 @@ async fn respond(server: &ServerState, update: UpdateId, timeout: Duration) -> R
     ))
 }
 
-pub(super) fn started(update: UpdateId) -> Response {
+pub(super) fn started_response(update: UpdateId) -> Response {
     let at = path_of(update);
     let body = json!({ "update": update, "status": at, "events": format!("{at}/events") });
     (StatusCode::CREATED, [(LOCATION, at)], Json(body)).into_response()

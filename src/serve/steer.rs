@@ -128,7 +128,7 @@ pub(super) async fn carry_out(
     match action {
         SteeringAction::Append(event) => {
             let revision = append_command(&*server.log, &*server.clock, tracked.update, &event).await?;
-            Ok(accepted(revision))
+            Ok(accepted_response(revision))
         }
         SteeringAction::Resolve(instruction) => resolve(server, caller, tracked, &instruction).await,
     }
@@ -148,7 +148,7 @@ async fn resolve(
     match &resolved.resolution.meaning {
         Meaning::Append(event) => {
             let revision = append_command(log, clock, tracked.update, event).await?;
-            Ok(accepted(revision))
+            Ok(accepted_response(revision))
         }
         Meaning::Submit(follow_up) => {
             caller.require(Permission::Start)?;
@@ -160,14 +160,14 @@ async fn resolve(
                 append_command(log, clock, *update, resume).await?;
             }
             Ok(match resolved.subject.state().rollback_at {
-                Some(revision) if *update == tracked.update => accepted(revision),
-                _ => start::started(*update),
+                Some(revision) if *update == tracked.update => accepted_response(revision),
+                _ => start::started_response(*update),
             })
         }
         Meaning::Refuse(refusal) => Err(resolved.refuse(refusal).into()),
     }
 }
 
-fn accepted(revision: Revision) -> Response {
+fn accepted_response(revision: Revision) -> Response {
     (StatusCode::ACCEPTED, Json(json!({ "revision": revision }))).into_response()
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
-use crate::app::plan::make_plan;
+use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::queue::updates_ahead;
 use crate::app::request::Submission;
 use crate::app::sizes;
@@ -30,7 +30,6 @@ use crate::update::limits::SURVEY_TIMEOUT;
 use crate::views::plan::{OperationPlan, Usage};
 use crate::views::quoted;
 use crate::views::screen::{Form, Screen};
-use crate::worker::{ClusterHandle, Neighbours};
 
 /// Interval between progress messages. Observing a responsive cluster takes less time than this.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -108,6 +107,7 @@ struct JsonPlan<'a> {
 
 /// The inputs of `plan` that the released [`PlanArgs`] cannot hold.
 pub(crate) struct PlanContext<'a> {
+    pub target: PlanTarget<'a>,
     pub verbose: bool,
     /// The process arguments, from which the matching `start` command is built.
     pub typed: &'a [String],
@@ -121,10 +121,10 @@ pub(crate) struct PlanContext<'a> {
 /// the first event, which a refused plan does not need.
 pub(crate) async fn show(
     args: &PlanArgs,
-    PlanContext { verbose, typed, spec, commands, standing_worker }: PlanContext<'_>,
+    PlanContext { target, verbose, typed, spec, commands, standing_worker }: PlanContext<'_>,
     mut submission: Submission,
-    (cluster, neighbours): (&ClusterHandle, &Neighbours),
-    (log, permissions): (&dyn EventLog, impl Future<Output = Option<Reason>>),
+    log: &dyn EventLog,
+    permissions: impl Future<Output = Option<Reason>>,
     first_write: impl Future<Output = Option<&'static str>>,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
@@ -133,8 +133,7 @@ pub(crate) async fn show(
 
     let no_worker = async { if standing_worker { unattended(log, &*clock, &request.cluster).await } else { None } };
     let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
-    let planning =
-        std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, refusal));
+    let planning = std::pin::pin!(make_plan(&submission, &spec, &commands, target, log, &clock, refusal));
     let ((mut plan, sizes), (), first_write) = tokio::join!(
         with_progress(planning, &request.cluster, PROGRESS_INTERVAL, standing_worker),
         note_queued(&request.cluster, log, &*clock),

@@ -48,7 +48,7 @@ pub(crate) struct PolicyArgs {
     #[arg(long, value_name = "KEY=VALUE", value_parser = tag)]
     tag: Option<Tag>,
     /// AWS account of the instances. With this and --tag, neither the nodes nor EC2 are queried
-    #[arg(long, value_name = "ID", value_parser = account, requires = "tag")]
+    #[arg(long, value_name = "ID", value_parser = account_id, requires = "tag")]
     account: Option<String>,
     /// Print the policy that lets the worker's own credentials assume each cluster's `role_arn` instead
     #[arg(long, conflicts_with_all = ["operations", "hold_capacity", "ssm", "kms_key", "tag"])]
@@ -72,7 +72,7 @@ fn tag(text: &str) -> Result<Tag, String> {
     }
 }
 
-fn account(text: &str) -> Result<String, String> {
+fn account_id(text: &str) -> Result<String, String> {
     let is_id = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
     if is_id { Ok(text.to_owned()) } else { Err("expected the 12 digits of an AWS account ID".into()) }
 }
@@ -112,7 +112,7 @@ impl PolicyArgs {
 
 /// Prints the policy.
 pub(crate) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, Failure> {
-    let clusters = selected(args, settings)?;
+    let clusters = selected_clusters(args, settings)?;
     let roles: BTreeSet<String> = clusters.iter().filter_map(|(_, cluster)| cluster.aws.role_arn.clone()).collect();
 
     let policy = if args.assume_roles {
@@ -165,7 +165,10 @@ fn require_one_identity(clusters: &[(&ClusterName, &Cluster)]) -> Result<(), Fai
     Ok(())
 }
 
-fn selected<'a>(args: &PolicyArgs, settings: &'a Settings) -> Result<Vec<(&'a ClusterName, &'a Cluster)>, Failure> {
+fn selected_clusters<'a>(
+    args: &PolicyArgs,
+    settings: &'a Settings,
+) -> Result<Vec<(&'a ClusterName, &'a Cluster)>, Failure> {
     let configured = &settings.config.clusters;
     if configured.is_empty() {
         return Err(Failure::usage("no cluster is configured; run `esdb-rollout setup`, or pass --config"));

@@ -7,6 +7,7 @@ use super::Command;
 use super::{Cli, today::Today};
 use crate::app::access::Grantee;
 use crate::app::failure::Failure;
+use crate::app::plan::PlanTarget;
 use crate::app::validation::KnownCommands;
 use crate::cli::args::operation::TaskArgs;
 use crate::cli::args::request::{RequestArgs, Wish};
@@ -129,13 +130,14 @@ pub async fn run_plan_among(
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
     let shown = PlanContext {
+        target: PlanTarget { cluster, neighbours },
         standing_worker: true,
         verbose: added.verbose,
         typed,
         spec: wish.request.strategy.into(),
         commands: KnownCommands::default(),
     };
-    plan::show(args, shown, wish, (cluster, neighbours), (log, async { None }), async { None }, clock).await
+    plan::show(args, shown, wish, log, async { None }, async { None }, clock).await
 }
 
 /// Initialises the event store, unless it already has a checkpoint.

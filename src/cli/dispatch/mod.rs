@@ -12,6 +12,7 @@ use tokio::sync::OnceCell;
 
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
+use crate::app::plan::PlanTarget;
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::validation::KnownCommands;
 use crate::cli::args::global::settings;
@@ -118,7 +119,7 @@ pub(super) async fn execute(
             return Ok(Exit::Completed);
         };
         let keyboard = if yes { None } else { Some(keyboard.clone()) };
-        return detached(run_accepted(accepted, &settings, keyboard, clock)).await;
+        return with_detached_output(run_accepted(accepted, &settings, keyboard, clock)).await;
     }
 
     // A command that needs the event store reports invalid settings itself.
@@ -144,7 +145,7 @@ pub(super) async fn execute(
         }
         CliCommand::Apply(args) => {
             let adapters = foreground_worker(&args, &settings, clock).await?;
-            detached(run_apply(&args, &settings, keyboard, adapters)).await
+            with_detached_output(run_apply(&args, &settings, keyboard, adapters)).await
         }
         CliCommand::Nodes(args) => nodes::run(&args, &settings, &clock).await,
         CliCommand::Status(args) => status::execute(args, config, Some(&settings), log().await?, &clock).await,
@@ -233,6 +234,7 @@ async fn show_plan(
 
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     let context = plan::PlanContext {
+        target: PlanTarget { cluster: &cluster, neighbours: &neighbours },
         verbose: display.verbose,
         typed: &typed,
         spec,
@@ -244,8 +246,8 @@ async fn show_plan(
         &args,
         context,
         submission,
-        (&cluster, &neighbours),
-        (log, permission),
+        log,
+        permission,
         first_write::text(settings, log),
         Arc::new(clock.clone()),
     );
@@ -301,7 +303,7 @@ async fn run_worker(
 }
 
 /// Runs an update while another thread writes the output.
-async fn detached(running: impl Future<Output = Result<Exit, Failure>>) -> Result<Exit, Failure> {
+async fn with_detached_output(running: impl Future<Output = Result<Exit, Failure>>) -> Result<Exit, Failure> {
     console::detach().map_err(Failure::other)?;
     let exit = running.await;
     console::attach().await;

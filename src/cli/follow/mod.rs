@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::app::admissions::{SupersedeStatus, supersede_status};
+use crate::app::admissions::{PredecessorStatus, SupersedeStatus, supersede_status};
 use crate::app::failure::Failure;
 use crate::app::holder_monitor::HolderMonitor;
 use crate::app::queue::QueueMonitor;
@@ -188,7 +188,7 @@ impl LiveStatus {
         }
 
         let outage_line = silence.map(|silence| silence_line(tracked, silence, clock.wall()));
-        display.account(&account, outage_line, clock.wall());
+        display.draw_status(&account, outage_line, clock.wall());
         account
     }
 
@@ -283,7 +283,7 @@ impl Follower {
         }
         let history = &self.tracked.history;
         for recorded in history.recorded().iter().skip(self.shown) {
-            self.display.event(log_line(recorded, history))?;
+            self.display.print_event(log_line(recorded, history))?;
         }
         self.shown = history.recorded().len();
         Ok(())
@@ -467,7 +467,7 @@ struct SupersedeWait {
     /// Whether the last read failed.
     is_unknown: bool,
     /// The status of the predecessor when the last message was printed.
-    reported: Option<(bool, Option<String>)>,
+    reported: Option<PredecessorStatus>,
 }
 
 impl SupersedeWait {

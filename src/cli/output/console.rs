@@ -39,7 +39,7 @@ struct Queues {
 
 static DETACHED: Mutex<Option<Queues>> = Mutex::new(None);
 
-fn detached() -> MutexGuard<'static, Option<Queues>> {
+fn detached_queues() -> MutexGuard<'static, Option<Queues>> {
     DETACHED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn identity(file: impl AsFd) -> Option<(u64, u64)> {
 pub(crate) fn detach() -> io::Result<()> {
     let stderr = Queue::start()?;
     let stdout = if identity(io::stdout()) == identity(io::stderr()) { stderr.clone() } else { Queue::start()? };
-    *detached() = Some(Queues { stdout, stderr });
+    *detached_queues() = Some(Queues { stdout, stderr });
     Ok(())
 }
 
@@ -113,14 +113,14 @@ pub(crate) fn detach() -> io::Result<()> {
 /// detached, so that the process can still exit.
 #[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only `apply` detaches"))]
 pub(crate) async fn attach() {
-    let Some(queues) = detached().clone() else { return };
+    let Some(queues) = detached_queues().clone() else { return };
 
     let mut pending_before = 0;
     let mut stalled_for = Duration::ZERO;
     while stalled_for < STALLED_AFTER {
         let pending = queues.stdout.pending() + queues.stderr.pending();
         if pending == 0 {
-            *detached() = None;
+            *detached_queues() = None;
             return;
         }
 
@@ -141,7 +141,7 @@ pub(crate) fn write_stdout(text: String) -> io::Result<()> {
         let mut stdout = io::stdout().lock();
         stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush())
     };
-    let Some(queues) = detached().clone() else { return write() };
+    let Some(queues) = detached_queues().clone() else { return write() };
 
     let job = move || {
         if let Err(error) = write()
@@ -232,6 +232,6 @@ fn on_stderr(limit: usize, write: impl FnOnce(&mut Option<ProgressBar>) + Send +
             drop(io::stderr().write_all(b"\r"));
         }
     };
-    let Some(queues) = detached().clone() else { return job() };
+    let Some(queues) = detached_queues().clone() else { return job() };
     queues.stderr.push(limit, Box::new(job));
 }

@@ -37,7 +37,7 @@ impl UpdateDisplay {
         }
     }
 
-    pub fn event(self, line: Text) -> Result<(), Failure> {
+    pub fn print_event(self, line: Text) -> Result<(), Failure> {
         match self {
             Self::Live => {}
             Self::Lines { data: true } => print_screen(&Screen::of_lines([line]))?,
@@ -46,7 +46,7 @@ impl UpdateDisplay {
         Ok(())
     }
 
-    pub fn account(self, account: &Account, silence: Option<String>, now: jiff::Timestamp) {
+    pub fn draw_status(self, account: &Account, silence: Option<String>, now: jiff::Timestamp) {
         if let Self::Live = self {
             let screen = live_screen(&at_keyboard(account), silence, now);
             console::draw_live(terminal::fit_screen(&screen, &std::io::stderr()));
@@ -88,9 +88,9 @@ pub(crate) fn live_screen(account: &Account, silence: Option<String>, now: jiff:
     }
     details.extend(step_or_problem(account));
 
-    for notice in account.status.notices.iter().filter(is_news) {
-        let is_repeated = account.problem().is_some() && notice.severity == Severity::Alert;
-        if !is_repeated {
+    for notice in account.status.notices.iter().filter(is_shown_live) {
+        let is_covered_by_problem = account.problem().is_some() && notice.severity == Severity::Alert;
+        if !is_covered_by_problem {
             details.push(Text::from(notice.advice(now)));
         }
     }
@@ -126,7 +126,7 @@ fn step_or_problem(account: &Account) -> Vec<Text> {
 /// What a user should see before approving: the notices, the nodes and the gate.
 pub(crate) fn approval_screen(tracked: &Tracked, account: &Account, now: jiff::Timestamp) -> Screen {
     let notices =
-        account.status.notices.iter().filter(is_news).filter(|notice| notice.code != reason::APPROVAL_AWAITED);
+        account.status.notices.iter().filter(is_shown_live).filter(|notice| notice.code != reason::APPROVAL_AWAITED);
     let line = |notice: &Notice| if notice.code == reason::PAUSED { notice.message.clone() } else { notice.line(now) };
     let mut screen = progress_screen(account, notices.map(line).map(Text::from));
 
@@ -137,8 +137,8 @@ pub(crate) fn approval_screen(tracked: &Tracked, account: &Account, now: jiff::T
     screen
 }
 
-/// The other informational notices can wait for the final status.
-fn is_news(notice: &&Notice) -> bool {
+/// Whether a notice is shown while the update runs. The other informational ones can wait for the final status.
+fn is_shown_live(notice: &&Notice) -> bool {
     notice.severity != Severity::Info || notice.code == OUTAGE || notice.code.starts_with("canary")
 }
 

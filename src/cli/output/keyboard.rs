@@ -48,6 +48,15 @@ impl Answer {
     }
 }
 
+/// The outcome of an offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Consent {
+    Given,
+    Declined,
+    /// Input was pending, so the question was not asked, or its time limit passed.
+    Unanswered,
+}
+
 /// The controlling terminal of a command that a person has typed.
 #[derive(Clone)]
 pub(crate) struct Keyboard(Arc<File>);
@@ -106,23 +115,24 @@ impl Keyboard {
 
     /// Prints `context` and asks, with a time limit. Prints nothing if input is pending.
     pub async fn offer(&self, context: &Screen, question: &str) -> bool {
-        self.answer_to_offer(context, question).await == Some(true)
+        self.answer_to_offer(context, question).await == Consent::Given
     }
 
-    /// Like [`Self::offer`]. Returns `None` if there was no answer.
-    pub async fn answer_to_offer(&self, context: &Screen, question: &str) -> Option<bool> {
+    /// Like [`Self::offer`]. Also distinguishes a declined offer from an unanswered one.
+    pub async fn answer_to_offer(&self, context: &Screen, question: &str) -> Consent {
         if !self.is_idle() {
-            return None;
+            return Consent::Unanswered;
         }
 
         note_screen(context);
         loop {
             match tokio::time::timeout(OFFER_TIMEOUT, self.ask_once(question)).await {
                 Ok(Answer::AlmostYes) => {}
-                Ok(answer) => return Some(answer == Answer::Yes),
+                Ok(Answer::Yes) => return Consent::Given,
+                Ok(Answer::No | Answer::Other) => return Consent::Declined,
                 Err(_) => {
                     note(&format!("no answer within {} s", OFFER_TIMEOUT.as_secs()));
-                    return None;
+                    return Consent::Unanswered;
                 }
             }
         }

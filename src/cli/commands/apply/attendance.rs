@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::interrupts::{self, Interrupt};
 use super::waits::WaitReporter;
-use super::{Apply, CHECKING_MEMBERS, explained, members_unknown, prompt};
+use super::{Apply, CHECKING_MEMBERS, members_unknown, note_if_slow, prompt};
 use crate::app::failure::Failure;
 use crate::app::queue::queue_wait;
 use crate::app::tracked::Tracked;
@@ -82,7 +82,7 @@ impl<'a> Attendance<'a> {
     }
 
     pub async fn leave_to_operator(&mut self) -> Ending {
-        explained(self.session.leave_to_operator(), CHECKING_MEMBERS).await
+        note_if_slow(self.session.leave_to_operator(), CHECKING_MEMBERS).await
     }
 
     /// Awaits `other`. A worker that is still returning a node continues meanwhile, and is then stopped.

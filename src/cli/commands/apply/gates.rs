@@ -16,12 +16,20 @@ use crate::update::event::ApprovalGranted;
 use crate::views::trouble::Heard;
 use crate::worker::session::View;
 
+/// How the question at a gate ended.
+enum GateAnswer {
+    Approved,
+    Declined,
+    /// The command was interrupted, or the update no longer waits at that gate.
+    Withdrawn,
+}
+
 impl Apply<'_> {
     /// Shows the progress, and asks at each gate that the session names. Returns if an approval is not given.
     pub(super) async fn show_and_ask(&self, follower: &mut Follower, view: &watch::Receiver<View>) {
         let mut asked = None;
         loop {
-            let gate = self.showing(follower, view, next_gate(view, asked)).await;
+            let gate = self.show_progress_during(follower, view, next_gate(view, asked)).await;
             asked = gate;
             let Some(gate) = gate else { continue };
             let Some(keyboard) = self.keyboard() else { continue };
@@ -56,18 +64,20 @@ impl Apply<'_> {
         let answer = async {
             tokio::select! {
                 biased;
-                () = self.interrupted() => None,
-                _ = next_gate(view, Some(gate)) => None,
-                is_approved = keyboard.ask("Approve?") => Some(is_approved),
+                () = self.interrupted() => GateAnswer::Withdrawn,
+                _ = next_gate(view, Some(gate)) => GateAnswer::Withdrawn,
+                is_approved = keyboard.ask("Approve?") => {
+                    if is_approved { GateAnswer::Approved } else { GateAnswer::Declined }
+                }
             }
         };
-        match self.showing(follower, view, answer).await {
-            None => {
+        match self.show_progress_during(follower, view, answer).await {
+            GateAnswer::Withdrawn => {
                 note("the question is withdrawn");
                 true
             }
-            Some(false) => false,
-            Some(true) => {
+            GateAnswer::Declined => false,
+            GateAnswer::Approved => {
                 let by = self.args.start.request.asked.by.clone();
                 let granted = ApprovalGranted { answers: gate, check: None, node: None, until: None, by, why: None };
                 let stored = append_command(log, clock, follower.tracked.update, &granted.into()).await;
@@ -80,7 +90,7 @@ impl Apply<'_> {
     }
 
     /// Shows the progress until `other` completes.
-    async fn showing<T>(
+    async fn show_progress_during<T>(
         &self,
         follower: &mut Follower,
         view: &watch::Receiver<View>,

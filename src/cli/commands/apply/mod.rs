@@ -32,7 +32,7 @@ pub(crate) use self::task::Task;
 use crate::aggregate::{Operation, Spec};
 use crate::app::failure::Failure;
 use crate::app::first_write::{CONSEQUENCES, Candidate, untouched_cluster};
-use crate::app::plan::make_plan;
+use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
@@ -278,10 +278,10 @@ impl Apply<'_> {
         // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
         log.end_of_log().await.map_err(|error| self.cannot_read_all(error).during(NOTHING_STARTED))?;
 
-        let cluster = (self.handle, &neighbours(&worker.clusters, &self.cluster));
+        let target = PlanTarget { cluster: self.handle, neighbours: &neighbours(&worker.clusters, &self.cluster) };
         let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
         let queued = futures::future::join(plan::note_queued(&self.cluster, log, clock), ahead).map(|_| None);
-        let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, queued);
+        let planning = make_plan(submission, spec, known_commands, target, log, &worker.clock, queued);
         // This loads the credentials, which may take longer than the plan's checks allow.
         let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
         let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
@@ -320,7 +320,7 @@ impl Apply<'_> {
         self.confirm("Apply this plan?", NOTHING_STARTED).await?;
         // Until it is known who would run the update, an interrupt must leave no request behind.
         if !is_announced {
-            explained(announcing, &waits::listening()).await;
+            note_if_slow(announcing, &waits::listening()).await;
         }
         Ok(Confirmation::Given(Box::new(plan)))
     }
@@ -476,7 +476,7 @@ impl Apply<'_> {
         let history = latest.map(|latest| latest.history).unwrap_or_default();
 
         let mut members = MemberCheck::new(self.cluster.clone(), self.handle);
-        let ending = explained(members.confirm(&history, clock), CHECKING_MEMBERS).await;
+        let ending = note_if_slow(members.confirm(&history, clock), CHECKING_MEMBERS).await;
         if ending == Ending::MembersUnknown {
             note(&members_unknown(members.poll()));
         }
@@ -627,7 +627,7 @@ pub(crate) async fn await_notifications(sending: impl Future, interrupts: &tokio
     let message = format!("sending notifications, for up to {} s", TIMEOUT.as_secs());
     tokio::select! {
         () = interrupts::wait_for(interrupts, |interrupt| interrupt == Interrupt::Exit) => {}
-        sent = explained(tokio::time::timeout(TIMEOUT, sending), &message) => {
+        sent = note_if_slow(tokio::time::timeout(TIMEOUT, sending), &message) => {
             if sent.is_err() {
                 note("WARNING: a notification was not sent; to test the channels: esdb-rollout notify test");
             }
@@ -659,7 +659,7 @@ async fn beside<T>(background: impl Future<Output = ()>, work: impl Future<Outpu
 }
 
 /// Awaits `work`, and prints `message` if that is not brief.
-async fn explained<T>(work: impl Future<Output = T>, message: &str) -> T {
+async fn note_if_slow<T>(work: impl Future<Output = T>, message: &str) -> T {
     let mut work = std::pin::pin!(work);
     if let Ok(result) = tokio::time::timeout(waits::BRIEF, &mut work).await {
         return result;

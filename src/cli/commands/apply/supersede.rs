@@ -29,7 +29,7 @@ impl Apply<'_> {
             let Ok(Confirmation::Given(plan)) = answer else {
                 note_delayed_exit(&old, answer.as_ref().err());
                 return match bring_back(old).await? {
-                    Some(exit) => Ok(exit),
+                    Some(interrupted_exit) => Ok(interrupted_exit),
                     None => Box::pin(self.start(answer?, submission, spec)).await,
                 };
             };
@@ -41,7 +41,7 @@ impl Apply<'_> {
                     Err(failure) => {
                         note_delayed_exit(&old, Some(&failure));
                         return match bring_back(old).await? {
-                            Some(exit) => Ok(exit),
+                            Some(interrupted_exit) => Ok(interrupted_exit),
                             None => Err(failure),
                         };
                     }

@@ -94,7 +94,7 @@ fn cluster_name(text: &str) -> Result<ClusterName, String> {
 
 /// Discovers the cluster and writes its configuration.
 pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failure> {
-    let file = global.config.as_deref().map_or_else(|| DEFAULT_FILE.into(), shortened);
+    let file = global.config.as_deref().map_or_else(|| DEFAULT_FILE.into(), relative_if_below);
     let destination = Destination::new(file.clone())?;
     let cluster = GivenCluster::of(args)?;
     let given_store = GivenStore::of(global)?;
@@ -152,7 +152,7 @@ fn note_next_steps(file: &Path, written: &[PathBuf]) {
 }
 
 /// Makes a path below the working directory relative.
-fn shortened(file: &Path) -> PathBuf {
+fn relative_if_below(file: &Path) -> PathBuf {
     if let Ok(directory) = std::env::current_dir()
         && let Ok(relative) = file.strip_prefix(directory)
         && relative.file_name().is_some()

@@ -13,11 +13,21 @@ use crate::cli::commands::steer::follow_up::{
     RetryStage, carry_out, describe, report_follow_up, resolve, start_without_waiting, submit_follow_up,
 };
 use crate::cli::named::Selection;
+use crate::cli::output::keyboard::Consent;
 use crate::cli::output::print::{note, note_screen};
 use crate::domain::ids::ClusterName;
 use crate::update::event::Event;
 use crate::views::plain;
 use crate::views::screen::{Screen, Text};
+
+/// How an instruction is confirmed before it is stored.
+enum Confirmation {
+    ByYes,
+    /// The instruction would only cancel an update, which `--yes` does not confirm.
+    YesIsNotEnough,
+    ByQuestion,
+    NotNeeded,
+}
 
 impl Control<'_> {
     pub async fn follow_up(
@@ -29,54 +39,79 @@ impl Control<'_> {
         let asked = ByAndWhy { by: instruction.by.clone(), why: instruction.why.clone() };
         let shown = resolve(instruction, &selection.clusters, log, clock).await?;
 
-        if self.yes && shown.resolution.only_cancels {
-            let preview = preview::of(self, &shown, false).await?;
-            note_screen(&preview.screen);
-            return Err(Failure::usage("--yes does not confirm that, so nothing was changed")
-                .with_remedy(format!("to cancel it: esdb-rollout cancel {}", shown.subject.update)));
-        }
-        if self.yes
-            && let Some(accepted) = self.submit_to_run(instruction, &shown, selection, &asked).await?
-        {
-            return Ok(Some(accepted));
-        }
-        if self.yes || !self.asks_first(&shown, selection) {
-            let (update, advice) = carry_out(&shown, log, clock).await?;
-            return Ok(self.offer(update, asked, advice).await);
-        }
-
-        let (preview, cluster) = self.prepare_question(&shown).await?;
-        let action = self.action(instruction, &shown, &preview);
-        // "Run the update" would suggest the opposite of a cancellation.
-        let mentions_running = cluster.is_some() && !shown.resolution.only_cancels;
-        let answer = self.confirm(&action, preview.screen, &shown.subject, mentions_running).await;
-        if answer != Some(true) {
-            let failure = Failure::usage("not confirmed, so nothing was changed");
-            if answer.is_some() {
-                return Err(failure);
+        match self.confirmation(&shown, selection) {
+            Confirmation::YesIsNotEnough => {
+                let preview = preview::of(self, &shown, false).await?;
+                note_screen(&preview.screen);
+                return Err(Failure::usage("--yes does not confirm that, so nothing was changed")
+                    .with_remedy(format!("to cancel it: esdb-rollout cancel {}", shown.subject.update)));
             }
-            let id = if selection.has_id { String::new() } else { format!("{} ", shown.subject.update) };
-            return Err(failure.with_remedy(format!("to skip the question, add `{id}--yes`")));
+            Confirmation::ByQuestion => return self.ask_and_carry_out(instruction, &shown, selection, asked).await,
+            Confirmation::ByYes => {
+                if let Some(accepted) = self.submit_to_run(instruction, &shown, selection, &asked).await? {
+                    return Ok(Some(accepted));
+                }
+            }
+            Confirmation::NotNeeded => {}
         }
 
-        let confirmed = self.resolve_again(instruction, &shown).await?;
+        let (update, advice) = carry_out(&shown, log, clock).await?;
+        Ok(self.offer(update, asked, advice).await)
+    }
+
+    fn confirmation(&self, resolved: &Resolved, selection: &Selection) -> Confirmation {
+        if self.yes {
+            if resolved.resolution.only_cancels { Confirmation::YesIsNotEnough } else { Confirmation::ByYes }
+        } else if self.asks_first(resolved, selection) {
+            Confirmation::ByQuestion
+        } else {
+            Confirmation::NotNeeded
+        }
+    }
+
+    /// Stores the instruction if the user confirms it. Returns the update if this process is to run it.
+    async fn ask_and_carry_out(
+        &self,
+        instruction: &Instruction,
+        shown: &Resolved,
+        selection: &Selection,
+        asked: ByAndWhy,
+    ) -> Result<Option<Accepted>, Failure> {
+        let Self { log, clock, .. } = *self;
+        let (preview, cluster_to_run) = self.prepare_question(shown).await?;
+        let runs_here = cluster_to_run.is_some();
+
+        let action = self.question_start(instruction, shown, &preview);
+        // "Run the update" would suggest the opposite of a cancellation.
+        let mentions_running = runs_here && !shown.resolution.only_cancels;
+        let not_confirmed = || Failure::usage("not confirmed, so nothing was changed");
+        match self.confirm(&action, preview.screen, &shown.subject, mentions_running).await {
+            Consent::Given => {}
+            Consent::Declined => return Err(not_confirmed()),
+            Consent::Unanswered => {
+                let id = if selection.has_id { String::new() } else { format!("{} ", shown.subject.update) };
+                return Err(not_confirmed().with_remedy(format!("to skip the question, add `{id}--yes`")));
+            }
+        }
+
+        let confirmed = self.resolve_again(instruction, shown).await?;
         let update = match &confirmed.resolution.meaning {
             Meaning::Submit(follow_up) => {
                 let update = submit_follow_up(follow_up, log, clock).await?;
-                if cluster.is_none() {
+                if !runs_here {
                     report_follow_up(&confirmed, follow_up, update, log, clock).await?;
                 }
                 update
             }
             _ => {
                 let (update, advice) = carry_out(&confirmed, log, clock).await?;
-                if cluster.is_none() {
+                if !runs_here {
                     advice.show();
                 }
                 update
             }
         };
-        Ok(cluster.map(|cluster| Accepted { update, cluster, asked }))
+        Ok(cluster_to_run.map(|cluster| Accepted { update, cluster, asked }))
     }
 
     /// Returns the preview, and the cluster if this process would run the update.
@@ -91,7 +126,7 @@ impl Control<'_> {
         let preview = Box::pin(preview::of(self, resolved, unattended.is_some()));
         let cluster = async {
             let cluster = unattended?;
-            self.cluster_to_run(resolved, cluster).await
+            self.has_to_run_here(resolved, &cluster).await.then_some(cluster)
         };
         let (preview, cluster) = tokio::join!(preview, cluster);
         if was_idle {
@@ -101,7 +136,7 @@ impl Control<'_> {
     }
 
     /// The start of the question, such as `Roll back prod`.
-    fn action(&self, instruction: &Instruction, resolved: &Resolved, preview: &Preview) -> String {
+    fn question_start(&self, instruction: &Instruction, resolved: &Resolved, preview: &Preview) -> String {
         if resolved.resolution.only_cancels {
             return "Cancel it".to_owned();
         }
@@ -119,7 +154,8 @@ impl Control<'_> {
         action
     }
 
-    /// Submits a new update without a question, if this process has to run it.
+    /// Submits a new update without a question, if this process has to run it. Returns `None` if it has stored
+    /// nothing.
     async fn submit_to_run(
         &self,
         instruction: &Instruction,
@@ -144,7 +180,9 @@ impl Control<'_> {
                 .with_remedy(format!("to see the plan: esdb-rollout {command} {}", resolved.subject.update)));
         }
 
-        let Some(cluster) = self.cluster_to_run(resolved, cluster).await else { return Ok(None) };
+        if !self.has_to_run_here(resolved, &cluster).await {
+            return Ok(None);
+        }
         let update = submit_follow_up(follow_up, self.log, self.clock).await?;
 
         let headline = Text::from(format!("Requested: {} (", describe(follow_up))).then(Text::id(update)).then(")");
@@ -178,25 +216,22 @@ impl Control<'_> {
         needs_an_answer && (!selection.has_id || self.keyboard.is_idle())
     }
 
-    /// Returns `cluster`, which has no standing worker, if no `apply` would carry out what is about to be stored either.
-    async fn cluster_to_run(&self, resolved: &Resolved, cluster: ClusterName) -> Option<ClusterName> {
+    /// Whether it falls to this process to carry out what is about to be stored. `cluster` has no standing worker, so
+    /// only another `apply` could.
+    async fn has_to_run_here(&self, resolved: &Resolved, cluster: &ClusterName) -> bool {
         let tracked = match &resolved.resolution.meaning {
-            Meaning::Submit(follow_up) => {
-                let can_start = self.can_start(&cluster, follow_up.request.supersedes).await?;
-                return can_start.then_some(cluster);
-            }
+            Meaning::Submit(follow_up) => return self.can_start(cluster, follow_up.request.supersedes).await,
             Meaning::Continue { update, .. } => resolved.update(*update),
-            Meaning::Append(Event::CancelRequested(_)) if resolved.subject.state().holder.is_none() => return None,
+            // A request that is cancelled before a worker picks it up never runs.
+            Meaning::Append(Event::CancelRequested(_)) if resolved.subject.state().holder.is_none() => return false,
             Meaning::Append(_) | Meaning::Refuse(_) => &resolved.subject,
         };
+        if tracked.state().holder.is_some() {
+            return self.is_left_by_its_apply(tracked).await;
+        }
 
-        let is_unattended = if tracked.state().holder.is_some() {
-            self.after_its_apply(tracked).await.is_some()
-        } else {
-            let request = tracked.state().request.as_ref()?;
-            self.can_start(&cluster, request.supersedes).await?
-        };
-        is_unattended.then_some(cluster)
+        let Some(request) = &tracked.state().request else { return false };
+        self.can_start(cluster, request.supersedes).await
     }
 
     /// Resolves a confirmed instruction once more, because a worker or a colleague may have acted during the question.

@@ -18,7 +18,7 @@ use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::commands::steer;
 use crate::cli::commands::steer::advice::Advice;
 use crate::cli::output::display::approval_screen;
-use crate::cli::output::keyboard::Keyboard;
+use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, note_screen};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
@@ -81,9 +81,9 @@ impl Control<'_> {
         context
             .push_all(["No worker is running it. It can run here, or wait for `apply` or a worker.", risk(&tracked)]);
         match self.keyboard.answer_to_offer(&context, "Run the update here?").await {
-            Some(true) => return Some(Accepted { update, cluster, asked }),
-            Some(false) => {}
-            None => note("--yes accepts this offer without a question."),
+            Consent::Given => return Some(Accepted { update, cluster, asked }),
+            Consent::Declined => {}
+            Consent::Unanswered => note("--yes accepts this offer without a question."),
         }
         note(&format!("To run it: esdb-rollout apply --update {update}"));
         None
@@ -92,22 +92,12 @@ impl Control<'_> {
     /// The update and its cluster, if running it is the only step left, and the user can be asked.
     async fn runnable(&self, update: UpdateId) -> Option<(Tracked, ClusterName)> {
         let tracked = or_no_offer(Tracked::read(self.log, self.clock, update).await)?;
-        let state = tracked.state();
-        if state.end.is_some() {
+        if tracked.state().end.is_some() {
             return None;
         }
-        let cluster = self.cluster_without_a_worker(&tracked).await?;
 
-        let only_needs_to_run = if state.holder.is_some() {
-            let heard = self.after_its_apply(&tracked).await?;
-            tracked.account(&heard, self.clock).only_needs_apply()
-        } else if state.cancelled.is_some() || is_paused_by_an_operator(state) {
-            false
-        } else {
-            let request = state.request.as_ref()?;
-            self.can_start(&cluster, request.supersedes).await?
-        };
-        if !only_needs_to_run {
+        let cluster = self.cluster_without_a_worker(&tracked).await?;
+        if !self.only_needs_to_run(&tracked, &cluster).await {
             return None;
         }
 
@@ -115,18 +105,32 @@ impl Control<'_> {
         can_confirm.then_some((tracked, cluster))
     }
 
-    /// Whether a request that no worker has picked up would start now.
-    async fn can_start(&self, cluster: &ClusterName, supersedes: Option<UpdateId>) -> Option<bool> {
-        let admissions = or_no_offer(recent_admissions(self.log, cluster, 1).await)?;
-        let Some(active) = admissions.active else { return Some(true) };
-
-        let active = or_no_offer(Tracked::read(self.log, self.clock, active).await)?;
-        if active.state().end.is_some() {
-            return Some(true);
+    /// Whether an unfinished update waits for nothing but a process to run it.
+    async fn only_needs_to_run(&self, tracked: &Tracked, cluster: &ClusterName) -> bool {
+        let state = tracked.state();
+        if state.holder.is_some() {
+            let Some(heard) = self.holder_if_apply_is_gone(tracked).await else { return false };
+            return tracked.account(&heard, self.clock).only_needs_apply();
+        }
+        if state.cancelled.is_some() || is_paused_by_an_operator(state) {
+            return false;
         }
 
-        let can_be_replaced = supersedes == Some(active.update) && self.after_its_apply(&active).await.is_some();
-        Some(can_be_replaced)
+        let Some(request) = &state.request else { return false };
+        self.can_start(cluster, request.supersedes).await
+    }
+
+    /// Whether a request that no worker has picked up would start now. False if a read fails.
+    async fn can_start(&self, cluster: &ClusterName, supersedes: Option<UpdateId>) -> bool {
+        let Some(admissions) = or_no_offer(recent_admissions(self.log, cluster, 1).await) else { return false };
+        let Some(active) = admissions.active else { return true };
+
+        let Some(active) = or_no_offer(Tracked::read(self.log, self.clock, active).await) else { return false };
+        if active.state().end.is_some() {
+            return true;
+        }
+
+        supersedes == Some(active.update) && self.is_left_by_its_apply(&active).await
     }
 
     /// The update's cluster, if it is configured here, and no standing worker is configured or was heard recently.
@@ -142,13 +146,17 @@ impl Control<'_> {
     }
 
     /// The state of the lease holder, if it was an `apply` that has exited or is dead.
-    async fn after_its_apply(&self, tracked: &Tracked) -> Option<Heard> {
+    async fn holder_if_apply_is_gone(&self, tracked: &Tracked) -> Option<Heard> {
         let heard = of_worker(self.log, self.clock, tracked.state()).await;
         (heard.is_foreground() && heard.silent.is_some()).then_some(heard)
     }
 
-    /// Asks whether to do `action`, and in the same question whether to run the update. `None` is no answer.
-    async fn confirm(&self, action: &str, mut shown: Screen, tracked: &Tracked, runs_here: bool) -> Option<bool> {
+    async fn is_left_by_its_apply(&self, tracked: &Tracked) -> bool {
+        self.holder_if_apply_is_gone(tracked).await.is_some()
+    }
+
+    /// Asks whether to do `action`, and in the same question whether to run the update.
+    async fn confirm(&self, action: &str, mut shown: Screen, tracked: &Tracked, runs_here: bool) -> Consent {
         if !runs_here {
             return self.keyboard.answer_to_offer(&shown, &format!("{action}?")).await;
         }
@@ -170,7 +178,7 @@ impl Control<'_> {
             let is_last_step = state.parked.is_none() && !is_paused_by_an_operator(state);
             if let Some(cluster) = self.cluster_without_a_worker(&tracked).await
                 && is_last_step
-                && self.after_its_apply(&tracked).await.is_some()
+                && self.is_left_by_its_apply(&tracked).await
             {
                 cluster_to_run = Some(cluster);
             }
@@ -179,10 +187,10 @@ impl Control<'_> {
             let account = tracked.account_with(&Heard::default(), poll.as_ref(), clock);
             let shown = approval_screen(&tracked, &account, clock.wall());
             match self.confirm("Approve", shown, &tracked, cluster_to_run.is_some()).await {
-                Some(true) => confirmed = Some(awaited.revision),
-                Some(false) => return Err(Failure::usage("not confirmed, so nothing was approved")),
+                Consent::Given => confirmed = Some(awaited.revision),
+                Consent::Declined => return Err(Failure::usage("not confirmed, so nothing was approved")),
                 // The error below has the command that needs no answer.
-                None => {}
+                Consent::Unanswered => {}
             }
         }
 
