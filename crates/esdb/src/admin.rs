@@ -111,6 +111,15 @@ pub struct HttpAdmin {
     pub(super) clock: ServerClock,
 }
 
+/// A node's complete response to an HTTP request.
+struct HttpResponse {
+    status: StatusCode,
+    /// Whether it has a `WWW-Authenticate` challenge. A node sends one for a wrong password, but not for a missing
+    /// permission.
+    has_challenge: bool,
+    body: Vec<u8>,
+}
+
 impl HttpAdmin {
     /// Creates the clients without connecting.
     ///
@@ -126,8 +135,15 @@ impl HttpAdmin {
     /// Fails if the CA file is unusable, or if `cluster_dns` is not a DNS name.
     #[doc(hidden)]
     pub fn with_cluster_dns(config: AdminConfig, cluster_dns: Option<&str>) -> Result<Self, ClientConfigError> {
-        let (AdminConfig { tls, ca_file, credentials }, cluster_dns) = (config, cluster_dns.map(str::to_owned));
-        let settings = HttpSettings { tls, verify: true, ca_file, cluster_dns, time_out: CALL_TIME_OUT, at: None };
+        let AdminConfig { tls, ca_file, credentials } = config;
+        let settings = HttpSettings {
+            tls,
+            verify: true,
+            ca_file,
+            cluster_dns: cluster_dns.map(str::to_owned),
+            time_out: CALL_TIME_OUT,
+            at: None,
+        };
         Self::with(settings, credentials, NodeOwner::Cluster)
     }
 
@@ -137,13 +153,12 @@ impl HttpAdmin {
         credentials: Option<Credentials>,
         owner: NodeOwner,
     ) -> Result<Self, ClientConfigError> {
-        let (tls, time_out) = (settings.tls, settings.time_out);
         Ok(Self {
+            tls: settings.tls,
+            time_out: settings.time_out,
             clients: Arc::new(StoreClients::new(settings)?),
             owner,
-            tls,
             credentials,
-            time_out,
             clock: ServerClock::default(),
         })
     }
@@ -172,10 +187,12 @@ impl HttpAdmin {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
+
         let is_certificate = matches!(tls_error(&error), Some(rustls::Error::InvalidCertificate(_)));
         if !is_certificate {
             return Err(self.transport_error(node, what, error).await);
         }
+
         match self.clients.after(&clients) {
             Some(renewed) => call(renewed).await.map_err(|error| self.error(node, what, error)),
             None => Err(self.error(node, what, error)),
@@ -184,17 +201,20 @@ impl HttpAdmin {
 
     /// Converts an error other than a rejected certificate. After a malformed response, checks for a TLS mismatch.
     async fn transport_error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
-        let response = self.error(node, what, error);
-        let is_malformed = matches!(response, NodeError::Tls { .. } | NodeError::Other { .. });
-        let required = if is_malformed { self.required_tls_setting(node).await } else { None };
-        let Some(tls) = required else { return response };
-        let is = if tls { SPEAKS_TLS_ALONE } else { SPEAKS_NO_TLS };
-        NodeError::Tls { node: node.clone(), found: format!("{is}; {}", self.owner.set_tls(tls)) }
+        let error = self.error(node, what, error);
+        let is_malformed = matches!(error, NodeError::Tls { .. } | NodeError::Other { .. });
+        if !is_malformed {
+            return error;
+        }
+
+        let Some(requires_tls) = self.required_tls_setting(node).await else { return error };
+        let problem = if requires_tls { SPEAKS_TLS_ALONE } else { SPEAKS_NO_TLS };
+        NodeError::Tls { node: node.clone(), found: format!("{problem}; {}", self.owner.set_tls(requires_tls)) }
     }
 
     /// The TLS setting with which the node responds, if it is the opposite of this client's.
     pub(super) async fn required_tls_setting(&self, node: &Address) -> Option<bool> {
-        self.clients.has_tls_mismatch(node).await.then_some(!self.tls)
+        if self.clients.has_tls_mismatch(node).await { Some(!self.tls) } else { None }
     }
 
     fn error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
@@ -220,18 +240,18 @@ impl HttpAdmin {
         path: &str,
         credentials: Option<&Credentials>,
     ) -> Result<(StatusCode, Vec<u8>), NodeError> {
-        self.send_with_challenge(node, method, path, credentials).await.map(|(status, _, body)| (status, body))
+        let response = self.send_with_challenge(node, method, path, credentials).await?;
+        Ok((response.status, response.body))
     }
 
-    /// Like `send`, and also returns whether the response has a `WWW-Authenticate` challenge. A node sends one for a
-    /// wrong password, but not for a missing permission.
+    /// Like `send`, and also returns whether the response has a challenge.
     async fn send_with_challenge(
         &self,
         node: &Address,
         method: Method,
         path: &str,
         credentials: Option<&Credentials>,
-    ) -> Result<(StatusCode, bool, Vec<u8>), NodeError> {
+    ) -> Result<HttpResponse, NodeError> {
         let what = format!("{method} {path}");
         let send = |clients: ClientPair| {
             let mut request = clients.http.request(method.clone(), format!("{}{path}", self.base(node)));
@@ -244,10 +264,12 @@ impl HttpAdmin {
             }
             request.timeout(self.time_out).send()
         };
+
         let mut response = self.call_with_renewal(node, &what, send).await?;
         self.clock.observe(response.headers().get(DATE).map(HeaderValue::as_bytes));
         let status = response.status();
-        let challenged = response.headers().contains_key(WWW_AUTHENTICATE);
+        let has_challenge = response.headers().contains_key(WWW_AUTHENTICATE);
+
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|e| self.error(node, &what, e))? {
             body.extend_from_slice(&chunk);
@@ -256,7 +278,8 @@ impl HttpAdmin {
                 return Err(NodeError::Other { node: node.clone(), what, found });
             }
         }
-        Ok((status, challenged, body))
+
+        Ok(HttpResponse { status, has_challenge, body })
     }
 
     /// A gRPC call with one request: `service.Service/Method`.
@@ -289,10 +312,13 @@ impl HttpAdmin {
 
     /// The start of a response, without this client's password, which a proxy's error page may repeat.
     pub(super) fn quote(&self, body: &[u8]) -> String {
-        let secrets = self.credentials.iter().flat_map(|Credentials { user, password }| {
-            [password.clone(), BASE64_STANDARD.encode(format!("{user}:{password}"))]
-        });
-        excerpt(&String::from_utf8_lossy(body), &secrets.collect::<Vec<_>>())
+        let secrets = match &self.credentials {
+            Some(Credentials { user, password }) => {
+                vec![password.clone(), BASE64_STANDARD.encode(format!("{user}:{password}"))]
+            }
+            None => Vec::new(),
+        };
+        excerpt(&String::from_utf8_lossy(body), &secrets)
     }
 
     /// Sends a GET with this client's credentials.
@@ -306,12 +332,12 @@ impl HttpAdmin {
         path: &str,
         credentials: Option<&Credentials>,
     ) -> Result<Vec<u8>, NodeError> {
-        let (status, challenged, body) = self.send_with_challenge(node, Method::GET, path, credentials).await?;
-        if status == StatusCode::OK {
-            Ok(body)
-        } else {
-            Err(refused_with(node, explained(Method::GET, path, status, challenged, credentials), status.as_u16()))
+        let response = self.send_with_challenge(node, Method::GET, path, credentials).await?;
+        if response.status != StatusCode::OK {
+            let what = explained(Method::GET, path, &response, credentials);
+            return Err(refused_with(node, what, response.status.as_u16()));
         }
+        Ok(response.body)
     }
 
     /// Checks that the node accepts this client's credentials.
@@ -365,14 +391,15 @@ impl HttpAdmin {
         message: &impl prost::Message,
     ) -> Result<(), NodeError> {
         let credentials = self.credentials.as_ref();
-        let (status, challenged, _) = self.send_with_challenge(node, Method::POST, path, credentials).await?;
-        if status == StatusCode::OK {
+        let response = self.send_with_challenge(node, Method::POST, path, credentials).await?;
+        if response.status == StatusCode::OK {
             return Ok(());
         }
-        if status != StatusCode::NOT_FOUND {
-            let what = explained(Method::POST, path, status, challenged, credentials);
-            return Err(refused_with(node, what, status.as_u16()));
+        if response.status != StatusCode::NOT_FOUND {
+            let what = explained(Method::POST, path, &response, credentials);
+            return Err(refused_with(node, what, response.status.as_u16()));
         }
+
         match self.call(node, &format!("operations.Operations/{method}"), message).await? {
             Reply::Ok(_) => Ok(()),
             Reply::Status(refusal) => {
@@ -388,23 +415,20 @@ pub(super) fn refused_with(node: &Address, what: String, status: u16) -> NodeErr
 }
 
 /// Describes a request, with the likely cause of a 401, or of a 404 from an admin route.
-fn explained(
-    method: Method,
-    path: &str,
-    status: StatusCode,
-    challenged: bool,
-    credentials: Option<&Credentials>,
-) -> String {
+fn explained(method: Method, path: &str, response: &HttpResponse, credentials: Option<&Credentials>) -> String {
     let what = format!("{method} {path}");
-    if status == StatusCode::NOT_FOUND && path.starts_with("/admin/") {
+    if response.status == StatusCode::NOT_FOUND && path.starts_with("/admin/") {
         return format!("{what} (the node's admin routes are disabled: DisableAdminUi)");
     }
-    if status != StatusCode::UNAUTHORIZED {
+    if response.status != StatusCode::UNAUTHORIZED {
         return what;
     }
+
     match credentials {
         None => format!("{what} (no credentials are configured: set `credentials_file`)"),
-        Some(Credentials { user, .. }) if challenged => format!("{what} (wrong user name or password for `{user}`)"),
+        Some(Credentials { user, .. }) if response.has_challenge => {
+            format!("{what} (wrong user name or password for `{user}`)")
+        }
         Some(Credentials { user, .. }) => format!("{what} (user `{user}` lacks permission)"),
     }
 }

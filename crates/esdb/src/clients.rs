@@ -80,20 +80,25 @@ impl StoreClients {
     /// renewal was too recent or if this renewal fails.
     pub(super) fn after(&self, outdated: &ClientPair) -> Option<ClientPair> {
         let mut current = self.current();
-        if current.pair.number == outdated.number {
-            if current.renewed.is_some_and(|at| at.elapsed() < MIN_RENEWAL_INTERVAL) {
-                return None;
+        if current.pair.number != outdated.number {
+            // Another call has already replaced them.
+            return Some(current.pair.clone());
+        }
+        if current.renewed.is_some_and(|at| at.elapsed() < MIN_RENEWAL_INTERVAL) {
+            return None;
+        }
+
+        current.renewed = Some(Instant::now());
+        match self.settings.make(outdated.number + 1, &self.connect_time) {
+            Ok(pair) => {
+                current.pair = pair;
+                Some(current.pair.clone())
             }
-            current.renewed = Some(Instant::now());
-            match self.settings.make(outdated.number + 1, &self.connect_time) {
-                Ok(pair) => current.pair = pair,
-                Err(error) => {
-                    tracing::warn!(%error, "a node's certificate was rejected, and the CA certificates cannot be reloaded");
-                    return None;
-                }
+            Err(error) => {
+                tracing::warn!(%error, "a node's certificate was rejected, and the CA certificates cannot be reloaded");
+                None
             }
         }
-        Some(current.pair.clone())
     }
 
     /// Whether the node responds with the opposite TLS setting. The request carries no data and no credentials.
@@ -101,6 +106,7 @@ impl StoreClients {
         let client =
             self.settings.builder(TLS_CHECK_TIMEOUT).danger_accept_invalid_certs(true).tls_built_in_root_certs(false);
         let Ok(client) = client.http1_only().build() else { return false };
+
         let scheme = if self.settings.tls { "http" } else { "https" };
         let result = client.get(format!("{scheme}://{node}/health/live")).send().await;
         // Some TLS servers respond to plain HTTP with a 400.
@@ -136,6 +142,7 @@ impl HttpSettings {
             (true, false) => (builder().danger_accept_invalid_certs(true), builder().danger_accept_invalid_certs(true)),
             (false, _) => (builder(), builder().http2_prior_knowledge()),
         };
+
         let build = |builder: reqwest::ClientBuilder| builder.build().map_err(|error| invalid_settings(&error));
         Ok(ClientPair { http: build(http.http1_only())?, grpc: build(grpc)?, number })
     }

@@ -140,10 +140,14 @@ impl ClusterAdmin for HttpAdmin {
         if disk.as_ref().is_none_or(|disk| disk.mount != "/") {
             return Ok(disk);
         }
+
         // Some server versions always report `/` as the disk. Ignore their report, or an upgrade to such a version
         // would look like a lost volume.
         let version = gossip::parse_version(&self.get_authenticated(node, "/info").await?);
-        Ok(disk.filter(|_| !version.is_some_and(ServerVersion::always_reports_root_disk)))
+        if version.is_some_and(ServerVersion::always_reports_root_disk) {
+            return Ok(None);
+        }
+        Ok(disk)
     }
 
     async fn has_license(&self, node: &Address) -> Result<bool, NodeError> {

@@ -129,36 +129,36 @@ enum AppendAttempt {
 impl ProbeWriter {
     async fn run(mut self) -> Result<Seen, ProbeError> {
         let mut seen = Seen::default();
-        let mut first = None;
-        let mut last = Instant::now();
+        let mut first_ack = None;
+        let mut last_ack = Instant::now();
         let mut expected = ExpectedRevision::NoStream;
         let mut ticks = interval(WRITE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         while !*self.stopped.borrow() {
             ticks.tick().await;
-            let Some(revision) = self.append(seen.acknowledged, expected).await? else {
-                self.note(&mut seen, first, last);
-                break;
-            };
+            let stored_at = self.append(seen.acknowledged, expected).await?;
+            self.note_gap(&mut seen, first_ack, last_ack);
+            let Some(revision) = stored_at else { break };
+
             expected = ExpectedRevision::Exact(revision);
             seen.acknowledged += 1;
-            self.note(&mut seen, first, last);
-            last = Instant::now();
-            let first = *first.get_or_insert(last);
-            seen.last_acknowledgement = last - first;
+            last_ack = Instant::now();
+            let first_ack = *first_ack.get_or_insert(last_ack);
+            seen.last_acknowledgement = last_ack - first_ack;
             self.measurements.send_replace(seen);
         }
         Ok(seen)
     }
 
     /// Updates the longest gap with the time since the last acknowledgement, if there has been one.
-    fn note(&self, seen: &mut Seen, first: Option<Instant>, last: Instant) {
-        let gap = last.elapsed();
-        if let Some(first) = first
+    fn note_gap(&self, seen: &mut Seen, first_ack: Option<Instant>, last_ack: Instant) {
+        let gap = last_ack.elapsed();
+        if let Some(first_ack) = first_ack
             && gap > seen.longest_gap
         {
             seen.longest_gap = gap;
-            seen.longest_gap_at = last - first;
+            seen.longest_gap_at = last_ack - first_ack;
         }
     }
 
@@ -174,6 +174,7 @@ impl ProbeWriter {
                     return Ok(None);
                 }
             }
+
             let fault = match self.clients.current().await {
                 Ok(generation) => match self.try_once(&generation, number, expected).await {
                     Ok(AppendAttempt::Stored(revision)) => {
@@ -191,12 +192,14 @@ impl ProbeWriter {
                 },
                 Err(fault) => Some((0, fault)),
             };
+
             if let Some((generation, fault)) = fault {
                 let verdict = fault.verdict();
                 tracing::debug!(number, text = %verdict.text, "the probe's append failed");
                 if verdict.effect == Effect::Refused {
                     return Err(ProbeError::Refused { number, found: verdict.text });
                 }
+
                 waits += 1;
                 if verdict.renew || waits >= ATTEMPTS_PER_CLIENT {
                     waits = 0;
@@ -222,6 +225,7 @@ impl ProbeWriter {
         if let Some(credentials) = credentials.clone() {
             options = options.authenticated(credentials);
         }
+
         let stream = self.stream.0.clone();
         let sent = generation
             .run(Instant::now() + ATTEMPT_TIMEOUT, move |client: Client| async move {
@@ -233,8 +237,10 @@ impl ProbeWriter {
             Err(fault) if fault.verdict().effect == Effect::Conflict => {}
             Err(fault) => return Err(fault),
         }
+
         // An earlier attempt may have been stored although its response was lost. If so, this is the last event.
-        let (stream, options) = (self.stream.0.clone(), stream_options(StreamPosition::End, 1, credentials));
+        let stream = self.stream.0.clone();
+        let options = stream_options(StreamPosition::End, 1, credentials);
         let last = generation
             .run(Instant::now() + ATTEMPT_TIMEOUT, move |client: Client| async move {
                 read_stream(&client, &stream, &options).await

@@ -71,7 +71,10 @@ impl Target {
         if !config.connection_name.is_empty() {
             target.connection_name = Some(config.connection_name.clone());
         }
-        if let Some(name) = target.connection_name.as_ref().filter(|n| !n.bytes().all(|b| (0x20..0x7f).contains(&b))) {
+
+        if let Some(name) = &target.connection_name
+            && !is_printable_ascii(name)
+        {
             return Err(ClientConfigError::new(
                 "the connection name",
                 "printable ASCII",
@@ -94,59 +97,57 @@ impl Target {
     /// Parses a connection string; touches no file.
     pub(super) fn parse(text: &str) -> Result<Target, ClientConfigError> {
         Self::parse_parts(text).map_err(|error| {
-            // With an unescaped `?` in the password, the error could quote part of the password, so replace the error.
-            match text.split_once('?') {
-                Some((before, after)) if after.contains('@') && !before.contains('@') => ClientConfigError::new(
+            // In these two cases the error could quote part of the password, so it is replaced.
+            if may_have_question_mark_in_password(text) {
+                ClientConfigError::new(
                     WHAT,
                     "the hosts before the parameters",
                     "a ? before an @",
                     "write a ? of the password as %3F, and an @ of a parameter as %40",
-                ),
-                _ if may_lack_its_host(text) => ClientConfigError::new(
+                )
+            } else if may_lack_its_host(text) {
+                ClientConfigError::new(
                     WHAT,
                     "host:port or user:password@host:port",
                     "no port after the colon (not shown)",
                     "correct the port, or add @host after the password",
-                ),
-                Some(_) | None => error,
+                )
+            } else {
+                error
             }
         })
     }
 
     fn parse_parts(text: &str) -> Result<Target, ClientConfigError> {
-        let bad = |expected: &str, found: String, remedy: &str| ClientConfigError::new(WHAT, expected, found, remedy);
         let text = text.trim();
-        let (scheme, rest) = text.split_once("://").ok_or_else(|| {
-            bad(
-                "esdb://host:port",
-                if text.is_empty() { "nothing".into() } else { "no scheme".into() },
-                "write esdb:// before the hosts",
-            )
-        })?;
+        let Some((scheme, rest)) = text.split_once("://") else {
+            let found = if text.is_empty() { "nothing" } else { "no scheme" };
+            return Err(invalid("esdb://host:port", found, "write esdb:// before the hosts"));
+        };
         let discover = match scheme.to_ascii_lowercase().as_str() {
             // The official clients treat these schemes as equivalent.
             "esdb" | "kurrentdb" | "kurrent" | "kdb" => false,
             "esdb+discover" | "kurrentdb+discover" | "kurrent+discover" | "kdb+discover" => true,
-            _ => return Err(bad("esdb:// or esdb+discover://", format!("{scheme}://"), "change the scheme")),
+            _ => return Err(invalid("esdb:// or esdb+discover://", format!("{scheme}://"), "change the scheme")),
         };
-        let (authority, query) = rest.split_once('?').map_or((rest, ""), |(a, q)| (a, q));
+
+        let (authority, query) = rest.split_once('?').unwrap_or((rest, ""));
         let authority = authority.strip_suffix('/').unwrap_or(authority);
         // Split at the last `@`, because a password may contain one.
-        let (user, hosts) = authority.rsplit_once('@').map_or((None, authority), |(u, h)| (Some(u), h));
+        let (user, hosts) = match authority.rsplit_once('@') {
+            Some((user, hosts)) => (Some(user), hosts),
+            None => (None, authority),
+        };
         if let Some(at) = hosts.find('/') {
-            return Err(bad("hosts and parameters only", format!("the path `{}`", &hosts[at..]), "remove the path"));
-        }
-        let credentials = user.map(parse_user).transpose()?;
-        let hosts = hosts.split(',').map(|h| parse_host(h.trim())).collect::<Result<Vec<_>, _>>()?;
-        if hosts.len() > 1
-            && let Some(v6) = hosts.iter().find(|h| h.host.contains(':'))
-        {
-            return Err(bad(
-                "host names or IPv4 addresses among several hosts",
-                v6.to_string(),
-                "use host names: the client library cannot tell an IPv6 address from its port here",
+            return Err(invalid(
+                "hosts and parameters only",
+                format!("the path `{}`", &hosts[at..]),
+                "remove the path",
             ));
         }
+        let credentials = user.map(parse_user).transpose()?;
+        let hosts = parse_hosts(hosts)?;
+
         let mut target = Target {
             // `+discover` applies only to a single host. Several hosts are always treated as seeds.
             discover: discover && hosts.len() == 1,
@@ -158,11 +159,12 @@ impl Target {
             connection_name: None,
         };
         for pair in query.split('&').filter(|p| !p.is_empty()) {
-            let (name, value) = pair
-                .split_once('=')
-                .ok_or_else(|| bad("name=value", format!("`{pair}`"), "give the parameter a value"))?;
-            let value =
-                decode(value).ok_or_else(|| bad("percent-encoded UTF-8", format!("`{pair}`"), "encode a % as %25"))?;
+            let Some((name, value)) = pair.split_once('=') else {
+                return Err(invalid("name=value", format!("`{pair}`"), "give the parameter a value"));
+            };
+            let Some(value) = decode(value) else {
+                return Err(invalid("percent-encoded UTF-8", format!("`{pair}`"), "encode a % as %25"));
+            };
             target.set(name, value)?;
         }
         Ok(target)
@@ -180,6 +182,7 @@ impl Target {
                 "write one of them",
             )),
         };
+
         match name.to_ascii_lowercase().as_str() {
             "tls" => self.tls = flag(&value)?,
             "tlsverifycert" => self.verify = flag(&value)?,
@@ -240,12 +243,14 @@ impl Target {
             ConnectTo::Leader(seeds) => {
                 let hosts: Vec<String> = seeds.iter().map(ToString::to_string).collect();
                 // Without `+discover`, the client does not read gossip from a single host.
-                (if self.discover && seeds.len() == 1 { "esdb+discover" } else { "esdb" }, hosts.join(","), "leader")
+                let scheme = if self.discover && seeds.len() == 1 { "esdb+discover" } else { "esdb" };
+                (scheme, hosts.join(","), "leader")
             }
             ConnectTo::Known(leader) => ("esdb", leader.to_string(), "leader"),
             // Only the preference `random` omits `requires-leader`.
             ConnectTo::Node(node) => ("esdb", node.to_string(), "random"),
         };
+
         let mut text = format!(
             "{scheme}://{hosts}?tls={}&tlsVerifyCert={}&nodePreference={preference}&maxDiscoverAttempts=3&discoveryInterval=10\
              &gossipTimeout={}&defaultDeadline=2500&keepAliveInterval=10000&keepAliveTimeout=10000",
@@ -264,6 +269,7 @@ impl Target {
             text.push_str("&connectionName=");
             text.push_str(&encode(name));
         }
+
         text.parse().map_err(|e| {
             ClientConfigError::new(
                 WHAT,
@@ -288,44 +294,90 @@ impl Target {
     }
 }
 
+/// An error in the connection string as a whole.
+fn invalid(expected: &str, found: impl Into<String>, remedy: &str) -> ClientConfigError {
+    ClientConfigError::new(WHAT, expected, found, remedy)
+}
+
+fn is_printable_ascii(text: &str) -> bool {
+    text.bytes().all(|b| (0x20..0x7f).contains(&b))
+}
+
+/// Whether the first `?` of a connection string precedes its first `@`.
+fn may_have_question_mark_in_password(text: &str) -> bool {
+    text.split_once('?').is_some_and(|(before, after)| after.contains('@') && !before.contains('@'))
+}
+
 /// Whether the first host of a connection string may be a user and a password.
 fn may_lack_its_host(text: &str) -> bool {
-    let rest =
-        text.split_once("://").map(|(_, rest)| rest).filter(|rest| !rest.contains('@') && !rest.starts_with('['));
-    let first = rest.and_then(|rest| rest.split([',', '/', '?']).next()?.split_once(':'));
-    first.is_some_and(|(_, port)| port.trim().parse::<u16>().is_err())
+    let Some((_, rest)) = text.split_once("://") else { return false };
+    if rest.contains('@') || rest.starts_with('[') {
+        return false;
+    }
+
+    let first_host = rest.split([',', '/', '?']).next().unwrap_or_default();
+    first_host.split_once(':').is_some_and(|(_, port)| port.trim().parse::<u16>().is_err())
 }
 
 fn parse_user(text: &str) -> Result<Credentials, ClientConfigError> {
     let bad =
         |found: &str, remedy: &str| ClientConfigError::new(format!("{WHAT}'s user"), "user:password", found, remedy);
-    let (user, password) =
-        text.split_once(':').ok_or_else(|| bad("no password", "write user:password@ before the hosts"))?;
-    let decoded = decode(user).zip(decode(password)).filter(|(user, _)| !user.is_empty());
-    decoded
-        .map(|(user, password)| Credentials { user, password })
-        .ok_or_else(|| bad("an empty user or a broken %-code", "encode a % as %25, or give the credentials in a file"))
+    let Some((user, password)) = text.split_once(':') else {
+        return Err(bad("no password", "write user:password@ before the hosts"));
+    };
+
+    match (decode(user), decode(password)) {
+        (Some(user), Some(password)) if !user.is_empty() => Ok(Credentials { user, password }),
+        _ => Err(bad("an empty user or a broken %-code", "encode a % as %25, or give the credentials in a file")),
+    }
+}
+
+fn parse_hosts(text: &str) -> Result<Vec<Address>, ClientConfigError> {
+    let hosts = text.split(',').map(|host| parse_host(host.trim())).collect::<Result<Vec<_>, _>>()?;
+    if hosts.len() > 1
+        && let Some(v6) = hosts.iter().find(|address| address.host.contains(':'))
+    {
+        return Err(invalid(
+            "host names or IPv4 addresses among several hosts",
+            v6.to_string(),
+            "use host names: the client library cannot tell an IPv6 address from its port here",
+        ));
+    }
+    Ok(hosts)
 }
 
 fn parse_host(text: &str) -> Result<Address, ClientConfigError> {
     let bad =
         || ClientConfigError::new(format!("{WHAT}'s host"), "host or host:port", format!("`{text}`"), "correct it");
+
     let (host, port) = if let Some(v6) = text.strip_prefix('[') {
         let (host, rest) = v6.split_once(']').ok_or_else(bad)?;
         host.parse::<std::net::Ipv6Addr>().map_err(|_| bad())?;
-        (host, if rest.is_empty() { None } else { Some(rest.strip_prefix(':').ok_or_else(bad)?) })
+        match rest.strip_prefix(':') {
+            Some(port) => (host, Some(port)),
+            None if rest.is_empty() => (host, None),
+            None => return Err(bad()),
+        }
     } else {
         match text.split_once(':') {
             Some((host, port)) => (host, Some(port)),
             None => (text, None),
         }
     };
-    let named = |b: u8| b.is_ascii_alphanumeric() || b"-._:".contains(&b);
-    if host.is_empty() || !host.bytes().all(named) {
+
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-._:".contains(&b);
+    if host.is_empty() || !host.bytes().all(is_allowed) {
         return Err(bad());
     }
-    let port = port.map_or(Ok(DEFAULT_PORT), |p| p.parse().map_err(|_| bad()))?;
-    if port == 0 { Err(bad()) } else { Ok(Address::new(host, port)) }
+
+    let port = match port {
+        Some(port) => port.parse().map_err(|_| bad())?,
+        None => DEFAULT_PORT,
+    };
+    if port == 0 {
+        return Err(bad());
+    }
+    Ok(Address::new(host, port))
 }
 
 /// Percent-decodes text. Returns `None` if an escape is malformed or the result is not UTF-8.
@@ -335,7 +387,8 @@ fn decode(text: &str) -> Option<String> {
     while let Some(b) = rest.next() {
         if b == b'%' {
             let hex = [rest.next()?, rest.next()?];
-            bytes.push(u8::from_str_radix(std::str::from_utf8(&hex).ok()?, 16).ok()?);
+            let hex = std::str::from_utf8(&hex).ok()?;
+            bytes.push(u8::from_str_radix(hex, 16).ok()?);
         } else {
             bytes.push(b);
         }

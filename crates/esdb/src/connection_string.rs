@@ -29,13 +29,15 @@ impl ConnectionString {
     /// See [`ConnectionString::parse`].
     pub fn of_application(text: &str) -> Result<Self, ClientConfigError> {
         let Some((hosts, query)) = text.split_once('?') else { return Self::parse(text) };
+
         // If the password contains a `?`, part of the password looks like a parameter, up to the `@`. Keep any
         // parameter with an `@`, so that the parser can recognise the password and leave it out of its error.
         let is_kept = |pair: &&str| {
             let name = pair.split_once('=').map_or(*pair, |(name, _)| name).to_ascii_lowercase();
             pair.contains('@') || TLS_PARAMETERS.contains(&name.as_str())
         };
-        Self::parse(&format!("{hosts}?{}", query.split('&').filter(is_kept).collect::<Vec<_>>().join("&")))
+        let kept: Vec<&str> = query.split('&').filter(is_kept).collect();
+        Self::parse(&format!("{hosts}?{}", kept.join("&")))
     }
 
     /// The hosts, of which there is at least one.

@@ -28,10 +28,13 @@ pub(super) async fn of(nodes: &HttpAdmin, hosts: &[Address]) -> Option<String> {
 
 /// Like [`of`], and also checks the addresses that the nodes advertise, which their certificates may not cover.
 pub(super) async fn of_connection(seeds: &Seeds) -> Option<String> {
-    let found = of(seeds.nodes(), &seeds.target().hosts).await;
-    if found.is_some() || !seeds.target().tls {
-        return found;
+    if let Some(problem) = of(seeds.nodes(), &seeds.target().hosts).await {
+        return Some(problem);
     }
+    if !seeds.target().tls {
+        return None;
+    }
+
     let voters = advertised_voters(seeds).await;
     let results = join_all(voters.iter().map(|voter| seeds.nodes().live(voter))).await;
     let mut errors = results.into_iter().filter_map(Result::err);
@@ -48,9 +51,14 @@ async fn advertised_voters(seeds: &Seeds) -> Vec<Address> {
             return Vec::new();
         }
     };
-    let voters =
-        view.members.iter().filter(|m| m.is_alive && matches!(m.state, NodeState::Leader | NodeState::Follower));
-    let voters: Vec<Address> = voters.map(|member| member.address.clone()).collect();
+
+    let voters: Vec<Address> = view
+        .members
+        .iter()
+        .filter(|member| member.is_alive && matches!(member.state, NodeState::Leader | NodeState::Follower))
+        .map(|member| member.address.clone())
+        .collect();
+
     // A single host is called directly, and a single node redirects nowhere.
     if hosts.len() == 1 && !discover && voters == [view.server] {
         return Vec::new();

@@ -47,75 +47,112 @@ pub(super) struct Failed {
     pub(super) last: Option<Revision>,
 }
 
+/// What a fault means for the call and for the client.
+struct Consequence {
+    effect: Effect,
+    renew: bool,
+}
+
+fn keep_client(effect: Effect) -> Consequence {
+    Consequence { effect, renew: false }
+}
+
+fn renew_client(effect: Effect) -> Consequence {
+    Consequence { effect, renew: true }
+}
+
 impl Fault {
     pub(super) fn verdict(&self) -> Failed {
-        let (effect, renew, text) = match self {
-            Fault::Client(error) => {
-                tracing::debug!(%error, "client library error");
-                let (effect, renew) = classify(error);
-                (effect, renew, describe(error))
-            }
-            Fault::TimedOut => (Effect::Unknown, true, "the request timed out".to_owned()),
-            Fault::Panicked => (Effect::Unknown, true, "the client library panicked".to_owned()),
-            Fault::NoClient(found) => (Effect::NotDone, true, found.clone()),
-            Fault::NotConnected(cause) => (Effect::NotDone, true, format!("cannot connect: {cause}")),
-        };
-        let mut last = None;
-        if let Fault::Client(Error::WrongExpectedVersion { current: CurrentRevision::Current(current), .. }) = self {
-            last = Some(Revision(*current));
+        if let Fault::Client(error) = self {
+            tracing::debug!(%error, "client library error");
         }
-        Failed { effect, renew, text, last }
+
+        let Consequence { effect, renew } = match self {
+            Fault::Client(error) => classify(error),
+            Fault::TimedOut | Fault::Panicked => renew_client(Effect::Unknown),
+            Fault::NoClient(_) | Fault::NotConnected(_) => renew_client(Effect::NotDone),
+        };
+        Failed { effect, renew, text: self.text(), last: self.last_revision() }
+    }
+
+    fn text(&self) -> String {
+        match self {
+            Fault::Client(error) => describe(error),
+            Fault::TimedOut => "the request timed out".to_owned(),
+            Fault::Panicked => "the client library panicked".to_owned(),
+            Fault::NoClient(found) => found.clone(),
+            Fault::NotConnected(cause) => format!("cannot connect: {cause}"),
+        }
+    }
+
+    fn last_revision(&self) -> Option<Revision> {
+        match self {
+            Fault::Client(Error::WrongExpectedVersion { current: CurrentRevision::Current(current), .. }) => {
+                Some(Revision(*current))
+            }
+            _ => None,
+        }
     }
 }
 
-fn classify(error: &Error) -> (Effect, bool) {
+fn classify(error: &Error) -> Consequence {
     match error {
-        Error::NotLeaderException(_) => (Effect::NotDone, false),
+        Error::NotLeaderException(_) => keep_client(Effect::NotDone),
         Error::ServerError(text) => classify_text(text),
         // One failed connect ends the client's background task: it never connects again.
         Error::ConnectionClosed | Error::GrpcConnectionError(_) | Error::InitializationError(_) => {
-            (Effect::NotDone, true)
+            renew_client(Effect::NotDone)
         }
         Error::Grpc { code, .. } => match i32::from(*code) {
             // InvalidArgument (too large), OutOfRange
-            3 | 11 => (Effect::Refused, false),
+            3 | 11 => keep_client(Effect::Refused),
             // FailedPrecondition
-            9 => (Effect::Conflict, false),
+            9 => keep_client(Effect::Conflict),
             // Cancelled, ResourceExhausted, Aborted: a write in flight may yet be committed.
-            1 | 8 | 10 => (Effect::Unknown, false),
-            _ => (Effect::Unknown, true),
+            1 | 8 | 10 => keep_client(Effect::Unknown),
+            _ => renew_client(Effect::Unknown),
         },
-        Error::DeadlineExceeded => (Effect::Unknown, false),
-        Error::WrongExpectedVersion { .. } => (Effect::Conflict, false),
-        Error::AccessDenied => (Effect::Denied, false),
+        Error::DeadlineExceeded => keep_client(Effect::Unknown),
+        Error::WrongExpectedVersion { .. } => keep_client(Effect::Conflict),
+        Error::AccessDenied => keep_client(Effect::Denied),
         // If a not-leader response names no leader, the client reports it as "not found". A missing stream never gets
         // here, because `read_stream` treats it as empty.
-        Error::ResourceNotFound => (Effect::NotDone, false),
-        Error::ResourceDeleted | Error::ResourceAlreadyExists | Error::UnsupportedFeature => (Effect::Refused, false),
+        Error::ResourceNotFound => keep_client(Effect::NotDone),
+        Error::ResourceDeleted | Error::ResourceAlreadyExists | Error::UnsupportedFeature => {
+            keep_client(Effect::Refused)
+        }
         Error::InternalParsingError(_) | Error::InternalClientError | Error::IllegalStateError(_) => {
-            (Effect::Unknown, true)
+            renew_client(Effect::Unknown)
         }
     }
 }
 
 /// `ServerError` stands for Unavailable, Internal, DataLoss and Unknown, and holds the status as text.
-fn classify_text(text: &str) -> (Effect, bool) {
+fn classify_text(text: &str) -> Consequence {
     const WAITS: [&str; 5] =
         ["Server Is Not Ready", "Server not ready", "Server Is Too Busy", "Server Is Busy", "No leader info available"];
     const NOT_SENT: [&str; 4] = ["client error (Connect)", "tcp connect error", "dns error", "Connection refused"];
-    if WAITS.iter().any(|w| text.contains(w)) {
-        (Effect::NotDone, false)
-    } else if NOT_SENT.iter().any(|w| text.contains(w)) {
-        (Effect::NotDone, true)
+
+    if WAITS.iter().any(|phrase| text.contains(phrase)) {
+        keep_client(Effect::NotDone)
+    } else if NOT_SENT.iter().any(|phrase| text.contains(phrase)) {
+        renew_client(Effect::NotDone)
     } else {
-        (Effect::Unknown, true)
+        renew_client(Effect::Unknown)
     }
 }
 
 /// Extracts the server's message from a formatted gRPC status.
 fn message_of(status: &str) -> &str {
-    let message = status.split_once(", message: \"").and_then(|(_, rest)| rest.rsplit_once("\", details: ["));
-    match message.map_or(status, |(message, _)| message) {
+    let message = if let Some((_, rest)) = status.split_once(", message: \"")
+        && let Some((message, _)) = rest.rsplit_once("\", details: [")
+    {
+        message
+    } else {
+        status
+    };
+
+    match message {
         // This stands for a refusal, an unknown host and a failed handshake.
         "client error (Connect)" => "cannot connect",
         message => message,

@@ -47,19 +47,21 @@ pub(super) async fn read_stream(
     }
 }
 
-/// Collects events until the read ends or exceeds the `bytes` or `time` limit.
+/// Collects events until the read ends or exceeds a limit.
 pub(super) async fn drain(
     mut reading: ReadStream,
-    bytes: usize,
-    time: Duration,
+    max_bytes: usize,
+    max_time: Duration,
 ) -> eventstore::Result<Vec<StoredEvent>> {
     let started = Instant::now();
     let mut events = Vec::new();
-    let mut read = 0;
-    while read <= bytes && started.elapsed() <= time {
+    let mut bytes_read = 0;
+    while bytes_read <= max_bytes && started.elapsed() <= max_time {
         let Some(event) = reading.next().await? else { break };
-        read += event.link.as_ref().or(event.event.as_ref()).map_or(0, |e| e.data.len());
-        events.extend(stored(event));
+        bytes_read += event.link.as_ref().or(event.event.as_ref()).map_or(0, |e| e.data.len());
+        if let Some(event) = stored(event) {
+            events.push(event);
+        }
     }
     Ok(events)
 }
@@ -79,15 +81,18 @@ pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
         position,
         created,
     } = event.link.or(event.event)?;
+
     let custom_metadata = parse_metadata(&custom_metadata).unwrap_or(Value::Null);
     // The server parses its settings, policies and stream metadata as JSON, whatever their content type.
     let value = if is_json || stream_id.starts_with('$') { parse_data(&data, &custom_metadata) } else { None };
+
     // The `eventstore` crate drops fractional seconds, so use the server's 100 ns ticks.
     let ticks = metadata.get("created").and_then(|ticks| ticks.parse::<i128>().ok());
     let created = ticks
         .and_then(|ticks| jiff::Timestamp::from_nanosecond(ticks * 100).ok())
         .or_else(|| jiff::Timestamp::from_second(created.timestamp()).ok())
         .unwrap_or(jiff::Timestamp::UNIX_EPOCH);
+
     Some(StoredEvent {
         stream: StreamName(stream_id),
         revision: Revision(revision),

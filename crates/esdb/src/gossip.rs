@@ -61,6 +61,31 @@ struct Member {
     es_version: Option<String>,
 }
 
+impl Member {
+    fn into_entry(self) -> MemberEntry {
+        // A node reports port 0 for the transport that it does not use. With TLS that is the plain port, and without
+        // TLS it is the secure port.
+        let port = if self.internal_tcp_port == 0 { self.internal_secure_tcp_port } else { self.internal_tcp_port };
+        MemberEntry {
+            process: ProcessId(self.instance_id),
+            time_stamp: self.time_stamp,
+            state: state(&self.state),
+            is_alive: self.is_alive,
+            address: Address::new(self.http_end_point_ip, self.http_end_point_port),
+            replication: Address::new(self.internal_tcp_ip, port),
+            last_commit: self.last_commit_position,
+            writer: self.writer_checkpoint,
+            chaser: self.chaser_checkpoint,
+            epoch_position: self.epoch_position,
+            epoch: self.epoch_number,
+            epoch_id: self.epoch_id,
+            priority: self.node_priority,
+            is_read_only_replica: self.is_read_only_replica,
+            version: self.es_version,
+        }
+    }
+}
+
 fn state(name: &str) -> NodeState {
     match name {
         "Initializing" => NodeState::Initializing,
@@ -86,32 +111,7 @@ fn state(name: &str) -> NodeState {
 /// Parses the response to `GET /gossip`.
 pub(super) fn parse_view(json: &[u8]) -> Result<Gossip, serde_json::Error> {
     let response: GossipBody = serde_json::from_slice(json)?;
-    let members = response
-        .members
-        .into_iter()
-        .map(|m| {
-            // A node reports port 0 for the transport that it does not use. With TLS that is the plain port, and
-            // without TLS it is the secure port.
-            let port = if m.internal_tcp_port == 0 { m.internal_secure_tcp_port } else { m.internal_tcp_port };
-            MemberEntry {
-                process: ProcessId(m.instance_id),
-                time_stamp: m.time_stamp,
-                state: state(&m.state),
-                is_alive: m.is_alive,
-                address: Address::new(m.http_end_point_ip, m.http_end_point_port),
-                replication: Address::new(m.internal_tcp_ip, port),
-                last_commit: m.last_commit_position,
-                writer: m.writer_checkpoint,
-                chaser: m.chaser_checkpoint,
-                epoch_position: m.epoch_position,
-                epoch: m.epoch_number,
-                epoch_id: m.epoch_id,
-                priority: m.node_priority,
-                is_read_only_replica: m.is_read_only_replica,
-                version: m.es_version,
-            }
-        })
-        .collect();
+    let members = response.members.into_iter().map(Member::into_entry).collect();
     Ok(View { server: Address::new(response.server_ip, response.server_port), members }.into())
 }
 
@@ -199,11 +199,20 @@ const STATES: [NodeState; 16] = [
 pub(super) fn parse_members(node: &Address, messages: &[Vec<u8>]) -> Result<Gossip, String> {
     let message = messages.first().ok_or("no message")?;
     let info = ClusterInfo::decode(message.as_slice()).map_err(|e| e.to_string())?;
-    let members = info.members.into_iter().map(|m| {
-        let EndPoint { address, port } = m.http_end_point.ok_or("a member without an address")?;
-        let address = Address::new(address, u16::try_from(port).map_err(|e| e.to_string())?);
-        let number = usize::try_from(m.state).unwrap_or(usize::MAX);
-        let state = STATES.get(number).copied().unwrap_or(NodeState::Unrecognized);
+    let members = info.members.into_iter().map(MemberInfo::into_entry).collect::<Result<_, _>>()?;
+    Ok(View { server: node.clone(), members }.into())
+}
+
+impl MemberInfo {
+    fn into_entry(self) -> Result<MemberEntry, String> {
+        let EndPoint { address, port } = self.http_end_point.ok_or("a member without an address")?;
+        let port = u16::try_from(port).map_err(|e| e.to_string())?;
+        let address = Address::new(address, port);
+        let id = self.instance_id.ok_or("a member without an id")?;
+        let process = ProcessId(id.parse()?);
+
+        let state_number = usize::try_from(self.state).unwrap_or(usize::MAX);
+        let state = STATES.get(state_number).copied().unwrap_or(NodeState::Unrecognized);
         // An initializing node does not reveal whether it votes, so it counts as a non-voter.
         let may_vote = !matches!(
             state,
@@ -212,11 +221,12 @@ pub(super) fn parse_members(node: &Address, messages: &[Vec<u8>]) -> Result<Goss
                 | NodeState::PreReadOnlyReplica
                 | NodeState::ReadOnlyReplica
         );
+
         Ok(MemberEntry {
-            process: ProcessId(m.instance_id.ok_or("a member without an id")?.parse()?),
-            time_stamp: m.time_stamp.to_string(),
+            process,
+            time_stamp: self.time_stamp.to_string(),
             state,
-            is_alive: m.is_alive,
+            is_alive: self.is_alive,
             replication: address.clone(),
             address,
             last_commit: unknown(),
@@ -229,8 +239,7 @@ pub(super) fn parse_members(node: &Address, messages: &[Vec<u8>]) -> Result<Goss
             is_read_only_replica: !may_vote,
             version: None,
         })
-    });
-    Ok(View { server: node.clone(), members: members.collect::<Result<_, String>>()? }.into())
+    }
 }
 
 #[derive(Deserialize)]
@@ -263,13 +272,16 @@ pub(super) fn parse_process_start(json: &[u8]) -> Option<jiff::Timestamp> {
 /// The database disk from the response to `GET /stats`. `None` if it is absent or the server could not determine it.
 pub(super) fn parse_disk(json: &[u8]) -> Option<Disk> {
     let response: serde_json::Value = serde_json::from_slice(json).ok()?;
+
     // The server splits the mount point at its hyphens: `/mnt/esdb-data` becomes `{"/mnt/esdb": {"data": {…}}}`.
-    let (mut disk, mut parts) = (response.pointer("/sys/drive")?, Vec::new());
+    let mut disk = response.pointer("/sys/drive")?;
+    let mut parts = Vec::new();
     while !disk["totalBytes"].is_u64() {
         let (part, nested) = disk.as_object()?.iter().next()?;
         parts.push(part.as_str());
         disk = nested;
     }
+
     let bytes = |key: &str| disk.get(key)?.as_u64();
     Disk::new(parts.join("-"), bytes("totalBytes")?, bytes("availableBytes")?)
 }
@@ -296,15 +308,23 @@ pub(super) fn parse_usage(json: &[u8]) -> Option<Usage> {
 fn parse_option(json: &[u8], wanted: &str) -> Result<Option<String>, String> {
     let options: Vec<serde_json::Map<String, serde_json::Value>> =
         serde_json::from_slice(json).map_err(|e| e.to_string())?;
-    let get = |option: &serde_json::Map<String, serde_json::Value>, key: &str| {
-        option
-            .iter()
-            .find(|(k, _)| k.eq_ignore_ascii_case(key))
-            .map(|(_, v)| v.as_str().map_or_else(|| v.to_string(), str::to_owned))
-    };
-    let named = |name: String| name.replace(['-', '_', ' '], "").eq_ignore_ascii_case(wanted);
-    let Some(option) = options.iter().find(|o| get(o, "name").is_some_and(named)) else { return Ok(None) };
-    get(option, "value").map(Some).ok_or_else(|| format!("{wanted} has no value"))
+    let is_wanted = |name: String| name.replace(['-', '_', ' '], "").eq_ignore_ascii_case(wanted);
+    let option = options.iter().find(|option| field_text(option, "name").is_some_and(is_wanted));
+    let Some(option) = option else { return Ok(None) };
+
+    match field_text(option, "value") {
+        Some(value) => Ok(Some(value)),
+        None => Err(format!("{wanted} has no value")),
+    }
+}
+
+/// The value of a field as text. The case of the key is ignored.
+fn field_text(object: &serde_json::Map<String, serde_json::Value>, key: &str) -> Option<String> {
+    let (_, value) = object.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?;
+    match value.as_str() {
+        Some(text) => Some(text.to_owned()),
+        None => Some(value.to_string()),
+    }
 }
 
 /// Extracts a boolean option from the response to `GET /info/options`.
@@ -326,8 +346,12 @@ pub(super) fn parse_cluster_size(json: &[u8]) -> Result<Option<u32>, String> {
 /// Parses the response to `GET /admin/scavenge/current`: `ScavengeId: …, ScavengeLink: …`. Returns `Some(None)` if the
 /// id is empty because no scavenge is running, and `None` if the format is not recognized.
 pub(super) fn parse_scavenge(text: &[u8]) -> Option<Option<String>> {
-    let (id, _) = std::str::from_utf8(text).ok()?.strip_prefix("ScavengeId:")?.split_once(',')?;
-    Some(Some(id.trim().to_owned()).filter(|id| !id.is_empty()))
+    let text = std::str::from_utf8(text).ok()?;
+    let (id, _) = text.strip_prefix("ScavengeId:")?.split_once(',')?;
+    match id.trim() {
+        "" => Some(None),
+        id => Some(Some(id.to_owned())),
+    }
 }
 
 #[cfg(test)]

@@ -31,10 +31,12 @@ impl LeaderSearch {
 
     /// The leader that the configured hosts report, or else the one that most known voters report.
     pub fn reported_leader(&self) -> Option<&Address> {
-        let reported = self.of_hosts.iter().flat_map(leaders).max_by_key(|leader| leader.epoch);
-        let is_confirmed = |leader: &&MemberEntry| self.most_voters(|view| names_as_leader(view, &leader.address));
-        let leader = reported.or_else(|| self.views().flat_map(leaders).find(is_confirmed))?;
-        Some(&leader.address)
+        if let Some(leader) = self.of_hosts.iter().flat_map(leaders).max_by_key(|leader| leader.epoch) {
+            return Some(&leader.address);
+        }
+
+        let mut candidates = self.views().flat_map(leaders).map(|leader| &leader.address);
+        candidates.find(|candidate| self.most_voters(|view| names_as_leader(view, candidate)))
     }
 
     /// Whether the remaining responses are not needed for a result.

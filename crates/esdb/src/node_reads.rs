@@ -61,11 +61,13 @@ impl NodeReader {
     /// view, and the configured hosts that are not known to be replicas. An overestimate is safe, because it only
     /// raises the number of nodes needed for a majority.
     pub(super) async fn probe(&self) -> Probed {
-        let (nodes, hosts) = (self.seeds.nodes(), &self.seeds.target().hosts);
+        let nodes = self.seeds.nodes();
+        let hosts = &self.seeds.target().hosts;
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
         // Include discovered members, because the configuration may have a single name for all nodes, and that name's
         // first address may be a dead node.
         let members = self.seeds.members();
+
         let mut queried: BTreeSet<Address> = BTreeSet::new();
         let mut views: Vec<(Address, View)> = Vec::new();
         // The second round queries the members that the first one discovered.
@@ -75,6 +77,7 @@ impl NodeReader {
             if next.is_empty() {
                 break;
             }
+
             let responses = join_all(next.iter().map(|node| async move {
                 let (view, size) = tokio::join!(nodes.gossip(node), nodes.cluster_size(node));
                 (node.clone(), view, size)
@@ -89,7 +92,8 @@ impl NodeReader {
                     Err(error) => tracing::debug!(%node, %error, "an event store node did not respond"),
                 }
                 match size {
-                    Ok(size) => known.cluster_size = size.or(known.cluster_size),
+                    Ok(Some(size)) => known.cluster_size = Some(size),
+                    Ok(None) => {}
                     Err(error) => {
                         tracing::debug!(%node, %error, "cannot read the cluster size from an event store node")
                     }
@@ -97,6 +101,7 @@ impl NodeReader {
             }
             queried.extend(next);
         }
+
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = known.clone();
         evaluate(&known, hosts, &views)
     }
@@ -107,6 +112,7 @@ impl NodeReader {
         let nodes = self.probe().await.reached;
         let connect_timeout = self.seeds.connect_timeout();
         let deadline = Instant::now() + connect_timeout + READ_TIME;
+
         // The clients leak tasks. Dropping this runtime discards them, even if the caller is cancelled.
         let runtime = match SideRuntime::new("esdb-nodes") {
             Ok(runtime) => runtime,
@@ -115,6 +121,7 @@ impl NodeReader {
                 return Vec::new();
             }
         };
+
         let mut tasks = JoinSet::new();
         for node in nodes {
             let settings = match self.seeds.target().settings(ConnectTo::Node(&node), connect_timeout) {
@@ -129,7 +136,8 @@ impl NodeReader {
                 usize::MAX,
                 self.seeds.target().credentials.as_ref().map(to_crate),
             );
-            let (stream, handle) = (stream.0.clone(), runtime.handle.clone());
+            let stream = stream.0.clone();
+            let handle = runtime.handle.clone();
             let reading = async move {
                 let read = async {
                     let client = Client::with_runtime_handle(handle, settings)?;
@@ -140,22 +148,26 @@ impl NodeReader {
             };
             tasks.spawn_on(reading, &runtime.handle);
         }
+
         let mut reads = Vec::new();
         while let Ok(Some(ended)) = timeout_at(deadline, tasks.join_next()).await {
-            match ended {
-                Ok((node, Ok(Ok(Some(events))))) => reads.push(LocalRead { node, events }),
-                Ok((node, Ok(Ok(None)))) => {
+            let (node, read) = match ended {
+                Ok(ended) => ended,
+                Err(error) => {
+                    tracing::warn!(%error, "the client library failed while reading from an event store node");
+                    continue;
+                }
+            };
+            match read {
+                Ok(Ok(Some(events))) => reads.push(LocalRead { node, events }),
+                Ok(Ok(None)) => {
                     tracing::warn!(%node, "the stream exceeds the limit for reading from an individual node")
                 }
-                Ok((node, Ok(Err(error)))) => {
-                    tracing::debug!(%node, %error, "cannot read the stream from an event store node")
-                }
-                Ok((node, Err(_))) => tracing::debug!(%node, "timed out reading the stream from an event store node"),
-                Err(error) => {
-                    tracing::warn!(%error, "the client library failed while reading from an event store node")
-                }
+                Ok(Err(error)) => tracing::debug!(%node, %error, "cannot read the stream from an event store node"),
+                Err(_) => tracing::debug!(%node, "timed out reading the stream from an event store node"),
             }
         }
+
         reads.sort_by(|a, b| a.node.cmp(&b.node));
         reads
     }
@@ -163,28 +175,38 @@ impl NodeReader {
 
 impl Known {
     fn learn(&mut self, view: &View) {
-        let members = view.members.iter();
-        self.members.extend(members.clone().map(|m| (m.address.clone(), !m.is_read_only_replica)));
-        self.most_voters = self.most_voters.max(members.filter(|m| !m.is_read_only_replica).count());
+        for member in &view.members {
+            self.members.insert(member.address.clone(), !member.is_read_only_replica);
+        }
+
+        let voters = view.members.iter().filter(|member| !member.is_read_only_replica).count();
+        self.most_voters = self.most_voters.max(voters);
+    }
+
+    /// Whether the node has been seen as a read-only replica.
+    fn is_replica(&self, node: &Address) -> bool {
+        self.members.get(node) == Some(&false)
     }
 }
 
 fn evaluate(known: &Known, hosts: &[Address], views: &[(Address, View)]) -> Probed {
+    let mut members = views.iter().flat_map(|(_, view)| &view.members);
+    let leader_reported = members.any(|member| member.is_alive && member.state == NodeState::Leader);
+
+    // Use the node's own address as the key, so that a node counts once even if it was reached under two names.
     let mut answered: BTreeMap<Address, Address> = BTreeMap::new();
-    let mut leader_reported = false;
     for (reached, view) in views {
-        leader_reported |= view.members.iter().any(|m| m.is_alive && m.state == NodeState::Leader);
-        // Use the node's own address as the key, so that a node counts once even if it was reached under two names.
-        // Count only nodes that report themselves as voters.
-        if view.own().is_some_and(|own| !own.is_read_only_replica) {
-            let by = answered.entry(view.server.clone()).or_insert_with(|| reached.clone());
-            // Prefer the node's own address. An alias may cover several nodes, and the client uses only the first.
-            if *reached == view.server {
-                by.clone_from(reached);
-            }
+        let reports_itself_as_voter = view.own().is_some_and(|own| !own.is_read_only_replica);
+        if !reports_itself_as_voter {
+            continue;
+        }
+        // Prefer the node's own address. An alias may cover several nodes, and the client uses only the first.
+        if *reached == view.server || !answered.contains_key(&view.server) {
+            answered.insert(view.server.clone(), reached.clone());
         }
     }
-    let voting_hosts = hosts.iter().filter(|h| known.members.get(*h) != Some(&false)).count();
+
+    let voting_hosts = hosts.iter().filter(|host| !known.is_replica(host)).count();
     let estimated = known.most_voters.max(voting_hosts);
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     let probe = StoreProbe {
@@ -203,18 +225,22 @@ async fn read_whole(
 ) -> eventstore::Result<Option<Vec<StoredEvent>>> {
     // A node without the stream returns "not found" in place of the first event.
     let mut reading = client.read_stream(stream, options).await?;
-    let (mut events, mut bytes) = (Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut bytes = 0;
     loop {
         let event = match reading.next().await {
             Ok(Some(event)) => event,
             Ok(None) | Err(eventstore::Error::ResourceNotFound) => return Ok(Some(events)),
             Err(error) => return Err(error),
         };
+
         bytes += event.get_original_event().data.len();
         if bytes > BYTES_MAX || events.len() >= EVENTS_MAX {
             return Ok(None);
         }
-        events.extend(stored(event));
+        if let Some(event) = stored(event) {
+            events.push(event);
+        }
     }
 }
 

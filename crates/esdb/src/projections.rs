@@ -119,21 +119,21 @@ impl Projections {
     /// Fails if no node in the connection string responds with a leader.
     pub async fn leader(&self) -> Result<ProjectionsLeader, ProjectionsError> {
         let views = self.hosts.iter().map(|host| self.nodes.gossip(host));
-        let mut found = BTreeSet::new();
+        let mut problems = BTreeSet::new();
         for view in futures::future::join_all(views).await {
             let view = match view {
                 Ok(view) => view,
                 Err(error) => {
-                    found.insert(error.to_string());
+                    problems.insert(error.to_string());
                     continue;
                 }
             };
             if let Some(leader) = view.members.iter().find(|m| m.is_alive && m.state == NodeState::Leader) {
                 return Ok(ProjectionsLeader { nodes: self.nodes.clone(), node: leader.address.clone() });
             }
-            found.insert(format!("{} reports no leader", view.server));
+            problems.insert(format!("{} reports no leader", view.server));
         }
-        Err(ProjectionsError::NoLeader { found: Vec::from_iter(found).join(", ") })
+        Err(ProjectionsError::NoLeader { found: Vec::from_iter(problems).join(", ") })
     }
 }
 
@@ -155,6 +155,7 @@ impl ProjectionsLeader {
             }
             Err(error) => return Err(error.into()),
         };
+
         let body: Value = serde_json::from_slice(&body)
             .map_err(|e| refused("GET the text of", name, &format!("invalid JSON: {e}")))?;
         let text =
@@ -225,6 +226,7 @@ impl ProjectionsLeader {
             }
             Err(refusal) => return Err(refused("Statistics of", name, &refusal.to_string())),
         };
+
         let Some(first) = messages.first() else { return Ok(None) };
         let decoded: Statistics = decode("Statistics of", name, first)?;
         Ok(decoded.details.map(|d| ProjectionStatus {
@@ -282,16 +284,22 @@ pub(super) async fn statuses(nodes: &HttpAdmin, leader: &Address) -> Result<BTre
     let method = format!("{SERVICE}/Statistics");
     let unusable =
         |found: String| NodeError::Other { node: leader.clone(), what: "Statistics of all projections".into(), found };
-    let messages =
-        match nodes.call(leader, &method, &Request { options: Some(Continuous { continuous: Some(Empty {}) }) }).await?
-        {
-            Reply::Ok(messages) => messages,
-            Reply::Status(Refusal { code: 12, .. } | Refusal { http: 404, .. }) => return Ok(BTreeMap::new()),
-            Reply::Status(refusal) => return Err(unusable(refusal.to_string())),
-        };
-    let decoded = messages.iter().map(|message| Statistics::decode(&**message).map_err(|e| unusable(e.to_string())));
-    let details = decoded.filter_map(|decoded| decoded.map(|d| d.details).transpose());
-    details.map(|details| details.map(|d| (d.name, d.status))).collect()
+
+    let request = Request { options: Some(Continuous { continuous: Some(Empty {}) }) };
+    let messages = match nodes.call(leader, &method, &request).await? {
+        Reply::Ok(messages) => messages,
+        Reply::Status(Refusal { code: 12, .. } | Refusal { http: 404, .. }) => return Ok(BTreeMap::new()),
+        Reply::Status(refusal) => return Err(unusable(refusal.to_string())),
+    };
+
+    let mut statuses = BTreeMap::new();
+    for message in &messages {
+        let statistics = Statistics::decode(message.as_slice()).map_err(|e| unusable(e.to_string()))?;
+        if let Some(details) = statistics.details {
+            statuses.insert(details.name, details.status);
+        }
+    }
+    Ok(statuses)
 }
 
 fn refused(what: &str, name: &str, found: &str) -> ProjectionsError {

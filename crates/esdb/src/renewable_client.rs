@@ -45,9 +45,12 @@ impl Generation {
     /// Finds the leader and connects to it.
     async fn connect(number: u64, seeds: &Seeds) -> Result<Self, Fault> {
         let generation = Self::start(number, seeds.settings().await?)?;
+
         let settings = generation.client.settings();
         let has_own_discovery = settings.is_dns_discovery_enabled() || settings.hosts().len() > 1;
-        let until = Instant::now() + if has_own_discovery { CONNECT_TIMEOUT_MAX } else { settings.gossip_timeout() };
+        let time_limit = if has_own_discovery { CONNECT_TIMEOUT_MAX } else { settings.gossip_timeout() };
+        let until = Instant::now() + time_limit;
+
         match generation.run(until, |client| async move { client.server_info().await }).await {
             Ok(_) => Ok(Self { connected_at: Instant::now(), ..generation }),
             Err(Fault::TimedOut) => Err(Fault::NotConnected("the connection timed out".into())),
@@ -115,8 +118,10 @@ impl RenewableClient {
     pub(super) async fn current(&self) -> Result<Arc<Generation>, Fault> {
         let (number, connection) = {
             let CurrentGeneration { connection, number, not_before } = &mut *self.current.lock().await;
-            (*number, connection.get_or_insert_with(|| self.connect(*number, *not_before)).clone())
+            let connection = connection.get_or_insert_with(|| self.connect(*number, *not_before));
+            (*number, connection.clone())
         };
+
         let connected = connection.await;
         if let Err(fault) = &connected {
             self.retire(number, &fault.verdict().text).await;
@@ -126,7 +131,8 @@ impl RenewableClient {
 
     /// Connects in the background, so that a caller that runs out of time leaves its progress to the next.
     fn connect(&self, number: u64, not_before: Option<Instant>) -> Connection {
-        let (seeds, mut task) = (self.seeds.clone(), JoinSet::new());
+        let seeds = self.seeds.clone();
+        let mut task = JoinSet::new();
         task.spawn(async move {
             if let Some(at) = not_before {
                 sleep_until(at).await;
@@ -135,13 +141,24 @@ impl RenewableClient {
             let (generation, checked) = tokio::join!(Generation::connect(number, &seeds), seeds.check_redirect());
             checked.and(generation).map(Arc::new)
         });
-        async move { task.join_next().await.and_then(Result::ok).unwrap_or(Err(Fault::Panicked)) }.boxed().shared()
+
+        let connection = async move {
+            match task.join_next().await {
+                Some(Ok(connected)) => connected,
+                Some(Err(_)) | None => Err(Fault::Panicked),
+            }
+        };
+        connection.boxed().shared()
     }
 
     /// The settings of the connected client, with which a second connection needs no discovery.
     pub(super) async fn connected_settings(&self) -> Option<ClientSettings> {
         let current = self.current.lock().await;
-        Some(current.connection.as_ref()?.peek()?.as_ref().ok()?.client.settings().clone())
+        let connection = current.connection.as_ref()?;
+        match connection.peek() {
+            Some(Ok(generation)) => Some(generation.client.settings().clone()),
+            Some(Err(_)) | None => None,
+        }
     }
 
     /// Retires the client with this generation number, if it is still the current one.
@@ -150,9 +167,12 @@ impl RenewableClient {
         if current.number != number {
             return;
         }
-        (current.connection, current.number) = (None, number + 1);
+
+        current.connection = None;
+        current.number = number + 1;
         let pause = backoff(self.failures.fetch_add(1, Ordering::Relaxed));
         current.not_before = Some(Instant::now() + pause);
+
         tracing::debug!(generation = number, why, pause_ms = pause.as_millis(), "retiring the event store client");
         self.retired.send_modify(|count| *count += 1);
     }

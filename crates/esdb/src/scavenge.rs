@@ -29,6 +29,7 @@ impl HttpAdmin {
         let options: Vec<String> = options.into_iter().flatten().collect();
         let path = format!("/admin/scavenge?{}", options.join("&"));
         let path = path.trim_end_matches('?');
+
         let body = self.changed(node, Method::POST, path).await?;
         id_in(&body).ok_or_else(|| unreadable(node, path, self.quote(&body)))
     }
@@ -38,11 +39,13 @@ impl HttpAdmin {
     }
 
     async fn changed(&self, node: &Address, method: Method, path: &str) -> Result<Vec<u8>, NodeError> {
-        let (what, is_start) = (format!("{method} {path}"), method == Method::POST);
+        let what = format!("{method} {path}");
+        let is_start = method == Method::POST;
         let (status, body) = self.send(node, method, path, self.credentials.as_ref()).await?;
         if status == StatusCode::OK {
             return Ok(body);
         }
+
         let response = if is_start && status == StatusCode::NOT_FOUND {
             "the node's admin routes are disabled: DisableAdminUi".into()
         } else {
@@ -78,16 +81,19 @@ impl HttpAdmin {
         struct Plugin {
             enabled: bool,
         }
+
         // First check that the plugin is enabled. Without a licence it is disabled, and its status request fails with a
         // 503, which looks the same as a node that is not ready.
         let path = "/auto-scavenge/enabled";
         let plugin: Plugin = match self.get_authenticated(node, path).await {
+            Ok(body) => serde_json::from_slice(&body).map_err(|error| unreadable(node, path, error))?,
             Err(NodeError::Status { status: 404, .. }) => return Ok(None),
-            body => serde_json::from_slice(&body?).map_err(|error| unreadable(node, path, error))?,
+            Err(error) => return Err(error),
         };
         if !plugin.enabled {
             return Ok(None);
         }
+
         let path = "/auto-scavenge/status";
         let body = self.get_authenticated(node, path).await?;
         serde_json::from_slice(&body).map(Some).map_err(|error| unreadable(node, path, error))
@@ -96,9 +102,16 @@ impl HttpAdmin {
 
 /// Parses the text or JSON response of `/admin/scavenge/last`.
 fn last_in(body: &[u8]) -> Option<LastScavenge> {
+    let id = id_in(body)?;
+
     let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-    let in_text = || Some(std::str::from_utf8(body).ok()?.rsplit_once("ScavengeResult: ")?.1.trim());
-    Some(LastScavenge::new(id_in(body)?, json["scavengeResult"].as_str().or_else(in_text)?))
+    if let Some(result) = json["scavengeResult"].as_str() {
+        return Some(LastScavenge::new(id, result));
+    }
+
+    let text = std::str::from_utf8(body).ok()?;
+    let (_, result) = text.rsplit_once("ScavengeResult: ")?;
+    Some(LastScavenge::new(id, result.trim()))
 }
 
 /// Extracts the scavenge id from a text or JSON response.
@@ -124,7 +137,7 @@ fn last_events_of(stream: &str) -> ReadReq {
 fn completed(message: &[u8]) -> Option<Scavenged> {
     let event = ReadResp::decode(message).ok()?.event?.event?;
     let is_end = event.metadata.get("type").is_some_and(|kind| kind == Scavenged::EVENT);
-    is_end.then(|| Scavenged::read(&event.data))?
+    if is_end { Scavenged::read(&event.data) } else { None }
 }
 
 /// The subset of `event_store.client.streams.ReadReq` needed to read a stream's last events.

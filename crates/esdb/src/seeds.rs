@@ -49,6 +49,12 @@ enum Route {
     Library,
 }
 
+/// One node's response during a discovery.
+struct GossipResponse {
+    is_from_configured_host: bool,
+    view: Result<View, NodeError>,
+}
+
 /// The seed nodes for one event store's clients.
 pub(super) struct Seeds {
     target: Target,
@@ -99,12 +105,18 @@ impl Seeds {
         // A connection may show that the distance has grown, although no response has arrived in time.
         let measured =
             self.discovered().response_time.map(|time| time.max(self.nodes.connect_time().unwrap_or_default()));
-        measured.map_or(CONNECT_TIMEOUT_MAX, |time| CONNECT_TIMEOUT_MAX.min(CONNECT_TIMEOUT_MIN + 3 * time))
+        match measured {
+            Some(time) => CONNECT_TIMEOUT_MAX.min(CONNECT_TIMEOUT_MIN + 3 * time),
+            None => CONNECT_TIMEOUT_MAX,
+        }
     }
 
     /// The only host, if it is called without a discovery.
     fn direct_host(&self) -> Option<&Address> {
-        self.target.hosts.first().filter(|_| self.target.hosts.len() == 1 && !self.target.discover)
+        match self.target.hosts.as_slice() {
+            [host] if !self.target.discover => Some(host),
+            _ => None,
+        }
     }
 
     /// The settings for a new client of the leader.
@@ -118,6 +130,7 @@ impl Seeds {
             }
             None => self.discover().await?,
         };
+
         let settings = match &route {
             Route::Node(node) => self.target.settings(ConnectTo::Known(node), self.connect_timeout()),
             Route::Library => self.target.settings(ConnectTo::Leader(&self.target.hosts), NODE_TIMEOUT),
@@ -125,35 +138,56 @@ impl Seeds {
         settings.map_err(|error| Fault::NoClient(error.to_string()))
     }
 
-    /// Checks that a client could follow the redirect of a direct host, and measures the distance. If that host is silent,
-    /// the client reports it.
+    /// Checks that a client could follow the redirect of a direct host, and measures the distance.
     pub(super) async fn check_redirect(&self) -> Result<(), Fault> {
-        let (Some(host), started) = (self.direct_host(), Instant::now()) else { return Ok(()) };
-        let response = timeout(NODE_TIMEOUT, self.nodes.gossip(host)).await;
-        let Ok(response @ (Ok(_) | Err(NodeError::Status { .. }))) = response else { return Ok(()) };
+        let Some(host) = self.direct_host() else { return Ok(()) };
+
+        let started = Instant::now();
+        let view = match timeout(NODE_TIMEOUT, self.nodes.gossip(host)).await {
+            Ok(Ok(view)) => Some(view),
+            // An error status also shows the distance.
+            Ok(Err(NodeError::Status { .. })) => None,
+            // If the host is unresponsive, the client reports it.
+            Ok(Err(_)) | Err(_) => return Ok(()),
+        };
         self.discovered().response_time = Some(started.elapsed());
-        let Ok(view) = response else { return Ok(()) };
-        leaders(&view).filter(|leader| leader.address != view.server).try_for_each(|leader| followable(&leader.address))
+
+        let Some(view) = view else { return Ok(()) };
+        for leader in leaders(&view) {
+            if leader.address != view.server {
+                followable(&leader.address)?;
+            }
+        }
+        Ok(())
     }
 
     async fn discover(&self) -> Result<Route, Fault> {
         let search = match self.search().await {
             Ok(search) => search,
-            Err(errors) => return unreachable(&errors).map_or(Ok(Route::Library), Err),
+            Err(errors) => match unreachable(&errors) {
+                Some(fault) => return Err(fault),
+                None => return Ok(Route::Library),
+            },
         };
+
         let mut discovered = self.discovered();
         if let Some(view) = search.certain_leader() {
-            (discovered.members, discovered.voters) = (live_members(view).collect(), voters(view).collect());
-            return followable(&view.server).map(|()| Route::Node(view.server.clone()));
+            discovered.members = live_members(view).collect();
+            discovered.voters = voters(view).collect();
+            return route_to(&view.server);
         }
+
         // The known members are kept, because an isolated node reports only itself.
         discovered.members.extend(search.trusted_views().flat_map(live_members));
         discovered.voters.extend(search.trusted_views().flat_map(voters));
-        let best_connected = search.of_hosts.iter().max_by_key(|view| live_members(view).count());
-        let node = search.reported_leader().or(best_connected.map(|view| &view.server)).ok_or_else(|| {
-            Fault::NotConnected("no configured host responds, and no majority of the voters reports a leader".into())
-        })?;
-        followable(node).map(|()| Route::Node(node.clone()))
+
+        if let Some(leader) = search.reported_leader() {
+            return route_to(leader);
+        }
+        if let Some(best_connected) = search.of_hosts.iter().max_by_key(|view| live_members(view).count()) {
+            return route_to(&best_connected.server);
+        }
+        Err(Fault::NotConnected("no configured host responds, and no majority of the voters reports a leader".into()))
     }
 
     /// Collects gossip until the leader is certain, or further responses are overdue. `Err`: no node has responded.
@@ -163,12 +197,17 @@ impl Seeds {
         let mut errors = Vec::new();
         let mut limit = Duration::MAX;
         let mut responses = std::pin::pin!(self.ask_all());
-        while let Ok(Some((is_host, response))) =
-            timeout(limit.saturating_sub(started.elapsed()), responses.next()).await
-        {
-            let Ok(view) = response.map_err(|error| errors.push(error)) else { continue };
-            let views = if is_host { &mut search.of_hosts } else { &mut search.of_members };
-            views.push(view);
+
+        while let Ok(Some(response)) = timeout(limit.saturating_sub(started.elapsed()), responses.next()).await {
+            match response.view {
+                Ok(view) if response.is_from_configured_host => search.of_hosts.push(view),
+                Ok(view) => search.of_members.push(view),
+                Err(error) => {
+                    errors.push(error);
+                    continue;
+                }
+            }
+
             if limit == Duration::MAX && search.has_enough_responses() {
                 self.discovered().response_time = Some(started.elapsed());
                 limit = started.elapsed() + LEADER_GRACE;
@@ -177,28 +216,33 @@ impl Seeds {
                 break;
             }
         }
+
         if search.of_hosts.is_empty() && search.of_members.is_empty() { Err(errors) } else { Ok(search) }
     }
 
-    /// Reads the gossip of the configured hosts and the known members, each with its own timeout. The flag marks the
-    /// response of a configured host.
-    fn ask_all(&self) -> impl Stream<Item = (bool, Result<View, NodeError>)> {
+    /// Reads the gossip of the configured hosts and the known members, each with its own timeout.
+    fn ask_all(&self) -> impl Stream<Item = GossipResponse> {
         let hosts = &self.target.hosts;
-        let gossip = move |mut nodes: HttpAdmin, node: Address| async move {
-            nodes.time_out = DISCOVERY_TIMEOUT;
-            (hosts.contains(&node), nodes.gossip(&node).await)
+        let gossip = move |mut client: HttpAdmin, node: Address| async move {
+            client.time_out = DISCOVERY_TIMEOUT;
+            GossipResponse { is_from_configured_host: hosts.contains(&node), view: client.gossip(&node).await }
         };
+
         let mut nodes = self.members();
         nodes.extend(self.discovered().voters.iter().chain(hosts).cloned());
+
         // Query every address that the name resolves to.
-        let name = hosts.first().filter(|_| self.target.discover);
-        nodes.retain(|node| Some(node) != name);
+        let discovery_name = if self.target.discover { hosts.first() } else { None };
+        nodes.retain(|node| Some(node) != discovery_name);
         let of_name = async move {
-            let Some(name) = name else { return FuturesUnordered::new() };
-            let each = self.clients_per_address(name).await;
-            let each = if each.is_empty() { vec![self.nodes.clone()] } else { each };
-            each.into_iter().map(|nodes| gossip(nodes, name.clone())).collect()
+            let Some(name) = discovery_name else { return FuturesUnordered::new() };
+            let mut clients = self.clients_per_address(name).await;
+            if clients.is_empty() {
+                clients.push(self.nodes.clone());
+            }
+            clients.into_iter().map(|client| gossip(client, name.clone())).collect()
         };
+
         let of_nodes: FuturesUnordered<_> = nodes.into_iter().map(|node| gossip(self.nodes.clone(), node)).collect();
         stream::select(of_nodes, of_name.flatten_stream())
     }
@@ -217,18 +261,25 @@ impl Seeds {
     /// Creates a client for each address of a name that resolves to several, because the first address may accept
     /// connections and never respond.
     async fn clients_per_address(&self, host: &Address) -> Vec<HttpAdmin> {
-        let found = self.nodes.resolve(&host.host).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "cannot resolve the event store's host name");
-            Vec::new()
-        });
-        if found.len() < 2 {
+        let ips = match self.nodes.resolve(&host.host).await {
+            Ok(ips) => ips,
+            Err(error) => {
+                tracing::debug!(%error, "cannot resolve the event store's host name");
+                return Vec::new();
+            }
+        };
+        if ips.len() < 2 {
             return Vec::new();
         }
-        let of = |ip: IpAddr| nodes_of(&self.target, NODE_TIMEOUT, Some((&host.host, ip)));
-        found
-            .into_iter()
-            .filter_map(|ip| of(ip).inspect_err(|error| tracing::warn!(%error, %ip, "cannot create a client")).ok())
-            .collect()
+
+        let mut clients = Vec::new();
+        for ip in ips {
+            match nodes_of(&self.target, NODE_TIMEOUT, Some((&host.host, ip))) {
+                Ok(client) => clients.push(client),
+                Err(error) => tracing::warn!(%error, %ip, "cannot create a client"),
+            }
+        }
+        clients
     }
 }
 
@@ -254,6 +305,11 @@ fn voters(view: &View) -> impl Iterator<Item = Address> {
     view.members.iter().filter(|member| !member.is_read_only_replica).map(|member| member.address.clone())
 }
 
+fn route_to(node: &Address) -> Result<Route, Fault> {
+    followable(node)?;
+    Ok(Route::Node(node.clone()))
+}
+
 /// Refuses an IPv6 address. It has no brackets in a redirect, and the `eventstore` crate then panics.
 fn followable(address: &Address) -> Result<(), Fault> {
     if !address.host.contains(':') {
@@ -267,13 +323,16 @@ fn followable(address: &Address) -> Result<(), Fault> {
 
 /// The fault if every node refused the connection or timed out.
 fn unreachable(errors: &[NodeError]) -> Option<Fault> {
-    let cause = |error: &NodeError| match error {
-        NodeError::Refused { .. } => Some("was refused"),
-        NodeError::TimedOut { .. } => Some("timed out"),
-        NodeError::Tls { .. } | NodeError::Status { .. } | NodeError::Other { .. } => None,
-    };
-    let causes = Vec::from_iter(errors.iter().map(cause).collect::<Option<BTreeSet<_>>>()?);
-    Some(Fault::NotConnected(format!("every connection {}", causes.join(" or "))))
+    let mut causes = BTreeSet::new();
+    for error in errors {
+        let cause = match error {
+            NodeError::Refused { .. } => "was refused",
+            NodeError::TimedOut { .. } => "timed out",
+            NodeError::Tls { .. } | NodeError::Status { .. } | NodeError::Other { .. } => return None,
+        };
+        causes.insert(cause);
+    }
+    Some(Fault::NotConnected(format!("every connection {}", Vec::from_iter(causes).join(" or "))))
 }
 
 #[cfg(test)]

@@ -145,14 +145,15 @@ impl LeaderCalls {
         let mut unknown = None;
         let mut waits = 0;
         let mut denials = 0;
-        let mut last = None;
+        let mut last_failure = None;
         let mut diagnosis = None;
+
         loop {
             let (generation, result) = match self.connection(&mut deadline).await {
                 Some(Ok(generation)) => (Some(generation.number), attempt(&generation, deadline, &call).await),
                 Some(Err(fault @ Fault::NoClient(_))) => return Err(CallFailure { verdict: fault.verdict(), unknown }),
                 Some(Err(fault)) => (None, Err(fault.verdict())),
-                None => return Err(explained(out_of_time(last, unknown), diagnosis)),
+                None => return Err(explained(out_of_time(last_failure, unknown), diagnosis)),
             };
             let mut verdict = match result {
                 Ok(value) => {
@@ -161,6 +162,7 @@ impl LeaderCalls {
                 }
                 Err(verdict) => verdict,
             };
+
             tracing::debug!(outcome = ?verdict.effect, renew = verdict.renew, text = %verdict.text, "event store call failed");
             match verdict.effect {
                 Effect::Unknown => unknown = Some(verdict.text.clone()),
@@ -169,25 +171,29 @@ impl LeaderCalls {
                 Effect::Conflict | Effect::Refused => return Err(CallFailure { verdict, unknown }),
             }
             if denials >= DENIED_TRIES {
-                if let Some(found) = diagnosis::of(self.clients.seeds().nodes(), &self.target.hosts).await {
-                    verdict.text = found;
+                if let Some(problem) = diagnosis::of(self.clients.seeds().nodes(), &self.target.hosts).await {
+                    verdict.text = problem;
                 }
                 return Err(CallFailure { verdict, unknown });
             }
+
             if waits >= ATTEMPTS_PER_CLIENT {
                 verdict.renew = true;
             }
             if verdict.renew {
                 waits = 0;
-                diagnosis.get_or_insert_with(|| self.diagnose());
+                if diagnosis.is_none() {
+                    diagnosis = Some(self.diagnose());
+                }
                 if let Some(generation) = generation {
                     self.clients.retire(generation, &verdict.text).await;
                 }
             }
-            last = Some(verdict);
+
+            last_failure = Some(verdict);
             let next = Instant::now() + RETRY_DELAY;
             if next >= deadline - SHORTEST_TRY {
-                return Err(explained(out_of_time(last, unknown), diagnosis));
+                return Err(explained(out_of_time(last_failure, unknown), diagnosis));
             }
             sleep_until(next).await;
         }
@@ -199,23 +205,39 @@ impl LeaderCalls {
         if *self.clients.retirements().borrow() > 0 {
             return timeout_at(*deadline - SHORTEST_TRY, self.clients.current()).await.ok();
         }
+
         let first = self.clients.current().await;
-        Some(first.inspect(|first| *deadline = (first.connected_at + AFTER_FIRST_CONNECTION).max(*deadline)))
+        if let Ok(generation) = &first {
+            *deadline = (generation.connected_at + AFTER_FIRST_CONNECTION).max(*deadline);
+        }
+        Some(first)
     }
 
     /// Diagnoses the connection in the background, so that it delays no attempt. Calls that fail together share one
     /// diagnosis, because it opens several connections to each node.
     fn diagnose(&self) -> Shared<Diagnosis> {
         let mut latest = self.diagnosis.lock().unwrap_or_else(PoisonError::into_inner);
-        let running =
-            latest.as_ref().and_then(WeakShared::upgrade).filter(|found| found.clone().now_or_never().is_none());
-        let diagnosis = running.unwrap_or_else(|| {
-            let (clients, mut task) = (self.clients.clone(), JoinSet::new());
-            task.spawn(async move { diagnosis::of_connection(clients.seeds()).await });
-            async move { task.join_next().await?.ok()? }.boxed().shared()
-        });
+        let is_running = |diagnosis: &Shared<Diagnosis>| diagnosis.clone().now_or_never().is_none();
+        let diagnosis = match latest.as_ref().and_then(WeakShared::upgrade).filter(is_running) {
+            Some(running) => running,
+            None => self.start_diagnosis(),
+        };
         *latest = diagnosis.downgrade();
         diagnosis
+    }
+
+    fn start_diagnosis(&self) -> Shared<Diagnosis> {
+        let clients = self.clients.clone();
+        let mut task = JoinSet::new();
+        task.spawn(async move { diagnosis::of_connection(clients.seeds()).await });
+
+        let diagnosis = async move {
+            match task.join_next().await {
+                Some(Ok(problem)) => problem,
+                Some(Err(_)) | None => None,
+            }
+        };
+        diagnosis.boxed().shared()
     }
 
     /// Appends the configured hosts to an error message, because the client library omits them.
@@ -231,7 +253,8 @@ impl LeaderCalls {
         T: Send + 'static,
     {
         self.with_retries(deadline, call).await.map_err(|failure| {
-            let (what, found) = (what.to_owned(), failure.verdict.text);
+            let what = what.to_owned();
+            let found = failure.verdict.text;
             match failure.verdict.effect {
                 Effect::NotDone | Effect::Unknown => ReadError::Unavailable { what, found: self.with_hosts(&found) },
                 Effect::Denied => ReadError::Denied { what, found },
@@ -250,9 +273,11 @@ impl LeaderCalls {
         if max == 0 {
             return Ok(Vec::new());
         }
+
         let options = stream_options(from, max, self.credentials());
         self.read_with_retries(stream.as_str(), deadline, |client| {
-            let (options, stream) = (options.clone(), stream.0.clone());
+            let options = options.clone();
+            let stream = stream.0.clone();
             async move { read_stream(&client, &stream, &options).await }
         })
         .await
@@ -269,6 +294,7 @@ impl LeaderCalls {
         if let Some(credentials) = self.credentials() {
             options = options.authenticated(credentials);
         }
+
         self.read_with_retries("$all", deadline, |client| {
             let options = options.clone();
             async move { drain(client.read_all(&options).await?, PAGE_BYTES, PAGE_TIME).await }
@@ -284,16 +310,8 @@ impl LeaderCalls {
         events: &[NewEvent],
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
-        let refused = |found: String| AppendError::Refused { stream: stream.clone(), found };
-        if events.is_empty() {
-            return Err(refused("an append must contain at least one event".to_owned()));
-        }
-        events.iter().try_for_each(esdb_rollout_core::codec::check_readable).map_err(refused)?;
-        let proposals = events
-            .iter()
-            .map(proposed)
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|e| refused(format!("cannot encode JSON: {e}")))?;
+        let proposals = proposals(events).map_err(|found| AppendError::Refused { stream: stream.clone(), found })?;
+
         let mut sent = self.send(stream, expected, &proposals, deadline).await;
         if let Err(CallFailure { verdict: Failed { last: Some(last), .. }, unknown: None }) = sent
             && expected == Expected::NoStream
@@ -306,7 +324,9 @@ impl LeaderCalls {
             Ok(appended) => return Ok(appended),
             Err(failure) => failure,
         };
-        let (stream, found) = (stream.clone(), failure.verdict.text);
+
+        let stream = stream.clone();
+        let found = failure.verdict.text;
         match (failure.verdict.effect, failure.unknown) {
             (Effect::Conflict, unknown) => {
                 // An earlier attempt or call may have stored these same events, which would also cause a conflict.
@@ -344,26 +364,37 @@ impl LeaderCalls {
         if let Some(credentials) = self.credentials() {
             options = options.authenticated(credentials);
         }
+
         let sent = self.with_retries(deadline, |client| {
-            let (options, stream, proposals) = (options.clone(), stream.0.clone(), proposals.to_vec());
+            let options = options.clone();
+            let stream = stream.0.clone();
+            let proposals = proposals.to_vec();
             async move { client.append_to_stream(stream, &options, proposals).await }
         });
-        Ok(Appended { last: Revision(sent.await?.next_expected_version) })
+        let written = sent.await?;
+        Ok(Appended { last: Revision(written.next_expected_version) })
     }
 
     /// Whether a stream that ends at `last` reads as empty because of its metadata. False if that cannot be read.
     async fn is_hidden(&self, stream: &StreamName, last: Revision, deadline: Instant) -> Result<bool, AppendError> {
-        let metadata = async {
+        let read_metadata_if_empty = async {
             if !self.read_stream(stream, StreamPosition::End, 1, deadline).await?.is_empty() {
                 return Ok(Vec::new());
             }
             self.read_stream(&StreamName(format!("$${stream}")), StreamPosition::End, 1, deadline).await
         };
-        let metadata = metadata.await.unwrap_or_else(|error| {
-            tracing::debug!(%error, %stream, "cannot check whether the stream's events are hidden");
-            Vec::new()
-        });
-        metadata.first().map_or(Ok(false), |metadata| counts_as_absent(stream, &metadata.data, last))
+        let metadata = match read_metadata_if_empty.await {
+            Ok(metadata) => metadata,
+            Err(error) => {
+                tracing::debug!(%error, %stream, "cannot check whether the stream's events are hidden");
+                return Ok(false);
+            }
+        };
+
+        match metadata.first() {
+            Some(metadata) => counts_as_absent(stream, &metadata.data, last),
+            None => Ok(false),
+        }
     }
 
     /// Edits a stream's metadata, preserving the other keys. `change` makes the edit and returns whether it changed
@@ -381,6 +412,7 @@ impl LeaderCalls {
             ReadError::Refused { found, .. } => AppendError::Refused { stream: stream.clone(), found },
         })?;
         let last = last.into_iter().next();
+
         // The server ignores metadata that is not an object, so nothing is lost by replacing it.
         let mut metadata: BTreeMap<String, Value> = match last.as_ref().map(|e| e.data.clone()) {
             Some(Value::Object(map)) => map.into_iter().collect(),
@@ -391,6 +423,7 @@ impl LeaderCalls {
         if !change(&mut metadata) {
             return Ok(false);
         }
+
         let data = Value::Object(metadata.into_iter().collect());
         let revision = last.map(|e| e.revision);
         // A deterministic id makes identical concurrent changes idempotent.
@@ -412,11 +445,30 @@ impl LeaderCalls {
             Expected::NoStream => 0,
             Expected::Exact(revision) => revision.next().0,
         };
-        let found = self.read_stream(stream, StreamPosition::Position(from), ids.len(), deadline).await?;
-        let same = found.len() == ids.len()
-            && found.iter().zip(ids).zip(from..).all(|((e, id), at)| e.id == *id && e.revision == Revision(at));
-        Ok(found.last().filter(|_| same).map(|e| e.revision))
+        let stored = self.read_stream(stream, StreamPosition::Position(from), ids.len(), deadline).await?;
+
+        if stored.len() != ids.len() {
+            return Ok(None);
+        }
+        for ((event, id), revision) in stored.iter().zip(ids).zip(from..) {
+            if event.id != *id || event.revision != Revision(revision) {
+                return Ok(None);
+            }
+        }
+        Ok(stored.last().map(|event| event.revision))
     }
+}
+
+/// Checks and encodes the events of one append. Fails with the reason for refusing it.
+fn proposals(events: &[NewEvent]) -> Result<Vec<EventData>, String> {
+    if events.is_empty() {
+        return Err("an append must contain at least one event".to_owned());
+    }
+    for event in events {
+        esdb_rollout_core::codec::check_readable(event)?;
+    }
+
+    events.iter().map(|event| proposed(event).map_err(|e| format!("cannot encode JSON: {e}"))).collect()
 }
 
 /// Makes one attempt on an open connection.
@@ -445,6 +497,7 @@ fn add_reader(metadata: &mut BTreeMap<String, Value>, user: &str) -> bool {
         *acl = Value::Object(Map::new());
     }
     let Value::Object(acl) = acl else { return false };
+
     let mut readers: Vec<String> = match acl.get("$r") {
         Some(Value::String(one)) => vec![one.clone()],
         Some(Value::Array(several)) => several.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
@@ -454,6 +507,7 @@ fn add_reader(metadata: &mut BTreeMap<String, Value>, user: &str) -> bool {
     if readers.iter().any(|r| r == user || r == "$all") {
         return false;
     }
+
     readers.push(user.to_owned());
     acl.insert("$r".to_owned(), Value::from(readers));
     true
@@ -496,12 +550,13 @@ impl EventLog for EventStoreLog {
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
         let deadline = Instant::now() + CALL_BUDGET;
         let last = self.calls.read_all_back(StreamPosition::End, 1, deadline).await?;
-        match last.first() {
-            None => Ok(None),
-            Some(event) => event.position.map(Some).ok_or_else(|| ReadError::Refused {
-                what: "$all".to_owned(),
-                found: "an event without a position".to_owned(),
-            }),
+
+        let Some(event) = last.first() else { return Ok(None) };
+        match event.position {
+            Some(position) => Ok(Some(position)),
+            None => {
+                Err(ReadError::Refused { what: "$all".to_owned(), found: "an event without a position".to_owned() })
+            }
         }
     }
 
@@ -513,35 +568,45 @@ impl EventLog for EventStoreLog {
         scan_limit: usize,
     ) -> Result<(Vec<StoredEvent>, usize), ReadError> {
         let deadline = Instant::now() + CALL_BUDGET;
-        let mut found = Vec::new();
+        let mut matching = Vec::new();
         let mut scanned = 0;
         let mut before: Option<Position> = None;
-        while found.len() < max && scanned < scan_limit {
-            let from = before.map_or(StreamPosition::End, |p| {
-                StreamPosition::Position(eventstore::Position { commit: p.commit, prepare: p.prepare })
-            });
+
+        while matching.len() < max && scanned < scan_limit {
+            let from = match before {
+                Some(Position { commit, prepare }) => {
+                    StreamPosition::Position(eventstore::Position { commit, prepare })
+                }
+                None => StreamPosition::End,
+            };
+            let page_size = (scan_limit - scanned).min(PAGE);
             // Request one extra event, in case the server includes the starting position.
-            let page = (scan_limit - scanned).min(PAGE);
-            let events = match self.calls.read_all_back(from, page + usize::from(before.is_some()), deadline).await {
+            let requested = page_size + usize::from(before.is_some());
+            let events = match self.calls.read_all_back(from, requested, deadline).await {
                 Ok(events) => events,
                 Err(ReadError::Unavailable { .. }) if before.is_some() => break,
                 Err(e) => return Err(e),
             };
-            let earlier = |e: &StoredEvent| before.is_none_or(|b| e.position.is_some_and(|p| p < b));
-            let fresh: Vec<StoredEvent> = events.into_iter().filter(earlier).take(page).collect();
-            let Some(last) = fresh.last().and_then(|e| e.position) else { break };
-            for event in fresh {
+
+            let is_unseen = |event: &StoredEvent| match before {
+                Some(before) => event.position.is_some_and(|position| position < before),
+                None => true,
+            };
+            let page: Vec<StoredEvent> = events.into_iter().filter(is_unseen).take(page_size).collect();
+            let Some(oldest) = page.last().and_then(|event| event.position) else { break };
+
+            for event in page {
                 scanned += 1;
-                if prefixes.iter().any(|p| event.stream.0.starts_with(p)) {
-                    found.push(event);
-                    if found.len() == max {
+                if prefixes.iter().any(|prefix| event.stream.0.starts_with(prefix)) {
+                    matching.push(event);
+                    if matching.len() == max {
                         break;
                     }
                 }
             }
-            before = Some(last);
+            before = Some(oldest);
         }
-        Ok((found, scanned))
+        Ok((matching, scanned))
     }
 
     async fn subscribe(&self, from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed> {
@@ -574,8 +639,13 @@ impl EventLog for EventStoreLog {
         let seeds = self.calls.clients.seeds();
         let members = seeds.members();
         let views = self.calls.target.hosts.iter().chain(&members).map(|node| Box::pin(seeds.view_of(node)));
-        let first = select_ok(views).await.map(|(view, _)| view);
-        first.inspect_err(|error| tracing::debug!(%error, "cannot read the event store's gossip")).ok()
+        match select_ok(views).await {
+            Ok((view, _)) => Some(view),
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the event store's gossip");
+                None
+            }
+        }
     }
 
     async fn read_everywhere(&self, stream: &StreamName) -> Vec<LocalRead> {

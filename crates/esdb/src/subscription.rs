@@ -71,18 +71,21 @@ async fn supervise(
     mut from: StartFrom,
     out: &mpsc::Sender<Feed>,
 ) {
-    let (mut failures, mut known) = (0, clients.connected_settings().await);
+    let mut failures = 0;
+    let mut known = clients.connected_settings().await;
     loop {
         let started = Instant::now();
         let why = attempt(clients, known.take(), &options, &mut from, out).await;
         if out.is_closed() {
             return;
         }
+
         failures = if started.elapsed() >= BACKOFF_RESET_AFTER { 0 } else { failures + 1 };
         tracing::debug!(why, failures, "reconnecting the subscription");
         if out.send(Feed::Reconnecting(why)).await.is_err() {
             return;
         }
+
         tokio::select! {
             () = out.closed() => return,
             () = sleep(backoff(failures)) => {}
@@ -109,10 +112,12 @@ async fn attempt(
             Err(fault) => return fault.verdict().text,
         },
     };
+
     let pump = std::thread::Builder::new().name("esdb-subscription".to_owned());
     if let Err(error) = pump.spawn(move || run_pump(settings, options, sender)) {
         return format!("cannot start the subscription's thread: {error}");
     }
+
     let mut time_limit = CONFIRMATION;
     loop {
         let item = tokio::select! {
@@ -120,21 +125,30 @@ async fn attempt(
             _ = retirements.changed() => return "the event store client was replaced".to_owned(),
             item = timeout(time_limit, items.recv()) => item,
         };
-        let passed = match item {
-            Err(_) => return format!("no message for {} s", time_limit.as_secs()),
+        let item = match item {
+            Ok(Some(item)) => item,
             Ok(None) => return "the subscription's thread ended".to_owned(),
-            Ok(Some(Item::Ended(why))) => return why,
-            Ok(Some(Item::Confirmed)) => None,
-            Ok(Some(Item::CaughtUp)) => Some(Feed::CaughtUp),
-            Ok(Some(Item::Checkpoint(position))) => advance(from, position).then_some(Feed::Looked(position)),
-            Ok(Some(Item::Event(event))) => match event.position {
-                None => return format!("event {} of {} has no position", event.revision, event.stream),
-                Some(position) if advance(from, position) => Some(Feed::Event(*event)),
-                Some(_) => None,
-            },
+            Err(_) => return format!("no message for {} s", time_limit.as_secs()),
         };
         time_limit = IDLE_TIMEOUT;
-        if let Some(feed) = passed
+
+        let to_forward = match item {
+            Item::Ended(why) => return why,
+            Item::Confirmed => None,
+            Item::CaughtUp => Some(Feed::CaughtUp),
+            Item::Checkpoint(position) => {
+                let is_new = advance(from, position);
+                is_new.then_some(Feed::Looked(position))
+            }
+            Item::Event(event) => {
+                let Some(position) = event.position else {
+                    return format!("event {} of {} has no position", event.revision, event.stream);
+                };
+                let is_new = advance(from, position);
+                is_new.then_some(Feed::Event(*event))
+            }
+        };
+        if let Some(feed) = to_forward
             && out.send(feed).await.is_err()
         {
             return "the receiver was dropped".to_owned();
@@ -187,6 +201,7 @@ fn run_pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: mp
             pumped.unwrap_or_else(|payload| why_unwound(payload.as_ref()))
         }
     };
+
     if sender.blocking_send(Item::Ended(ended)).is_err() {
         tracing::trace!("the subscription attempt was abandoned before it ended");
     }
@@ -197,6 +212,7 @@ async fn pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: 
         Ok(client) => client,
         Err(error) => return error.to_string(),
     };
+
     // The client's own retry options are not used, because they stay on a dead node or give up after a second.
     let mut subscription = client.subscribe_to_all(&options).await;
     loop {
@@ -206,6 +222,7 @@ async fn pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: 
             () = sender.closed() => return "the receiver was dropped".to_owned(),
             next = subscription.next_subscription_event() => next,
         };
+
         let item = match next {
             // A single configured address may lead to a follower. On the next poll the client moves to the leader that
             // the follower named. The attempt's timeout limits these redirects.
@@ -239,6 +256,7 @@ async fn pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: 
                 | SubscriptionEvent::LastAllPosition(_),
             ) => continue,
         };
+
         if sender.send(item).await.is_err() {
             return "the receiver was dropped".to_owned();
         }
@@ -277,13 +295,24 @@ impl SpinGuard {
     fn is_client_warning(metadata: &Metadata<'_>) -> bool {
         *metadata.level() == Level::WARN && metadata.target() == "eventstore::commands"
     }
+
+    fn is_spin_warning(event: &Event<'_>) -> bool {
+        if !Self::is_client_warning(event.metadata()) {
+            return false;
+        }
+        let mut warning = SpinWarning(false);
+        event.record(&mut warning);
+        warning.0
+    }
 }
 
 struct SpinWarning(bool);
 
 impl Visit for SpinWarning {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
-        self.0 |= field.name() == "message" && format!("{value:?}").contains("unknown subscription message");
+        if field.name() == "message" && format!("{value:?}").contains("unknown subscription message") {
+            self.0 = true;
+        }
     }
 }
 
@@ -305,17 +334,14 @@ impl tracing::Subscriber for SpinGuard {
     }
 
     fn event(&self, event: &Event<'_>) {
-        if Self::is_client_warning(event.metadata()) {
-            let mut warning = SpinWarning(false);
-            event.record(&mut warning);
-            if warning.0 {
-                SPINS.set(SPINS.get() + 1);
-                if SPINS.get() >= SPIN {
-                    resume_unwind(Box::new(StreamEnded));
-                }
-                return;
+        if Self::is_spin_warning(event) {
+            SPINS.set(SPINS.get() + 1);
+            if SPINS.get() >= SPIN {
+                resume_unwind(Box::new(StreamEnded));
             }
+            return;
         }
+
         if self.inner.enabled(event.metadata()) {
             self.inner.event(event);
         }

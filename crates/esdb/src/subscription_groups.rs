@@ -20,9 +20,11 @@ struct Group {
 /// the status 503, which is an error.
 pub(super) async fn connections(nodes: &HttpAdmin, leader: &Address) -> Result<BTreeMap<String, u32>, NodeError> {
     let body = match nodes.get_authenticated(leader, "/subscriptions").await {
+        Ok(body) => body,
         Err(NodeError::Status { status: 404, .. }) => return Ok(BTreeMap::new()),
-        response => response?,
+        Err(error) => return Err(error),
     };
+
     let groups: Vec<Group> =
         serde_json::from_slice(&body).map_err(|_| unreadable(leader, "GET /subscriptions", nodes.quote(&body)))?;
     Ok(groups.into_iter().map(|g| (format!("{}::{}", g.event_stream_id, g.group_name), g.connection_count)).collect())

@@ -21,6 +21,7 @@ pub(super) fn roots(ca_file: Option<&Path>) -> Result<RootCertStore, ClientConfi
     if let Some(path) = ca_file {
         return read(path);
     }
+
     let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
     // A system often has a few unusable certificates, which must not prevent the use of the others.
     let system = rustls_native_certs::load_native_certs();
@@ -36,25 +37,29 @@ fn read(path: &Path) -> Result<RootCertStore, ClientConfigError> {
     let bad = |found: String, remedy: &str| {
         ClientConfigError::new(format!("the CA file {shown}"), "a readable file of PEM certificates", found, remedy)
     };
+
     let mut bytes = Vec::new();
-    File::open(path).and_then(|file| file.take(MAX_CA_FILE_BYTES + 1).read_to_end(&mut bytes)).map_err(|e| match e
-        .kind()
-    {
-        std::io::ErrorKind::NotFound => bad("no such file".into(), "check the path"),
-        _ => bad(format!("an unreadable file ({e})"), "check the path and its permissions"),
-    })?;
+    let read = File::open(path).and_then(|file| file.take(MAX_CA_FILE_BYTES + 1).read_to_end(&mut bytes));
+    if let Err(e) = read {
+        return Err(match e.kind() {
+            std::io::ErrorKind::NotFound => bad("no such file".into(), "check the path"),
+            _ => bad(format!("an unreadable file ({e})"), "check the path and its permissions"),
+        });
+    }
     if bytes.len() as u64 > MAX_CA_FILE_BYTES {
         return Err(bad(format!("a file larger than the limit of {} MiB", MAX_CA_FILE_BYTES >> 20), "check the path"));
     }
-    if let Some((format, command)) = other_format(&bytes) {
+
+    if let Some(OtherFormat { name, command }) = other_format(&bytes) {
         let remedy = format!("convert it: `openssl {command} -in {} -out converted-ca.pem`", shell_word(&shown));
-        return Err(bad(format!("a file in {format} format"), &remedy));
+        return Err(bad(format!("a file in {name} format"), &remedy));
     }
     // If the file starts with a byte-order mark, both this parser and the `eventstore` crate silently skip the first
     // certificate.
     if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, ..] | [0, ..] = bytes.as_slice() {
         return Err(bad("UTF-16, or a byte-order mark".into(), "save it as plain ASCII, or as UTF-8 without a mark"));
     }
+
     let certificates = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>().map_err(|_| {
         bad(
             "invalid certificate encoding".into(),
@@ -70,16 +75,26 @@ fn read(path: &Path) -> Result<RootCertStore, ClientConfigError> {
     root_store(certificates).map_err(|found| bad(found, "provide the CA's X.509 certificates"))
 }
 
-/// Recognises the other formats in which CAs are exported. Returns the name, and the OpenSSL command that reads it.
-fn other_format(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
-    let [0x30, length @ 0x80..=0x84, rest @ ..] = bytes else {
-        return bytes.starts_with(b"-----BEGIN PKCS7").then_some(("PKCS#7", "pkcs7 -print_certs"));
-    };
-    // Each is an ASN.1 sequence. It starts with another sequence, the version 3, or an object identifier.
-    match rest.get(usize::from(length - 0x80)..)? {
-        [0x30, ..] => Some(("DER", "x509 -inform DER")),
-        [0x02, 0x01, 0x03, ..] => Some(("PKCS#12", "pkcs12 -nokeys")),
-        [0x06, ..] => Some(("PKCS#7", "pkcs7 -inform DER -print_certs")),
+/// A format other than PEM certificates, in which CAs are exported.
+struct OtherFormat {
+    name: &'static str,
+    /// The OpenSSL command that reads it.
+    command: &'static str,
+}
+
+fn other_format(bytes: &[u8]) -> Option<OtherFormat> {
+    if bytes.starts_with(b"-----BEGIN PKCS7") {
+        return Some(OtherFormat { name: "PKCS#7", command: "pkcs7 -print_certs" });
+    }
+
+    // The binary formats are ASN.1 sequences. Each starts with another sequence, the version 3, or an object
+    // identifier.
+    let [0x30, length @ 0x80..=0x84, rest @ ..] = bytes else { return None };
+    let content = rest.get(usize::from(length - 0x80)..)?;
+    match content {
+        [0x30, ..] => Some(OtherFormat { name: "DER", command: "x509 -inform DER" }),
+        [0x02, 0x01, 0x03, ..] => Some(OtherFormat { name: "PKCS#12", command: "pkcs12 -nokeys" }),
+        [0x06, ..] => Some(OtherFormat { name: "PKCS#7", command: "pkcs7 -inform DER -print_certs" }),
         _ => None,
     }
 }
@@ -87,7 +102,9 @@ fn other_format(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
 /// Fails unless every certificate is valid as a root.
 fn root_store(certificates: Vec<CertificateDer<'_>>) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    certificates.into_iter().try_for_each(|certificate| roots.add(certificate)).map_err(|e| chain(&e))?;
+    for certificate in certificates {
+        roots.add(certificate).map_err(|e| chain(&e))?;
+    }
     Ok(roots)
 }
 
@@ -102,6 +119,7 @@ pub(super) fn check_native() -> Result<(), ClientConfigError> {
             "set ca_file to the event store's CA, or correct SSL_CERT_FILE and SSL_CERT_DIR",
         )
     };
+
     let loaded = rustls_native_certs::load_native_certs();
     if let Some(error) = loaded.errors.first() {
         return Err(bad(chain(error)));

@@ -76,6 +76,7 @@ impl TransportProbe {
             let builder = builder.no_proxy().redirect(reqwest::redirect::Policy::none()).pool_max_idle_per_host(0);
             builder.build().map_err(|error| invalid_settings(&error))
         };
+
         let roots = tls::roots(ca_file)?;
         let verifying = |name| build(Verification::new(roots.clone(), name)?.http1(Client::builder()));
         Ok(Self {
@@ -100,20 +101,22 @@ impl TransportProbe {
                 };
             }
         };
-        let certificate = response.extensions().get::<TlsInfo>().and_then(TlsInfo::peer_certificate);
-        let no_certificate = || NodeError::Tls { node: node.clone(), found: "the node sent no certificate".to_owned() };
-        let certificate = Some(certificate.ok_or_else(no_certificate)?.to_vec());
+
+        let Some(certificate) = response.extensions().get::<TlsInfo>().and_then(TlsInfo::peer_certificate) else {
+            return Err(NodeError::Tls { node: node.clone(), found: "the node sent no certificate".to_owned() });
+        };
+        let certificate = Some(certificate.to_vec());
         // Close the first connection before opening the second.
         drop(response);
-        let (rejection, needs_cluster_dns) = match (verify(&self.verifying, node).await?, &self.verifying_cluster_dns) {
-            (Some(CertificateRejection::WrongName), Some(client)) => {
-                let rejection = verify(client, node).await?;
-                let is_accepted = rejection.is_none();
-                (rejection, is_accepted)
-            }
-            (rejection, _) => (rejection, false),
-        };
-        Ok(Transport { certificate, rejection, needs_cluster_dns })
+
+        let rejection = verify(&self.verifying, node).await?;
+        if rejection == Some(CertificateRejection::WrongName)
+            && let Some(client) = &self.verifying_cluster_dns
+        {
+            let rejection = verify(client, node).await?;
+            return Ok(Transport { certificate, needs_cluster_dns: rejection.is_none(), rejection });
+        }
+        Ok(Transport { certificate, rejection, needs_cluster_dns: false })
     }
 }
 

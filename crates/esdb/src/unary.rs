@@ -71,27 +71,37 @@ pub(super) async fn call(
     if let Some(Credentials { user, password }) = credentials {
         request = request.basic_auth(user, Some(password));
     }
+
     let response = request.send().await?;
     let http_status = response.status().as_u16();
-    let at_once = status(response.headers());
-    if let Some(Err(refusal)) = at_once {
+    let status_in_headers = status(response.headers());
+    if let Some(Err(refusal)) = status_in_headers {
         return Ok(Reply::Status(refusal));
     }
+
     let body: reqwest::Body = http::Response::<reqwest::Body>::from(response).into_body();
-    let collected =
-        match Limited::new(body, BODY_MAX).collect().await.map_err(|error| error.downcast::<reqwest::Error>()) {
-            Ok(collected) => collected,
-            Err(Ok(transport)) => return Err(*transport),
-            Err(Err(_)) => {
+    let collected = match Limited::new(body, BODY_MAX).collect().await {
+        Ok(collected) => collected,
+        Err(error) => match error.downcast::<reqwest::Error>() {
+            Ok(transport) => return Err(*transport),
+            Err(_) => {
                 let message = format!("the response exceeds the limit of {BODY_MAX} bytes");
                 return Ok(Reply::Status(Refusal { code: 8, http: 500, message }));
             }
-        };
-    let ended = collected.trailers().and_then(status).or(at_once);
-    let none = || Refusal { code: 2, http: http_status, message: format!("none, but HTTP status {http_status}") };
-    Ok(match ended.unwrap_or_else(|| Err(none())) {
-        Ok(()) => messages(&collected.to_bytes()).map_or_else(Reply::Status, Reply::Ok),
-        Err(refusal) => Reply::Status(refusal),
+        },
+    };
+
+    let status_in_trailers = collected.trailers().and_then(status);
+    Ok(match status_in_trailers.or(status_in_headers) {
+        Some(Ok(())) => match messages(&collected.to_bytes()) {
+            Ok(messages) => Reply::Ok(messages),
+            Err(refusal) => Reply::Status(refusal),
+        },
+        Some(Err(refusal)) => Reply::Status(refusal),
+        None => {
+            let message = format!("none, but HTTP status {http_status}");
+            Reply::Status(Refusal { code: 2, http: http_status, message })
+        }
     })
 }
 
@@ -135,6 +145,7 @@ fn status(headers: &HeaderMap) -> Option<Result<(), Refusal>> {
         16 => 401,
         _ => 500,
     };
+
     let message = headers.get("grpc-message").map(HeaderValue::as_bytes).unwrap_or_default();
     let message = percent_encoding::percent_decode(message).decode_utf8_lossy().into_owned();
     Some(Err(Refusal { code, http, message }))

@@ -23,9 +23,15 @@ pub(super) async fn has(
     for host in hosts {
         match is_known(nodes, host, name).await {
             Ok(true) => return Some(true),
-            // With external authentication, a node responds with 404 for every user. A 404 is therefore trusted only if
-            // the node finds the calling user.
-            Ok(false) => return is_known(nodes, host, &caller?.user).await.ok().filter(|known| *known).map(|_| false),
+            Ok(false) => {
+                // With external authentication, a node responds with 404 for every user. A 404 is therefore trusted
+                // only if the node finds the calling user.
+                let caller = caller?;
+                return match is_known(nodes, host, &caller.user).await {
+                    Ok(true) => Some(false),
+                    Ok(false) | Err(_) => None,
+                };
+            }
             Err(error) => tracing::debug!(%error, "cannot check whether the user exists"),
         }
     }

@@ -28,13 +28,20 @@ impl Verification {
             })
         };
         let cluster_dns = cluster_dns.map(parse).transpose()?;
+
         // Only the `eventstore` crate may install the process-wide provider. Until then, use a private one.
         let provider = CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()));
-        let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-        let verifier = NodeVerifier { standard: standard.build().map_err(|e| invalid_settings(&e))?, cluster_dns };
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let builder = builder.map_err(|e| invalid_settings(&e))?;
-        Ok(Self(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth()))
+        let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
+            .build()
+            .map_err(|e| invalid_settings(&e))?;
+
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|e| invalid_settings(&e))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(NodeVerifier { standard, cluster_dns }))
+            .with_no_client_auth();
+        Ok(Self(config))
     }
 
     /// Configures a client for HTTP/1.1.
