@@ -30,7 +30,7 @@ const CALL_TIME_OUT: Duration = Duration::from_secs(3);
 pub(super) const BODY_MAX: usize = 32 << 20;
 
 /// Describes a TLS error. rustls would print a certificate's validity as Unix times.
-fn described(error: &rustls::Error) -> String {
+fn describe_tls_error(error: &rustls::Error) -> String {
     use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
     let (problem, time) = match error {
         rustls::Error::InvalidCertificate(ExpiredContext { not_after, .. }) => ("expired on", not_after),
@@ -65,7 +65,7 @@ pub(super) enum NodeOwner {
 
 impl NodeOwner {
     /// The remedy for a failed handshake. For a managed cluster, the caller supplies it unless the name is wrong.
-    fn trust(self, error: &rustls::Error, cluster_dns: Option<&str>) -> String {
+    fn handshake_remedy(self, error: &rustls::Error, cluster_dns: Option<&str>) -> String {
         match (self, is_wrong_name(error), cluster_dns) {
             (NodeOwner::Cluster, false, _) => String::new(),
             (NodeOwner::Cluster, true, None) => {
@@ -76,7 +76,7 @@ impl NodeOwner {
                 format!("; nor does it cover {name}, the cluster's `cluster_dns`")
             }
             (NodeOwner::Store, false, _) => "; set ca_file to the CA that signed the nodes' certificates".to_owned(),
-            // The write probe uses the event store's client too, and has only the first way out.
+            // The write probe uses this client too. Only the first remedy applies to it, so the others name the store.
             (NodeOwner::Store, true, _) => {
                 "; this client checks only the address that it calls, so use names that the certificates cover, and \
                  make the nodes advertise them (AdvertiseHostToClientAs); for the event store, you can instead choose \
@@ -87,7 +87,7 @@ impl NodeOwner {
     }
 
     /// The remedy when the configured TLS setting does not match the node's.
-    fn set_tls(self, to: bool) -> String {
+    fn tls_setting_remedy(self, to: bool) -> String {
         match self {
             NodeOwner::Cluster => format!("set `clusters.NAME.tls` to {to} in the configuration"),
             NodeOwner::Store => {
@@ -144,11 +144,11 @@ impl HttpAdmin {
             time_out: CALL_TIME_OUT,
             at: None,
         };
-        Self::with(settings, credentials, NodeOwner::Cluster)
+        Self::with_settings(settings, credentials, NodeOwner::Cluster)
     }
 
     /// Like [`HttpAdmin::new`], with explicit client settings.
-    pub(super) fn with(
+    pub(super) fn with_settings(
         settings: HttpSettings,
         credentials: Option<Credentials>,
         owner: NodeOwner,
@@ -163,11 +163,11 @@ impl HttpAdmin {
         })
     }
 
-    pub(super) fn after_ms(&self) -> u64 {
+    pub(super) fn time_out_ms(&self) -> u64 {
         u64::try_from(self.time_out.as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn base(&self, node: &Address) -> String {
+    fn base_url(&self, node: &Address) -> String {
         format!("{}://{node}", if self.tls { "https" } else { "http" })
     }
 
@@ -188,20 +188,20 @@ impl HttpAdmin {
             Err(error) => error,
         };
 
-        let is_certificate = matches!(tls_error(&error), Some(rustls::Error::InvalidCertificate(_)));
-        if !is_certificate {
-            return Err(self.transport_error(node, what, error).await);
+        let is_certificate_rejected = matches!(tls_error(&error), Some(rustls::Error::InvalidCertificate(_)));
+        if !is_certificate_rejected {
+            return Err(self.diagnose_transport_error(node, what, error).await);
         }
 
-        match self.clients.after(&clients) {
-            Some(renewed) => call(renewed).await.map_err(|error| self.error(node, what, error)),
-            None => Err(self.error(node, what, error)),
+        match self.clients.renew(&clients) {
+            Some(renewed) => call(renewed).await.map_err(|error| self.node_error(node, what, error)),
+            None => Err(self.node_error(node, what, error)),
         }
     }
 
     /// Converts an error other than a rejected certificate. After a malformed response, checks for a TLS mismatch.
-    async fn transport_error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
-        let error = self.error(node, what, error);
+    async fn diagnose_transport_error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
+        let error = self.node_error(node, what, error);
         let is_malformed = matches!(error, NodeError::Tls { .. } | NodeError::Other { .. });
         if !is_malformed {
             return error;
@@ -209,7 +209,10 @@ impl HttpAdmin {
 
         let Some(requires_tls) = self.required_tls_setting(node).await else { return error };
         let problem = if requires_tls { SPEAKS_TLS_ALONE } else { SPEAKS_NO_TLS };
-        NodeError::Tls { node: node.clone(), found: format!("{problem}; {}", self.owner.set_tls(requires_tls)) }
+        NodeError::Tls {
+            node: node.clone(),
+            found: format!("{problem}; {}", self.owner.tls_setting_remedy(requires_tls)),
+        }
     }
 
     /// The TLS setting with which the node responds, if it is the opposite of this client's.
@@ -217,16 +220,20 @@ impl HttpAdmin {
         if self.clients.has_tls_mismatch(node).await { Some(!self.tls) } else { None }
     }
 
-    fn error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
+    fn node_error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
         let node = node.clone();
         if error.is_timeout() {
-            NodeError::TimedOut { node, after_ms: self.after_ms() }
+            NodeError::TimedOut { node, after_ms: self.time_out_ms() }
         } else if is_refused(&error) {
             NodeError::Refused { node }
         } else if let Some(tls) = tls_error(&error) {
             NodeError::Tls {
                 node,
-                found: format!("{}{}", described(tls), self.owner.trust(tls, self.clients.cluster_dns())),
+                found: format!(
+                    "{}{}",
+                    describe_tls_error(tls),
+                    self.owner.handshake_remedy(tls, self.clients.cluster_dns())
+                ),
             }
         } else {
             NodeError::Other { node, what: what.to_owned(), found: chain(&error.without_url()) }
@@ -254,7 +261,7 @@ impl HttpAdmin {
     ) -> Result<HttpResponse, NodeError> {
         let what = format!("{method} {path}");
         let send = |clients: ClientPair| {
-            let mut request = clients.http.request(method.clone(), format!("{}{path}", self.base(node)));
+            let mut request = clients.http.request(method.clone(), format!("{}{path}", self.base_url(node)));
             if method == Method::POST {
                 // The server requires a content length, and ignores the body.
                 request = request.header(reqwest::header::CONTENT_LENGTH, 0).body("");
@@ -271,7 +278,7 @@ impl HttpAdmin {
         let has_challenge = response.headers().contains_key(WWW_AUTHENTICATE);
 
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|e| self.error(node, &what, e))? {
+        while let Some(chunk) = response.chunk().await.map_err(|e| self.node_error(node, &what, e))? {
             body.extend_from_slice(&chunk);
             if body.len() > BODY_MAX {
                 let found = format!("the response exceeds the limit of {BODY_MAX} bytes");
@@ -302,7 +309,7 @@ impl HttpAdmin {
         message: &impl prost::Message,
         credentials: Option<&Credentials>,
     ) -> Result<Reply, NodeError> {
-        let base = self.base(node);
+        let base = self.base_url(node);
         let call = |clients: ClientPair| {
             let base = &base;
             async move { unary::call(&clients.grpc, base, method, message, credentials).await }
@@ -334,7 +341,7 @@ impl HttpAdmin {
     ) -> Result<Vec<u8>, NodeError> {
         let response = self.send_with_challenge(node, Method::GET, path, credentials).await?;
         if response.status != StatusCode::OK {
-            let what = explained(Method::GET, path, &response, credentials);
+            let what = describe_failed_request(Method::GET, path, &response, credentials);
             return Err(refused_with(node, what, response.status.as_u16()));
         }
         Ok(response.body)
@@ -350,7 +357,11 @@ impl HttpAdmin {
 
     /// Reads a node's gossip, anonymously if `credentials` is `None`. For event store nodes it falls back to gRPC,
     /// whose reduced gossip is enough to find the members and the leader.
-    pub(super) async fn view(&self, node: &Address, credentials: Option<&Credentials>) -> Result<Gossip, NodeError> {
+    pub(super) async fn read_gossip(
+        &self,
+        node: &Address,
+        credentials: Option<&Credentials>,
+    ) -> Result<Gossip, NodeError> {
         match (self.get(node, "/gossip", credentials).await, self.owner) {
             (Ok(body), _) => gossip::parse_view(&body).map_err(|e| unreadable(node, "GET /gossip", e)),
             (Err(NodeError::Status { status: 404, .. }), NodeOwner::Store) => {
@@ -380,7 +391,7 @@ impl HttpAdmin {
         // The two calls share one timeout.
         tokio::time::timeout(self.time_out, self.post_or_grpc(node, path, method, message))
             .await
-            .unwrap_or_else(|_| Err(NodeError::TimedOut { node: node.clone(), after_ms: self.after_ms() }))
+            .unwrap_or_else(|_| Err(NodeError::TimedOut { node: node.clone(), after_ms: self.time_out_ms() }))
     }
 
     async fn post_or_grpc(
@@ -396,7 +407,7 @@ impl HttpAdmin {
             return Ok(());
         }
         if response.status != StatusCode::NOT_FOUND {
-            let what = explained(Method::POST, path, &response, credentials);
+            let what = describe_failed_request(Method::POST, path, &response, credentials);
             return Err(refused_with(node, what, response.status.as_u16()));
         }
 
@@ -415,7 +426,12 @@ pub(super) fn refused_with(node: &Address, what: String, status: u16) -> NodeErr
 }
 
 /// Describes a request, with the likely cause of a 401, or of a 404 from an admin route.
-fn explained(method: Method, path: &str, response: &HttpResponse, credentials: Option<&Credentials>) -> String {
+fn describe_failed_request(
+    method: Method,
+    path: &str,
+    response: &HttpResponse,
+    credentials: Option<&Credentials>,
+) -> String {
     let what = format!("{method} {path}");
     if response.status == StatusCode::NOT_FOUND && path.starts_with("/admin/") {
         return format!("{what} (the node's admin routes are disabled: DisableAdminUi)");
@@ -466,6 +482,6 @@ mod tests {
         let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         let expired =
             rustls::CertificateError::ExpiredContext { time: at(1_767_312_000), not_after: at(1_767_225_600) };
-        assert_eq!(described(&expired.into()), "invalid peer certificate: it expired on 2026-01-01 00:00 UTC");
+        assert_eq!(describe_tls_error(&expired.into()), "invalid peer certificate: it expired on 2026-01-01 00:00 UTC");
     }
 }

@@ -78,7 +78,7 @@ impl StoreClients {
 
     /// Returns replacements for the `outdated` clients, which have rejected a certificate. Returns `None` if the last
     /// renewal was too recent or if this renewal fails.
-    pub(super) fn after(&self, outdated: &ClientPair) -> Option<ClientPair> {
+    pub(super) fn renew(&self, outdated: &ClientPair) -> Option<ClientPair> {
         let mut current = self.current();
         if current.pair.number != outdated.number {
             // Another call has already replaced them.

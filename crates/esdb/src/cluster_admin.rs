@@ -55,9 +55,9 @@ impl ClusterAdmin for HttpAdmin {
 
     async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
         // Try anonymously first, because a node that cannot verify credentials responds with 401 or 503.
-        match self.view(node, None).await {
+        match self.read_gossip(node, None).await {
             Err(NodeError::Status { status: 401 | 403, .. }) if self.credentials.is_some() => {
-                self.view(node, self.credentials.as_ref()).await
+                self.read_gossip(node, self.credentials.as_ref()).await
             }
             response => response,
         }
@@ -176,7 +176,7 @@ impl ClusterAdmin for HttpAdmin {
     async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError> {
         let node = Address::new(host, 0);
         match tokio::time::timeout(self.time_out, tokio::net::lookup_host((host, 0))).await {
-            Err(_) => Err(NodeError::TimedOut { node, after_ms: self.after_ms() }),
+            Err(_) => Err(NodeError::TimedOut { node, after_ms: self.time_out_ms() }),
             Ok(Err(e)) => Err(NodeError::Other { node, what: format!("resolving `{host}`"), found: e.to_string() }),
             Ok(Ok(found)) => {
                 let addresses: BTreeSet<IpAddr> = found.map(|a| a.ip()).collect();

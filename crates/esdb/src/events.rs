@@ -59,7 +59,7 @@ pub(super) async fn drain(
     while bytes_read <= max_bytes && started.elapsed() <= max_time {
         let Some(event) = reading.next().await? else { break };
         bytes_read += event.link.as_ref().or(event.event.as_ref()).map_or(0, |e| e.data.len());
-        if let Some(event) = stored(event) {
+        if let Some(event) = to_stored_event(event) {
             events.push(event);
         }
     }
@@ -68,7 +68,7 @@ pub(super) async fn drain(
 
 /// Converts an event, without resolving links. Returns `None` if the server sent neither an event nor a link. Data that
 /// cannot be parsed becomes `null`.
-pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
+pub(super) fn to_stored_event(event: ResolvedEvent) -> Option<StoredEvent> {
     let RecordedEvent {
         stream_id,
         id,
@@ -108,7 +108,7 @@ pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
     })
 }
 
-pub(super) fn proposed(event: &NewEvent) -> Result<EventData, serde_json::Error> {
+pub(super) fn to_event_data(event: &NewEvent) -> Result<EventData, serde_json::Error> {
     let data = EventData::json(&event.event_type, &event.data)?.id(event.id);
     if event.metadata.is_null() { Ok(data) } else { data.metadata_as_json(&event.metadata) }
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::connection::ConnectTo;
-use super::events::{stored, stream_options, to_crate};
+use super::events::{stream_options, to_crate, to_stored_event};
 use super::runtime::SideRuntime;
 use super::seeds::Seeds;
 use esdb_rollout_core::domain::cluster::{NodeState, View};
@@ -238,7 +238,7 @@ async fn read_whole(
         if bytes > BYTES_MAX || events.len() >= EVENTS_MAX {
             return Ok(None);
         }
-        if let Some(event) = stored(event) {
+        if let Some(event) = to_stored_event(event) {
             events.push(event);
         }
     }

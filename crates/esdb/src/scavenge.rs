@@ -30,15 +30,15 @@ impl HttpAdmin {
         let path = format!("/admin/scavenge?{}", options.join("&"));
         let path = path.trim_end_matches('?');
 
-        let body = self.changed(node, Method::POST, path).await?;
+        let body = self.send_scavenge_command(node, Method::POST, path).await?;
         id_in(&body).ok_or_else(|| unreadable(node, path, self.quote(&body)))
     }
 
     pub(super) async fn end_scavenge(&self, node: &Address, id: &str) -> Result<(), NodeError> {
-        self.changed(node, Method::DELETE, &format!("/admin/scavenge/{id}")).await.map(drop)
+        self.send_scavenge_command(node, Method::DELETE, &format!("/admin/scavenge/{id}")).await.map(drop)
     }
 
-    async fn changed(&self, node: &Address, method: Method, path: &str) -> Result<Vec<u8>, NodeError> {
+    async fn send_scavenge_command(&self, node: &Address, method: Method, path: &str) -> Result<Vec<u8>, NodeError> {
         let what = format!("{method} {path}");
         let is_start = method == Method::POST;
         let (status, body) = self.send(node, method, path, self.credentials.as_ref()).await?;
@@ -58,7 +58,7 @@ impl HttpAdmin {
     pub(super) async fn end_of_scavenge(&self, node: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
         let stream = Scavenged::stream(id);
         match self.call(node, "streams.Streams/Read", &last_events_of(&stream)).await? {
-            Reply::Ok(messages) => Ok(messages.iter().find_map(|message| completed(message))),
+            Reply::Ok(messages) => Ok(messages.iter().find_map(|message| parse_scavenge_end(message))),
             Reply::Status(refusal) => {
                 Err(refused_with(node, format!("Streams/Read of {stream}: {refusal}"), refusal.http))
             }
@@ -134,7 +134,7 @@ fn last_events_of(stream: &str) -> ReadReq {
     ReadReq { options: Some(options) }
 }
 
-fn completed(message: &[u8]) -> Option<Scavenged> {
+fn parse_scavenge_end(message: &[u8]) -> Option<Scavenged> {
     let event = ReadResp::decode(message).ok()?.event?.event?;
     let is_end = event.metadata.get("type").is_some_and(|kind| kind == Scavenged::EVENT);
     if is_end { Scavenged::read(&event.data) } else { None }

@@ -293,7 +293,7 @@ pub(super) fn nodes_of(
     let at = at.map(|(name, ip)| (name.to_owned(), ip));
     let settings =
         HttpSettings { tls: *tls, verify: *verify, ca_file: ca_file.clone(), cluster_dns: None, time_out, at };
-    HttpAdmin::with(settings, credentials.clone(), NodeOwner::Store)
+    HttpAdmin::with_settings(settings, credentials.clone(), NodeOwner::Store)
 }
 
 fn live_members(view: &View) -> impl Iterator<Item = Address> {

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::config::ClientConfigError;
 use super::connection::{StoreConfig, Target};
 use super::error::{Effect, Failed, Fault};
-use super::events::{drain, proposed, read_stream, stream_options, to_crate};
+use super::events::{drain, read_stream, stream_options, to_crate, to_event_data};
 use super::node_reads::NodeReader;
 use super::renewable_client::{Generation, RenewableClient};
 use super::seeds::Seeds;
@@ -112,6 +112,14 @@ impl EventStoreLog {
     }
 }
 
+/// How the wait for a connection ended.
+enum ConnectionWait {
+    Connected(Arc<Generation>),
+    Failed(Fault),
+    /// Too little time is left for another attempt.
+    OutOfTime,
+}
+
 /// Makes calls to the leader, retrying each until its deadline.
 struct LeaderCalls {
     target: Target,
@@ -149,11 +157,15 @@ impl LeaderCalls {
         let mut diagnosis = None;
 
         loop {
-            let (generation, result) = match self.connection(&mut deadline).await {
-                Some(Ok(generation)) => (Some(generation.number), attempt(&generation, deadline, &call).await),
-                Some(Err(fault @ Fault::NoClient(_))) => return Err(CallFailure { verdict: fault.verdict(), unknown }),
-                Some(Err(fault)) => (None, Err(fault.verdict())),
-                None => return Err(explained(out_of_time(last_failure, unknown), diagnosis)),
+            let (generation, result) = match self.wait_for_connection(&mut deadline).await {
+                ConnectionWait::Connected(generation) => {
+                    (Some(generation.number), attempt(&generation, deadline, &call).await)
+                }
+                ConnectionWait::Failed(fault @ Fault::NoClient(_)) => {
+                    return Err(CallFailure { verdict: fault.verdict(), unknown });
+                }
+                ConnectionWait::Failed(fault) => (None, Err(fault.verdict())),
+                ConnectionWait::OutOfTime => return Err(with_diagnosis(out_of_time(last_failure, unknown), diagnosis)),
             };
             let mut verdict = match result {
                 Ok(value) => {
@@ -193,7 +205,7 @@ impl LeaderCalls {
             last_failure = Some(verdict);
             let next = Instant::now() + RETRY_DELAY;
             if next >= deadline - SHORTEST_TRY {
-                return Err(explained(out_of_time(last_failure, unknown), diagnosis));
+                return Err(with_diagnosis(out_of_time(last_failure, unknown), diagnosis));
             }
             sleep_until(next).await;
         }
@@ -201,16 +213,23 @@ impl LeaderCalls {
 
     /// Waits for a connection while an attempt could still follow. A command does not repeat its first call, so the first
     /// connection is limited only by its own timeouts, and may postpone the `deadline`.
-    async fn connection(&self, deadline: &mut Instant) -> Option<Result<Arc<Generation>, Fault>> {
-        if *self.clients.retirements().borrow() > 0 {
-            return timeout_at(*deadline - SHORTEST_TRY, self.clients.current()).await.ok();
+    async fn wait_for_connection(&self, deadline: &mut Instant) -> ConnectionWait {
+        let is_reconnection = *self.clients.retirements().borrow() > 0;
+        if is_reconnection {
+            return match timeout_at(*deadline - SHORTEST_TRY, self.clients.current()).await {
+                Ok(Ok(generation)) => ConnectionWait::Connected(generation),
+                Ok(Err(fault)) => ConnectionWait::Failed(fault),
+                Err(_) => ConnectionWait::OutOfTime,
+            };
         }
 
-        let first = self.clients.current().await;
-        if let Ok(generation) = &first {
-            *deadline = (generation.connected_at + AFTER_FIRST_CONNECTION).max(*deadline);
+        match self.clients.current().await {
+            Ok(generation) => {
+                *deadline = (generation.connected_at + AFTER_FIRST_CONNECTION).max(*deadline);
+                ConnectionWait::Connected(generation)
+            }
+            Err(fault) => ConnectionWait::Failed(fault),
         }
-        Some(first)
     }
 
     /// Diagnoses the connection in the background, so that it delays no attempt. Calls that fail together share one
@@ -468,7 +487,7 @@ fn proposals(events: &[NewEvent]) -> Result<Vec<EventData>, String> {
         esdb_rollout_core::codec::check_readable(event)?;
     }
 
-    events.iter().map(|event| proposed(event).map_err(|e| format!("cannot encode JSON: {e}"))).collect()
+    events.iter().map(|event| to_event_data(event).map_err(|e| format!("cannot encode JSON: {e}"))).collect()
 }
 
 /// Makes one attempt on an open connection.
@@ -519,7 +538,7 @@ fn out_of_time(last: Option<Failed>, unknown: Option<String>) -> CallFailure {
 }
 
 /// Replaces the error text with the TLS or credentials diagnosis, if one has finished.
-fn explained(mut failure: CallFailure, diagnosis: Option<Shared<Diagnosis>>) -> CallFailure {
+fn with_diagnosis(mut failure: CallFailure, diagnosis: Option<Shared<Diagnosis>>) -> CallFailure {
     if let Some(found) = diagnosis.and_then(FutureExt::now_or_never).flatten() {
         failure.verdict.text = found;
     }
@@ -632,7 +651,7 @@ impl EventLog for EventStoreLog {
 
     async fn has_user(&self, name: &str) -> Option<bool> {
         let Target { hosts, credentials, .. } = &self.calls.target;
-        users::has(self.calls.clients.seeds().nodes(), hosts, credentials.as_ref(), name).await
+        users::exists(self.calls.clients.seeds().nodes(), hosts, credentials.as_ref(), name).await
     }
 
     async fn membership(&self) -> Option<View> {

@@ -20,7 +20,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Dispatch, Event, Level, Metadata};
 
 use super::error::Effect;
-use super::events::stored;
+use super::events::to_stored_event;
 use super::renewable_client::{RenewableClient, backoff};
 use esdb_rollout_core::ports::{Feed, Position, StartFrom, StoredEvent};
 
@@ -243,7 +243,7 @@ async fn pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: 
                 return verdict.text;
             }
             Ok(SubscriptionEvent::Confirmed(_)) => Item::Confirmed,
-            Ok(SubscriptionEvent::EventAppeared(event)) => match stored(event) {
+            Ok(SubscriptionEvent::EventAppeared(event)) => match to_stored_event(event) {
                 Some(event) => Item::Event(Box::new(event)),
                 None => continue,
             },

@@ -74,7 +74,7 @@ pub(super) async fn call(
 
     let response = request.send().await?;
     let http_status = response.status().as_u16();
-    let status_in_headers = status(response.headers());
+    let status_in_headers = grpc_status(response.headers());
     if let Some(Err(refusal)) = status_in_headers {
         return Ok(Reply::Status(refusal));
     }
@@ -91,7 +91,7 @@ pub(super) async fn call(
         },
     };
 
-    let status_in_trailers = collected.trailers().and_then(status);
+    let status_in_trailers = collected.trailers().and_then(grpc_status);
     Ok(match status_in_trailers.or(status_in_headers) {
         Some(Ok(())) => match messages(&collected.to_bytes()) {
             Ok(messages) => Reply::Ok(messages),
@@ -133,7 +133,8 @@ fn messages(mut body: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
     Ok(found)
 }
 
-fn status(headers: &HeaderMap) -> Option<Result<(), Refusal>> {
+/// Returns `None` if the headers have no valid gRPC status, and `Err` for any status other than 0.
+fn grpc_status(headers: &HeaderMap) -> Option<Result<(), Refusal>> {
     let code: i32 = headers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
     let http = match code {
         0 => return Some(Ok(())),

@@ -14,7 +14,7 @@ use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::NodeError;
 
 /// Whether the event store has a user with this name. Requires admin credentials. `None` if it cannot be determined.
-pub(super) async fn has(
+pub(super) async fn exists(
     nodes: &HttpAdmin,
     hosts: &[Address],
     caller: Option<&Credentials>,
