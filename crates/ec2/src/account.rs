@@ -23,7 +23,11 @@ impl Ec2Fleet {
         if owner.is_some() {
             self.clients.account.send_replace(owner);
         }
-        self.account().mismatch().map_or(Ok(()), |found| Err(ours("DescribeInstances", WRONG_ACCOUNT, found)))
+
+        match self.account().mismatch() {
+            Some(mismatch) => Err(ours("DescribeInstances", WRONG_ACCOUNT, mismatch)),
+            None => Ok(()),
+        }
     }
 
     /// Checks the account for a response that names no owner, unless it is known to be right.
@@ -36,11 +40,18 @@ impl Ec2Fleet {
         if self.configured_account.is_none() {
             return Ok(());
         }
+
         let mut pages = self.client().describe_instances().into_paginator().page_size(SMALLEST_PAGE).items().send();
-        let owner = match pages.try_next().await.map_err(|e| failed("DescribeInstances", e))? {
+        let first = pages.try_next().await.map_err(|e| failed("DescribeInstances", e))?;
+        let owner = match first {
             Some(reservation) => text(&reservation.owner_id),
-            None => self.clients.signing.current().and_then(|used| Some(used.account_id()?.as_str().to_owned())),
+            None => self.account_of_credentials(),
         };
         self.check_owner(owner)
+    }
+
+    fn account_of_credentials(&self) -> Option<String> {
+        let credentials = self.clients.signing.current()?;
+        credentials.account_id().map(|id| id.as_str().to_owned())
     }
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use aws_config::retry::RetryConfig;
 use aws_sdk_autoscaling::types::{AutoScalingGroup, LaunchTemplateSpecification};
 use aws_sdk_ec2::operation::RequestId;
-use aws_sdk_ec2::types::InstanceStatus;
+use aws_sdk_ec2::types::{Instance, InstanceStatus, Volume, VolumeAttachment};
+use aws_sdk_elasticloadbalancingv2::types::TargetHealthDescription;
 
 use super::fleet::{Ec2Fleet, failed, filter, ours, single_attempt_timeouts, state_of, text};
 use crate::domain::auto_scaling::{
@@ -28,9 +29,10 @@ fn once() -> aws_sdk_autoscaling::config::Builder {
 }
 
 fn template(specification: &LaunchTemplateSpecification) -> Option<LaunchSource> {
+    let id = text(&specification.launch_template_id)?;
     // Auto Scaling uses the default version if none is named.
     let version = text(&specification.version).unwrap_or_else(|| "$Default".to_owned());
-    Some(LaunchSource::Template { id: text(&specification.launch_template_id)?, version })
+    Some(LaunchSource::Template { id, version })
 }
 
 fn launch_source(group: &AutoScalingGroup) -> Option<LaunchSource> {
@@ -40,16 +42,20 @@ fn launch_source(group: &AutoScalingGroup) -> Option<LaunchSource> {
         if !types.is_empty() {
             return Some(LaunchSource::Overrides(types));
         }
-        return template(mixed.launch_template_specification.as_ref()?);
+        return mixed.launch_template_specification.as_ref().and_then(template);
     }
-    let configuration = || text(&group.launch_configuration_name).map(LaunchSource::Configuration);
-    group.launch_template.as_ref().and_then(template).or_else(configuration)
+
+    if let Some(template) = group.launch_template.as_ref().and_then(template) {
+        return Some(template);
+    }
+    text(&group.launch_configuration_name).map(LaunchSource::Configuration)
 }
 
 fn group(name: &str, found: &AutoScalingGroup) -> Result<Group, FleetError> {
     let mut group = Group::default();
     group.name = name.to_owned();
     group.suspended = found.suspended_processes().iter().filter_map(|process| text(&process.process_name)).collect();
+
     for member in found.instances() {
         let unreadable = || ours("DescribeAutoScalingGroups", "Unreadable", format!("a member of {name} has no id"));
         let instance = InstanceId(text(&member.instance_id).ok_or_else(unreadable)?);
@@ -58,6 +64,7 @@ fn group(name: &str, found: &AutoScalingGroup) -> Result<Group, FleetError> {
         let is_healthy = member.health_status().is_some_and(|status| status.eq_ignore_ascii_case("Healthy"));
         group.members.push(GroupMember::new(instance, lifecycle, is_healthy));
     }
+
     let checks = found.health_check_type().unwrap_or_default().split(',').map(str::trim);
     group.health_checks = checks.filter(|check| !check.is_empty()).map(str::to_owned).collect();
     group.load_balancers = load_balancers(found);
@@ -76,6 +83,7 @@ fn load_balancers(group: &AutoScalingGroup) -> Vec<LoadBalancer> {
         "elb" => text(&source.identifier).map(LoadBalancer::Classic),
         _ => None,
     });
+
     let mut all: Vec<LoadBalancer> = target_groups.chain(classic).chain(sources).collect();
     all.sort();
     all.dedup();
@@ -88,14 +96,38 @@ fn status_checks(found: &InstanceStatus) -> StatusChecks {
         status.map_or("insufficient-data", |status| status.as_str()).to_owned()
     };
     let state = found.instance_state.as_ref().and_then(|state| state.name.as_ref());
+
     let mut checks = StatusChecks::default();
     checks.state = state.map_or(InstanceState::Unrecognized, state_of);
     checks.instance = summary(&found.instance_status);
     checks.system = summary(&found.system_status);
-    checks.ebs = found.attached_ebs_status.as_ref().and_then(|ebs| Some(ebs.status.as_ref()?.as_str().to_owned()));
+    let ebs = found.attached_ebs_status.as_ref().and_then(|ebs| ebs.status.as_ref());
+    checks.ebs = ebs.map(|status| status.as_str().to_owned());
     let application = found.application_status.as_ref().and_then(|application| application.status.as_ref());
     checks.application = application.map(|status| status.as_str().to_owned());
     checks
+}
+
+fn target_state(target: &TargetHealthDescription) -> &str {
+    let health = target.target_health();
+    let state = health.and_then(|health| health.state()).map_or("unavailable", |state| state.as_str());
+    let reason = health.and_then(|health| health.reason()).map(|reason| reason.as_str());
+    if state == "unused" && reason == Some(TARGET_NOT_IN_USE) { TARGET_NOT_IN_USE } else { state }
+}
+
+fn attached_volume(volume: &Volume, attachment: &VolumeAttachment, instance: &Instance) -> AttachedVolume {
+    let mut devices = instance.block_device_mappings().iter().filter_map(|mapping| mapping.ebs());
+    let device = devices.find(|device| device.volume_id == volume.volume_id);
+    let is_deleted = attachment.delete_on_termination.or(device.and_then(|device| device.delete_on_termination));
+
+    let mut attached = AttachedVolume::default();
+    attached.id = volume.volume_id().unwrap_or_default().to_owned();
+    attached.instance = instance.instance_id().unwrap_or_default().into();
+    attached.size_gib = volume.size.and_then(|size| u64::try_from(size).ok()).unwrap_or_default();
+    attached.is_root = attachment.device.is_some() && attachment.device == instance.root_device_name;
+    // A missing value must not count as a volume that survives.
+    attached.delete_on_termination = is_deleted.unwrap_or(true);
+    attached
 }
 
 impl Ec2Fleet {
@@ -172,13 +204,8 @@ impl Ec2Fleet {
                 let found = self.services().target_groups.describe_target_health().target_group_arn(arn).send().await;
                 let found = found.map_err(|e| reclassified(failed("DescribeTargetHealth", e)))?;
                 let states = found.target_health_descriptions().iter().filter_map(|target| {
-                    let state = target.target_health().and_then(|health| health.state());
-                    let reason = target.target_health().and_then(|health| Some(health.reason()?.as_str()));
-                    let state = match state.map_or("unavailable", |state| state.as_str()) {
-                        "unused" if reason == Some(TARGET_NOT_IN_USE) => TARGET_NOT_IN_USE,
-                        state => state,
-                    };
-                    Some((target.target()?.id()?.into(), state.to_owned()))
+                    let id = target.target()?.id()?;
+                    Some((id.into(), target_state(target).to_owned()))
                 });
                 Ok(states.collect())
             }
@@ -187,7 +214,8 @@ impl Ec2Fleet {
                     self.services().classic_load_balancers.describe_instance_health().load_balancer_name(name);
                 let found = request.send().await.map_err(|e| reclassified(failed("DescribeInstanceHealth", e)))?;
                 let states = found.instance_states().iter().filter_map(|instance| {
-                    Some((instance.instance_id()?.into(), instance.state().unwrap_or("Unknown").to_owned()))
+                    let id = instance.instance_id()?;
+                    Some((id.into(), instance.state().unwrap_or("Unknown").to_owned()))
                 });
                 Ok(states.collect())
             }
@@ -202,37 +230,35 @@ impl Ec2Fleet {
             let request = self.client().describe_instance_status().include_all_instances(true);
             let request = request.set_instance_ids(Some(ids.iter().map(|id| id.0.clone()).collect()));
             let found = request.send().await.map_err(|e| failed("DescribeInstanceStatus", e))?;
-            let statuses = found.instance_statuses().iter();
-            checks.extend(statuses.filter_map(|status| Some((status.instance_id()?.into(), status_checks(status)))));
+            for status in found.instance_statuses() {
+                if let Some(id) = status.instance_id() {
+                    checks.insert(id.into(), status_checks(status));
+                }
+            }
         }
         Ok(checks)
     }
 
     pub(super) async fn read_attached_volumes(&self, ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
         let names = || ids.iter().map(InstanceId::as_str);
+
         // Only the instance's description names its root device.
         let request = self.client().describe_instances().filters(filter("instance-id", names()));
         let reservations = request.into_paginator().items().send().try_collect().await;
         let reservations = reservations.map_err(|e| failed("DescribeInstances", e))?;
         let instances: Vec<_> = reservations.iter().flat_map(|reservation| reservation.instances()).collect();
+
         let request = self.client().describe_volumes().filters(filter("attachment.instance-id", names()));
         let volumes = request.into_paginator().items().send().try_collect().await;
+        let volumes = volumes.map_err(|e| failed("DescribeVolumes", e))?;
+
         let mut attached = Vec::new();
-        for volume in volumes.map_err(|e| failed("DescribeVolumes", e))? {
+        for volume in &volumes {
             for attachment in volume.attachments() {
-                let instance = instances.iter().find(|instance| instance.instance_id == attachment.instance_id);
-                let Some(instance) = instance else { continue };
-                let mut devices = instance.block_device_mappings().iter().filter_map(|mapping| mapping.ebs());
-                let device = devices.find(|device| device.volume_id == volume.volume_id);
-                let is_deleted = attachment.delete_on_termination.or(device.and_then(|d| d.delete_on_termination));
-                let mut found = AttachedVolume::default();
-                found.id = volume.volume_id().unwrap_or_default().to_owned();
-                found.instance = instance.instance_id().unwrap_or_default().into();
-                found.size_gib = volume.size.and_then(|size| u64::try_from(size).ok()).unwrap_or_default();
-                found.is_root = attachment.device.is_some() && attachment.device == instance.root_device_name;
-                // A missing value must not count as a volume that survives.
-                found.delete_on_termination = is_deleted.unwrap_or(true);
-                attached.push(found);
+                if let Some(instance) = instances.iter().find(|instance| instance.instance_id == attachment.instance_id)
+                {
+                    attached.push(attached_volume(volume, attachment, instance));
+                }
             }
         }
         Ok(attached)

@@ -38,9 +38,11 @@ pub(super) async fn http_client(config: &AwsConfig) -> Result<Option<SharedHttpC
         None => ("the AWS profile's ca_bundle", profile::ca_bundle(config.profile.as_deref()).await),
     };
     let Some(path) = path.map(expand_home) else { return Ok(None) };
+
     let context = read(&path).map_err(|why| {
         ours("LoadConfiguration", "BadCaBundle", format!("cannot use {}, which {setting} names: {why}", path.display()))
     })?;
+
     Ok(Some(Builder::new().build_with_connector_fn(move |settings, components| {
         let mut connector = ConnectorBuilder::default().tls_provider(Provider::Rustls(CryptoMode::AwsLc));
         connector.set_connector_settings(settings.cloned());
@@ -51,7 +53,12 @@ pub(super) async fn http_client(config: &AwsConfig) -> Result<Option<SharedHttpC
 
 /// Replaces a leading `~` with the home directory, as the AWS CLI does.
 fn expand_home(path: PathBuf) -> PathBuf {
-    path.strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest))).unwrap_or(path)
+    if let Ok(rest) = path.strip_prefix("~")
+        && let Some(home) = std::env::home_dir()
+    {
+        return home.join(rest);
+    }
+    path
 }
 
 /// The SDK panics on a certificate that it cannot parse. A system's bundle often has a few, so those are left out.
@@ -61,6 +68,7 @@ fn read(path: &Path) -> Result<TlsContext, String> {
     if bytes.len() as u64 > MAX_BYTES {
         return Err(format!("it is larger than {} MiB", MAX_BYTES >> 20));
     }
+
     let is_usable = |block: &&str| {
         CertificateDer::from_pem_slice(block.as_bytes()).is_ok_and(|der| RootCertStore::empty().add(der).is_ok())
     };
@@ -73,6 +81,7 @@ fn read(path: &Path) -> Result<TlsContext, String> {
     if usable.is_empty() {
         return Err("it has no certificate in PEM form (-----BEGIN CERTIFICATE-----)".into());
     }
+
     let roots = usable.into_iter().fold(TrustStore::empty(), TrustStore::with_pem_certificate);
     TlsContext::builder().with_trust_store(roots).build().map_err(|error| error.to_string())
 }

@@ -64,6 +64,7 @@ fn attributes(found: &Instance) -> Result<ReservationAttributes, String> {
     if tenancy == "host" {
         return Err("it is on a dedicated host".into());
     }
+
     Ok(ReservationAttributes {
         platform: settings(found).reservation_platform()?,
         zone: text(&placement.availability_zone).ok_or("EC2 did not return its zone")?,
@@ -105,6 +106,7 @@ impl Ec2Fleet {
             let message = format!("cannot reserve capacity for {id}: {why}; resubmit without capacity reservations");
             ours("CreateCapacityReservation", "UnsupportedOperation", message)
         })?;
+
         let request = self.creation(place, attributes).client_token(&place.tag);
         match request.customize().config_override(once()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
@@ -125,15 +127,18 @@ impl Ec2Fleet {
             dry_run_result("DescribeCapacityReservations", describe.send().await),
             dry_run_result("CancelCapacityReservation", cancel.send().await),
         );
+
         let mut tested = BTreeSet::new();
         for of_instance in places.chunk_by(|a, b| a.instance == b.instance) {
             let id = &of_instance[0].instance;
             let instance = self.describe_for_reservation(id).await?;
             inspection.settings.insert(id.clone(), settings(&instance));
+
             // The preflight checks report an instance that would not use a reservation.
             let Ok(attributes) = attributes(&instance) else { continue };
             for place in of_instance {
-                if tested.insert((&place.instance_type, attributes.clone())) {
+                let is_untested = tested.insert((&place.instance_type, attributes.clone()));
+                if is_untested {
                     let response = self.creation(place, attributes.clone()).dry_run(true).send().await;
                     inspection.record_create(dry_run_result("CreateCapacityReservation", response));
                 }
@@ -147,11 +152,13 @@ impl Ec2Fleet {
         let states = filter("state", LISTED_STATES.iter().map(CapacityReservationState::as_str));
         let request = self.client().describe_capacity_reservations().filters(states);
         let mut pages = request.into_paginator().items().send();
+
         let mut reserved = Vec::new();
         while let Some(found) = pages.next().await {
             let found = found.map_err(|e| failed("DescribeCapacityReservations", e))?;
             let tag = found.tags().iter().find(|t| t.key() == Some(FENCE_TAG)).and_then(|t| text(&t.value));
             let Some(tag) = tag.filter(|tag| is_fence_of(tag, update)) else { continue };
+
             let unreadable = || ours("DescribeCapacityReservations", "Unreadable", "a reservation has no id or type");
             let id = text(&found.capacity_reservation_id).ok_or_else(unreadable)?;
             let instance_type = text(&found.instance_type).ok_or_else(unreadable)?;

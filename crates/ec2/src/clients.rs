@@ -79,6 +79,7 @@ impl Ec2Clients {
     pub(super) async fn new(mut config: AwsConfig, source: Source) -> Result<Self, FleetError> {
         let source = with_ca_bundle(&config, source).await?;
         let shared = load(&config, &source).await;
+
         let Some(region) = shared.region() else {
             if let Some(name) = profile::undefined(config.profile.as_deref()).await {
                 let message = format!("{}; {LIST_PROFILES}", undefined_profile(&name));
@@ -91,6 +92,7 @@ impl Ec2Clients {
                  the profile",
             ));
         };
+
         let endpoint = ec2_endpoint(&config, &shared);
         // A custom endpoint may use any region name.
         if endpoint.is_none() && !region::is_region_code(region.as_ref()) {
@@ -99,15 +101,33 @@ impl Ec2Clients {
             return Err(ours("LoadConfiguration", "BadRegion", region::refusal(region.as_ref(), place)));
         }
         let is_loopback = endpoint.as_deref().is_some_and(is_this_machine);
+
         // Pin the region, so that loading the credentials does not resolve it again.
-        let region = config.region.insert(region.to_string()).clone();
+        let region = region.to_string();
+        config.region = Some(region.clone());
         let own = own_credentials(config.clone(), source);
-        let signing = config.role_arn.clone().map_or(own.clone(), |role| role_credentials(role, &shared, &own));
-        let shared = shared.into_builder().credentials_provider(SharedCredentialsProvider::new(signing.clone()));
-        let (assumes_a_role, account, clock) = (config.role_arn.is_some(), Default::default(), ServerClock::default());
-        let services = services(&config, shared.identity_cache(IdentityCache::no_cache()).build(), &clock);
-        let accepted_at = watch::Sender::default();
-        Ok(Self { region, is_loopback, services, own, signing, assumes_a_role, account, clock, accepted_at })
+        let signing = match &config.role_arn {
+            Some(role) => role_credentials(role.clone(), &shared, &own),
+            None => own.clone(),
+        };
+
+        let shared = shared
+            .into_builder()
+            .credentials_provider(SharedCredentialsProvider::new(signing.clone()))
+            .identity_cache(IdentityCache::no_cache())
+            .build();
+        let clock = ServerClock::default();
+        Ok(Self {
+            region,
+            is_loopback,
+            services: services(&config, shared, &clock),
+            own,
+            signing,
+            assumes_a_role: config.role_arn.is_some(),
+            account: watch::Sender::default(),
+            clock,
+            accepted_at: watch::Sender::default(),
+        })
     }
 
     /// The resolved region.
@@ -156,14 +176,17 @@ pub(super) fn own_credentials(config: AwsConfig, source: Source) -> CredentialsC
 }
 
 fn role_credentials(role: String, shared: &aws_config::SdkConfig, own: &CredentialsCache) -> CredentialsCache {
-    let (shared, own) = (shared.clone(), own.clone());
+    let shared = shared.clone();
+    let own = own.clone();
     CredentialsCache::new(move || {
         // The SDK's cache would keep the first credentials that assumed the role, even after they were discarded.
         let shared = shared.to_builder().identity_cache(IdentityCache::no_cache()).build();
-        let (role, own) = (AssumeRoleProvider::builder(&role).configure(&shared), own.clone());
+        let role = AssumeRoleProvider::builder(&role).configure(&shared);
+        let own = own.clone();
         async move {
             let role = role.session_name("esdb-rollout").session_length(ROLE_SESSION);
-            let provider = role.build_from_provider(own.get().await?).await;
+            let own_credentials = own.get().await?;
+            let provider = role.build_from_provider(own_credentials).await;
             provider.provide_credentials().await.map_err(|error| Unavailable::of(&error, None))
         }
     })
@@ -180,12 +203,14 @@ async fn load(config: &AwsConfig, source: &Source) -> aws_config::SdkConfig {
     if let Some(region) = &config.region {
         loader = loader.region(Region::new(region.clone()));
     }
+
     let Some(profile) = &config.profile else { return loader.load().await };
     if config.region.is_none() {
-        let own = ProfileFileRegionProvider::builder().profile_name(profile).build();
-        loader = loader.region(RegionProviderChain::first_try(own).or_default_provider());
+        let profile_region = ProfileFileRegionProvider::builder().profile_name(profile).build();
+        loader = loader.region(RegionProviderChain::first_try(profile_region).or_default_provider());
     }
     let shared = loader.profile_name(profile).load().await;
+
     let mut of_provider = ProviderConfig::without_region()
         .with_region(shared.region().cloned())
         .with_retry_config(retries)
@@ -199,8 +224,15 @@ async fn load(config: &AwsConfig, source: &Source) -> aws_config::SdkConfig {
 
 /// The URL that replaces EC2's regional endpoint, if there is one.
 fn ec2_endpoint(config: &AwsConfig, shared: &aws_config::SdkConfig) -> Option<String> {
-    let named = config.endpoint.clone().or_else(|| std::env::var(ENDPOINT_OF_EC2).ok().filter(|url| !url.is_empty()));
-    named.or_else(|| shared.endpoint_url().map(str::to_owned))
+    if let Some(url) = &config.endpoint {
+        return Some(url.clone());
+    }
+    if let Ok(url) = std::env::var(ENDPOINT_OF_EC2)
+        && !url.is_empty()
+    {
+        return Some(url);
+    }
+    shared.endpoint_url().map(str::to_owned)
 }
 
 fn services(config: &AwsConfig, mut shared: aws_config::SdkConfig, clock: &ServerClock) -> Services {
@@ -209,10 +241,12 @@ fn services(config: &AwsConfig, mut shared: aws_config::SdkConfig, clock: &Serve
         builder = builder.endpoint_url(endpoint);
     }
     let ec2 = Client::from_conf(builder.build());
+
     // If the instances are simulated, so are their groups. The calls must not reach a real group with the same name.
     if let Some(simulator) = ec2_endpoint(config, &shared).filter(|url| is_this_machine(url)) {
         shared = shared.into_builder().endpoint_url(simulator).build();
     }
+
     Services {
         ec2,
         auto_scaling: aws_sdk_autoscaling::Client::new(&shared),

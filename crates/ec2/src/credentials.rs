@@ -51,10 +51,15 @@ pub(super) fn wall_clock() -> SystemTime {
     SystemTime::now()
 }
 
+struct Current {
+    credentials: Credentials,
+    /// Until when they are used. `None` means that they do not expire.
+    until: Option<SystemTime>,
+}
+
 #[derive(Default)]
 struct State {
-    /// The credentials, and until when they are used. `None` means that they do not expire.
-    current: Option<(Credentials, Option<SystemTime>)>,
+    current: Option<Current>,
     /// Why the last load failed.
     error: Option<Unavailable>,
     /// When the next load is due, if one is.
@@ -70,23 +75,16 @@ struct State {
 
 impl State {
     fn usable(&self, now: SystemTime) -> Option<&Credentials> {
-        let (credentials, until) = self.current.as_ref()?;
+        let Current { credentials, until } = self.current.as_ref()?;
         until.is_none_or(|until| now < until).then_some(credentials)
     }
 
     fn finish_load(&mut self, loaded: Loaded, now: SystemTime) {
-        (self.loading_since, self.is_overdue) = (None, false);
+        self.loading_since = None;
+        self.is_overdue = false;
+
         match loaded {
-            Ok(credentials) => {
-                // Credentials that seem to have expired are tried anyway, because this machine's clock may be wrong.
-                let left = credentials.expiry().map(|at| at.duration_since(now).unwrap_or_default().max(MIN_INTERVAL));
-                let is_extended = self.current.as_ref().is_some_and(|(old, _)| credentials.expiry() > old.expiry());
-                self.is_not_extended = !is_extended && left.is_some_and(|left| left < REPLACED_BEFORE);
-                let lasts = left.map(|left| if self.is_not_extended { Duration::ZERO } else { left });
-                self.next_load =
-                    lasts.map(|left| now + left.saturating_sub(RENEW_BEFORE).max(left / 2).max(MIN_INTERVAL));
-                (self.current, self.error) = (Some((credentials, left.map(|left| now + left))), None);
-            }
+            Ok(credentials) => self.accept(credentials, now),
             Err(error) => {
                 if self.usable(now).is_some() {
                     tracing::warn!(
@@ -95,9 +93,26 @@ impl State {
                         "cannot renew the AWS credentials, which are still valid"
                     );
                 }
-                (self.error, self.next_load) = (Some(error), Some(now + MIN_INTERVAL));
+                self.error = Some(error);
+                self.next_load = Some(now + MIN_INTERVAL);
             }
         }
+    }
+
+    /// Stores loaded credentials, and schedules their renewal.
+    fn accept(&mut self, credentials: Credentials, now: SystemTime) {
+        // Credentials that seem to have expired are tried anyway, because this machine's clock may be wrong.
+        let time_left = credentials.expiry().map(|at| at.duration_since(now).unwrap_or_default().max(MIN_INTERVAL));
+        let is_extended = self.current.as_ref().is_some_and(|old| credentials.expiry() > old.credentials.expiry());
+        self.is_not_extended = !is_extended && time_left.is_some_and(|left| left < REPLACED_BEFORE);
+
+        self.next_load = match time_left {
+            None => None,
+            Some(_) if self.is_not_extended => Some(now + MIN_INTERVAL),
+            Some(left) => Some(now + left.saturating_sub(RENEW_BEFORE).max(left / 2).max(MIN_INTERVAL)),
+        };
+        self.current = Some(Current { credentials, until: time_left.map(|left| now + left) });
+        self.error = None;
     }
 }
 
@@ -116,18 +131,24 @@ impl CredentialsCache {
         let now = wall_clock();
         let starts_load = self.state.send_if_modified(|state| {
             let is_due = state.loading_since.is_none() && state.next_load.is_some_and(|at| at <= now);
-            state.loading_since = state.loading_since.or(is_due.then_some(now));
+            if is_due {
+                state.loading_since = Some(now);
+            }
             is_due
         });
         if starts_load {
             tokio::spawn(self.clone().load());
         }
+
         let mut states = self.state.subscribe();
         let is_decided =
             |state: &State| state.loading_since.is_none() || state.is_overdue || state.usable(now).is_some();
         let state = states.wait_for(is_decided).await;
         let state = state.map_err(|_| Unavailable::still_loading())?;
-        state.usable(now).cloned().ok_or_else(|| state.error.clone().unwrap_or_else(Unavailable::still_loading))
+        match state.usable(now) {
+            Some(credentials) => Ok(credentials.clone()),
+            None => Err(state.error.clone().unwrap_or_else(Unavailable::still_loading)),
+        }
     }
 
     async fn load(self) {
@@ -137,7 +158,10 @@ impl CredentialsCache {
             // The SDK does not end a helper when its load is dropped, so another load would start a second one.
             Err(_) => {
                 let error = Unavailable::timed_out(LOAD_TIME);
-                self.state.send_modify(|state| (state.error, state.is_overdue) = (Some(error), true));
+                self.state.send_modify(|state| {
+                    state.error = Some(error);
+                    state.is_overdue = true;
+                });
                 load.await
             }
         };
@@ -146,30 +170,37 @@ impl CredentialsCache {
 
     /// The credentials that were loaded last, even if they have expired.
     pub(super) fn current(&self) -> Option<Credentials> {
-        self.state.borrow().current.as_ref().map(|(credentials, _)| credentials.clone())
+        self.state.borrow().current.as_ref().map(|current| current.credentials.clone())
     }
 
     pub(super) fn renewal_problem(&self) -> Option<RenewalProblem> {
         let state = self.state.borrow();
         let is_slow = state.loading_since.is_some_and(|since| wall_clock() > since + CALL_WAITS);
-        let failed = state.error.clone().map(RenewalProblem::Failed);
-        failed
-            .or(state.is_not_extended.then_some(RenewalProblem::NotExtended))
-            .or(is_slow.then_some(RenewalProblem::Slow))
+        if let Some(error) = &state.error {
+            Some(RenewalProblem::Failed(error.clone()))
+        } else if state.is_not_extended {
+            Some(RenewalProblem::NotExtended)
+        } else if is_slow {
+            Some(RenewalProblem::Slow)
+        } else {
+            None
+        }
     }
 
     /// Discards credentials that AWS has rejected, so that the next call loads them again. Their expiry stays known.
     pub(super) fn discard(&self) {
         let now = wall_clock();
         self.state.send_modify(|state| {
-            if state.discarded_at.is_none_or(|at| now >= at + MIN_INTERVAL)
-                && state.usable(now).is_some()
-                && let Some((_, until)) = &mut state.current
-            {
-                *until = Some(SystemTime::UNIX_EPOCH);
-                tracing::info!("loading the AWS credentials again because they were rejected");
-                (state.next_load, state.discarded_at) = (Some(now), Some(now));
+            let was_just_discarded = state.discarded_at.is_some_and(|at| now < at + MIN_INTERVAL);
+            if was_just_discarded || state.usable(now).is_none() {
+                return;
             }
+            let Some(current) = &mut state.current else { return };
+
+            current.until = Some(SystemTime::UNIX_EPOCH);
+            tracing::info!("loading the AWS credentials again because they were rejected");
+            state.next_load = Some(now);
+            state.discarded_at = Some(now);
         });
     }
 }

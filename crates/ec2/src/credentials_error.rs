@@ -11,7 +11,7 @@ use aws_sdk_sts::operation::assume_role::AssumeRoleError;
 use super::ca_bundle::{SET_THE_BUNDLE, is_untrusted};
 use super::classify;
 use super::fleet::{chain, sources};
-use super::profile::ProfileKind;
+use super::profile::{ProfileKind, ProfileSource};
 use crate::domain::environment::UNTRUSTED_CERTIFICATE;
 use crate::domain::words::shell_word;
 use crate::ports::CallClass;
@@ -31,16 +31,20 @@ pub(super) struct Unavailable {
 
 impl Unavailable {
     /// `profile` is the selected profile, if the credentials come from it.
-    pub(super) fn of(error: &CredentialsError, profile: Option<(String, ProfileKind)>) -> Self {
+    pub(super) fn of(error: &CredentialsError, profile: Option<ProfileSource>) -> Self {
         let code = code(error);
         let cause = match &profile {
-            Some((name, ProfileKind::Undefined)) => undefined_profile(name),
+            Some(ProfileSource { name, kind: ProfileKind::Undefined }) => undefined_profile(name),
             _ => cause(error),
         };
         if is_untrusted(&cause) {
             return Self { code: UNTRUSTED_CERTIFICATE, cause, remedy: SET_THE_BUNDLE.into() };
         }
-        let remedy = profile.filter(|_| code == "NoCredentials").and_then(|(name, kind)| remedy(&name, kind));
+
+        let remedy = match profile {
+            Some(profile) if code == "NoCredentials" => remedy(&profile.name, profile.kind),
+            _ => None,
+        };
         Self { code, cause, remedy: remedy.unwrap_or_else(|| CHECK_THE_SOURCES.into()) }
     }
 
@@ -86,7 +90,8 @@ fn remedy(name: &str, kind: ProfileKind) -> Option<String> {
 
 /// If there are no credentials, the SDK's own message lists every provider that it tried, so it is only logged.
 fn cause(error: &CredentialsError) -> String {
-    match sources(error).filter_map(|e| e.downcast_ref::<CredentialsError>()).last().unwrap_or(error) {
+    let innermost = sources(error).filter_map(|e| e.downcast_ref::<CredentialsError>()).last().unwrap_or(error);
+    match innermost {
         CredentialsError::CredentialsNotLoaded(_) => {
             tracing::debug!(error = chain(error), "no provider has AWS credentials");
             "none were found".to_owned()
@@ -97,14 +102,18 @@ fn cause(error: &CredentialsError) -> String {
 
 /// The code is that of a retryable error if the provider was only slow or unavailable.
 fn code(error: &CredentialsError) -> &'static str {
-    match (error, sources(error).find_map(|e| e.downcast_ref::<SdkError<AssumeRoleError>>())) {
-        (CredentialsError::ProviderTimedOut(_), _) | (_, Some(SdkError::TimeoutError(_))) => "Timeout",
-        (_, Some(SdkError::ServiceError(refusal)))
-            if matches!(refusal.err().code().map(classify), Some(CallClass::Retry | CallClass::Unknown)) =>
-        {
-            "ServiceUnavailable"
-        }
-        (_, Some(SdkError::DispatchFailure(_) | SdkError::ResponseError(_))) => "Unreachable",
+    if matches!(error, CredentialsError::ProviderTimedOut(_)) {
+        return "Timeout";
+    }
+
+    let assume_role_error = sources(error).find_map(|e| e.downcast_ref::<SdkError<AssumeRoleError>>());
+    match assume_role_error {
+        Some(SdkError::TimeoutError(_)) => "Timeout",
+        Some(SdkError::ServiceError(refusal)) => match refusal.err().code().map(classify) {
+            Some(CallClass::Retry | CallClass::Unknown) => "ServiceUnavailable",
+            _ => "NoCredentials",
+        },
+        Some(SdkError::DispatchFailure(_) | SdkError::ResponseError(_)) => "Unreachable",
         _ => "NoCredentials",
     }
 }

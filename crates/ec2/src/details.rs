@@ -1,6 +1,7 @@
 //! Converts EC2's descriptions of instances and instance types to domain types.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use aws_sdk_ec2::types;
 
@@ -11,51 +12,74 @@ use crate::domain::instance::{InstanceDetails, RESERVED_ONLY, TypeDetails, UEFI_
 const AMAZON: &str = "amazon";
 
 pub(super) fn instance(found: &types::Instance) -> InstanceDetails {
-    let interfaces = found.network_interfaces();
     let public_ip = text(&found.public_ip_address);
-    // Other interfaces and secondary addresses can have their own public addresses, so match the association.
-    let associations = interfaces.iter().flat_map(|i| {
-        let of_addresses = i.private_ip_addresses().iter().filter_map(|a| a.association.as_ref());
-        i.association.as_ref().into_iter().chain(of_addresses)
-    });
-    let owner = associations.filter(|a| text(&a.public_ip) == public_ip).find_map(|a| text(&a.ip_owner_id));
     let placement = found.placement.as_ref();
-    let reservation = found.capacity_reservation_specification.as_ref();
-    let target = reservation.and_then(|s| s.capacity_reservation_target.as_ref());
-    let preference = reservation.and_then(|s| s.capacity_reservation_preference.as_ref()).map(|p| p.as_str());
-    let reserved_only = || preference.filter(|p| *p == RESERVED_ONLY).map(str::to_owned);
-    let of_target = |t: &types::CapacityReservationTargetResponse| {
-        text(&t.capacity_reservation_id).or_else(|| text(&t.capacity_reservation_resource_group_arn))
-    };
-    let addresses = interfaces.iter().flat_map(|i| {
-        let v4 = i.private_ip_addresses().iter().filter_map(|a| a.private_ip_address.as_deref());
-        let v6 = i.ipv6_addresses().iter().filter_map(|a| a.ipv6_address.as_deref());
-        i.private_ip_address.as_deref().into_iter().chain(v4).chain(v6)
-    });
     let mappings = found.block_device_mappings().iter();
     let tags = found.tags().iter();
-    // An image with `uefi-preferred` boots in either mode, so the next type need not support the current boot mode.
-    let of_image = found.boot_mode.as_ref().map(|m| m.as_str().to_owned());
-    let current = found.current_instance_boot_mode.as_ref().map(|m| m.as_str().to_owned());
-    let either = of_image.clone().filter(|m| m == UEFI_PREFERRED);
+
     InstanceDetails {
         virtualization: found.virtualization_type.as_ref().map(|v| v.as_str().to_owned()),
         ena: found.ena_support,
-        boot_mode: either.or(current).or(of_image),
-        addresses: addresses.filter_map(|ip| ip.parse().ok()).collect(),
-        elastic_ip: public_ip.is_some() && owner.is_some_and(|owner| owner != AMAZON),
+        boot_mode: boot_mode(found),
+        addresses: found.network_interfaces().iter().flat_map(addresses).collect(),
+        elastic_ip: public_ip.as_deref().is_some_and(|ip| is_elastic(found, ip)),
         public_ip: public_ip.and_then(|ip| ip.parse().ok()),
         public_dns: text(&found.public_dns_name),
-        interfaces: u32::try_from(interfaces.len()).unwrap_or(u32::MAX),
+        interfaces: u32::try_from(found.network_interfaces().len()).unwrap_or(u32::MAX),
         ebs_optimized: found.ebs_optimized,
         cores: positive(found.cpu_options.as_ref().and_then(|c| c.core_count)),
         threads_per_core: positive(found.cpu_options.as_ref().and_then(|c| c.threads_per_core)),
         volumes: mappings.filter_map(|m| text(&m.ebs.as_ref()?.volume_id)).collect(),
         placement_group: placement.and_then(|p| text(&p.group_name)),
         tenancy: placement.and_then(|p| p.tenancy.as_ref()).map(|t| t.as_str().to_owned()),
-        capacity_reservation: target.and_then(of_target).or_else(reserved_only),
+        capacity_reservation: capacity_reservation(found),
         tags: tags.filter_map(|t| Some((t.key.clone()?, t.value.clone()?))).collect::<BTreeMap<_, _>>(),
     }
+}
+
+fn boot_mode(instance: &types::Instance) -> Option<String> {
+    let of_image = instance.boot_mode.as_ref().map(|mode| mode.as_str());
+    let current = instance.current_instance_boot_mode.as_ref().map(|mode| mode.as_str());
+
+    // An image with `uefi-preferred` boots in either mode, so the next type need not support the current boot mode.
+    let mode = if of_image == Some(UEFI_PREFERRED) { of_image } else { current.or(of_image) };
+    mode.map(str::to_owned)
+}
+
+fn addresses(interface: &types::InstanceNetworkInterface) -> impl Iterator<Item = IpAddr> {
+    let primary = interface.private_ip_address.as_deref();
+    let v4 = interface.private_ip_addresses().iter().filter_map(|address| address.private_ip_address.as_deref());
+    let v6 = interface.ipv6_addresses().iter().filter_map(|address| address.ipv6_address.as_deref());
+    primary.into_iter().chain(v4).chain(v6).filter_map(|ip| ip.parse().ok())
+}
+
+fn is_elastic(instance: &types::Instance, public_ip: &str) -> bool {
+    let associations = instance.network_interfaces().iter().flat_map(|interface| {
+        let of_addresses = interface.private_ip_addresses().iter().filter_map(|address| address.association.as_ref());
+        interface.association.iter().chain(of_addresses)
+    });
+
+    // Other interfaces and secondary addresses can have their own public addresses, so match the association.
+    let owner = associations
+        .filter(|association| association.public_ip.as_deref() == Some(public_ip))
+        .find_map(|association| text(&association.ip_owner_id));
+    owner.is_some_and(|owner| owner != AMAZON)
+}
+
+/// The targeted reservation or group of reservations, or else [`RESERVED_ONLY`] if that is the instance's preference.
+fn capacity_reservation(instance: &types::Instance) -> Option<String> {
+    let specification = instance.capacity_reservation_specification.as_ref()?;
+    if let Some(target) = &specification.capacity_reservation_target {
+        if let Some(id) = text(&target.capacity_reservation_id) {
+            return Some(id);
+        }
+        if let Some(group) = text(&target.capacity_reservation_resource_group_arn) {
+            return Some(group);
+        }
+    }
+
+    let preference = specification.capacity_reservation_preference.as_ref()?.as_str();
+    (preference == RESERVED_ONLY).then(|| preference.to_owned())
 }
 
 fn positive(n: Option<i32>) -> Option<u32> {
@@ -68,6 +92,7 @@ pub(super) fn of_type(found: &types::InstanceTypeInfo) -> TypeDetails {
     let processors = found.v_cpu_info.as_ref();
     let optimized = ebs.and_then(|e| e.ebs_optimized_info.as_ref());
     let limit = ebs.and_then(|e| e.attachment_limit_type.as_ref());
+
     TypeDetails {
         vcpus: positive(processors.and_then(|v| v.default_v_cpus)),
         cores: positive(processors.and_then(|v| v.default_cores)),

@@ -35,10 +35,12 @@ pub enum CredentialsExpiry {
 
 impl CredentialsExpiry {
     fn of(credentials: &Credentials) -> Self {
-        match (credentials.expiry().and_then(|at| Timestamp::try_from(at).ok()), credentials.session_token()) {
-            (Some(at), _) => Self::RenewedAt(at),
-            (None, Some(_)) => Self::Fixed(stated_expiry(credentials)),
-            (None, None) => Self::Never,
+        if let Some(at) = credentials.expiry().and_then(|at| Timestamp::try_from(at).ok()) {
+            Self::RenewedAt(at)
+        } else if credentials.session_token().is_some() {
+            Self::Fixed(stated_expiry(credentials))
+        } else {
+            Self::Never
         }
     }
 
@@ -65,7 +67,8 @@ impl Ec2Fleet {
     #[doc(hidden)]
     pub async fn credentials_expiry(&self) -> Option<CredentialsExpiry> {
         let expiry = expiry_of(&self.clients.own).await?;
-        if matches!(expiry, CredentialsExpiry::Fixed(Some(at)) if wall_clock() > std::time::SystemTime::from(at))
+        if let CredentialsExpiry::Fixed(Some(at)) = expiry
+            && wall_clock() > std::time::SystemTime::from(at)
             && let Err(error) = self.check_credentials().await
         {
             tracing::debug!(%error, "the credentials do not work after their stated expiry");
@@ -75,37 +78,48 @@ impl Ec2Fleet {
 }
 
 async fn expiry_of(cache: &CredentialsCache) -> Option<CredentialsExpiry> {
-    Some(CredentialsExpiry::of(&cache.get().await.ok()?))
+    let credentials = cache.get().await.ok()?;
+    Some(CredentialsExpiry::of(&credentials))
 }
 
-/// The value of [`EXPIRATION_VARIABLE`], if the credentials come from the environment. AWS's GitHub action prints it
-/// as a JSON string.
+/// The value of [`EXPIRATION_VARIABLE`], if the credentials come from the environment.
 fn stated_expiry(credentials: &Credentials) -> Option<Timestamp> {
     let is_from_environment = std::env::var("AWS_ACCESS_KEY_ID").is_ok_and(|id| id == credentials.access_key_id());
-    std::env::var(EXPIRATION_VARIABLE).ok().filter(|_| is_from_environment)?.trim().trim_matches('"').parse().ok()
+    if !is_from_environment {
+        return None;
+    }
+
+    let stated = std::env::var(EXPIRATION_VARIABLE).ok()?;
+    // AWS's GitHub action prints it as a JSON string.
+    stated.trim().trim_matches('"').parse().ok()
 }
 
 fn state_of(cache: &CredentialsCache, accepted_at: Option<Timestamp>) -> CredentialsState {
     use CredentialsExpiry::{Fixed, RenewedAt};
     let expiry = cache.current().map(|current| CredentialsExpiry::of(&current).unless_disproved(accepted_at));
-    let (at, remedy) = match (cache.renewal_problem(), expiry) {
+    match (cache.renewal_problem(), expiry) {
         (Some(RenewalProblem::Failed(Unavailable { cause, remedy, .. })), _) => {
-            return CredentialsState::RenewalFails { cause, remedy };
+            CredentialsState::RenewalFails { cause, remedy }
         }
-        (Some(RenewalProblem::Slow), Some(RenewedAt(at))) => (at, CHECK_THE_HELPER),
+        (Some(RenewalProblem::Slow), Some(RenewedAt(at))) => {
+            CredentialsState::Expiring { at, remedy: CHECK_THE_HELPER.into() }
+        }
         (Some(RenewalProblem::NotExtended), Some(RenewedAt(at))) => {
-            return CredentialsState::Cached { at, remedy: LOG_IN.into() };
+            CredentialsState::Cached { at, remedy: LOG_IN.into() }
         }
-        (_, Some(Fixed(Some(at)))) => (at, RESTART),
-        _ => return CredentialsState::NoKnownEnd,
-    };
-    CredentialsState::Expiring { at, remedy: remedy.into() }
+        (_, Some(Fixed(Some(at)))) => CredentialsState::Expiring { at, remedy: RESTART.into() },
+        _ => CredentialsState::NoKnownEnd,
+    }
 }
 
 impl Ec2Clients {
     /// When the session of `role_arn` ends, if that role has been assumed.
     fn session_end(&self) -> Option<Timestamp> {
-        self.signing.current().filter(|_| self.assumes_a_role)?.expiry()?.try_into().ok()
+        if !self.assumes_a_role {
+            return None;
+        }
+        let session = self.signing.current()?;
+        Timestamp::try_from(session.expiry()?).ok()
     }
 
     /// When AWS last accepted this process's own credentials. With `role_arn`, they only start its sessions.
@@ -120,7 +134,11 @@ impl Ec2Clients {
     pub(super) fn credentials_state(&self) -> CredentialsState {
         use CredentialsState::{Cached, Expiring, NoKnownEnd, RenewalFails};
         let signing = state_of(&self.signing, *self.accepted_at.borrow());
-        let (NoKnownEnd, Some(end)) = (&signing, self.session_end()) else { return signing };
+        let Some(end) = self.session_end() else { return signing };
+        if signing != NoKnownEnd {
+            return signing;
+        }
+
         // A role's session outlasts the credentials that assumed it, but is renewed only with those.
         match state_of(&self.own, self.own_accepted_at()) {
             NoKnownEnd => NoKnownEnd,

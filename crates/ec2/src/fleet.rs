@@ -116,14 +116,22 @@ impl Ec2Fleet {
         let filters = (!filters.is_empty()).then_some(filters);
         let request = self.client().describe_instances().set_instance_ids(ids).set_filters(filters);
         let mut reservations = request.into_paginator().items().send();
+
         let mut instances = Vec::new();
         while let Some(reservation) = reservations.next().await {
-            // Rejected credentials are noticed only here, because instances are described before any other call.
-            let reservation = reservation
-                .map_err(|e| failed("DescribeInstances", e))
-                .inspect_err(|error| self.clients.note_error(error))?;
+            let reservation = match reservation {
+                Ok(reservation) => reservation,
+                Err(e) => {
+                    let error = failed("DescribeInstances", e);
+                    // Rejected credentials are noticed only here, because instances are described before any other
+                    // call.
+                    self.clients.note_error(&error);
+                    return Err(error);
+                }
+            };
             self.clients.note_success();
             self.check_owner(text(&reservation.owner_id))?;
+
             for instance in reservation.instances() {
                 instances.push(observed(instance)?);
             }
@@ -141,6 +149,7 @@ impl Ec2Fleet {
         if error.class != CallClass::Wait {
             return Err(error);
         }
+
         match self.describe(std::slice::from_ref(id)).await {
             Ok(found) if found.iter().any(|i| i.id == *id && wanted(i)) => Ok(Done { request_id: error.request_id }),
             Ok(_) => Err(error),
@@ -174,9 +183,30 @@ pub(super) fn filter(name: &str, values: impl IntoIterator<Item = impl AsRef<str
     Filter::builder().name(name).set_values(Some(values)).build()
 }
 
+/// One filter for each IP version among these addresses.
+fn private_ip_filters(ips: &[IpAddr]) -> Vec<Filter> {
+    let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = ips.iter().partition(|ip| ip.is_ipv4());
+
+    let mut filters = Vec::new();
+    if !v4.is_empty() {
+        filters.push(filter("network-interface.addresses.private-ip-address", v4.iter().map(IpAddr::to_string)));
+    }
+    if !v6.is_empty() {
+        filters.push(filter("network-interface.ipv6-addresses.ipv6-address", v6.iter().map(IpAddr::to_string)));
+    }
+    filters
+}
+
 /// Escapes the wildcards `*` and `?` in a filter value, which could otherwise match unrelated instances.
 fn literal(value: &str) -> String {
-    value.chars().flat_map(|c| matches!(c, '*' | '?' | '\\').then_some('\\').into_iter().chain([c])).collect()
+    let mut escaped = String::new();
+    for c in value.chars() {
+        if matches!(c, '*' | '?' | '\\') {
+            escaped.push('\\');
+        }
+        escaped.push(c);
+    }
+    escaped
 }
 
 pub(super) fn text(value: &Option<String>) -> Option<String> {
@@ -189,6 +219,7 @@ fn observed(found: &aws_sdk_ec2::types::Instance) -> Result<Instance, FleetError
     let instance_type = found.instance_type.as_ref().ok_or_else(|| unreadable(&format!("a type ({id})")))?;
     let tag = |key: &str| found.tags().iter().find(|t| t.key() == Some(key)).and_then(|t| text(&t.value));
     let state = found.state.as_ref().and_then(|s| s.name.as_ref());
+
     Ok(Instance {
         id: InstanceId(id),
         instance_type: InstanceType(instance_type.as_str().to_owned()),
@@ -236,52 +267,58 @@ where
     E: Error + ProvideErrorMetadata + 'static,
 {
     let request_id = error.request_id().map(str::to_owned);
-    if let Some(code) = error.code().filter(|code| !code.is_empty()) {
-        let message = error.message().unwrap_or("no message").to_owned();
-        let message = match classify(code) {
-            CallClass::Denied | CallClass::Unauthenticated => {
-                format!("{message}; check the credentials, the role and its policy")
-            }
-            CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity | CallClass::Terminal => {
-                message
-            }
-        };
-        return FleetError { call: call.to_owned(), class: classify(code), code: code.to_owned(), message, request_id };
-    }
-    let status = error.raw_response().map(|r| r.status().as_u16());
-    let shown = chain(&error);
-    let (code, message) = match sources(&error).find_map(|e| e.downcast_ref::<Unavailable>()) {
-        Some(unavailable) => (unavailable.code, unavailable.to_string()),
-        None if is_timeout(&error) => ("Timeout", shown),
-        None if is_untrusted(&shown) => (
-            UNTRUSTED_CERTIFICATE,
-            format!("no trusted CA signed the certificate of the AWS endpoint; {SET_THE_BUNDLE}"),
-        ),
-        // This happens, for example, when the region does not exist.
-        None if shown.contains("dns error") => (
-            "Unreachable",
-            format!("cannot resolve the EC2 endpoint; check the region and this machine's DNS: {shown}"),
-        ),
-        None => match (&error, status) {
-            // Without an error code, classify by HTTP status. A server error may be temporary.
-            (_, Some(500..)) => ("ServiceUnavailable", shown),
-            (_, Some(401 | 403)) => ("AccessDenied", shown),
-            (SdkError::ServiceError(_), _) => ("NoCode", shown),
-            (SdkError::ResponseError(_), _) => ("Unreadable", shown),
-            (SdkError::ConstructionFailure(_), _) => ("NotSent", shown),
-            _ => ("Unreachable", shown),
-        },
+    let error = match error.code() {
+        Some(code) if !code.is_empty() => service_error(call, code, error.message().unwrap_or("no message")),
+        _ => error_without_code(call, &error),
     };
-    FleetError { request_id, ..ours(call, code, message) }
+    FleetError { request_id, ..error }
+}
+
+fn service_error(call: &str, code: &str, message: &str) -> FleetError {
+    match classify(code) {
+        CallClass::Denied | CallClass::Unauthenticated => {
+            ours(call, code, format!("{message}; check the credentials, the role and its policy"))
+        }
+        CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity | CallClass::Terminal => {
+            ours(call, code, message)
+        }
+    }
+}
+
+fn error_without_code<E: Error + 'static>(call: &str, error: &SdkError<E>) -> FleetError {
+    if let Some(unavailable) = sources(error).find_map(|e| e.downcast_ref::<Unavailable>()) {
+        return ours(call, unavailable.code, unavailable.to_string());
+    }
+
+    let shown = chain(error);
+    if is_timeout(error) {
+        return ours(call, "Timeout", shown);
+    }
+    if is_untrusted(&shown) {
+        let message = format!("no trusted CA signed the certificate of the AWS endpoint; {SET_THE_BUNDLE}");
+        return ours(call, UNTRUSTED_CERTIFICATE, message);
+    }
+    // This happens, for example, when the region does not exist.
+    if shown.contains("dns error") {
+        let message = format!("cannot resolve the EC2 endpoint; check the region and this machine's DNS: {shown}");
+        return ours(call, "Unreachable", message);
+    }
+
+    let status = error.raw_response().map(|response| response.status().as_u16());
+    let code = match (error, status) {
+        // A server error may be temporary.
+        (_, Some(500..)) => "ServiceUnavailable",
+        (_, Some(401 | 403)) => "AccessDenied",
+        (SdkError::ServiceError(_), _) => "NoCode",
+        (SdkError::ResponseError(_), _) => "Unreadable",
+        (SdkError::ConstructionFailure(_), _) => "NotSent",
+        _ => "Unreachable",
+    };
+    ours(call, code, shown)
 }
 
 pub(super) fn sources<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    let mut next = Some(error);
-    std::iter::from_fn(move || {
-        let error = next?;
-        next = error.source();
-        Some(error)
-    })
+    std::iter::successors(Some(error), |&error| error.source())
 }
 
 pub(super) fn chain(error: &(dyn Error + 'static)) -> String {
@@ -296,16 +333,17 @@ fn is_timeout<E: Error + 'static>(error: &SdkError<E>) -> bool {
 impl Ec2Fleet {
     /// The instances that match any of these filters, except those that are being terminated.
     async fn matching_any(&self, filters: Vec<Filter>) -> Result<Vec<Instance>, FleetError> {
-        let lasting = filter("instance-state-name", LIVE_INSTANCE_STATES);
+        let live_states = filter("instance-state-name", LIVE_INSTANCE_STATES);
         let mut found: Vec<Instance> = Vec::new();
         // EC2 combines the filters of one call with AND. These are alternatives, so each needs its own call.
-        for one in filters {
-            for instance in self.matching(&[], vec![one, lasting.clone()]).await? {
-                if !found.iter().any(|f| f.id == instance.id) {
+        for alternative in filters {
+            for instance in self.matching(&[], vec![alternative, live_states.clone()]).await? {
+                if !found.iter().any(|earlier| earlier.id == instance.id) {
                     found.push(instance);
                 }
             }
         }
+
         if found.is_empty() {
             self.confirm_account().await?;
         }
@@ -345,14 +383,16 @@ impl Fleet for Ec2Fleet {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
+
         let found = match self.matching(ids, Vec::new()).await {
             // A single unknown id fails the whole call. Retry with the ids in a filter, where an unknown id just
             // matches nothing.
             Err(e) if e.code == "InvalidInstanceID.NotFound" => {
-                self.matching(&[], vec![filter("instance-id", ids.iter().map(InstanceId::as_str))]).await
+                self.matching(&[], vec![filter("instance-id", ids.iter().map(InstanceId::as_str))]).await?
             }
-            other => other,
-        }?;
+            other => other?,
+        };
+
         if found.is_empty() {
             self.look_up_account().await?;
         }
@@ -361,15 +401,7 @@ impl Fleet for Ec2Fleet {
 
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
         let filters: Vec<Filter> = match wanted {
-            Wanted::PrivateIps(ips) => {
-                let of = |name: &str, v4: bool| {
-                    let ips: Vec<String> = ips.iter().filter(|ip| ip.is_ipv4() == v4).map(IpAddr::to_string).collect();
-                    (!ips.is_empty()).then(|| filter(name, ips))
-                };
-                let v4 = of("network-interface.addresses.private-ip-address", true);
-                let v6 = of("network-interface.ipv6-addresses.ipv6-address", false);
-                v4.into_iter().chain(v6).collect()
-            }
+            Wanted::PrivateIps(ips) => private_ip_filters(ips),
             Wanted::PrivateDns(names) if names.is_empty() => Vec::new(),
             Wanted::PrivateDns(names) => vec![filter("private-dns-name", names)],
             Wanted::Tag { values, .. } if values.is_empty() => Vec::new(),
@@ -391,12 +423,18 @@ impl Fleet for Ec2Fleet {
         if ids.is_empty() {
             return Ok(tokens);
         }
+
         let request =
             self.client().describe_instances().set_instance_ids(Some(ids.iter().map(|id| id.0.clone()).collect()));
         let mut reservations = request.into_paginator().items().send();
         while let Some(reservation) = reservations.next().await {
-            for instance in reservation.map_err(|e| failed("DescribeInstances", e))?.instances() {
-                tokens.extend(text(&instance.instance_id).map(InstanceId).zip(text(&instance.client_token)));
+            let reservation = reservation.map_err(|e| failed("DescribeInstances", e))?;
+            for instance in reservation.instances() {
+                if let Some(id) = text(&instance.instance_id)
+                    && let Some(token) = text(&instance.client_token)
+                {
+                    tokens.insert(InstanceId(id), token);
+                }
             }
         }
         Ok(tokens)
@@ -414,6 +452,7 @@ impl Fleet for Ec2Fleet {
         };
         let Some(info) = described.instance_types().iter().find(named) else { return Ok(None) };
         let architectures = info.processor_info.as_ref().map(|p| p.supported_architectures()).unwrap_or_default();
+
         let mut offerings = self
             .client()
             .describe_instance_type_offerings()
@@ -425,8 +464,11 @@ impl Fleet for Ec2Fleet {
         let mut zones = std::collections::BTreeSet::new();
         while let Some(offering) = offerings.next().await {
             let offering = offering.map_err(|e| failed("DescribeInstanceTypeOfferings", e))?;
-            zones.extend(text(&offering.location));
+            if let Some(zone) = text(&offering.location) {
+                zones.insert(zone);
+            }
         }
+
         Ok(Some(TypeInfo {
             instance_type: instance_type.clone(),
             architectures: architectures.iter().map(|a| a.as_str().to_owned()).collect(),
@@ -440,8 +482,8 @@ impl Fleet for Ec2Fleet {
     }
 
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        match self.client().stop_instances().instance_ids(id.as_str()).customize().config_override(once()).send().await
-        {
+        let request = self.client().stop_instances().instance_ids(id.as_str());
+        match request.customize().config_override(once()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
             Err(e) => {
                 let stopped = |i: &Instance| matches!(i.state, InstanceState::Stopping | InstanceState::Stopped);
@@ -462,8 +504,8 @@ impl Fleet for Ec2Fleet {
     }
 
     async fn start(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        match self.client().start_instances().instance_ids(id.as_str()).customize().config_override(once()).send().await
-        {
+        let request = self.client().start_instances().instance_ids(id.as_str());
+        match request.customize().config_override(once()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
             Err(e) => {
                 let started = |i: &Instance| matches!(i.state, InstanceState::Pending | InstanceState::Running);

@@ -29,9 +29,11 @@ impl Ec2Fleet {
         if ids.is_empty() {
             return Inspection::default();
         }
+
         // Instances that are only observed need no permission to be changed.
         let touched: Touched<'_> = instances.iter().filter(|(_, types)| !types.is_empty()).collect();
-        let verbs = Vec::from_iter(IamAction::ALL.into_iter().filter(|_| !touched.is_empty()));
+        let verbs = if touched.is_empty() { Vec::new() } else { IamAction::ALL.to_vec() };
+
         let slots = Semaphore::new(CONCURRENT_EC2_READS);
         let (attributes, rights, events, volumes) = futures::join!(
             join_all(ids.iter().map(|id| in_turn(&slots, self.attributes(id)))),
@@ -39,6 +41,7 @@ impl Ec2Fleet {
             in_turn(&slots, self.events(&ids)),
             in_turn(&slots, self.volumes(&ids))
         );
+
         Inspection {
             attributes: ids.into_iter().zip(attributes).collect(),
             events: Some(events),
@@ -61,6 +64,7 @@ impl Ec2Fleet {
     async fn attributes(&self, id: &InstanceId) -> Attributes {
         let ask = |name| self.client().describe_instance_attribute().instance_id(id.as_str()).attribute(name).send();
         let none = |what: &str| Unanswered::silent(format!("EC2 did not return {what} for {id}"));
+
         let stop_protected = match ask(InstanceAttributeName::DisableApiStop).await {
             Ok(found) => found.disable_api_stop.and_then(|a| a.value).ok_or_else(|| none("disableApiStop")),
             Err(e) => Err(failed("DescribeInstanceAttribute", e).into()),
@@ -79,6 +83,7 @@ impl Ec2Fleet {
         let request = self.client().describe_instance_status().include_all_instances(true);
         let request = request.set_instance_ids(Some(ids.iter().map(|id| id.0.clone()).collect()));
         let mut pages = request.into_paginator().items().send();
+
         let mut events = BTreeMap::new();
         while let Some(status) = pages.next().await {
             let status = status.map_err(|e| failed("DescribeInstanceStatus", e))?;
@@ -96,6 +101,7 @@ impl Ec2Fleet {
     async fn volumes(&self, ids: &[InstanceId]) -> Ec2Answer<Vec<Volume>> {
         let of = filter("attachment.instance-id", ids.iter().map(InstanceId::as_str));
         let mut pages = self.client().describe_volumes().filters(of).into_paginator().items().send();
+
         let mut volumes = Vec::new();
         while let Some(found) = pages.next().await {
             let found = found.map_err(|e| failed("DescribeVolumes", e))?;
@@ -116,16 +122,21 @@ impl Ec2Fleet {
     /// Checks one permission with a dry run on all the instances. Returns `None` if there is nothing to check.
     async fn right(&self, verb: IamAction, instances: &Touched<'_>, slots: &Semaphore) -> Option<Right> {
         let all = || Some(instances.keys().map(|id| id.0.clone()).collect());
-        let (ec2, slot) = (self.client(), slots.acquire().await);
+        let ec2 = self.client();
+        let slot = slots.acquire().await;
+
         Some(match verb {
             IamAction::Stop => {
-                dry_run_result(verb.action(), ec2.stop_instances().set_instance_ids(all()).dry_run(true).send().await)
+                let request = ec2.stop_instances().set_instance_ids(all());
+                dry_run_result(verb.action(), request.dry_run(true).send().await)
             }
             IamAction::Start => {
-                dry_run_result(verb.action(), ec2.start_instances().set_instance_ids(all()).dry_run(true).send().await)
+                let request = ec2.start_instances().set_instance_ids(all());
+                dry_run_result(verb.action(), request.dry_run(true).send().await)
             }
             IamAction::Reboot => {
-                dry_run_result(verb.action(), ec2.reboot_instances().set_instance_ids(all()).dry_run(true).send().await)
+                let request = ec2.reboot_instances().set_instance_ids(all());
+                dry_run_result(verb.action(), request.dry_run(true).send().await)
             }
             IamAction::Tag => {
                 let request = ec2.create_tags().set_resources(all()).tags(fence_tag(NO_UPDATE));
@@ -145,19 +156,25 @@ impl Ec2Fleet {
     /// Runs a dry run for each instance and candidate type, because a policy can restrict the type, and returns the
     /// worst result. Returns `None` if no instance changes its type.
     async fn permission_to_modify(&self, instances: &Touched<'_>, slots: &Semaphore) -> Option<Right> {
-        let mut worst = None;
-        let changed = instances.iter().filter(|(_, types)| types.len() > 1);
-        let each: Vec<(&InstanceId, &InstanceType)> =
-            changed.flat_map(|(id, types)| std::iter::repeat(*id).zip(*types)).collect();
-        let dry_runs = Vec::from_iter(each.iter().map(|(id, to)| {
+        let mut changes: Vec<(&InstanceId, &InstanceType)> = Vec::new();
+        for (id, types) in instances {
+            if types.len() > 1 {
+                changes.extend(types.iter().map(|to| (*id, to)));
+            }
+        }
+
+        let dry_runs = Vec::from_iter(changes.iter().map(|(id, to)| {
             let value = AttributeValue::builder().value(to.as_str()).build();
             let request = self.client().modify_instance_attribute().instance_id(id.as_str()).instance_type(value);
             in_turn(slots, request.dry_run(true).send())
         }));
         let mut responses = stream::iter(dry_runs).buffered(CONCURRENT_EC2_READS);
-        for (id, to) in &each {
+
+        let mut worst = None;
+        for (id, to) in &changes {
+            let response = responses.next().await?;
             let of_type = |why: String| format!("{id} as {to}: {why}");
-            match dry_run_result(IamAction::Modify.action(), responses.next().await?) {
+            match dry_run_result(IamAction::Modify.action(), response) {
                 Right::Allowed => worst = worst.or(Some(Right::Allowed)),
                 Right::Denied(why) => return Some(Right::Denied(of_type(why))),
                 Right::Unknown(error) => {

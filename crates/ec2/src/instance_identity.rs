@@ -56,11 +56,16 @@ pub(super) async fn by_firmware(directory: &Path) -> OwnMachine {
             }
         }
     };
+
     if read("sys_vendor").await != VENDOR {
         return OwnMachine::default();
     }
-    let id = Some(read("board_asset_tag").await).filter(|tag| tag.starts_with("i-")).map(InstanceId);
-    OwnMachine { instance: id, is_of_ec2: true }
+    let asset_tag = read("board_asset_tag").await;
+    OwnMachine { instance: as_instance_id(asset_tag), is_of_ec2: true }
+}
+
+fn as_instance_id(text: String) -> Option<InstanceId> {
+    if text.starts_with("i-") { Some(InstanceId(text)) } else { None }
 }
 
 pub(super) fn with_timeouts(client: aws_config::imds::client::Builder) -> aws_config::imds::client::Builder {
@@ -74,7 +79,7 @@ pub(super) fn with_timeouts(client: aws_config::imds::client::Builder) -> aws_co
 
 pub(super) async fn ask(client: &Client) -> Option<InstanceId> {
     match tokio::time::timeout(TOTAL_TIMEOUT, client.get("/latest/meta-data/instance-id")).await {
-        Ok(Ok(id)) => Some(String::from(id)).filter(|id| id.starts_with("i-")).map(InstanceId),
+        Ok(Ok(id)) => as_instance_id(String::from(id)),
         Ok(Err(error)) => {
             tracing::debug!(%error, "cannot get the instance id from the metadata service");
             None

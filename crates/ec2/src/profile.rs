@@ -30,26 +30,36 @@ pub(super) enum ProfileKind {
     Other,
 }
 
+/// A source of credentials, and the profile that names it.
+pub(super) struct ProfileSource {
+    pub name: String,
+    pub kind: ProfileKind,
+}
+
 /// Returns `None` if the files cannot be read, which the SDK reports when it loads the credentials.
 async fn load(selected: Option<&str>) -> Option<ProfileSet> {
-    let (files, selected) = (Default::default(), selected.map(|name| name.to_owned().into()));
+    let files = Default::default();
+    let selected = selected.map(|name| name.to_owned().into());
     profile::load(&Default::default(), &Default::default(), &files, selected).await.ok()
 }
 
 pub(super) async fn ca_bundle(selected: Option<&str>) -> Option<PathBuf> {
-    load(selected).await?.get("ca_bundle").filter(|path| !path.is_empty()).map(PathBuf::from)
+    let profiles = load(selected).await?;
+    profiles.get("ca_bundle").filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
 /// The name of the selected profile, and the kinds of source that it uses. Empty if the files cannot be read.
-async fn kinds(selected: Option<&str>) -> Vec<(String, ProfileKind)> {
+async fn kinds(selected: Option<&str>) -> Vec<ProfileSource> {
     use ProfileKind::{Helper, Login, Mfa, Other, Sso, Undefined};
     let Some(profiles) = load(selected).await else {
         return Vec::new();
     };
     let name = profiles.selected_profile();
     let Some(first) = profiles.get_profile(name) else {
-        return vec![(name.to_owned(), if name == DEFAULT { Other } else { Undefined })];
+        let kind = if name == DEFAULT { Other } else { Undefined };
+        return vec![ProfileSource { name: name.to_owned(), kind }];
     };
+
     let chain = std::iter::successors(Some(first), |profile| profiles.get_profile(profile.get("source_profile")?));
     let keys = [
         ("mfa_serial", Mfa),
@@ -58,37 +68,45 @@ async fn kinds(selected: Option<&str>) -> Vec<(String, ProfileKind)> {
         ("sso_start_url", Sso),
         ("login_session", Login),
     ];
-    // The AWS CLI, too, uses `mfa_serial` only to assume a role.
-    let used = chain.take(CHAIN_MAX).flat_map(|profile| {
-        let applies = move |kind| kind != Mfa || profile.get("role_arn").is_some();
-        let found = keys.into_iter().filter(move |(key, kind)| profile.get(key).is_some() && applies(*kind));
-        found.map(|(_, kind)| (profile.name().to_owned(), kind))
-    });
-    used.collect()
+
+    let mut sources = Vec::new();
+    for profile in chain.take(CHAIN_MAX) {
+        for (key, kind) in keys {
+            // The AWS CLI, too, uses `mfa_serial` only to assume a role.
+            if kind == Mfa && profile.get("role_arn").is_none() {
+                continue;
+            }
+            if profile.get(key).is_some() {
+                sources.push(ProfileSource { name: profile.name().to_owned(), kind });
+            }
+        }
+    }
+    sources
 }
 
 /// Like [`kinds`], but empty if a key in the environment takes precedence over the profile.
-async fn kinds_in_use(config: &AwsConfig) -> Vec<(String, ProfileKind)> {
+async fn kinds_in_use(config: &AwsConfig) -> Vec<ProfileSource> {
     let has_key = config.profile.is_none() && std::env::var_os("AWS_ACCESS_KEY_ID").is_some_and(|id| !id.is_empty());
     if has_key { Vec::new() } else { kinds(config.profile.as_deref()).await }
 }
 
 /// The profile that best explains a failure to load the credentials.
-pub(super) async fn in_use(config: &AwsConfig) -> Option<(String, ProfileKind)> {
+pub(super) async fn in_use(config: &AwsConfig) -> Option<ProfileSource> {
     kinds_in_use(config).await.into_iter().next()
 }
 
 /// The name of the selected profile, if no file defines it. It is defined as far as known if the files cannot be read,
 /// so that the SDK reports the real error.
 pub(super) async fn undefined(selected: Option<&str>) -> Option<String> {
-    kinds(selected).await.into_iter().find(|(_, kind)| *kind == ProfileKind::Undefined).map(|(name, _)| name)
+    let sources = kinds(selected).await;
+    sources.into_iter().find(|source| source.kind == ProfileKind::Undefined).map(|source| source.name)
 }
 
 /// Whether the credentials come from a `credential_process`. Such a helper may ask for a password or an MFA code, on the
 /// terminal or in a window. The SDK itself never asks.
 #[doc(hidden)]
 pub async fn may_prompt(config: &AwsConfig) -> bool {
-    kinds_in_use(config).await.iter().any(|(_, kind)| *kind == ProfileKind::Helper)
+    kinds_in_use(config).await.iter().any(|source| source.kind == ProfileKind::Helper)
 }
 
 /// Provides a profile's credentials, or the default chain's if the profile has none (for example, only a region).
@@ -114,6 +132,7 @@ impl ProfileCredentials {
         if !self.is_defined {
             return Err(CredentialsError::invalid_configuration(undefined_profile(&self.name)));
         }
+
         match (self.own.provide_credentials().await, &self.chain) {
             // If the error has no underlying cause (`source`), the profile's credentials are absent rather than
             // invalid.

@@ -67,12 +67,14 @@ pub fn check_region(text: &str) -> Result<(), String> {
 /// Guesses the intended region from a misformatted code, a zone name or a location name.
 fn suggest(text: &str) -> Option<String> {
     let text = text.trim().to_lowercase();
-    let place = PLACES.iter().find(|(place, _)| text.contains(place)).map(|(_, region)| (*region).to_owned());
-    place.or_else(|| {
-        let plain: String = text.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
-        let plain = plain.trim_matches('-');
-        (0..=plain.len()).rev().map(|end| &plain[..end]).find(|start| is_region_code(start)).map(str::to_owned)
-    })
+    if let Some((_, region)) = PLACES.iter().find(|(place, _)| text.contains(place)) {
+        return Some((*region).to_owned());
+    }
+
+    let hyphenated: String = text.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
+    let hyphenated = hyphenated.trim_matches('-');
+    let mut prefixes_longest_first = (0..=hyphenated.len()).rev().map(|end| &hyphenated[..end]);
+    prefixes_longest_first.find(|prefix| is_region_code(prefix)).map(str::to_owned)
 }
 
 /// The error message for an invalid region. `place` names the setting to correct.
