@@ -222,7 +222,7 @@ fn calls(source: &str) -> BTreeSet<String> {
 /// The EC2 actions that a source names in its error messages.
 fn named_in_errors(source: &str) -> BTreeSet<String> {
     let code = dense(source);
-    let names = code.split("failed(\"").skip(1).filter_map(|rest| rest.split('"').next());
+    let names = code.split("from_sdk_error(\"").skip(1).filter_map(|rest| rest.split('"').next());
     names.map(str::to_owned).collect()
 }
 

@@ -2,7 +2,7 @@
 //! instance unless it was described. Addresses, names and tags are not unique.
 
 use super::Ec2Fleet;
-use super::fleet::{failed, ours, text};
+use super::fleet::{fleet_error, from_sdk_error, non_empty};
 use crate::domain::environment::WRONG_ACCOUNT;
 use crate::ports::{Fleet, FleetError};
 
@@ -25,7 +25,7 @@ impl Ec2Fleet {
         }
 
         match self.account().mismatch() {
-            Some(mismatch) => Err(ours("DescribeInstances", WRONG_ACCOUNT, mismatch)),
+            Some(mismatch) => Err(fleet_error("DescribeInstances", WRONG_ACCOUNT, mismatch)),
             None => Ok(()),
         }
     }
@@ -42,9 +42,9 @@ impl Ec2Fleet {
         }
 
         let mut pages = self.client().describe_instances().into_paginator().page_size(SMALLEST_PAGE).items().send();
-        let first = pages.try_next().await.map_err(|e| failed("DescribeInstances", e))?;
+        let first = pages.try_next().await.map_err(|e| from_sdk_error("DescribeInstances", e))?;
         let owner = match first {
-            Some(reservation) => text(&reservation.owner_id),
+            Some(reservation) => non_empty(&reservation.owner_id),
             None => self.account_of_credentials(),
         };
         self.check_owner(owner)

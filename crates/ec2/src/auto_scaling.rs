@@ -8,7 +8,7 @@ use aws_sdk_ec2::operation::RequestId;
 use aws_sdk_ec2::types::{Instance, InstanceStatus, Volume, VolumeAttachment};
 use aws_sdk_elasticloadbalancingv2::types::TargetHealthDescription;
 
-use super::fleet::{Ec2Fleet, failed, filter, ours, single_attempt_timeouts, state_of, text};
+use super::fleet::{Ec2Fleet, filter, fleet_error, from_sdk_error, non_empty, single_attempt_timeouts, state_of};
 use crate::domain::auto_scaling::{
     AttachedVolume, Group, GroupMember, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
     StatusByInstance, StatusChecks, TARGET_NOT_IN_USE, TargetStates, classify,
@@ -23,15 +23,15 @@ fn reclassified(error: FleetError) -> FleetError {
 }
 
 /// The configuration for mutating calls: a single attempt with the full timeout.
-fn once() -> aws_sdk_autoscaling::config::Builder {
+fn single_attempt() -> aws_sdk_autoscaling::config::Builder {
     let config = aws_sdk_autoscaling::Config::builder();
     config.retry_config(RetryConfig::disabled()).timeout_config(single_attempt_timeouts())
 }
 
 fn template(specification: &LaunchTemplateSpecification) -> Option<LaunchSource> {
-    let id = text(&specification.launch_template_id)?;
+    let id = non_empty(&specification.launch_template_id)?;
     // Auto Scaling uses the default version if none is named.
-    let version = text(&specification.version).unwrap_or_else(|| "$Default".to_owned());
+    let version = non_empty(&specification.version).unwrap_or_else(|| "$Default".to_owned());
     Some(LaunchSource::Template { id, version })
 }
 
@@ -48,17 +48,19 @@ fn launch_source(group: &AutoScalingGroup) -> Option<LaunchSource> {
     if let Some(template) = group.launch_template.as_ref().and_then(template) {
         return Some(template);
     }
-    text(&group.launch_configuration_name).map(LaunchSource::Configuration)
+    non_empty(&group.launch_configuration_name).map(LaunchSource::Configuration)
 }
 
 fn group(name: &str, found: &AutoScalingGroup) -> Result<Group, FleetError> {
     let mut group = Group::default();
     group.name = name.to_owned();
-    group.suspended = found.suspended_processes().iter().filter_map(|process| text(&process.process_name)).collect();
+    group.suspended =
+        found.suspended_processes().iter().filter_map(|process| non_empty(&process.process_name)).collect();
 
     for member in found.instances() {
-        let unreadable = || ours("DescribeAutoScalingGroups", "Unreadable", format!("a member of {name} has no id"));
-        let instance = InstanceId(text(&member.instance_id).ok_or_else(unreadable)?);
+        let unreadable =
+            || fleet_error("DescribeAutoScalingGroups", "Unreadable", format!("a member of {name} has no id"));
+        let instance = InstanceId(non_empty(&member.instance_id).ok_or_else(unreadable)?);
         let lifecycle = member.lifecycle_state.as_ref().map_or("", |state| state.as_str());
         // AWS spells this value as both `Healthy` and `HEALTHY`.
         let is_healthy = member.health_status().is_some_and(|status| status.eq_ignore_ascii_case("Healthy"));
@@ -79,8 +81,8 @@ fn load_balancers(group: &AutoScalingGroup) -> Vec<LoadBalancer> {
     let target_groups = group.target_group_arns().iter().cloned().map(LoadBalancer::TargetGroup);
     let classic = group.load_balancer_names().iter().cloned().map(LoadBalancer::Classic);
     let sources = group.traffic_sources().iter().filter_map(|source| match source.r#type()? {
-        "elbv2" => text(&source.identifier).map(LoadBalancer::TargetGroup),
-        "elb" => text(&source.identifier).map(LoadBalancer::Classic),
+        "elbv2" => non_empty(&source.identifier).map(LoadBalancer::TargetGroup),
+        "elb" => non_empty(&source.identifier).map(LoadBalancer::Classic),
         _ => None,
     });
 
@@ -133,7 +135,7 @@ fn attached_volume(volume: &Volume, attachment: &VolumeAttachment, instance: &In
 impl Ec2Fleet {
     pub(super) async fn read_group(&self, name: &str) -> Result<Option<Group>, FleetError> {
         let request = self.services().auto_scaling.describe_auto_scaling_groups().auto_scaling_group_names(name);
-        let found = request.send().await.map_err(|e| reclassified(failed("DescribeAutoScalingGroups", e)))?;
+        let found = request.send().await.map_err(|e| reclassified(from_sdk_error("DescribeAutoScalingGroups", e)))?;
         let named = found.auto_scaling_groups().iter().find(|group| group.auto_scaling_group_name() == Some(name));
         named.map(|found| group(name, found)).transpose()
     }
@@ -141,25 +143,25 @@ impl Ec2Fleet {
     pub(super) async fn suspend(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
         let request = self.services().auto_scaling.suspend_processes().auto_scaling_group_name(group);
         let request = request.set_scaling_processes(Some(processes.as_slice().to_vec()));
-        match request.customize().config_override(once()).send().await {
+        match request.customize().config_override(single_attempt()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
-            Err(e) => Err(reclassified(failed("SuspendProcesses", e))),
+            Err(e) => Err(reclassified(from_sdk_error("SuspendProcesses", e))),
         }
     }
 
     pub(super) async fn resume(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
         let request = self.services().auto_scaling.resume_processes().auto_scaling_group_name(group);
         let request = request.set_scaling_processes(Some(processes.as_slice().to_vec()));
-        match request.customize().config_override(once()).send().await {
+        match request.customize().config_override(single_attempt()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
-            Err(e) => Err(reclassified(failed("ResumeProcesses", e))),
+            Err(e) => Err(reclassified(from_sdk_error("ResumeProcesses", e))),
         }
     }
 
     /// Reads only the first page, because AWS lists the newest refresh first and allows only one active refresh.
     pub(super) async fn read_refreshes(&self, group: &str) -> Result<Vec<InstanceRefresh>, FleetError> {
         let request = self.services().auto_scaling.describe_instance_refreshes().auto_scaling_group_name(group);
-        let found = request.send().await.map_err(|e| reclassified(failed("DescribeInstanceRefreshes", e)))?;
+        let found = request.send().await.map_err(|e| reclassified(from_sdk_error("DescribeInstanceRefreshes", e)))?;
         let refreshes = found.instance_refreshes().iter().map(|refresh| {
             let status = refresh.status().map_or("", |status| status.as_str());
             InstanceRefresh::new(refresh.instance_refresh_id().unwrap_or_default(), status)
@@ -170,7 +172,7 @@ impl Ec2Fleet {
     pub(super) async fn read_scheduled_actions(&self, group: &str) -> Result<Vec<ScheduledAction>, FleetError> {
         let request = self.services().auto_scaling.describe_scheduled_actions().auto_scaling_group_name(group);
         let found = request.into_paginator().items().send().try_collect().await;
-        let found = found.map_err(|e| reclassified(failed("DescribeScheduledActions", e)))?;
+        let found = found.map_err(|e| reclassified(from_sdk_error("DescribeScheduledActions", e)))?;
         let actions = found.iter().map(|action| {
             let next_run = action.start_time.and_then(|time| jiff::Timestamp::from_second(time.secs()).ok());
             ScheduledAction::new(action.scheduled_action_name().unwrap_or_default(), next_run)
@@ -183,14 +185,14 @@ impl Ec2Fleet {
             LaunchSource::Template { id, version } => {
                 let request =
                     self.client().describe_launch_template_versions().launch_template_id(id).versions(version);
-                let found = request.send().await.map_err(|e| failed("DescribeLaunchTemplateVersions", e))?;
+                let found = request.send().await.map_err(|e| from_sdk_error("DescribeLaunchTemplateVersions", e))?;
                 let data = found.launch_template_versions().first().and_then(|version| version.launch_template_data());
                 Ok(data.and_then(|data| data.instance_type()).map(|name| name.as_str().into()))
             }
             LaunchSource::Configuration(name) => {
                 let request = self.services().auto_scaling.describe_launch_configurations();
                 let found = request.launch_configuration_names(name).send().await;
-                let found = found.map_err(|e| reclassified(failed("DescribeLaunchConfigurations", e)))?;
+                let found = found.map_err(|e| reclassified(from_sdk_error("DescribeLaunchConfigurations", e)))?;
                 Ok(found.launch_configurations().first().and_then(|found| found.instance_type()).map(Into::into))
             }
             // Overrides list their types themselves.
@@ -202,7 +204,7 @@ impl Ec2Fleet {
         match balancer {
             LoadBalancer::TargetGroup(arn) => {
                 let found = self.services().target_groups.describe_target_health().target_group_arn(arn).send().await;
-                let found = found.map_err(|e| reclassified(failed("DescribeTargetHealth", e)))?;
+                let found = found.map_err(|e| reclassified(from_sdk_error("DescribeTargetHealth", e)))?;
                 let states = found.target_health_descriptions().iter().filter_map(|target| {
                     let id = target.target()?.id()?;
                     Some((id.into(), target_state(target).to_owned()))
@@ -212,14 +214,17 @@ impl Ec2Fleet {
             LoadBalancer::Classic(name) => {
                 let request =
                     self.services().classic_load_balancers.describe_instance_health().load_balancer_name(name);
-                let found = request.send().await.map_err(|e| reclassified(failed("DescribeInstanceHealth", e)))?;
+                let found =
+                    request.send().await.map_err(|e| reclassified(from_sdk_error("DescribeInstanceHealth", e)))?;
                 let states = found.instance_states().iter().filter_map(|instance| {
                     let id = instance.instance_id()?;
                     Some((id.into(), instance.state().unwrap_or("Unknown").to_owned()))
                 });
                 Ok(states.collect())
             }
-            other => Err(ours("DescribeTargetHealth", "UnsupportedOperation", format!("cannot read the {other}"))),
+            other => {
+                Err(fleet_error("DescribeTargetHealth", "UnsupportedOperation", format!("cannot read the {other}")))
+            }
         }
     }
 
@@ -229,7 +234,7 @@ impl Ec2Fleet {
         for ids in ids.chunks(100) {
             let request = self.client().describe_instance_status().include_all_instances(true);
             let request = request.set_instance_ids(Some(ids.iter().map(|id| id.0.clone()).collect()));
-            let found = request.send().await.map_err(|e| failed("DescribeInstanceStatus", e))?;
+            let found = request.send().await.map_err(|e| from_sdk_error("DescribeInstanceStatus", e))?;
             for status in found.instance_statuses() {
                 if let Some(id) = status.instance_id() {
                     checks.insert(id.into(), status_checks(status));
@@ -245,12 +250,12 @@ impl Ec2Fleet {
         // Only the instance's description names its root device.
         let request = self.client().describe_instances().filters(filter("instance-id", names()));
         let reservations = request.into_paginator().items().send().try_collect().await;
-        let reservations = reservations.map_err(|e| failed("DescribeInstances", e))?;
+        let reservations = reservations.map_err(|e| from_sdk_error("DescribeInstances", e))?;
         let instances: Vec<_> = reservations.iter().flat_map(|reservation| reservation.instances()).collect();
 
         let request = self.client().describe_volumes().filters(filter("attachment.instance-id", names()));
         let volumes = request.into_paginator().items().send().try_collect().await;
-        let volumes = volumes.map_err(|e| failed("DescribeVolumes", e))?;
+        let volumes = volumes.map_err(|e| from_sdk_error("DescribeVolumes", e))?;
 
         let mut attached = Vec::new();
         for volume in &volumes {

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
-use super::fleet::ours;
+use super::fleet::fleet_error;
 use super::{AwsConfig, profile};
 use crate::ports::FleetError;
 
@@ -40,7 +40,11 @@ pub(super) async fn http_client(config: &AwsConfig) -> Result<Option<SharedHttpC
     let Some(path) = path.map(expand_home) else { return Ok(None) };
 
     let context = read(&path).map_err(|why| {
-        ours("LoadConfiguration", "BadCaBundle", format!("cannot use {}, which {setting} names: {why}", path.display()))
+        fleet_error(
+            "LoadConfiguration",
+            "BadCaBundle",
+            format!("cannot use {}, which {setting} names: {why}", path.display()),
+        )
     })?;
 
     Ok(Some(Builder::new().build_with_connector_fn(move |settings, components| {

@@ -10,7 +10,7 @@ use aws_sdk_ec2::types::{
     InstanceMatchCriteria, ResourceType, TagSpecification,
 };
 
-use super::fleet::{Ec2Fleet, failed, fence_tag, filter, once, ours, text};
+use super::fleet::{Ec2Fleet, fence_tag, filter, fleet_error, from_sdk_error, non_empty, single_attempt};
 use super::inspect::dry_run_result;
 use crate::domain::capacity::{
     DRY_RUN_RESERVATION, Reservation, ReservationInspection, ReservationSettings, ReservationState, WantedPlace,
@@ -42,7 +42,7 @@ fn state(found: Option<&CapacityReservationState>) -> ReservationState {
 fn settings(found: &Instance) -> ReservationSettings {
     let specification = found.capacity_reservation_specification.as_ref();
     let preference = specification.and_then(|s| s.capacity_reservation_preference.as_ref());
-    ReservationSettings::new(text(&found.platform_details), preference.map(|p| p.as_str().to_owned()))
+    ReservationSettings::new(non_empty(&found.platform_details), preference.map(|p| p.as_str().to_owned()))
 }
 
 /// The attributes that an instance must share with a reservation to use it, apart from its type.
@@ -57,7 +57,7 @@ struct ReservationAttributes {
 /// use an open reservation.
 fn attributes(found: &Instance) -> Result<ReservationAttributes, String> {
     let placement = found.placement.as_ref().ok_or("EC2 did not return its placement")?;
-    if text(&placement.group_name).is_some() {
+    if non_empty(&placement.group_name).is_some() {
         return Err("it is in a placement group".into());
     }
     let tenancy = placement.tenancy.as_ref().map_or("default", |t| t.as_str());
@@ -67,7 +67,7 @@ fn attributes(found: &Instance) -> Result<ReservationAttributes, String> {
 
     Ok(ReservationAttributes {
         platform: settings(found).reservation_platform()?,
-        zone: text(&placement.availability_zone).ok_or("EC2 did not return its zone")?,
+        zone: non_empty(&placement.availability_zone).ok_or("EC2 did not return its zone")?,
         tenancy: tenancy.to_owned(),
     })
 }
@@ -75,9 +75,9 @@ fn attributes(found: &Instance) -> Result<ReservationAttributes, String> {
 impl Ec2Fleet {
     async fn describe_for_reservation(&self, id: &InstanceId) -> Result<Instance, FleetError> {
         let found = self.client().describe_instances().instance_ids(id.as_str()).send().await;
-        let found = found.map_err(|e| failed("DescribeInstances", e))?;
+        let found = found.map_err(|e| from_sdk_error("DescribeInstances", e))?;
         let instance = found.reservations().iter().flat_map(|r| r.instances()).next().cloned();
-        instance.ok_or_else(|| ours("DescribeInstances", "InvalidInstanceID.NotFound", format!("no {id}")))
+        instance.ok_or_else(|| fleet_error("DescribeInstances", "InvalidInstanceID.NotFound", format!("no {id}")))
     }
 
     fn creation(
@@ -104,13 +104,13 @@ impl Ec2Fleet {
         let id = &place.instance;
         let attributes = attributes(&self.describe_for_reservation(id).await?).map_err(|why| {
             let message = format!("cannot reserve capacity for {id}: {why}; resubmit without capacity reservations");
-            ours("CreateCapacityReservation", "UnsupportedOperation", message)
+            fleet_error("CreateCapacityReservation", "UnsupportedOperation", message)
         })?;
 
         let request = self.creation(place, attributes).client_token(&place.tag);
-        match request.customize().config_override(once()).send().await {
+        match request.customize().config_override(single_attempt()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
-            Err(e) => Err(failed("CreateCapacityReservation", e)),
+            Err(e) => Err(from_sdk_error("CreateCapacityReservation", e)),
         }
     }
 
@@ -155,15 +155,16 @@ impl Ec2Fleet {
 
         let mut reserved = Vec::new();
         while let Some(found) = pages.next().await {
-            let found = found.map_err(|e| failed("DescribeCapacityReservations", e))?;
-            let tag = found.tags().iter().find(|t| t.key() == Some(FENCE_TAG)).and_then(|t| text(&t.value));
+            let found = found.map_err(|e| from_sdk_error("DescribeCapacityReservations", e))?;
+            let tag = found.tags().iter().find(|t| t.key() == Some(FENCE_TAG)).and_then(|t| non_empty(&t.value));
             let Some(tag) = tag.filter(|tag| is_fence_of(tag, update)) else { continue };
 
-            let unreadable = || ours("DescribeCapacityReservations", "Unreadable", "a reservation has no id or type");
-            let id = text(&found.capacity_reservation_id).ok_or_else(unreadable)?;
-            let instance_type = text(&found.instance_type).ok_or_else(unreadable)?;
+            let unreadable =
+                || fleet_error("DescribeCapacityReservations", "Unreadable", "a reservation has no id or type");
+            let id = non_empty(&found.capacity_reservation_id).ok_or_else(unreadable)?;
+            let instance_type = non_empty(&found.instance_type).ok_or_else(unreadable)?;
             let is_free = found.available_instance_count.is_some_and(|free| free > 0);
-            let zone = text(&found.availability_zone);
+            let zone = non_empty(&found.availability_zone);
             let reservation = Reservation::new(id, instance_type.as_str().into(), zone, is_free, tag);
             reserved.push(reservation.in_state(state(found.state.as_ref())));
         }
@@ -172,9 +173,9 @@ impl Ec2Fleet {
 
     pub(super) async fn cancel_reserved(&self, id: &str) -> Result<Done, FleetError> {
         let request = self.client().cancel_capacity_reservation().capacity_reservation_id(id);
-        match request.customize().config_override(once()).send().await {
+        match request.customize().config_override(single_attempt()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
-            Err(e) => Err(failed("CancelCapacityReservation", e)),
+            Err(e) => Err(from_sdk_error("CancelCapacityReservation", e)),
         }
     }
 }

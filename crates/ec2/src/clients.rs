@@ -23,7 +23,7 @@ use super::AwsConfig;
 use super::credentials::CredentialsCache;
 use super::credentials_error::{LIST_PROFILES, Unavailable, undefined_profile};
 use super::date_header::DateHeader;
-use super::fleet::{CALL_TIME, CONNECT_TIME, ours};
+use super::fleet::{CALL_TIME, CONNECT_TIME, fleet_error};
 use super::profile::{self, ProfileCredentials};
 use super::{ca_bundle, region};
 use crate::domain::environment::UNTRUSTED_CERTIFICATE;
@@ -81,11 +81,11 @@ impl Ec2Clients {
         let shared = load(&config, &source).await;
 
         let Some(region) = shared.region() else {
-            if let Some(name) = profile::undefined(config.profile.as_deref()).await {
+            if let Some(name) = profile::name_if_undefined(config.profile.as_deref()).await {
                 let message = format!("{}; {LIST_PROFILES}", undefined_profile(&name));
-                return Err(ours("LoadConfiguration", "NoCredentials", message));
+                return Err(fleet_error("LoadConfiguration", "NoCredentials", message));
             }
-            return Err(ours(
+            return Err(fleet_error(
                 "LoadConfiguration",
                 "NoRegion",
                 "no AWS region is configured, and the metadata service did not provide one; set it in the cluster's `aws` section, in AWS_REGION or in \
@@ -98,7 +98,7 @@ impl Ec2Clients {
         if endpoint.is_none() && !region::is_region_code(region.as_ref()) {
             let place =
                 if config.region.is_some() { "the cluster's `aws` section" } else { "AWS_REGION or the profile" };
-            return Err(ours("LoadConfiguration", "BadRegion", region::refusal(region.as_ref(), place)));
+            return Err(fleet_error("LoadConfiguration", "BadRegion", region::refusal(region.as_ref(), place)));
         }
         let is_loopback = endpoint.as_deref().is_some_and(is_this_machine);
 

@@ -45,7 +45,8 @@ pub(super) struct CredentialsCache {
     state: watch::Sender<State>,
 }
 
-/// The monotonic clock cannot be compared with an expiry, and may stop while a laptop sleeps.
+/// Credentials expire at a wall-clock time. The monotonic clock cannot be compared with it, and may stop during a
+/// machine suspend, after which expired credentials would still seem valid.
 #[expect(clippy::disallowed_methods, reason = "AWS states an expiry in real time")]
 pub(super) fn wall_clock() -> SystemTime {
     SystemTime::now()
@@ -101,7 +102,7 @@ impl State {
 
     /// Stores loaded credentials, and schedules their renewal.
     fn accept(&mut self, credentials: Credentials, now: SystemTime) {
-        // Credentials that seem to have expired are tried anyway, because this machine's clock may be wrong.
+        // If this machine's clock is ahead, valid credentials seem to have expired. So they are tried anyway.
         let time_left = credentials.expiry().map(|at| at.duration_since(now).unwrap_or_default().max(MIN_INTERVAL));
         let is_extended = self.current.as_ref().is_some_and(|old| credentials.expiry() > old.credentials.expiry());
         self.is_not_extended = !is_extended && time_left.is_some_and(|left| left < REPLACED_BEFORE);

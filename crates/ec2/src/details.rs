@@ -5,14 +5,14 @@ use std::net::IpAddr;
 
 use aws_sdk_ec2::types;
 
-use super::fleet::text;
+use super::fleet::non_empty;
 use crate::domain::instance::{InstanceDetails, RESERVED_ONLY, TypeDetails, UEFI_PREFERRED};
 
 /// The owner of auto-assigned public addresses, which a stop releases. An Elastic IP is owned by the account.
 const AMAZON: &str = "amazon";
 
 pub(super) fn instance(found: &types::Instance) -> InstanceDetails {
-    let public_ip = text(&found.public_ip_address);
+    let public_ip = non_empty(&found.public_ip_address);
     let placement = found.placement.as_ref();
     let mappings = found.block_device_mappings().iter();
     let tags = found.tags().iter();
@@ -24,13 +24,13 @@ pub(super) fn instance(found: &types::Instance) -> InstanceDetails {
         addresses: found.network_interfaces().iter().flat_map(addresses).collect(),
         elastic_ip: public_ip.as_deref().is_some_and(|ip| is_elastic(found, ip)),
         public_ip: public_ip.and_then(|ip| ip.parse().ok()),
-        public_dns: text(&found.public_dns_name),
+        public_dns: non_empty(&found.public_dns_name),
         interfaces: u32::try_from(found.network_interfaces().len()).unwrap_or(u32::MAX),
         ebs_optimized: found.ebs_optimized,
         cores: positive(found.cpu_options.as_ref().and_then(|c| c.core_count)),
         threads_per_core: positive(found.cpu_options.as_ref().and_then(|c| c.threads_per_core)),
-        volumes: mappings.filter_map(|m| text(&m.ebs.as_ref()?.volume_id)).collect(),
-        placement_group: placement.and_then(|p| text(&p.group_name)),
+        volumes: mappings.filter_map(|m| non_empty(&m.ebs.as_ref()?.volume_id)).collect(),
+        placement_group: placement.and_then(|p| non_empty(&p.group_name)),
         tenancy: placement.and_then(|p| p.tenancy.as_ref()).map(|t| t.as_str().to_owned()),
         capacity_reservation: capacity_reservation(found),
         tags: tags.filter_map(|t| Some((t.key.clone()?, t.value.clone()?))).collect::<BTreeMap<_, _>>(),
@@ -62,7 +62,7 @@ fn is_elastic(instance: &types::Instance, public_ip: &str) -> bool {
     // Other interfaces and secondary addresses can have their own public addresses, so match the association.
     let owner = associations
         .filter(|association| association.public_ip.as_deref() == Some(public_ip))
-        .find_map(|association| text(&association.ip_owner_id));
+        .find_map(|association| non_empty(&association.ip_owner_id));
     owner.is_some_and(|owner| owner != AMAZON)
 }
 
@@ -70,10 +70,10 @@ fn is_elastic(instance: &types::Instance, public_ip: &str) -> bool {
 fn capacity_reservation(instance: &types::Instance) -> Option<String> {
     let specification = instance.capacity_reservation_specification.as_ref()?;
     if let Some(target) = &specification.capacity_reservation_target {
-        if let Some(id) = text(&target.capacity_reservation_id) {
+        if let Some(id) = non_empty(&target.capacity_reservation_id) {
             return Some(id);
         }
-        if let Some(group) = text(&target.capacity_reservation_resource_group_arn) {
+        if let Some(group) = non_empty(&target.capacity_reservation_resource_group_arn) {
             return Some(group);
         }
     }

@@ -102,7 +102,7 @@ impl Ec2Fleet {
         self.load_credentials().await;
         match self.client().describe_instances().dry_run(true).send().await {
             // EC2 reports a successful dry run as an error.
-            Err(e) if e.code() != Some("DryRunOperation") => Err(failed("DescribeInstances", e)),
+            Err(e) if e.code() != Some("DryRunOperation") => Err(from_sdk_error("DescribeInstances", e)),
             _ => {
                 self.clients.note_success();
                 Ok(())
@@ -111,7 +111,7 @@ impl Ec2Fleet {
     }
 
     /// All instances that match, page by page.
-    async fn matching(&self, ids: &[InstanceId], filters: Vec<Filter>) -> Result<Vec<Instance>, FleetError> {
+    async fn describe_matching(&self, ids: &[InstanceId], filters: Vec<Filter>) -> Result<Vec<Instance>, FleetError> {
         let ids = (!ids.is_empty()).then(|| ids.iter().map(|id| id.0.clone()).collect());
         let filters = (!filters.is_empty()).then_some(filters);
         let request = self.client().describe_instances().set_instance_ids(ids).set_filters(filters);
@@ -122,7 +122,7 @@ impl Ec2Fleet {
             let reservation = match reservation {
                 Ok(reservation) => reservation,
                 Err(e) => {
-                    let error = failed("DescribeInstances", e);
+                    let error = from_sdk_error("DescribeInstances", e);
                     // Rejected credentials are noticed only here, because instances are described before any other
                     // call.
                     self.clients.note_error(&error);
@@ -130,10 +130,10 @@ impl Ec2Fleet {
                 }
             };
             self.clients.note_success();
-            self.check_owner(text(&reservation.owner_id))?;
+            self.check_owner(non_empty(&reservation.owner_id))?;
 
             for instance in reservation.instances() {
-                instances.push(observed(instance)?);
+                instances.push(parse_instance(instance)?);
             }
         }
         Ok(instances)
@@ -162,7 +162,7 @@ impl Ec2Fleet {
 }
 
 /// The configuration for mutating calls: a single attempt with the full timeout.
-pub(super) fn once() -> aws_sdk_ec2::config::Builder {
+pub(super) fn single_attempt() -> aws_sdk_ec2::config::Builder {
     aws_sdk_ec2::Config::builder().retry_config(RetryConfig::disabled()).timeout_config(single_attempt_timeouts())
 }
 
@@ -209,26 +209,26 @@ fn literal(value: &str) -> String {
     escaped
 }
 
-pub(super) fn text(value: &Option<String>) -> Option<String> {
+pub(super) fn non_empty(value: &Option<String>) -> Option<String> {
     value.clone().filter(|v| !v.is_empty())
 }
 
-fn observed(found: &aws_sdk_ec2::types::Instance) -> Result<Instance, FleetError> {
-    let unreadable = |what: &str| ours("DescribeInstances", "Unreadable", format!("an instance without {what}"));
-    let id = text(&found.instance_id).ok_or_else(|| unreadable("an id"))?;
+fn parse_instance(found: &aws_sdk_ec2::types::Instance) -> Result<Instance, FleetError> {
+    let unreadable = |what: &str| fleet_error("DescribeInstances", "Unreadable", format!("an instance without {what}"));
+    let id = non_empty(&found.instance_id).ok_or_else(|| unreadable("an id"))?;
     let instance_type = found.instance_type.as_ref().ok_or_else(|| unreadable(&format!("a type ({id})")))?;
-    let tag = |key: &str| found.tags().iter().find(|t| t.key() == Some(key)).and_then(|t| text(&t.value));
+    let tag = |key: &str| found.tags().iter().find(|t| t.key() == Some(key)).and_then(|t| non_empty(&t.value));
     let state = found.state.as_ref().and_then(|s| s.name.as_ref());
 
     Ok(Instance {
         id: InstanceId(id),
         instance_type: InstanceType(instance_type.as_str().to_owned()),
         state: state.map_or(InstanceState::Unrecognized, state_of),
-        state_reason: found.state_reason.as_ref().and_then(|r| text(&r.code)),
-        transition_reason: text(&found.state_transition_reason),
+        state_reason: found.state_reason.as_ref().and_then(|r| non_empty(&r.code)),
+        transition_reason: non_empty(&found.state_transition_reason),
         private_ip: found.private_ip_address.as_ref().and_then(|ip| ip.parse().ok()),
-        private_dns: text(&found.private_dns_name),
-        zone: found.placement.as_ref().and_then(|p| text(&p.availability_zone)),
+        private_dns: non_empty(&found.private_dns_name),
+        zone: found.placement.as_ref().and_then(|p| non_empty(&p.availability_zone)),
         name_tag: tag("Name"),
         root_device: found.root_device_type.as_ref().map(|d| d.as_str().to_owned()),
         lifecycle: found.instance_lifecycle.as_ref().map(|l| l.as_str().to_owned()),
@@ -251,7 +251,7 @@ pub(super) fn state_of(name: &InstanceStateName) -> InstanceState {
     }
 }
 
-pub(super) fn ours(call: &str, code: &str, message: impl Into<String>) -> FleetError {
+pub(super) fn fleet_error(call: &str, code: &str, message: impl Into<String>) -> FleetError {
     FleetError {
         call: call.to_owned(),
         class: classify(code),
@@ -262,7 +262,7 @@ pub(super) fn ours(call: &str, code: &str, message: impl Into<String>) -> FleetE
 }
 
 /// Converts an SDK error. The code is EC2's error code if there is one, and otherwise describes the transport failure.
-pub(super) fn failed<E>(call: &str, error: SdkError<E>) -> FleetError
+pub(super) fn from_sdk_error<E>(call: &str, error: SdkError<E>) -> FleetError
 where
     E: Error + ProvideErrorMetadata + 'static,
 {
@@ -277,31 +277,31 @@ where
 fn service_error(call: &str, code: &str, message: &str) -> FleetError {
     match classify(code) {
         CallClass::Denied | CallClass::Unauthenticated => {
-            ours(call, code, format!("{message}; check the credentials, the role and its policy"))
+            fleet_error(call, code, format!("{message}; check the credentials, the role and its policy"))
         }
         CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity | CallClass::Terminal => {
-            ours(call, code, message)
+            fleet_error(call, code, message)
         }
     }
 }
 
 fn error_without_code<E: Error + 'static>(call: &str, error: &SdkError<E>) -> FleetError {
     if let Some(unavailable) = sources(error).find_map(|e| e.downcast_ref::<Unavailable>()) {
-        return ours(call, unavailable.code, unavailable.to_string());
+        return fleet_error(call, unavailable.code, unavailable.to_string());
     }
 
     let shown = chain(error);
     if is_timeout(error) {
-        return ours(call, "Timeout", shown);
+        return fleet_error(call, "Timeout", shown);
     }
     if is_untrusted(&shown) {
         let message = format!("no trusted CA signed the certificate of the AWS endpoint; {SET_THE_BUNDLE}");
-        return ours(call, UNTRUSTED_CERTIFICATE, message);
+        return fleet_error(call, UNTRUSTED_CERTIFICATE, message);
     }
     // This happens, for example, when the region does not exist.
     if shown.contains("dns error") {
         let message = format!("cannot resolve the EC2 endpoint; check the region and this machine's DNS: {shown}");
-        return ours(call, "Unreachable", message);
+        return fleet_error(call, "Unreachable", message);
     }
 
     let status = error.raw_response().map(|response| response.status().as_u16());
@@ -314,7 +314,7 @@ fn error_without_code<E: Error + 'static>(call: &str, error: &SdkError<E>) -> Fl
         (SdkError::ConstructionFailure(_), _) => "NotSent",
         _ => "Unreachable",
     };
-    ours(call, code, shown)
+    fleet_error(call, code, shown)
 }
 
 pub(super) fn sources<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
@@ -337,7 +337,7 @@ impl Ec2Fleet {
         let mut found: Vec<Instance> = Vec::new();
         // EC2 combines the filters of one call with AND. These are alternatives, so each needs its own call.
         for alternative in filters {
-            for instance in self.matching(&[], vec![alternative, live_states.clone()]).await? {
+            for instance in self.describe_matching(&[], vec![alternative, live_states.clone()]).await? {
                 if !found.iter().any(|earlier| earlier.id == instance.id) {
                     found.push(instance);
                 }
@@ -384,11 +384,11 @@ impl Fleet for Ec2Fleet {
             return Ok(Vec::new());
         }
 
-        let found = match self.matching(ids, Vec::new()).await {
+        let found = match self.describe_matching(ids, Vec::new()).await {
             // A single unknown id fails the whole call. Retry with the ids in a filter, where an unknown id just
             // matches nothing.
             Err(e) if e.code == "InvalidInstanceID.NotFound" => {
-                self.matching(&[], vec![filter("instance-id", ids.iter().map(InstanceId::as_str))]).await?
+                self.describe_matching(&[], vec![filter("instance-id", ids.iter().map(InstanceId::as_str))]).await?
             }
             other => other?,
         };
@@ -428,10 +428,10 @@ impl Fleet for Ec2Fleet {
             self.client().describe_instances().set_instance_ids(Some(ids.iter().map(|id| id.0.clone()).collect()));
         let mut reservations = request.into_paginator().items().send();
         while let Some(reservation) = reservations.next().await {
-            let reservation = reservation.map_err(|e| failed("DescribeInstances", e))?;
+            let reservation = reservation.map_err(|e| from_sdk_error("DescribeInstances", e))?;
             for instance in reservation.instances() {
-                if let Some(id) = text(&instance.instance_id)
-                    && let Some(token) = text(&instance.client_token)
+                if let Some(id) = non_empty(&instance.instance_id)
+                    && let Some(token) = non_empty(&instance.client_token)
                 {
                     tokens.insert(InstanceId(id), token);
                 }
@@ -445,7 +445,7 @@ impl Fleet for Ec2Fleet {
         let described = match self.client().describe_instance_types().instance_types(wanted).send().await {
             Ok(described) => described,
             Err(e) if e.code() == Some("InvalidInstanceType") => return Ok(None),
-            Err(e) => return Err(failed("DescribeInstanceTypes", e)),
+            Err(e) => return Err(from_sdk_error("DescribeInstanceTypes", e)),
         };
         let named = |t: &&aws_sdk_ec2::types::InstanceTypeInfo| {
             t.instance_type.as_ref().is_some_and(|t| t.as_str() == instance_type.as_str())
@@ -463,8 +463,8 @@ impl Fleet for Ec2Fleet {
             .send();
         let mut zones = std::collections::BTreeSet::new();
         while let Some(offering) = offerings.next().await {
-            let offering = offering.map_err(|e| failed("DescribeInstanceTypeOfferings", e))?;
-            if let Some(zone) = text(&offering.location) {
+            let offering = offering.map_err(|e| from_sdk_error("DescribeInstanceTypeOfferings", e))?;
+            if let Some(zone) = non_empty(&offering.location) {
                 zones.insert(zone);
             }
         }
@@ -478,16 +478,16 @@ impl Fleet for Ec2Fleet {
     }
 
     async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
-        self.inspected(instances).await
+        self.inspect_instances(instances).await
     }
 
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError> {
         let request = self.client().stop_instances().instance_ids(id.as_str());
-        match request.customize().config_override(once()).send().await {
+        match request.customize().config_override(single_attempt()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
             Err(e) => {
                 let stopped = |i: &Instance| matches!(i.state, InstanceState::Stopping | InstanceState::Stopped);
-                self.accept_if_already(failed("StopInstances", e), id, stopped).await
+                self.accept_if_already(from_sdk_error("StopInstances", e), id, stopped).await
             }
         }
     }
@@ -495,47 +495,48 @@ impl Fleet for Ec2Fleet {
     async fn modify_type(&self, id: &InstanceId, to: &InstanceType) -> Result<Done, FleetError> {
         let value = AttributeValue::builder().value(to.as_str()).build();
         let request = self.client().modify_instance_attribute().instance_id(id.as_str()).instance_type(value);
-        match request.customize().config_override(once()).send().await {
+        match request.customize().config_override(single_attempt()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
             Err(e) => {
-                self.accept_if_already(failed("ModifyInstanceAttribute", e), id, |i| i.instance_type == *to).await
+                self.accept_if_already(from_sdk_error("ModifyInstanceAttribute", e), id, |i| i.instance_type == *to)
+                    .await
             }
         }
     }
 
     async fn start(&self, id: &InstanceId) -> Result<Done, FleetError> {
         let request = self.client().start_instances().instance_ids(id.as_str());
-        match request.customize().config_override(once()).send().await {
+        match request.customize().config_override(single_attempt()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
             Err(e) => {
                 let started = |i: &Instance| matches!(i.state, InstanceState::Pending | InstanceState::Running);
-                self.accept_if_already(failed("StartInstances", e), id, started).await
+                self.accept_if_already(from_sdk_error("StartInstances", e), id, started).await
             }
         }
     }
 
     async fn reboot(&self, id: &InstanceId) -> Result<Done, FleetError> {
         let request = self.client().reboot_instances().instance_ids(id.as_str());
-        match request.customize().config_override(once()).send().await {
+        match request.customize().config_override(single_attempt()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
-            Err(e) => Err(failed("RebootInstances", e)),
+            Err(e) => Err(from_sdk_error("RebootInstances", e)),
         }
     }
 
     async fn tag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
         let request = self.client().create_tags().resources(id.as_str()).tags(fence_tag(value));
-        match request.customize().config_override(once()).send().await {
+        match request.customize().config_override(single_attempt()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
-            Err(e) => Err(failed("CreateTags", e)),
+            Err(e) => Err(from_sdk_error("CreateTags", e)),
         }
     }
 
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
         // Passing the value ensures that another update's tag is not deleted.
         let request = self.client().delete_tags().resources(id.as_str()).tags(fence_tag(value));
-        match request.customize().config_override(once()).send().await {
+        match request.customize().config_override(single_attempt()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
-            Err(e) => Err(failed("DeleteTags", e)),
+            Err(e) => Err(from_sdk_error("DeleteTags", e)),
         }
     }
 

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use tokio::sync::Semaphore;
 
-use super::fleet::{Ec2Fleet, failed, fence_tag, filter, ours, text};
+use super::fleet::{Ec2Fleet, fence_tag, filter, fleet_error, from_sdk_error, non_empty};
 use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::inspection::{
     Attributes, CONCURRENT_EC2_READS, Ec2Answer, IamAction, Inspection, Right, ScheduledEvent, Unanswered, Volume,
@@ -24,7 +24,7 @@ const NO_UPDATE: &str = "dry-run";
 type Touched<'a> = BTreeMap<&'a InstanceId, &'a Vec<InstanceType>>;
 
 impl Ec2Fleet {
-    pub(super) async fn inspected(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
+    pub(super) async fn inspect_instances(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
         let ids: Vec<InstanceId> = instances.keys().cloned().collect();
         if ids.is_empty() {
             return Inspection::default();
@@ -37,7 +37,7 @@ impl Ec2Fleet {
         let slots = Semaphore::new(CONCURRENT_EC2_READS);
         let (attributes, rights, events, volumes) = futures::join!(
             join_all(ids.iter().map(|id| in_turn(&slots, self.attributes(id)))),
-            join_all(verbs.iter().map(|verb| self.right(*verb, &touched, &slots))),
+            join_all(verbs.iter().map(|verb| self.check_permission(*verb, &touched, &slots))),
             in_turn(&slots, self.events(&ids)),
             in_turn(&slots, self.volumes(&ids))
         );
@@ -56,9 +56,11 @@ impl Ec2Fleet {
     /// Fails if EC2 does not describe the instance.
     pub async fn account_of(&self, id: &InstanceId) -> Result<String, FleetError> {
         let found = self.client().describe_instances().instance_ids(id.as_str()).send().await;
-        let found = found.map_err(|e| failed("DescribeInstances", e))?;
-        let owner = found.reservations().iter().find_map(|launch| text(&launch.owner_id));
-        owner.ok_or_else(|| ours("DescribeInstances", "Unreadable", format!("EC2 did not return the owner of {id}")))
+        let found = found.map_err(|e| from_sdk_error("DescribeInstances", e))?;
+        let owner = found.reservations().iter().find_map(|launch| non_empty(&launch.owner_id));
+        owner.ok_or_else(|| {
+            fleet_error("DescribeInstances", "Unreadable", format!("EC2 did not return the owner of {id}"))
+        })
     }
 
     async fn attributes(&self, id: &InstanceId) -> Attributes {
@@ -67,14 +69,14 @@ impl Ec2Fleet {
 
         let stop_protected = match ask(InstanceAttributeName::DisableApiStop).await {
             Ok(found) => found.disable_api_stop.and_then(|a| a.value).ok_or_else(|| none("disableApiStop")),
-            Err(e) => Err(failed("DescribeInstanceAttribute", e).into()),
+            Err(e) => Err(from_sdk_error("DescribeInstanceAttribute", e).into()),
         };
         let shutdown_behavior = match ask(InstanceAttributeName::InstanceInitiatedShutdownBehavior).await {
             Ok(found) => found
                 .instance_initiated_shutdown_behavior
-                .and_then(|a| text(&a.value))
+                .and_then(|a| non_empty(&a.value))
                 .ok_or_else(|| none("instanceInitiatedShutdownBehavior")),
-            Err(e) => Err(failed("DescribeInstanceAttribute", e).into()),
+            Err(e) => Err(from_sdk_error("DescribeInstanceAttribute", e).into()),
         };
         Attributes { stop_protected, shutdown_behavior }
     }
@@ -86,8 +88,8 @@ impl Ec2Fleet {
 
         let mut events = BTreeMap::new();
         while let Some(status) = pages.next().await {
-            let status = status.map_err(|e| failed("DescribeInstanceStatus", e))?;
-            let Some(id) = text(&status.instance_id) else { continue };
+            let status = status.map_err(|e| from_sdk_error("DescribeInstanceStatus", e))?;
+            let Some(id) = non_empty(&status.instance_id) else { continue };
             let event = |e: &aws_sdk_ec2::types::InstanceStatusEvent| ScheduledEvent {
                 code: e.code.as_ref().map_or("an event without a code", |c| c.as_str()).to_owned(),
                 description: e.description.clone().unwrap_or_default(),
@@ -104,15 +106,16 @@ impl Ec2Fleet {
 
         let mut volumes = Vec::new();
         while let Some(found) = pages.next().await {
-            let found = found.map_err(|e| failed("DescribeVolumes", e))?;
+            let found = found.map_err(|e| from_sdk_error("DescribeVolumes", e))?;
             let unnamed = || "an encryption key that EC2 did not identify".to_owned();
-            for instance in found.attachments().iter().filter_map(|a| text(&a.instance_id)) {
+            for instance in found.attachments().iter().filter_map(|a| non_empty(&a.instance_id)) {
                 volumes.push(Volume {
                     id: found.volume_id.clone().unwrap_or_default(),
                     instance: InstanceId(instance),
                     iops: found.iops.and_then(|n| u32::try_from(n).ok()),
                     throughput: found.throughput.and_then(|n| u32::try_from(n).ok()),
-                    kms_key: (found.encrypted == Some(true)).then(|| text(&found.kms_key_id).unwrap_or_else(unnamed)),
+                    kms_key: (found.encrypted == Some(true))
+                        .then(|| non_empty(&found.kms_key_id).unwrap_or_else(unnamed)),
                 });
             }
         }
@@ -120,7 +123,7 @@ impl Ec2Fleet {
     }
 
     /// Checks one permission with a dry run on all the instances. Returns `None` if there is nothing to check.
-    async fn right(&self, verb: IamAction, instances: &Touched<'_>, slots: &Semaphore) -> Option<Right> {
+    async fn check_permission(&self, verb: IamAction, instances: &Touched<'_>, slots: &Semaphore) -> Option<Right> {
         let all = || Some(instances.keys().map(|id| id.0.clone()).collect());
         let ec2 = self.client();
         let slot = slots.acquire().await;
@@ -206,6 +209,6 @@ where
             "a dry run of {action} returned success instead of DryRunOperation"
         ))),
         Err(e) if e.code() == Some("DryRunOperation") => Right::Allowed,
-        Err(e) => Unanswered::from(failed(action, e)).into(),
+        Err(e) => Unanswered::from(from_sdk_error(action, e)).into(),
     }
 }

@@ -38,7 +38,7 @@ impl From<InstanceId> for OwnMachine {
 /// unreachable outside EC2, and from a container with its own network if the instance's hop limit is 1.
 pub async fn own_machine() -> OwnMachine {
     let disabled = std::env::var(DISABLED).is_ok_and(|value| value.eq_ignore_ascii_case("true"));
-    let instance_id = if disabled { None } else { ask(&with_timeouts(Client::builder()).build()).await };
+    let instance_id = if disabled { None } else { fetch_instance_id(&with_timeouts(Client::builder()).build()).await };
     match instance_id {
         Some(id) => id.into(),
         None => by_firmware(Path::new(FIRMWARE)).await,
@@ -77,7 +77,7 @@ pub(super) fn with_timeouts(client: aws_config::imds::client::Builder) -> aws_co
         .operation_timeout(TOTAL_TIMEOUT)
 }
 
-pub(super) async fn ask(client: &Client) -> Option<InstanceId> {
+pub(super) async fn fetch_instance_id(client: &Client) -> Option<InstanceId> {
     match tokio::time::timeout(TOTAL_TIMEOUT, client.get("/latest/meta-data/instance-id")).await {
         Ok(Ok(id)) => as_instance_id(String::from(id)),
         Ok(Err(error)) => {

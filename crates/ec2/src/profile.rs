@@ -95,9 +95,9 @@ pub(super) async fn in_use(config: &AwsConfig) -> Option<ProfileSource> {
     kinds_in_use(config).await.into_iter().next()
 }
 
-/// The name of the selected profile, if no file defines it. It is defined as far as known if the files cannot be read,
+/// The name of the selected profile, if no file defines it. Returns `None` if the files cannot be read,
 /// so that the SDK reports the real error.
-pub(super) async fn undefined(selected: Option<&str>) -> Option<String> {
+pub(super) async fn name_if_undefined(selected: Option<&str>) -> Option<String> {
     let sources = kinds(selected).await;
     sources.into_iter().find(|source| source.kind == ProfileKind::Undefined).map(|source| source.name)
 }
@@ -123,7 +123,7 @@ pub(super) struct ProfileCredentials {
 
 impl ProfileCredentials {
     pub(super) async fn new(name: &str, config: &ProviderConfig, chain: Option<SharedCredentialsProvider>) -> Self {
-        let is_defined = undefined(Some(name)).await.is_none();
+        let is_defined = name_if_undefined(Some(name)).await.is_none();
         let own = ProfileFileCredentialsProvider::builder().profile_name(name).configure(config).build();
         Self { name: name.to_owned(), is_defined, own, chain }
     }

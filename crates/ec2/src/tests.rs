@@ -713,15 +713,15 @@ async fn metadata(id: &'static str) -> String {
 /// The clock is virtual, so that a busy machine causes no timeout.
 #[tokio::test(start_paused = true)]
 async fn metadata_service_identifies_the_instance_or_times_out_quickly() {
-    use super::instance_identity::{ask, with_timeouts};
+    use super::instance_identity::{fetch_instance_id, with_timeouts};
     use aws_config::imds::Client;
     let client = |endpoint: &str| with_timeouts(Client::builder().endpoint(endpoint).unwrap()).build();
 
     // Tokio does not advance the clock while a blocking task runs.
     let (finished, unfinished) = std::sync::mpsc::channel::<()>();
     let stopped_clock = tokio::task::spawn_blocking(move || unfinished.recv());
-    assert_eq!(ask(&client(&metadata("i-0abc").await)).await, Some(id("i-0abc")));
-    assert_eq!(ask(&client(&metadata("no id").await)).await, None);
+    assert_eq!(fetch_instance_id(&client(&metadata("i-0abc").await)).await, Some(id("i-0abc")));
+    assert_eq!(fetch_instance_id(&client(&metadata("no id").await)).await, None);
     finished.send(()).unwrap();
     stopped_clock.await.unwrap().unwrap();
 
@@ -729,7 +729,7 @@ async fn metadata_service_identifies_the_instance_or_times_out_quickly() {
     let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     for address in [silent.local_addr().unwrap(), closed] {
         let client = client(&format!("http://{address}"));
-        let found = tokio::time::timeout(std::time::Duration::from_secs(3), ask(&client)).await;
+        let found = tokio::time::timeout(std::time::Duration::from_secs(3), fetch_instance_id(&client)).await;
         assert_eq!(found, Ok(None), "{address}");
     }
 }
