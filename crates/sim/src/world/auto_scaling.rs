@@ -90,6 +90,17 @@ struct Member {
     target_confirmed_at: Duration,
 }
 
+impl Member {
+    /// Updates the load balancer's state of the node. It changes once the check has disagreed with it for
+    /// [`TARGET_THRESHOLD`].
+    fn record_target_check(&mut self, check_fails: bool, now: Duration) {
+        if check_fails == self.target_fails || now >= self.target_confirmed_at + TARGET_THRESHOLD {
+            self.target_fails = check_fails;
+            self.target_confirmed_at = now;
+        }
+    }
+}
+
 fn target_group(group: &str) -> LoadBalancer {
     let arn = format!("arn:aws:elasticloadbalancing:eu-west-1:123456789012:targetgroup/{group}/0123456789abcdef");
     LoadBalancer::TargetGroup(arn)
@@ -165,41 +176,48 @@ impl World {
     /// Sets or clears the group's mark on a member, as `SetInstanceHealth` does.
     pub fn set_member_health(&mut self, n: NodeIx, is_healthy: bool) {
         if let Some(member) = self.auto_scaling.members.get_mut(&n) {
-            member.marked_at = (!is_healthy).then_some(self.now);
+            member.marked_at = if is_healthy { None } else { Some(self.now) };
         }
     }
 
     /// Runs the health checks of all groups, and terminates the members that have been marked for long enough.
     pub(super) fn check_groups(&mut self) {
-        let now = self.now;
-        for n in self.auto_scaling.members.keys().copied().collect::<Vec<_>>() {
-            let state = self.instance_state(n);
-            let runs = state == InstanceState::Running;
-            let fails = !self.live(n) || self.reachability(n) != Reachability::Answers;
-            let AutoScaling { groups, members, impaired, impaired_applications, .. } = &mut self.auto_scaling;
-            let Some(member) = members.get_mut(&n) else { continue };
-            let Some(group) = groups.get(&member.group) else { continue };
-            if !runs {
-                (member.down_at, member.target_fails) = (Some(now), true);
-            }
-            if fails == member.target_fails || now >= member.target_confirmed_at + TARGET_THRESHOLD {
-                (member.target_fails, member.target_confirmed_at) = (fails, now);
-            }
-            let is_active = |process: &str| !group.suspended.contains(process);
-            let is_impaired = impaired.contains(&n) || impaired_applications.contains(&n);
-            let checks_target = group.load_balancer && !group.target_group_is_unused;
-            let is_unhealthy = !runs || is_impaired || checks_target && member.target_fails;
-            if is_unhealthy && is_active("HealthCheck") {
-                member.marked_at.get_or_insert(now);
-            }
-            let is_due = member.marked_at.is_some_and(|at| now >= at + REPLACED_AFTER);
-            if state == InstanceState::Terminated {
-                members.remove(&n);
-            } else if is_due && is_active("ReplaceUnhealthy") && is_active("Terminate") {
-                self.terminate_member(n);
-            }
+        let members: Vec<NodeIx> = self.auto_scaling.members.keys().copied().collect();
+        for n in members {
+            self.check_member(n);
         }
         self.schedule(CHECK_EVERY, Event::GroupsCheck);
+    }
+
+    fn check_member(&mut self, n: NodeIx) {
+        let now = self.now;
+        let state = self.instance_state(n);
+        let is_running = state == InstanceState::Running;
+        let target_check_fails = !self.live(n) || self.reachability(n) != Reachability::Answers;
+        let AutoScaling { groups, members, impaired, impaired_applications, .. } = &mut self.auto_scaling;
+        let Some(member) = members.get_mut(&n) else { return };
+        let Some(group) = groups.get(&member.group) else { return };
+
+        if !is_running {
+            member.down_at = Some(now);
+            member.target_fails = true;
+        }
+        member.record_target_check(target_check_fails, now);
+
+        let is_active = |process: &str| !group.suspended.contains(process);
+        let is_impaired = impaired.contains(&n) || impaired_applications.contains(&n);
+        let checks_target = group.load_balancer && !group.target_group_is_unused;
+        let is_unhealthy = !is_running || is_impaired || (checks_target && member.target_fails);
+        if is_unhealthy && is_active("HealthCheck") {
+            member.marked_at.get_or_insert(now);
+        }
+
+        let is_due = member.marked_at.is_some_and(|at| now >= at + REPLACED_AFTER);
+        if state == InstanceState::Terminated {
+            members.remove(&n);
+        } else if is_due && is_active("ReplaceUnhealthy") && is_active("Terminate") {
+            self.terminate_member(n);
+        }
     }
 
     fn terminate_member(&mut self, n: NodeIx) {
@@ -236,22 +254,27 @@ impl World {
     /// `DescribeAutoScalingGroups` for one name. Returns `None` if there is no such group.
     pub fn describe_group(&mut self, name: &str) -> Result<Option<Group>, Ec2Fault> {
         self.admit_group_call("DescribeAutoScalingGroups")?;
-        let found = self.groups().iter().enumerate().find(|(_, (known, _))| *known == name);
-        Ok(found.map(|(index, (_, settings))| {
-            let member = |(n, m): (NodeIx, &Member)| {
-                let lifecycle = m.lifecycle.as_deref().unwrap_or("InService");
-                GroupMember::new(self.instance_of(n).clone(), lifecycle, m.marked_at.is_none())
-            };
-            let mut group = Group::default();
-            group.name = name.to_owned();
-            group.suspended = settings.suspended.clone();
-            group.members = self.members_of(name).map(member).collect();
-            group.health_checks.insert(if settings.load_balancer { "ELB" } else { "EC2" }.to_owned());
-            group.load_balancers.extend(settings.load_balancer.then(|| target_group(name)));
-            group.max_lifetime = settings.max_lifetime;
-            group.launch = Some(launch_template(index));
-            group
-        }))
+        let Some((index, (_, settings))) = self.groups().iter().enumerate().find(|(_, (known, _))| *known == name)
+        else {
+            return Ok(None);
+        };
+
+        let mut group = Group::default();
+        group.name = name.to_owned();
+        group.suspended = settings.suspended.clone();
+        group.members = self.members_of(name).map(|(n, member)| self.describe_member(n, member)).collect();
+        group.health_checks.insert(if settings.load_balancer { "ELB" } else { "EC2" }.to_owned());
+        if settings.load_balancer {
+            group.load_balancers.push(target_group(name));
+        }
+        group.max_lifetime = settings.max_lifetime;
+        group.launch = Some(launch_template(index));
+        Ok(Some(group))
+    }
+
+    fn describe_member(&self, n: NodeIx, member: &Member) -> GroupMember {
+        let lifecycle = member.lifecycle.as_deref().unwrap_or("InService");
+        GroupMember::new(self.instance_of(n).clone(), lifecycle, member.marked_at.is_none())
     }
 
     /// `SuspendProcesses`. As on AWS, an empty list means all processes.
@@ -295,48 +318,60 @@ impl World {
     pub fn launch_type(&mut self, source: &LaunchSource) -> Result<InstanceType, Ec2Fault> {
         self.throttle()?;
         self.authorize("DescribeLaunchTemplateVersions")?;
-        let found = self.groups().values().enumerate().find(|(index, _)| launch_template(*index) == *source);
-        let missing = || fault("InvalidLaunchTemplateId.NotFound", format!("The {source} does not exist."));
-        found.map(|(_, group)| group.launch_type.clone()).ok_or_else(missing)
+        match self.groups().values().enumerate().find(|(index, _)| launch_template(*index) == *source) {
+            Some((_, group)) => Ok(group.launch_type.clone()),
+            None => Err(fault("InvalidLaunchTemplateId.NotFound", format!("The {source} does not exist."))),
+        }
     }
 
     /// `DescribeTargetHealth` of a group's target group.
     pub fn target_states(&mut self, balancer: &LoadBalancer) -> Result<TargetStates, Ec2Fault> {
         self.admit_group_call("DescribeTargetHealth")?;
-        let name = self.groups().keys().find(|name| target_group(name) == *balancer);
-        let name = name.ok_or_else(|| fault("TargetGroupNotFound", "One or more target groups not found"))?;
-        let state = |(n, member): (NodeIx, &Member)| {
-            let state = match self.instance_state(n) == InstanceState::Running {
-                false => "unused",
-                true if self.groups()[name].target_group_is_unused => TARGET_NOT_IN_USE,
-                true if member.target_fails => "unhealthy",
-                true => "healthy",
+        let Some((name, settings)) = self.groups().iter().find(|(name, _)| target_group(name) == *balancer) else {
+            return Err(fault("TargetGroupNotFound", "One or more target groups not found"));
+        };
+
+        let states = self.members_of(name).map(|(n, member)| {
+            let state = if self.instance_state(n) != InstanceState::Running {
+                "unused"
+            } else if settings.target_group_is_unused {
+                TARGET_NOT_IN_USE
+            } else if member.target_fails {
+                "unhealthy"
+            } else {
+                "healthy"
             };
             (self.instance_of(n).clone(), state.to_owned())
-        };
-        Ok(self.members_of(name).map(state).collect())
+        });
+        Ok(states.collect())
     }
 
     /// `DescribeInstanceStatus` with `IncludeAllInstances`: the state and status checks of these instances.
     pub fn status_checks(&mut self, ids: &[InstanceId]) -> Result<StatusByInstance, Ec2Fault> {
         self.throttle()?;
         self.authorize("DescribeInstanceStatus")?;
-        let of_node = |n: NodeIx| {
-            let down_at = self.auto_scaling.members.get(&n).and_then(|member| member.down_at);
-            let mut checks = StatusChecks::default();
-            checks.state = self.instance_state(n);
-            checks.system = match checks.state == InstanceState::Running {
-                false => "not-applicable",
-                true if down_at.is_some_and(|at| self.now < at + INITIALIZES_FOR) => "initializing",
-                true => "ok",
-            }
-            .to_owned();
-            let is_impaired = checks.system == "ok" && self.auto_scaling.impaired.contains(&n);
-            checks.instance = if is_impaired { "impaired".to_owned() } else { checks.system.clone() };
-            checks.application = self.auto_scaling.impaired_applications.contains(&n).then(|| "impaired".to_owned());
-            (self.instance_of(n).clone(), checks)
+        let nodes = self.machines(ids)?;
+        Ok(nodes.into_iter().map(|n| (self.instance_of(n).clone(), self.status_checks_of(n))).collect())
+    }
+
+    fn status_checks_of(&self, n: NodeIx) -> StatusChecks {
+        let state = self.instance_state(n);
+        let down_at = self.auto_scaling.members.get(&n).and_then(|member| member.down_at);
+        let system = if state != InstanceState::Running {
+            "not-applicable"
+        } else if down_at.is_some_and(|at| self.now < at + INITIALIZES_FOR) {
+            "initializing"
+        } else {
+            "ok"
         };
-        Ok(self.machines(ids)?.into_iter().map(of_node).collect())
+        let instance = if system == "ok" && self.auto_scaling.impaired.contains(&n) { "impaired" } else { system };
+
+        let mut checks = StatusChecks::default();
+        checks.state = state;
+        checks.system = system.to_owned();
+        checks.instance = instance.to_owned();
+        checks.application = self.auto_scaling.impaired_applications.contains(&n).then(|| "impaired".to_owned());
+        checks
     }
 
     /// `DescribeVolumes`: the volumes of these instances with their attachments. Each volume holds a database; root
@@ -345,11 +380,12 @@ impl World {
         let mut attached = Vec::new();
         for volume in self.volumes(ids)? {
             let n = self.machine(&volume.instance)?;
-            let mut found = AttachedVolume::default();
-            (found.id, found.instance) = (volume.id, volume.instance);
-            found.size_gib = self.nodes[n].volume.size.0 >> 30;
-            found.delete_on_termination = self.auto_scaling.volume_is_deleted.contains(&n);
-            attached.push(found);
+            let mut described = AttachedVolume::default();
+            described.id = volume.id;
+            described.instance = volume.instance;
+            described.size_gib = self.nodes[n].volume.size >> 30;
+            described.delete_on_termination = self.auto_scaling.volume_is_deleted.contains(&n);
+            attached.push(described);
         }
         Ok(attached)
     }

@@ -70,8 +70,8 @@ impl World {
 
     /// The platform and the reservation preference of an instance. The defaults are `Linux/UNIX` and `open`.
     pub fn reservation_settings(&self, id: &InstanceId) -> ReservationSettings {
-        let set = self.machine(id).ok().and_then(|n| self.capacity.settings.get(&n)).cloned();
-        set.unwrap_or_else(|| ReservationSettings::new(Some("Linux/UNIX".into()), Some("open".into())))
+        let custom = self.machine(id).ok().and_then(|n| self.capacity.settings.get(&n)).cloned();
+        custom.unwrap_or_else(|| ReservationSettings::new(Some("Linux/UNIX".into()), Some("open".into())))
     }
 
     /// The state of a reservation, or `None` if it has ended.
@@ -87,23 +87,24 @@ impl World {
         }
     }
 
-    fn active(&self) -> impl Iterator<Item = &Reserved> {
-        self.capacity.reserved.iter().filter(|r| self.state_of(r) == Some(ReservationState::Active))
+    /// Counts the active reservations for this type in this zone.
+    fn active_reservations(&self, instance_type: &str, zone: &str) -> usize {
+        let active = self.capacity.reserved.iter().filter(|r| self.state_of(r) == Some(ReservationState::Active));
+        active.filter(|r| r.instance_type == instance_type && r.zone == zone).count()
     }
 
     /// Counts the pending and running instances of this type in this zone.
     fn instances_using(&self, instance_type: &str, zone: &str) -> usize {
-        let takes = |m: &&Machine| {
+        let uses_capacity = |m: &&Machine| {
             let runs = matches!(m.state, InstanceState::Pending | InstanceState::Running);
             runs && m.instance_type == instance_type && m.zone == zone
         };
-        self.nodes.iter().map(|n| &n.machine).filter(takes).count()
+        self.nodes.iter().map(|n| &n.machine).filter(uses_capacity).count()
     }
 
     /// Counts the unused reservations for this type in this zone.
     pub fn free_places(&self, instance_type: &str, zone: &str) -> usize {
-        let reserved = self.active().filter(|r| r.instance_type == instance_type && r.zone == zone).count();
-        reserved.saturating_sub(self.instances_using(instance_type, zone))
+        self.active_reservations(instance_type, zone).saturating_sub(self.instances_using(instance_type, zone))
     }
 
     /// Returns whether a type has no unreserved capacity.
@@ -129,6 +130,7 @@ impl World {
         self.throttle()?;
         self.authorize("CreateCapacityReservation")?;
         self.inject_call_faults("CreateCapacityReservation")?;
+
         if let Some(made) = self.capacity.reserved.iter().find(|r| r.token == token) {
             return Ok(made.id.clone());
         }
@@ -139,14 +141,17 @@ impl World {
         if !self.config.offered_types.iter().any(|(name, _)| name == instance_type) {
             return Err(fault("InvalidParameterValue", format!("Invalid value '{instance_type}' for InstanceType.")));
         }
+
         // If a running instance will use the new reservation immediately, no additional capacity is needed.
-        let places = self.active().filter(|r| r.instance_type == instance_type && r.zone == zone).count();
-        let needs_capacity = places >= self.instances_using(instance_type, zone);
-        let shortage = if needs_capacity { self.check_capacity(instance_type, zone).err() } else { None };
-        let fails = shortage.is_some();
-        if let Some(shortage) = shortage.filter(|_| self.capacity.provisioning_time.is_zero()) {
-            return Err(shortage);
+        let needs_capacity = self.active_reservations(instance_type, zone) >= self.instances_using(instance_type, zone);
+        let mut fails = false;
+        if needs_capacity && let Err(shortage) = self.check_capacity(instance_type, zone) {
+            if self.capacity.provisioning_time.is_zero() {
+                return Err(shortage);
+            }
+            fails = true;
         }
+
         let pending_until = self.now() + self.capacity.provisioning_time;
         let id = format!("cr-{:017x}", 1 + self.capacity.reserved.len());
         self.capacity.reserved.push(Reserved {
@@ -170,20 +175,24 @@ impl World {
     }
 
     fn listed_reservations(&self) -> Vec<Reservation> {
-        let mut found: Vec<Reservation> = Vec::new();
+        let mut listed: Vec<Reservation> = Vec::new();
         for r in &self.capacity.reserved {
             let Some(state) = self.state_of(r) else { continue };
-            let alike = |f: &&Reservation| {
-                let is_active = f.state == ReservationState::Active;
-                is_active && f.instance_type.0 == r.instance_type && f.zone.as_ref() == Some(&r.zone)
-            };
+
             // Instances use the oldest reservations first.
-            let is_free = found.iter().filter(alike).count() >= self.instances_using(&r.instance_type, &r.zone);
+            let older_matches = listed
+                .iter()
+                .filter(|older| older.state == ReservationState::Active)
+                .filter(|older| older.instance_type.0 == r.instance_type && older.zone.as_ref() == Some(&r.zone))
+                .count();
+            let is_free = older_matches >= self.instances_using(&r.instance_type, &r.zone);
+
             let instance_type = r.instance_type.as_str().into();
-            let listed = Reservation::new(r.id.clone(), instance_type, Some(r.zone.clone()), is_free, r.tag.clone());
-            found.push(listed.in_state(state));
+            let reservation =
+                Reservation::new(r.id.clone(), instance_type, Some(r.zone.clone()), is_free, r.tag.clone());
+            listed.push(reservation.in_state(state));
         }
-        found
+        listed
     }
 
     /// `DescribeCapacityReservations`: the active, pending and recently failed reservations.
@@ -200,6 +209,7 @@ impl World {
         self.throttle()?;
         self.authorize("CancelCapacityReservation")?;
         self.inject_call_faults("CancelCapacityReservation")?;
+
         let now = self.now();
         let Some(reserved) = self.capacity.reserved.iter_mut().find(|r| r.id == id) else {
             let message = format!("The capacity reservation '{id}' does not exist");
@@ -208,6 +218,7 @@ impl World {
         if reserved.fails || now < reserved.pending_until {
             return Err(fault("IncorrectState", format!("The capacity reservation '{id}' is not active")));
         }
+
         reserved.is_cancelled = true;
         self.touch();
         Ok(())

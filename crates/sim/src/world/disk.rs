@@ -8,12 +8,13 @@ use esdb_rollout_core::domain::disk::Disk;
 
 const GB: u64 = 1 << 30;
 
-/// The size of the root disk and the space that the operating system uses.
-const ROOT: (u64, u64) = (8 * GB, 2 * GB);
+const ROOT_SIZE: u64 = 8 * GB;
+/// The space that the operating system uses on the root disk.
+const ROOT_USED: u64 = 2 * GB;
 
 impl Default for Volume {
     fn default() -> Self {
-        Self { size: (500 * GB, 0), reported: true, mount: None, in_memory: false, unmounted: None }
+        Self { size: 500 * GB, used_by_others: 0, reported: true, mount: None, in_memory: false, unmounted: None }
     }
 }
 
@@ -21,17 +22,20 @@ impl World {
     /// Returns the database disk as `/stats` reports it, or `None` if the node does not report it.
     pub fn disk(&self, n: NodeIx) -> Option<Disk> {
         let node = &self.nodes[n];
+        let volume = &node.volume;
+        if !volume.reported {
+            return None;
+        }
+
         let default_mount = if self.version_at_least(25, 0) { "/var/lib/kurrentdb" } else { "/var/lib/eventstore" };
-        let (mount, total, used) = if node.volume.unmounted.is_some() {
-            ("/", ROOT.0, ROOT.1 + node.log.end())
+        let (mount, total, used) = if volume.unmounted.is_some() {
+            ("/", ROOT_SIZE, ROOT_USED + node.log.end())
         } else if self.always_reports_root_disk(n) {
-            ("/", ROOT.0, ROOT.1)
+            ("/", ROOT_SIZE, ROOT_USED)
         } else {
-            let (total, others) = node.volume.size;
-            (node.volume.mount.as_deref().unwrap_or(default_mount), total, others + node.log.end())
+            (volume.mount.as_deref().unwrap_or(default_mount), volume.size, volume.used_by_others + node.log.end())
         };
-        let available = total.saturating_sub(used);
-        Disk::new(mount, total, available).filter(|_| node.volume.reported)
+        Disk::new(mount, total, total.saturating_sub(used))
     }
 
     /// Whether a node runs 24.10.0 or 24.10.1. These versions report the root disk even if the database is on another
@@ -48,7 +52,9 @@ impl World {
 
     /// Sets the size of a node's volume and the space that other files use, both in bytes.
     pub fn resize_volume(&mut self, n: NodeIx, total: u64, others: u64) {
-        self.nodes[n].volume.size = (total, others);
+        let volume = &mut self.nodes[n].volume;
+        volume.size = total;
+        volume.used_by_others = others;
     }
 
     /// Removes the disk from a node's `/stats`.
@@ -86,8 +92,9 @@ impl World {
     pub fn mount(&mut self, n: NodeIx) {
         if self.nodes[n].phase == Phase::Off && self.may_lose_data(n) {
             let node = &mut self.nodes[n];
-            if let Some(found) = node.volume.unmounted.take() {
-                (node.log, node.committed) = found;
+            if let Some((log, committed)) = node.volume.unmounted.take() {
+                node.log = log;
+                node.committed = committed;
             }
         }
     }

@@ -65,7 +65,7 @@ fn address(host: &str) -> Option<IpAddr> {
 }
 
 /// Architecture of an offered type.
-fn architecture<'a>(config: &'a WorldConfig, instance_type: &str) -> Option<&'a str> {
+pub(super) fn architecture<'a>(config: &'a WorldConfig, instance_type: &str) -> Option<&'a str> {
     config.offered_types.iter().find(|(name, _)| name == instance_type).map(|(_, architecture)| architecture.as_str())
 }
 
@@ -134,8 +134,12 @@ impl World {
         self.throttle()?;
         self.authorize("DescribeInstances")?;
         self.inject_call_faults("DescribeInstances")?;
-        let here = (0..self.nodes.len()).filter(|n| !self.other_region.contains(n));
-        let nodes: Vec<NodeIx> = if ids.is_empty() { here.collect() } else { self.machines(ids)? };
+
+        let nodes: Vec<NodeIx> = if ids.is_empty() {
+            (0..self.nodes.len()).filter(|n| !self.is_abroad(*n)).collect()
+        } else {
+            self.machines(ids)?
+        };
         if nodes.iter().any(|n| self.impaired.contains(&self.nodes[*n].machine.zone)) {
             return Err(fault("InternalError", "An internal error has occurred."));
         }
@@ -177,6 +181,7 @@ impl World {
         self.throttle()?;
         self.authorize_on("StopInstances", ids)?;
         self.inject_call_faults("StopInstances")?;
+
         let nodes = self.machines(ids)?;
         for &n in &nodes {
             let m = &self.nodes[n].machine;
@@ -200,6 +205,7 @@ impl World {
         self.throttle()?;
         self.authorize_on("StartInstances", ids)?;
         self.inject_call_faults("StartInstances")?;
+
         let nodes = self.machines(ids)?;
         for &n in &nodes {
             let m = &self.nodes[n].machine;
@@ -208,6 +214,7 @@ impl World {
                 return Err(fault("IncorrectInstanceState", message));
             }
         }
+
         for &n in &nodes {
             if self.nodes[n].machine.state == InstanceState::Stopped {
                 self.start_fails(n)?;
@@ -222,26 +229,29 @@ impl World {
         self.authorize_on("ModifyInstanceAttribute", std::slice::from_ref(id))?;
         self.authorize_type(to)?;
         self.inject_call_faults("ModifyInstanceAttribute")?;
+
         let n = self.machine(id)?;
-        let Some(wanted) = architecture(&self.config, &to.0).map(str::to_owned) else {
+        let Some(new_architecture) = architecture(&self.config, &to.0).map(str::to_owned) else {
             return Err(fault("InvalidParameterValue", format!("Invalid value '{to}' for InstanceType.")));
         };
         let m = &mut self.nodes[n].machine;
         if m.state != InstanceState::Stopped {
             return Err(fault("IncorrectInstanceState", format!("The instance '{id}' is not in the 'stopped' state.")));
         }
-        if wanted != m.architecture {
+        if new_architecture != m.architecture {
             let message = format!(
-                "The architecture '{wanted}' of the specified instance type does not match the architecture '{}' of the specified \
+                "The architecture '{new_architecture}' of the specified instance type does not match the architecture '{}' of the specified \
                  instance. Specify an instance type with a matching architecture, and try again.",
                 m.architecture
             );
             return Err(fault("InvalidParameterValue", message));
         }
+
         m.instance_type.clone_from(&to.0);
         // Changing the type resets the CPU options to the new type's defaults.
         let details = &mut self.facts.instances[n].details;
-        (details.cores, details.threads_per_core) = (None, None);
+        details.cores = None;
+        details.threads_per_core = None;
         self.touch();
         Ok(())
     }
@@ -251,6 +261,7 @@ impl World {
         self.throttle()?;
         self.authorize_on("RebootInstances", std::slice::from_ref(id))?;
         self.inject_call_faults("RebootInstances")?;
+
         let n = self.machine(id)?;
         let m = &self.nodes[n].machine;
         if m.state != InstanceState::Running {
@@ -259,6 +270,7 @@ impl World {
                 format!("The instance '{id}' is not in a state from which it can be rebooted."),
             ));
         }
+
         // EC2 moves an instance with a `system-reboot` event to another host when it is rebooted.
         self.facts.instances[n].events.retain(|e| !matches!(e.code.as_str(), "instance-reboot" | "system-reboot"));
         self.restart_from_inside(n, self.config.boot);
@@ -283,10 +295,10 @@ impl World {
         self.authorize_on("DeleteTags", ids)?;
         self.inject_call_faults("DeleteTags")?;
         for n in self.machines(ids)? {
-            let there = &mut self.facts.instances[n].details.tags;
+            let instance_tags = &mut self.facts.instances[n].details.tags;
             for (key, value) in tags {
-                if value.is_none() || there.get(key) == value.as_ref() {
-                    there.remove(key);
+                if value.is_none() || instance_tags.get(key) == value.as_ref() {
+                    instance_tags.remove(key);
                 }
             }
         }
@@ -301,11 +313,13 @@ impl World {
     pub fn follow_instance(&mut self, n: NodeIx, seen: &Instance) {
         let boot = self.config.boot;
         let m = &mut self.nodes[n].machine;
-        let (known, before) = (m.id == seen.id, m.state);
-        let changed = known && m.instance_type != seen.instance_type.0;
-        if known && !changed && before == seen.state {
+        let before = m.state;
+        let is_same_instance = m.id == seen.id;
+        let was_resized = is_same_instance && m.instance_type != seen.instance_type.0;
+        if is_same_instance && !was_resized && before == seen.state {
             return;
         }
+
         m.id.clone_from(&seen.id);
         m.instance_type.clone_from(&seen.instance_type.0);
         m.reason.clone_from(&seen.state_reason);
@@ -315,9 +329,10 @@ impl World {
         if seen.state != InstanceState::Unrecognized {
             m.state = seen.state;
         }
+
         match seen.state {
             InstanceState::Running if before != InstanceState::Running => self.start_process(n, boot),
-            InstanceState::Running if changed => {
+            InstanceState::Running if was_resized => {
                 self.end_process(n);
                 self.start_process(n, boot);
             }
@@ -339,21 +354,25 @@ impl World {
         let old = Instance { state: InstanceState::Terminated, ..self.described(n) };
         self.follow_instance(n, &old);
         self.free_volume(n);
+
         let id = InstanceId(format!("i-{:09x}{n:08x}", self.nodes[n].machine.transition));
         let facts = &mut self.facts.instances[n];
         facts.details.tags.remove(FENCE_TAG);
-        facts.volumes.iter_mut().for_each(|volume| volume.instance = id.clone());
+        for volume in &mut facts.volumes {
+            volume.instance = id.clone();
+        }
         self.follow_instance(n, &Instance { id, state: InstanceState::Running, ..old.clone() });
         old
     }
 
     pub(super) fn throttle(&mut self) -> Result<(), Ec2Fault> {
-        let percent = self
-            .config
-            .faults
-            .iter()
-            .find_map(|f| if let Fault::Throttled { percent } = f { Some(*percent) } else { None });
-        if percent.is_some_and(|p| self.random.ec2.percent(p)) {
+        let percent = self.config.faults.iter().find_map(|configured| match configured {
+            Fault::Throttled { percent } => Some(*percent),
+            _ => None,
+        });
+        if let Some(percent) = percent
+            && self.random.ec2.percent(percent)
+        {
             return Err(fault("RequestLimitExceeded", "Request limit exceeded."));
         }
         Ok(())
@@ -361,21 +380,26 @@ impl World {
 
     /// Injects [`Fault::CredentialsExpire`] and [`Fault::CallFails`] into a call.
     pub(super) fn inject_call_faults(&mut self, action: &str) -> Result<(), Ec2Fault> {
-        for (at, known) in self.config.faults.iter().enumerate() {
-            if let Fault::CredentialsExpire { for_ } = known
-                && self.fault_started[at].is_some_and(|since| self.now < since + *for_)
-            {
-                return Err(fault("RequestExpired", start_message("RequestExpired", "", "")));
-            }
-            if let Fault::CallFails { action: of, code, times } = known
-                && of == action
-                && self.injected[at] < *times
-            {
-                self.injected[at] += 1;
-                return Err(fault(code, format!("The call {action} was not carried out ({code}).")));
+        for (at, configured) in self.config.faults.iter().enumerate() {
+            match configured {
+                Fault::CredentialsExpire { for_ } if self.is_in_fault_period(at, *for_) => {
+                    return Err(fault("RequestExpired", start_message("RequestExpired", "", "")));
+                }
+                Fault::CallFails { action: failing, code, times }
+                    if failing == action && self.injected[at] < *times =>
+                {
+                    self.injected[at] += 1;
+                    return Err(fault(code, format!("The call {action} was not carried out ({code}).")));
+                }
+                _ => {}
             }
         }
         Ok(())
+    }
+
+    /// Whether the fault at index `at` started less than `period` ago.
+    fn is_in_fault_period(&self, at: usize, period: Duration) -> bool {
+        self.fault_started[at].is_some_and(|since| self.now < since + period)
     }
 
     /// Records the start time of the first matching fault, unless it has already started.
@@ -403,8 +427,10 @@ impl World {
 
     fn start_fails(&mut self, n: NodeIx) -> Result<(), Ec2Fault> {
         self.start_fault_period(|f| matches!(f, Fault::EveryStartFails { .. }));
+
         let m = &self.nodes[n].machine;
-        let (wanted, zone) = (m.instance_type.clone(), m.zone.clone());
+        let wanted = m.instance_type.clone();
+        let zone = m.zone.clone();
         // An unused reservation guarantees capacity, even if the type is otherwise sold out.
         let is_reserved = self.free_places(&wanted, &zone) > 0;
         self.fails_to_start(&wanted, &zone, |code| !(is_reserved && lacks_capacity(code)))
@@ -422,23 +448,18 @@ impl World {
         if self.is_sold_out(wanted) && counts(none_left) {
             return Err(fault(none_left, start_message(none_left, wanted, zone)));
         }
-        for (at, known) in self.config.faults.iter().enumerate() {
-            let of_type = if let Fault::StartFails { instance_type, code, times } = known
-                && *instance_type == wanted
-                && (*times == u32::MAX || self.injected[at] < *times)
-            {
-                Some(code)
-            } else {
-                None
+
+        for (at, configured) in self.config.faults.iter().enumerate() {
+            let code = match configured {
+                Fault::StartFails { instance_type, code, times }
+                    if instance_type == wanted && (*times == u32::MAX || self.injected[at] < *times) =>
+                {
+                    code
+                }
+                Fault::EveryStartFails { code, for_ } if self.is_in_fault_period(at, *for_) => code,
+                _ => continue,
             };
-            let of_any = if let Fault::EveryStartFails { code, for_ } = known
-                && self.fault_started[at].is_some_and(|since| self.now < since + *for_)
-            {
-                Some(code)
-            } else {
-                None
-            };
-            if let Some(code) = of_type.or(of_any).filter(|code| counts(code)) {
+            if counts(code) {
                 self.injected[at] = self.injected[at].saturating_add(1);
                 return Err(fault(code, start_message(code, wanted, zone)));
             }
@@ -449,24 +470,31 @@ impl World {
     fn stop_machine(&mut self, n: NodeIx) -> StateChange {
         let previous = self.nodes[n].machine.state;
         if previous == InstanceState::Running {
-            let hangs = self.inject(|f| matches!(f, Fault::StopHangs { node, .. } if *node == n), 1);
-            let stop = hangs.and_then(|f| f.passes_after()).unwrap_or(self.config.ec2_stop);
-            self.start_fault_period(|f| matches!(f, Fault::CredentialsExpire { .. }));
-            self.disable_others(n);
-            let at = self.wall().strftime("%Y-%m-%d %H:%M:%S GMT").to_string();
-            let m = &mut self.nodes[n].machine;
-            m.state = InstanceState::Stopping;
-            m.reason = Some("Client.UserInitiatedShutdown".to_owned());
-            m.transition_reason = Some(format!("User initiated ({at})"));
-            m.transition += 1;
-            m.stops += 1;
-            let transition = m.transition;
-            self.schedule(stop, Event::MachineStopped { n, transition });
-            self.terminate_process(n, false);
-            self.touch();
+            self.enter_stopping(n);
         }
         let m = &self.nodes[n].machine;
         (m.id.clone(), previous, m.state)
+    }
+
+    /// Moves a running instance to `stopping`, and injects the faults that a stop triggers.
+    fn enter_stopping(&mut self, n: NodeIx) {
+        let hang = self.inject(|f| matches!(f, Fault::StopHangs { node, .. } if *node == n), 1);
+        let stop_time = hang.and_then(|f| f.passes_after()).unwrap_or(self.config.ec2_stop);
+        self.start_fault_period(|f| matches!(f, Fault::CredentialsExpire { .. }));
+        self.disable_others(n);
+
+        let at = self.wall().strftime("%Y-%m-%d %H:%M:%S GMT").to_string();
+        let m = &mut self.nodes[n].machine;
+        m.state = InstanceState::Stopping;
+        m.reason = Some("Client.UserInitiatedShutdown".to_owned());
+        m.transition_reason = Some(format!("User initiated ({at})"));
+        m.transition += 1;
+        m.stops += 1;
+
+        let transition = m.transition;
+        self.schedule(stop_time, Event::MachineStopped { n, transition });
+        self.terminate_process(n, false);
+        self.touch();
     }
 
     fn start_machine(&mut self, n: NodeIx) -> StateChange {
@@ -493,9 +521,11 @@ impl World {
         if n >= voters {
             return;
         }
+
         let leader = self.leader();
         let spare = (voters - 1).saturating_sub(voters / 2);
         let others: Vec<NodeIx> = (0..voters).filter(|m| *m != n && Some(*m) != leader).take(spare).collect();
+
         if let Some(Fault::OthersFreeze { for_ }) = self.inject(|f| matches!(f, Fault::OthersFreeze { .. }), 1) {
             for other in &others {
                 self.freeze(*other);
@@ -531,6 +561,7 @@ impl World {
         else {
             return;
         };
+
         self.stop_machine(n);
         let m = &mut self.nodes[n].machine;
         if reason != "Client.UserInitiatedShutdown" {
@@ -543,6 +574,7 @@ impl World {
         if self.nodes[n].machine.transition != transition {
             return;
         }
+
         self.end_process(n);
         self.free_volume(n);
         self.nodes[n].machine.state = InstanceState::Stopped;
@@ -551,6 +583,7 @@ impl World {
         } else {
             self.mount(n);
         }
+
         if let Some(Fault::SomebodyChangesType { to }) =
             self.inject(|f| matches!(f, Fault::SomebodyChangesType { .. }), 1)
         {
@@ -563,13 +596,8 @@ impl World {
         if self.nodes[n].machine.transition != transition {
             return;
         }
-        let injected = &self.injected;
-        let falls_back = self.config.faults.iter().enumerate().find_map(|(at, f)| {
-            let Fault::FallsBackToStopped { node, reason, times } = f else { return None };
-            (node.is_none_or(|node| node == n) && injected[at] < *times).then(|| (at, reason.clone()))
-        });
-        if let Some((at, reason)) = falls_back {
-            self.injected[at] += 1;
+
+        if let Some(reason) = self.inject_fall_back(n) {
             let m = &mut self.nodes[n].machine;
             m.state = InstanceState::Stopped;
             m.transition_reason = Some(reason.clone());
@@ -577,30 +605,49 @@ impl World {
             self.touch();
             return;
         }
+
         self.nodes[n].machine.state = InstanceState::Running;
         // The instance has moved to another host, which clears its scheduled events.
         self.facts.instances[n].events.clear();
-        let stops = self.config.faults.iter().find_map(|f| {
-            let Fault::SomebodyStops { node, after, .. } = f else { return None };
-            (*node == n).then_some(*after)
+
+        let external_stop_delay = self.config.faults.iter().find_map(|configured| match configured {
+            Fault::SomebodyStops { node, after, .. } if *node == n => Some(*after),
+            _ => None,
         });
-        if let Some(after) = stops {
-            self.schedule(after, Event::ExternalStop { n, transition });
+        if let Some(delay) = external_stop_delay {
+            self.schedule(delay, Event::ExternalStop { n, transition });
         }
-        let boot = self.config.boot;
-        let injected = &self.injected;
-        let silence = self.config.faults.iter().enumerate().find_map(|(at, f)| {
-            let Fault::StaysSilent { node, for_ } = f else { return None };
-            // A temporary fault affects only the first start. A permanent one affects every start.
-            (*node == n && (for_.is_none() || injected[at] == 0)).then_some((at, *for_))
-        });
-        match silence {
-            Some((at, for_)) => {
+
+        self.boot_server(n);
+    }
+
+    /// Injects [`Fault::FallsBackToStopped`], and returns its state reason.
+    fn inject_fall_back(&mut self, n: NodeIx) -> Option<String> {
+        for (at, configured) in self.config.faults.iter().enumerate() {
+            if let Fault::FallsBackToStopped { node, reason, times } = configured
+                && node.is_none_or(|node| node == n)
+                && self.injected[at] < *times
+            {
                 self.injected[at] += 1;
-                self.start_unresponsive_process(n, for_.map(|d| d + boot));
+                return Some(reason.clone());
             }
-            None => self.start_process(n, boot),
         }
+        None
+    }
+
+    /// Starts the process of an instance that has just started, and injects [`Fault::StaysSilent`].
+    fn boot_server(&mut self, n: NodeIx) {
+        let boot = self.config.boot;
+        for (at, configured) in self.config.faults.iter().enumerate() {
+            let Fault::StaysSilent { node, for_ } = *configured else { continue };
+            // A temporary fault affects only the first start. A permanent one affects every start.
+            if node == n && (for_.is_none() || self.injected[at] == 0) {
+                self.injected[at] += 1;
+                self.start_unresponsive_process(n, for_.map(|period| period + boot));
+                return;
+            }
+        }
+        self.start_process(n, boot);
     }
 
     /// Counts and returns the first matching fault that has been injected fewer than `times` times.

@@ -104,18 +104,20 @@ fn by_name(instance_type: &str, architecture: &str) -> TypeDetails {
     };
     let metal = size.starts_with("metal");
     let xen = ["t2", "m4", "c4", "r4"].contains(&family);
-    let gib_each = match family.as_bytes().first() {
+    let gib_per_vcpu = match family.as_bytes().first() {
         Some(b'c') => 2,
         Some(b'r') => 8,
         _ => 4,
     };
+    let hypervisor = if xen { "xen" } else { "nitro" };
+
     let words = |list: &[&str]| list.iter().map(|w| (*w).to_owned()).collect();
     TypeDetails {
         vcpus: Some(vcpus),
         cores: Some(vcpus / 2),
         threads_per_core: Some(2),
-        memory_mib: Some(u64::from(vcpus) * gib_each * 1024),
-        hypervisor: Some(if xen { "xen" } else { "nitro" }.into()).filter(|_| !metal),
+        memory_mib: Some(u64::from(vcpus) * gib_per_vcpu * 1024),
+        hypervisor: if metal { None } else { Some(hypervisor.into()) },
         bare_metal: Some(metal),
         virtualization: words(&["hvm"]),
         ena: Some(if xen { "supported" } else { "required" }.into()),

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::ec2::architecture;
 use crate::model::{Fault, WorldConfig};
 
 /// How long EC2 has no capacity at all. This outlasts all retries before the worker sends an alert.
@@ -120,15 +121,8 @@ impl Fault {
         };
         let falls_back =
             |node, reason: &str, times| Fault::FallsBackToStopped { node, reason: reason.to_owned(), times };
-        // A compatible type that is neither the original nor the target.
-        let third = || {
-            let architecture = |t: &str| config.offered_types.iter().find(|(name, _)| name == t).map(|(_, a)| a);
-            let fits = |t: &&(String, String)| {
-                t.0 != config.instance_type && t.0 != target_type && Some(&t.1) == architecture(&config.instance_type)
-            };
-            config.offered_types.iter().find(fits).map_or_else(|| config.instance_type.clone(), |(t, _)| t.clone())
-        };
-        Some(match Self::renamed(name).unwrap_or(name) {
+
+        let fault = match Self::renamed(name).unwrap_or(name) {
             "capacity" => start("InsufficientInstanceCapacity", u32::MAX),
             "start-capacity" => start("InsufficientInstanceCapacity", 2),
             "falls-back-to-stopped" => falls_back(Some(node), "Server.InsufficientInstanceCapacity", 1),
@@ -152,7 +146,7 @@ impl Fault {
             "store-hangs" => Fault::OthersVolumesHang { for_: FROZEN },
             "store-stalls" => Fault::OthersVolumesHang { for_: STALLED },
             "store-slow" => Fault::OthersVolumesCrawl { every: SLOW_FLUSH_INTERVAL, for_: SLOW_VOLUME },
-            "foreign-type" => Fault::SomebodyChangesType { to: third() },
+            "foreign-type" => Fault::SomebodyChangesType { to: third_type(config, target_type) },
             "foreign-stop" => Fault::SomebodyStops {
                 node,
                 reason: "Client.UserInitiatedShutdown".to_owned(),
@@ -164,8 +158,21 @@ impl Fault {
                 after: config.ec2_start * 2 + NEXT_NODE_DELAY,
             },
             _ => return None,
-        })
+        };
+        Some(fault)
     }
+}
+
+/// Returns a compatible type that is neither the original nor the target, or the original if none is offered.
+fn third_type(config: &WorldConfig, target_type: &str) -> String {
+    let original = &config.instance_type;
+    let original_architecture = architecture(config, original);
+    for (name, architecture) in &config.offered_types {
+        if name != original && name != target_type && Some(architecture.as_str()) == original_architecture {
+            return name.clone();
+        }
+    }
+    original.clone()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::node::Entry;
 use super::state::World;
-use super::types::Event;
+use super::types::{Event, LeaderId};
 use crate::model::{NodeIx, Reachability};
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
@@ -37,14 +37,15 @@ impl World {
         let p = node.process.as_ref()?;
         let epoch = node.log.epoch();
         let indexed = p.indexing.map_or(node.committed, |indexing| indexing.counted(self.now, node.committed));
-        let indexed = indexed.checked_sub(1).and_then(|last| node.log.get(last));
+        let last_indexed = indexed.checked_sub(1).and_then(|last| node.log.get(last));
         let writer = signed(node.log.end());
+
         Some(Entry {
             process: p.id,
             at: self.now,
             state: p.state,
             alive: true,
-            last_commit: indexed.map_or(-1, |s| signed(s.record.position)),
+            last_commit: last_indexed.map_or(-1, |stored| signed(stored.record.position)),
             writer,
             chaser: writer,
             epoch_position: epoch.map_or(-1, |e| signed(e.position)),
@@ -75,6 +76,7 @@ impl World {
         let others: Vec<NodeIx> = p.view.keys().copied().filter(|m| *m != n).collect();
         let delay = interval + self.random.gossip.millis(0, 10);
         self.schedule(delay, Event::Gossip { n, generation });
+
         let Some(peer) = self.random.gossip.pick(&others) else { return };
         self.refresh(n);
         let failed = Event::GossipFailed { n, generation, peer, asked: self.now };
@@ -102,34 +104,31 @@ impl World {
     /// higher epoch wins, then the longer log, then the later timestamp. The exception is the entry for `n`'s leader,
     /// where `n` keeps the liveness and state that it has observed itself.
     fn merge(&mut self, n: NodeIx, peer: NodeIx) {
-        let Some(theirs) = self.nodes[peer].process.as_ref().map(|p| p.view.clone()) else { return };
+        let Some(peer_view) = self.nodes[peer].process.as_ref().map(|p| p.view.clone()) else { return };
         let now = self.now;
         let Some(p) = &mut self.nodes[n].process else { return };
-        for (m, entry) in theirs {
-            if m == n {
+
+        for (key, theirs) in peer_view {
+            if key == n {
                 continue;
             }
-            match p.view.get(&m) {
-                Some(_) if m == peer => {
-                    p.view.insert(m, entry);
+            let merged = match p.view.get(&key) {
+                None => theirs,
+                Some(_) if key == peer => theirs,
+                Some(ours) if !more_up_to_date(&theirs, ours) => continue,
+                Some(ours) if p.leader.is_some_and(|leader| leader.process == theirs.process) => {
+                    Entry { alive: ours.alive, state: ours.state, at: now, ..theirs }
                 }
-                Some(ours) if more_up_to_date(&entry, ours) => {
-                    let mine = p.leader.is_some_and(|(_, leader)| leader == entry.process);
-                    let seen =
-                        if mine { Entry { alive: ours.alive, state: ours.state, at: now, ..entry } } else { entry };
-                    p.view.insert(m, seen);
-                }
-                Some(_) => {}
-                None => {
-                    p.view.insert(m, entry);
-                }
-            }
+                Some(_) => theirs,
+            };
+            p.view.insert(key, merged);
         }
-        let settled = !matches!(
+
+        let is_settled = !matches!(
             p.state,
             NodeState::Initializing | NodeState::DiscoverLeader | NodeState::Unknown | NodeState::ReadOnlyLeaderless
         );
-        if settled {
+        if is_settled {
             p.view.retain(|_, e| e.alive || e.at + RETENTION > now);
         }
         self.touch();
@@ -139,9 +138,9 @@ impl World {
     /// connection determines its liveness.
     pub(super) fn gossip_failed(&mut self, n: NodeIx, peer: NodeIx, asked: Duration) {
         let Some(p) = &mut self.nodes[n].process else { return };
-        let leads = p.leader.is_some_and(|(leader, _)| leader == peer);
-        let heard = p.view.get(&peer).is_some_and(|e| e.at > asked && e.alive);
-        if !leads && !heard {
+        let is_leader = p.leader.is_some_and(|leader| leader.node == peer);
+        let was_seen_since = p.view.get(&peer).is_some_and(|entry| entry.at > asked && entry.alive);
+        if !is_leader && !was_seen_since {
             self.mark_dead(n, peer);
         }
     }
@@ -151,15 +150,24 @@ impl World {
         if self.reachability(peer) == Reachability::Answers {
             self.merge(n, peer);
             self.gossip_updated(n);
-        } else if self.nodes[n].process.as_ref().and_then(|p| p.view.get(&peer)).is_some_and(|e| e.process == process) {
+        } else if self.entry_in_view(n, peer).is_some_and(|entry| entry.process == process) {
             self.mark_dead(n, peer);
         }
+    }
+
+    /// Returns the entry for `peer` in `n`'s view.
+    pub(super) fn entry_in_view(&self, n: NodeIx, peer: NodeIx) -> Option<&Entry> {
+        self.nodes[n].process.as_ref()?.view.get(&peer)
+    }
+
+    pub(super) fn entry_in_view_mut(&mut self, n: NodeIx, peer: NodeIx) -> Option<&mut Entry> {
+        self.nodes[n].process.as_mut()?.view.get_mut(&peer)
     }
 
     /// Marks a member dead in `n`'s view. Its last state and positions are kept.
     fn mark_dead(&mut self, n: NodeIx, peer: NodeIx) {
         let now = self.now;
-        if let Some(entry) = self.nodes[n].process.as_mut().and_then(|p| p.view.get_mut(&peer))
+        if let Some(entry) = self.entry_in_view_mut(n, peer)
             && entry.alive
         {
             entry.alive = false;
@@ -181,11 +189,11 @@ impl World {
     }
 
     /// Returns the live leader in a view, or `None` unless there is exactly one.
-    pub(super) fn sole_leader(&self, n: NodeIx) -> Option<(NodeIx, ProcessId)> {
+    pub(super) fn sole_leader(&self, n: NodeIx) -> Option<LeaderId> {
         let p = self.nodes[n].process.as_ref()?;
-        let mut leaders = p.view.iter().filter(|(_, e)| e.alive && e.state == NodeState::Leader);
+        let mut leaders = p.view.iter().filter(|(_, entry)| entry.is_live_leader());
         match (leaders.next(), leaders.next()) {
-            (Some((&m, entry)), None) => Some((m, entry.process)),
+            (Some((&node, entry)), None) => Some(LeaderId { node, process: entry.process }),
             _ => None,
         }
     }
@@ -193,29 +201,19 @@ impl World {
     /// Reacts to a possible change in a process's view.
     pub(super) fn gossip_updated(&mut self, n: NodeIx) {
         let Some(p) = &self.nodes[n].process else { return };
-        // The state of this process's leader, or `None` if that leader is dead or has restarted.
-        let leader = p
-            .leader
-            .and_then(|(leader, process)| p.view.get(&leader).filter(|e| e.process == process && e.alive))
-            .map(|e| e.state);
         match p.state {
-            NodeState::DiscoverLeader => {
-                if let Some(found) = self.sole_leader(n) {
-                    self.follow(n, found);
+            NodeState::DiscoverLeader | NodeState::ReadOnlyLeaderless => {
+                if let Some(leader) = self.sole_leader(n) {
+                    self.follow(n, leader);
                 }
             }
             NodeState::PreReplica | NodeState::CatchingUp | NodeState::Clone | NodeState::Follower => {
-                if !matches!(leader, Some(NodeState::PreLeader | NodeState::Leader | NodeState::ResigningLeader)) {
+                if !p.sees_its_leader_leading() {
                     self.call_election(n, Duration::ZERO);
                 }
             }
-            NodeState::ReadOnlyLeaderless => {
-                if let Some(found) = self.sole_leader(n) {
-                    self.follow(n, found);
-                }
-            }
             NodeState::PreReadOnlyReplica | NodeState::ReadOnlyReplica => {
-                if leader != Some(NodeState::Leader) {
+                if p.leader_state() != Some(NodeState::Leader) {
                     self.disconnect_replica(n);
                     if let Some(p) = &mut self.nodes[n].process {
                         p.leader = None;
@@ -224,7 +222,7 @@ impl World {
                 }
             }
             NodeState::Leader => {
-                if p.view.iter().any(|(m, e)| *m != n && e.alive && e.state == NodeState::Leader) {
+                if p.sees_leader_other_than(n) {
                     let delay = self.random.election.millis(150, 350);
                     self.call_election(n, delay);
                 }

@@ -77,11 +77,17 @@ impl SimWorld {
             *known = version.max(*known);
             grew
         });
-        if grew {
-            for (n, readable) in self.shared.readable.iter().enumerate() {
-                let now = inner.world.readable(n);
-                readable.send_if_modified(|known| std::mem::replace(known, now) != now);
-            }
+        if !grew {
+            return;
+        }
+
+        for (n, readable) in self.shared.readable.iter().enumerate() {
+            let current = inner.world.readable(n);
+            readable.send_if_modified(|known| {
+                let has_changed = *known != current;
+                *known = current;
+                has_changed
+            });
         }
     }
 

@@ -18,7 +18,9 @@ impl World {
 
     /// Gives every node a license key that is valid on machines with up to `max_vcpus`.
     pub fn install_license(&mut self, max_vcpus: u32) {
-        self.nodes.iter_mut().for_each(|node| node.licensed_vcpus = Some(max_vcpus));
+        for node in &mut self.nodes {
+            node.licensed_vcpus = Some(max_vcpus);
+        }
     }
 
     /// Returns whether a node has a license key that is valid for its machine. Servers before 24.10 have no licenses.
@@ -38,5 +40,7 @@ impl World {
 /// Whether a server version belongs to this release line or a later one.
 pub(super) fn is_at_least(version: &str, major: u32, minor: u32) -> bool {
     let mut parts = version.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
-    (parts.next().unwrap_or(0), parts.next().unwrap_or(0)) >= (major, minor)
+    let actual_major = parts.next().unwrap_or(0);
+    let actual_minor = parts.next().unwrap_or(0);
+    (actual_major, actual_minor) >= (major, minor)
 }

@@ -49,7 +49,8 @@ impl World {
             self.lose_data(n, 0);
         }
         let node = &mut self.nodes[n];
-        (node.phase, node.started) = (Phase::Starting, Some(self.now));
+        node.phase = Phase::Starting;
+        node.started = Some(self.now);
         node.generation += 1;
         let generation = node.generation;
         self.schedule(boot, Event::ProcessListens { n, generation });
@@ -59,11 +60,12 @@ impl World {
     /// Starts a process that accepts connections but does not respond, for a period or indefinitely.
     pub(super) fn start_unresponsive_process(&mut self, n: NodeIx, for_: Option<Duration>) {
         let node = &mut self.nodes[n];
-        (node.phase, node.started) = (Phase::Unresponsive, Some(self.now));
+        node.phase = Phase::Unresponsive;
+        node.started = Some(self.now);
         node.generation += 1;
         let generation = node.generation;
-        if let Some(d) = for_ {
-            self.schedule(d, Event::ProcessRecovers { n, generation });
+        if let Some(period) = for_ {
+            self.schedule(period, Event::ProcessRecovers { n, generation });
         }
         self.touch();
     }
@@ -82,6 +84,7 @@ impl World {
         if node.generation != generation || node.phase != Phase::Starting {
             return;
         }
+
         if let Some(len) = node.cut_to.take() {
             node.log.truncate(len);
             node.committed = node.committed.min(len);
@@ -97,21 +100,27 @@ impl World {
     fn process_begins(&mut self, n: NodeIx) {
         let mut process = self.new_process(n);
         process.exits_once = self.inject(|f| *f == Fault::ExitsOnceAfterRejoining { node: n }, 1).is_some();
+
         // Recordings show that indexing takes 0.2 to 0.6 s, and that it can start from a position in the first half of
         // the log.
-        let ready = self.random.lifecycle.millis(100, 600);
-        let from = self.random.lifecycle.below(self.nodes[n].committed as u64 + 1);
-        let from = usize::try_from(from).unwrap_or(usize::MAX);
-        let (from, ready) = self.nodes[n].index_rebuild.take().map_or((from, ready), |takes| (0, takes));
-        process.indexing = Some(Indexing { from, began: self.now, ends: self.now + ready });
+        let mut indexing_time = self.random.lifecycle.millis(100, 600);
+        let already_indexed = self.random.lifecycle.below(self.nodes[n].committed as u64 + 1);
+        let mut from = usize::try_from(already_indexed).unwrap_or(usize::MAX);
+        if let Some(rebuild_time) = self.nodes[n].index_rebuild.take() {
+            from = 0;
+            indexing_time = rebuild_time;
+        }
+        process.indexing = Some(Indexing { from, began: self.now, ends: self.now + indexing_time });
+
         let node = &mut self.nodes[n];
         node.phase = Phase::Up;
-        let generation = node.generation;
         node.process = Some(process);
         self.refresh(n);
-        let first = self.random.gossip.millis(1, 60);
-        self.schedule(first, Event::Gossip { n, generation });
-        self.schedule(ready, Event::ProcessReady { n, generation });
+
+        let generation = self.nodes[n].generation;
+        let gossip_delay = self.random.gossip.millis(1, 60);
+        self.schedule(gossip_delay, Event::Gossip { n, generation });
+        self.schedule(indexing_time, Event::ProcessReady { n, generation });
         self.touch();
     }
 
@@ -122,6 +131,7 @@ impl World {
         if let Some(p) = &mut self.nodes[n].process {
             p.indexing = None;
         }
+
         if !voter {
             self.enter(n, NodeState::ReadOnlyLeaderless);
         } else if self.config.voters == 1 {
@@ -180,6 +190,7 @@ impl World {
         if self.nodes[n].phase == Phase::Off {
             return;
         }
+
         self.leave_leadership(n);
         let node = &mut self.nodes[n];
         node.phase = Phase::Off;
@@ -188,6 +199,7 @@ impl World {
         node.deferred.clear();
         node.unwritten.clear();
         node.process = None;
+
         self.interrupt_scavenge(n);
         self.close_connections_of(n);
         self.end_writes_of(n);
@@ -282,6 +294,7 @@ impl World {
         if !self.nodes[n].volume_hangs {
             return;
         }
+
         self.nodes[n].volume_hangs = false;
         for event in std::mem::take(&mut self.nodes[n].unwritten) {
             self.dispatch(event);
@@ -314,8 +327,9 @@ impl World {
 
     /// Sets a process's in-memory election priority. A read-only replica ignores it.
     pub fn set_priority(&mut self, n: NodeIx, priority: i32) {
-        let voter = self.nodes[n].voter;
-        if let Some(p) = self.nodes[n].process.as_mut().filter(|_| voter) {
+        if self.nodes[n].voter
+            && let Some(p) = &mut self.nodes[n].process
+        {
             p.priority = priority;
             self.touch();
         }
@@ -327,6 +341,7 @@ impl World {
         if p.state == state {
             return;
         }
+
         let before = p.state;
         p.state = state;
         match state {
@@ -346,6 +361,7 @@ impl World {
             | NodeState::ResigningLeader
             | NodeState::Unrecognized => {}
         }
+
         if before == NodeState::Leader {
             self.cancel_writes(n);
         }

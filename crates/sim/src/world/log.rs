@@ -78,9 +78,9 @@ impl Log {
 
     /// Bytes of the first `len` records.
     pub fn end_of(&self, len: usize) -> u64 {
-        len.min(self.records.len())
-            .checked_sub(1)
-            .map_or(0, |last| self.records[last].record.position + self.records[last].record.size)
+        let Some(last) = len.min(self.records.len()).checked_sub(1) else { return 0 };
+        let record = &self.records[last].record;
+        record.position + record.size
     }
 
     pub fn get(&self, at: usize) -> Option<&Arc<Stored>> {
@@ -103,7 +103,9 @@ impl Log {
                 self.streams.insert(stored.record.stream.clone(), vec![at]);
             }
         }
-        self.epochs.extend(stored.epoch);
+        if let Some(epoch) = stored.epoch {
+            self.epochs.push(epoch);
+        }
         self.records.push(stored);
     }
 
@@ -127,7 +129,8 @@ impl Log {
 
     /// Returns the length of the common prefix of two logs. Binary search works because diverged logs never converge.
     pub fn common(&self, other: &Log) -> usize {
-        let (mut same, mut parted) = (0, self.len().min(other.len()) + 1);
+        let mut same = 0;
+        let mut parted = self.len().min(other.len()) + 1;
         // Invariant: the first `same` records are common, the first `parted` are not (or do not exist).
         while parted - same > 1 {
             let middle = usize::midpoint(same, parted);
@@ -143,6 +146,11 @@ impl Log {
     /// Returns the revision of a stream's last event, including uncommitted events.
     pub fn last_revision(&self, stream: &str) -> Option<u64> {
         self.streams.get(stream).and_then(|list| list.last()).map(|&at| self.records[at].record.revision)
+    }
+
+    /// Returns the revision that a stream's next event gets.
+    pub(super) fn next_revision(&self, stream: &str) -> u64 {
+        self.last_revision(stream).map_or(0, |last| last + 1)
     }
 
     /// Returns the log index of a stream's last event among the first `visible` records.
@@ -163,6 +171,7 @@ impl Log {
         if stream.starts_with("$$") {
             return Retention { max_count: Some(1), ..Retention::default() };
         }
+
         let newest = self.streams.get(&format!("$${stream}")).and_then(|list| {
             let known = list.partition_point(|&at| at < visible);
             known.checked_sub(1).map(|last| &self.records[list[last]].record)
@@ -199,19 +208,14 @@ impl Log {
         if last == DELETED {
             return ReadOutcome::StreamDeleted;
         }
+
         let rules = self.rules(stream, visible);
         if rules.truncate_before == Some(DELETED) {
             return ReadOutcome::NoStream;
         }
-        let mut first = rules.truncate_before.unwrap_or(0);
-        if let Some(count) = rules.max_count {
-            first = first.max((last + 1).saturating_sub(count));
-        }
-        if let Some(age) = rules.max_age {
-            let oldest = now_ticks.saturating_sub(i64::try_from(age.as_nanos() / 100).unwrap_or(i64::MAX));
-            first = first.max(list.partition_point(|&at| self.records[at].record.created_ticks < oldest) as u64);
-        }
-        let first = first.min(last + 1);
+
+        let first = self.first_retained(list, last, rules, now_ticks);
+
         // Revisions can serve as indices because erased records keep their place in the list.
         let range = |low: u64, high: u64| {
             (low..high).filter_map(|n| usize::try_from(n).ok()).map(|n| self.records[list[n]].record.clone())
@@ -238,6 +242,21 @@ impl Log {
         ReadOutcome::Found(StreamPage { records, first, last })
     }
 
+    /// Returns the first revision that `rules` do not hide, or `last + 1` if they hide all. `list` has the log indices
+    /// of the stream's events, and `last` is its last revision.
+    fn first_retained(&self, list: &[usize], last: u64, rules: Retention, now_ticks: i64) -> u64 {
+        let mut first = rules.truncate_before.unwrap_or(0);
+        if let Some(count) = rules.max_count {
+            first = first.max((last + 1).saturating_sub(count));
+        }
+        if let Some(age) = rules.max_age {
+            let oldest_ticks = now_ticks.saturating_sub(i64::try_from(age.as_nanos() / 100).unwrap_or(i64::MAX));
+            let expired = list.partition_point(|&at| self.records[at].record.created_ticks < oldest_ticks);
+            first = first.max(expired as u64);
+        }
+        first.min(last + 1)
+    }
+
     /// Reads `$all` from the first `visible` records, scanning at most `max_search` of them.
     pub fn read_all(
         &self,
@@ -249,49 +268,43 @@ impl Log {
         max_search: Option<usize>,
     ) -> AllPage {
         let known = &self.records[..visible.min(self.records.len())];
-        let at = |position: u64| known.partition_point(|s| s.record.position < position);
-        let start = match from {
+        let mut at = match from {
             AllStart::Start => 0,
             AllStart::End => known.len(),
-            AllStart::Position(p) => at(p),
+            AllStart::Position(position) => known.partition_point(|stored| stored.record.position < position),
         };
-        let mut page = AllPage { records: Vec::new(), next: 0, looked: 0, last: None, end: false };
-        let full = |page: &AllPage| page.records.len() >= max || max_search.is_some_and(|most| page.looked >= most);
-        let shown = |at: usize, record: &Record| {
+
+        let is_full = |page: &AllPage| page.records.len() >= max || max_search.is_some_and(|most| page.looked >= most);
+        let scan = |page: &mut AllPage, at: usize| {
+            let record = &known[at].record;
             let exists = record.stream != EPOCH_STREAM && !self.erased.contains(&at);
-            exists && filter.is_none_or(|f| f.matches(&record.stream, &record.event_type))
+            if exists && filter.is_none_or(|f| f.matches(&record.stream, &record.event_type)) {
+                page.records.push(record.clone());
+            }
+            page.looked += 1;
+            page.last = Some(record.position);
         };
+
+        let mut page = AllPage { records: Vec::new(), next: 0, looked: 0, last: None, end: false };
         match direction {
             Direction::Forwards => {
-                let mut i = start;
-                while i < known.len() && !full(&page) {
-                    let record = &known[i].record;
-                    if shown(i, record) {
-                        page.records.push(record.clone());
-                    }
-                    i += 1;
-                    page.looked += 1;
-                    page.last = Some(record.position);
+                while at < known.len() && !is_full(&page) {
+                    scan(&mut page, at);
+                    at += 1;
                 }
-                page.end = i == known.len();
+                page.end = at == known.len();
                 page.next = match from {
-                    AllStart::Position(p) if page.looked == 0 => p,
-                    AllStart::Start | AllStart::End | AllStart::Position(_) => self.end_of(i),
+                    AllStart::Position(position) if page.looked == 0 => position,
+                    AllStart::Start | AllStart::End | AllStart::Position(_) => self.end_of(at),
                 };
             }
             Direction::Backwards => {
-                let mut i = start;
-                while i > 0 && !full(&page) {
-                    i -= 1;
-                    let record = &known[i].record;
-                    if shown(i, record) {
-                        page.records.push(record.clone());
-                    }
-                    page.looked += 1;
-                    page.last = Some(record.position);
+                while at > 0 && !is_full(&page) {
+                    at -= 1;
+                    scan(&mut page, at);
                 }
-                page.end = i == 0;
-                page.next = self.end_of(i);
+                page.end = at == 0;
+                page.next = self.end_of(at);
             }
         }
         page

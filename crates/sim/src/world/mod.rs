@@ -59,7 +59,7 @@ use esdb_rollout_core::domain::ids::{Address, ProcessId};
 use log::Log;
 use node::{Entry, Node, Phase, Process};
 use state::Randoms;
-use types::{Election, Event, Machine, Volume};
+use types::{Election, Event, LeaderId, Machine, Volume};
 
 /// The default start time of a simulation, in Unix seconds: 2026-01-01T00:00:00Z.
 pub const EPOCH_SECONDS: i64 = 1_767_225_600;
@@ -84,6 +84,7 @@ impl World {
             config.addresses.len() >= count && config.names.len() >= count,
             "each node needs an address and a name"
         );
+
         let seed = config.seed;
         let mut world = World {
             epoch_seconds: EPOCH_SECONDS,
@@ -125,11 +126,12 @@ impl World {
             facts: Facts::new(&config),
             config,
         };
+
         for n in 0..count {
             let address = world.config.addresses[n].clone();
             // The leader's statistics identify a node by this endpoint.
-            let on_its_host = world.nodes.iter().filter(|node| node.address.host == address.host).count();
-            let replication = Address::new(address.host.clone(), REPLICATION_PORT + 10 * on_its_host as u16);
+            let earlier_on_host = world.nodes.iter().filter(|node| node.address.host == address.host).count();
+            let replication = Address::new(address.host.clone(), REPLICATION_PORT + 10 * earlier_on_host as u16);
             let machine = Machine::new(n, &world.config);
             world.nodes.push(Node {
                 peer_address: address.clone(),
@@ -161,53 +163,73 @@ impl World {
 
     /// Sets up the steady state of a cluster that has been running for a while.
     fn settle(&mut self) {
-        let count = self.nodes.len();
         let leader = usize::try_from(self.random.election.below(self.config.voters as u64)).unwrap_or(0);
-        for n in 0..count {
+        for n in 0..self.nodes.len() {
             self.nodes[n].phase = Phase::Up;
             self.nodes[n].generation = 1;
             let process = self.new_process(n);
             self.nodes[n].process = Some(process);
         }
-        let leads = (leader, self.process_id(leader));
+
+        self.settle_logs(leader);
+        self.settle_roles(leader);
+        self.settle_gossip();
+
+        self.start_ticks(leader);
+        if self.config.load_bytes_per_second > 0 {
+            self.schedule(self.load_interval(), Event::Load);
+        }
+    }
+
+    /// Writes the initial log on the leader, and commits it on every node.
+    fn settle_logs(&mut self, leader: NodeIx) {
         self.write_epoch(leader);
         self.write_initial_log(leader);
+
         let log = self.nodes[leader].log.clone();
         self.acknowledged_log = log.records().to_vec();
-        for n in 0..count {
-            self.nodes[n].committed = log.len();
+        for (n, node) in self.nodes.iter_mut().enumerate() {
+            node.committed = log.len();
             if n != leader {
-                self.nodes[n].log = log.clone();
-            }
-            if let Some(p) = &mut self.nodes[n].process {
-                p.gossip_rounds = gossip::STARTUP_ROUNDS;
-                p.leader = Some(leads);
-                p.state = if n == leader {
-                    NodeState::Leader
-                } else if n < self.config.voters {
-                    NodeState::Follower
-                } else {
-                    NodeState::ReadOnlyReplica
-                };
-                p.live = true;
-                p.accepts = n == leader;
-                p.inaugurated_at = 1;
+                node.log = log.clone();
             }
         }
-        for n in (0..count).filter(|n| *n != leader) {
+    }
+
+    /// Gives every process its role, and subscribes the others to the leader.
+    fn settle_roles(&mut self, leader: NodeIx) {
+        let leader_id = self.leader_id(leader);
+        for (n, node) in self.nodes.iter_mut().enumerate() {
+            let Some(p) = &mut node.process else { continue };
+            p.gossip_rounds = gossip::STARTUP_ROUNDS;
+            p.leader = Some(leader_id);
+            p.state = if n == leader {
+                NodeState::Leader
+            } else if n < self.config.voters {
+                NodeState::Follower
+            } else {
+                NodeState::ReadOnlyReplica
+            };
+            p.live = true;
+            p.accepts = n == leader;
+            p.inaugurated_at = 1;
+        }
+
+        for n in (0..self.nodes.len()).filter(|n| *n != leader) {
             self.connect_live(n, leader);
         }
+    }
+
+    /// Gives every process the same view, and schedules its first gossip round.
+    fn settle_gossip(&mut self) {
+        let count = self.nodes.len();
         let entries: BTreeMap<NodeIx, Entry> = (0..count).filter_map(|n| Some((n, self.own_entry(n)?))).collect();
         for n in 0..count {
             if let Some(p) = &mut self.nodes[n].process {
                 p.view.clone_from(&entries);
             }
-            let first = self.random.gossip.millis(0, self.gossip_interval().as_millis() as u64);
-            self.schedule(first, Event::Gossip { n, generation: 1 });
-        }
-        self.start_ticks(leader);
-        if self.config.load_bytes_per_second > 0 {
-            self.schedule(self.load_interval(), Event::Load);
+            let delay = self.random.gossip.millis(0, self.gossip_interval().as_millis() as u64);
+            self.schedule(delay, Event::Gossip { n, generation: 1 });
         }
     }
 
@@ -337,6 +359,7 @@ impl World {
                 return;
             }
         }
+
         match event {
             Event::MachineStopped { n, transition } => self.machine_stopped(n, transition),
             Event::MachineStarted { n, transition } => self.machine_started(n, transition),
@@ -412,6 +435,11 @@ impl World {
         self.nodes[n].process.as_ref().map_or(ProcessId(Uuid::nil()), |p| p.id)
     }
 
+    /// Identifies the current process of a node as a leader.
+    fn leader_id(&self, n: NodeIx) -> LeaderId {
+        LeaderId { node: n, process: self.process_id(n) }
+    }
+
     /// Returns a node's `/gossip` response with its placeholders, in descending order of the addresses that peers use.
     /// It is empty if no process runs.
     pub fn view(&self, n: NodeIx) -> View {
@@ -426,7 +454,10 @@ impl World {
     }
 
     fn peer_address(&self, key: NodeIx) -> &Address {
-        self.stray(key).map_or_else(|| &self.nodes[key].peer_address, |stray| &stray.peer_address)
+        match self.stray(key) {
+            Some(stray) => &stray.peer_address,
+            None => &self.nodes[key].peer_address,
+        }
     }
 
     /// Returns the writer position in a node's own gossip entry, without building the whole view.
@@ -437,17 +468,18 @@ impl World {
     fn member(&self, key: NodeIx, entry: &Entry) -> MemberEntry {
         let peer = self.peer_address(key);
         let node = self.nodes.get(key);
-        let version = node.map_or(&self.config.version, |n| n.process.as_ref().map_or(&n.installed, |p| &p.version));
-        let (address, replication, is_read_only_replica, reported) = match (self.stray(key), node) {
-            (Some(former), _) if !entry.process.0.is_nil() => {
+        let version = if node.is_some() { self.server_version(key) } else { self.config.version.as_str() };
+
+        let is_placeholder = entry.process.0.is_nil();
+        let (address, replication, is_read_only_replica, reported_version) = match (self.stray(key), node) {
+            (Some(former), _) if !is_placeholder => {
                 let replication = Address::new(peer.host.clone(), REPLICATION_PORT);
-                (&former.address, replication, former.is_replica, version.as_str())
+                (&former.address, replication, former.is_replica, version)
             }
-            (_, Some(node)) if !entry.process.0.is_nil() => {
-                (&node.address, node.replication.clone(), !node.voter, version.as_str())
-            }
+            (_, Some(node)) if !is_placeholder => (&node.address, node.replication.clone(), !node.voter, version),
             _ => (peer, peer.clone(), false, "unknown_version"),
         };
+
         MemberEntry {
             process: entry.process,
             time_stamp: time_stamp(self.epoch_seconds, entry.at),
@@ -463,7 +495,7 @@ impl World {
             epoch_id: entry.epoch_id,
             priority: entry.priority,
             is_read_only_replica,
-            version: (!version.starts_with("22.")).then(|| reported.to_owned()),
+            version: (!version.starts_with("22.")).then(|| reported_version.to_owned()),
         }
     }
 
@@ -474,7 +506,10 @@ impl World {
 
     /// Returns the time since a node's most recent process started.
     pub fn process_age(&self, n: NodeIx) -> Duration {
-        self.nodes[n].started.map_or(self.now + self.ran_before, |started| self.now.saturating_sub(started))
+        match self.nodes[n].started {
+            Some(started) => self.now.saturating_sub(started),
+            None => self.now + self.ran_before,
+        }
     }
 
     /// Returns the wall-clock time at which a node's most recent process started.
@@ -550,7 +585,9 @@ impl World {
     /// Stops injecting the configured faults. Their effects so far are not undone.
     pub fn cease_faults(&mut self) {
         self.capacity.sold_out.clear();
-        self.nodes.iter_mut().for_each(|node| node.replication_is_closed = false);
+        for node in &mut self.nodes {
+            node.replication_is_closed = false;
+        }
         self.config.faults.clear();
         self.injected.clear();
         self.fault_started.clear();
@@ -596,11 +633,15 @@ impl World {
     /// that they have or will soon have all acknowledged data. If a real cluster loses a volume while another voter is
     /// lagging or down, acknowledged data is lost. No orchestrator can prevent that, so it is not simulated.
     pub(super) fn may_lose_data(&self, n: NodeIx) -> bool {
-        n >= self.config.voters
-            || (0..self.config.voters).filter(|m| *m != n).all(|m| {
-                self.reachability(m) == Reachability::Answers
-                    && matches!(self.own_state(m), NodeState::Leader | NodeState::Follower)
-            })
+        if n >= self.config.voters {
+            return true;
+        }
+
+        let is_serving = |voter| {
+            self.reachability(voter) == Reachability::Answers
+                && matches!(self.own_state(voter), NodeState::Leader | NodeState::Follower)
+        };
+        (0..self.config.voters).filter(|voter| *voter != n).all(is_serving)
     }
 
     // Reads.
@@ -628,8 +669,10 @@ impl World {
     }
 
     fn not_leader(&self, p: &Process) -> NotHandled {
-        p.leader
-            .map_or(NotHandled::NoLeaderInfo, |(leader, _)| NotHandled::NotLeader(self.nodes[leader].address.clone()))
+        match p.leader {
+            Some(leader) => NotHandled::NotLeader(self.nodes[leader.node].address.clone()),
+            None => NotHandled::NoLeaderInfo,
+        }
     }
 
     /// Reads a stream from the records that node `n` knows to be committed.

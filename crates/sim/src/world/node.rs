@@ -6,7 +6,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::log::Log;
-use super::types::{Event, Machine, Volume};
+use super::types::{Event, LeaderId, Machine, Volume};
 use crate::model::NodeIx;
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::{Address, ProcessId};
@@ -77,7 +77,7 @@ pub(super) struct Process {
     pub view: BTreeMap<NodeIx, Entry>,
     pub gossip_rounds: u32,
     /// The leader known to this process.
-    pub leader: Option<(NodeIx, ProcessId)>,
+    pub leader: Option<LeaderId>,
     /// The connection of this process's subscription to the leader's log.
     pub connection: Option<u64>,
     /// The latest scheduled connection attempt. Older attempts are ignored.
@@ -101,6 +101,30 @@ pub(super) struct Process {
     pub exits_once: bool,
     /// Set when the process receives SIGTERM. The value is whether its supervisor restarts it.
     pub terminating: Option<bool>,
+}
+
+impl Process {
+    /// Returns the state of this process's leader in its view, or `None` if that leader is dead or has restarted.
+    pub(super) fn leader_state(&self) -> Option<NodeState> {
+        let leader = self.leader?;
+        let entry = self.view.get(&leader.node)?;
+        (entry.process == leader.process && entry.alive).then_some(entry.state)
+    }
+
+    /// Whether this process's leader still leads, according to its view.
+    pub(super) fn sees_its_leader_leading(&self) -> bool {
+        self.leader_state().is_some_and(is_leading)
+    }
+
+    /// Whether this process's view has a live leader other than node `n`.
+    pub(super) fn sees_leader_other_than(&self, n: NodeIx) -> bool {
+        self.view.iter().any(|(key, entry)| *key != n && entry.is_live_leader())
+    }
+}
+
+/// Whether a process in this state has won an election and has not stepped down.
+pub(super) fn is_leading(state: NodeState) -> bool {
+    matches!(state, NodeState::PreLeader | NodeState::Leader | NodeState::ResigningLeader)
 }
 
 /// The index rebuild of a starting process. During the rebuild, the reported commit position climbs from the end of the
@@ -156,6 +180,10 @@ impl Entry {
             priority: 0,
         }
     }
+
+    pub(super) fn is_live_leader(&self) -> bool {
+        self.alive && self.state == NodeState::Leader
+    }
 }
 
 /// A leader's bounded in-memory cache of recently written event ids.
@@ -181,13 +209,14 @@ impl IdCache {
 
     /// Returns the revision of the event with this id in this stream.
     pub fn revision(&self, id: &Uuid, stream: &str) -> Option<u64> {
-        self.events.get(id).filter(|(s, _)| s == stream).map(|(_, revision)| *revision)
+        let (written_to, revision) = self.events.get(id)?;
+        (written_to == stream).then_some(*revision)
     }
 }
 
 impl Node {
     /// Returns the process if it has finished starting.
     pub fn up(&self) -> Option<&Process> {
-        self.process.as_ref().filter(|_| self.phase == Phase::Up)
+        if self.phase == Phase::Up { self.process.as_ref() } else { None }
     }
 }

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use super::log::Stored;
 use super::state::World;
-use super::types::{Connection, Event};
+use super::types::{Connection, Event, LeaderId};
 use crate::model::{NodeIx, Reachability};
 use esdb_rollout_core::domain::cluster::NodeState;
-use esdb_rollout_core::domain::ids::ProcessId;
 
 /// `LeaderReconnectionDelay`, `LeaderSubscriptionRetryDelay`.
 const RETRY: Duration = Duration::from_millis(500);
@@ -27,11 +26,13 @@ impl World {
     #[doc(hidden)]
     pub fn close_followers_replication_ports(&mut self) {
         let Some(leader) = self.leader() else { return };
-        self.nodes.iter_mut().enumerate().for_each(|(n, node)| node.replication_is_closed = n != leader);
+        for (n, node) in self.nodes.iter_mut().enumerate() {
+            node.replication_is_closed = n != leader;
+        }
     }
 
     /// Makes a process a replica of `leader` and schedules its first connection attempt.
-    pub(super) fn follow(&mut self, n: NodeIx, leader: (NodeIx, ProcessId)) {
+    pub(super) fn follow(&mut self, n: NodeIx, leader: LeaderId) {
         self.disconnect_replica(n);
         let voter = self.nodes[n].voter;
         if let Some(p) = &mut self.nodes[n].process {
@@ -52,10 +53,12 @@ impl World {
 
     /// Attempts to subscribe a replica to its known leader.
     pub(super) fn connect(&mut self, n: NodeIx, attempt: u64) {
-        let Some(p) = self.nodes[n].process.as_ref().filter(|p| p.attempt == attempt && p.connection.is_none()) else {
+        let Some(p) = &self.nodes[n].process else { return };
+        if p.attempt != attempt || p.connection.is_some() {
             return;
-        };
-        let Some((leader, process)) = p.leader else { return };
+        }
+        let Some(LeaderId { node: leader, process }) = p.leader else { return };
+
         match p.state {
             NodeState::PreReplica | NodeState::PreReadOnlyReplica => {}
             NodeState::CatchingUp | NodeState::Clone | NodeState::Follower => self.enter(n, NodeState::PreReplica),
@@ -72,6 +75,7 @@ impl World {
             | NodeState::ResigningLeader
             | NodeState::Unrecognized => return,
         }
+
         match self.reachability(leader) {
             Reachability::Answers if self.process_id(leader) == process => {
                 let promised = self.nodes[n].promised;
@@ -98,37 +102,58 @@ impl World {
         if common < self.nodes[n].log.len() {
             // The log has diverged. The process exits with code 0 and truncates the log at its next start.
             self.nodes[n].cut_to = Some(common);
-            let generation = self.nodes[n].generation;
             let delay = self.random.lifecycle.millis(50, 300);
-            self.schedule(delay, Event::ProcessExits { n, generation, restart: true });
+            self.restart_after(n, delay);
             return;
         }
+
         let connection = self.open_connection(n, leader, false);
-        for (here, there) in [(n, leader), (leader, n)] {
-            let process = self.process_id(there);
-            if let Some(entry) =
-                self.nodes[here].process.as_mut().and_then(|p| p.view.get_mut(&there)).filter(|e| e.process == process)
-            {
-                entry.alive = true;
-            }
-        }
-        let behind = self.nodes[leader].log.end() - self.nodes[n].log.end();
-        let state = match self.nodes[n].voter {
-            false => NodeState::ReadOnlyReplica,
-            true if behind <= CLONE_THRESHOLD => NodeState::Clone,
-            true => NodeState::CatchingUp,
+        self.mark_alive(n, leader);
+        self.mark_alive(leader, n);
+
+        let bytes_behind = self.nodes[leader].log.end() - self.nodes[n].log.end();
+        let state = if !self.nodes[n].voter {
+            NodeState::ReadOnlyReplica
+        } else if bytes_behind <= CLONE_THRESHOLD {
+            NodeState::Clone
+        } else {
+            NodeState::CatchingUp
         };
         self.enter(n, state);
+
         self.schedule(Duration::ZERO, Event::Pump { connection });
         let len = self.nodes[n].log.len();
         let delay = self.random.latency.micros(300, 1500);
         self.schedule(delay, Event::Acknowledge { connection, len });
-        let exits = self.nodes[n].process.as_mut().is_some_and(|p| std::mem::take(&mut p.exits_once));
-        if exits {
-            let generation = self.nodes[n].generation;
+
+        if let Some(p) = &mut self.nodes[n].process
+            && p.exits_once
+        {
+            p.exits_once = false;
             let delay = self.random.lifecycle.millis(200, 600);
-            self.schedule(delay, Event::ProcessExits { n, generation, restart: true });
+            self.restart_after(n, delay);
         }
+    }
+
+    /// Schedules the exit of a node's process, which its supervisor then restarts.
+    fn restart_after(&mut self, n: NodeIx, delay: Duration) {
+        let generation = self.nodes[n].generation;
+        self.schedule(delay, Event::ProcessExits { n, generation, restart: true });
+    }
+
+    /// Marks `peer` alive in `n`'s view, unless that entry is of another process.
+    fn mark_alive(&mut self, n: NodeIx, peer: NodeIx) {
+        let process = self.process_id(peer);
+        if let Some(entry) = self.entry_in_view_mut(n, peer)
+            && entry.process == process
+        {
+            entry.alive = true;
+        }
+    }
+
+    /// Returns the ids of the matching connections, oldest first.
+    pub(super) fn connections_where(&self, is_wanted: impl Fn(&Connection) -> bool) -> Vec<u64> {
+        self.connections.iter().filter(|(_, c)| is_wanted(c)).map(|(id, _)| *id).collect()
     }
 
     fn open_connection(&mut self, n: NodeIx, leader: NodeIx, current: bool) -> u64 {
@@ -165,19 +190,21 @@ impl World {
     /// Ends a connection; both sides notice.
     pub(super) fn drop_connection(&mut self, connection: u64) {
         let Some(c) = self.connections.remove(&connection) else { return };
-        let leader = (c.leader, self.process_id(c.leader));
+        let connected_leader = self.leader_id(c.leader);
         if self.nodes[c.leader].process.is_some() {
-            let replica = self.process_id(c.replica);
-            self.check_peer(c.leader, c.replica, replica);
+            self.check_peer(c.leader, c.replica, self.process_id(c.replica));
         }
+
         let generation = self.nodes[c.replica].generation;
-        let Some(p) = self.nodes[c.replica].process.as_mut().filter(|p| p.connection == Some(connection)) else {
+        let Some(p) = &mut self.nodes[c.replica].process else { return };
+        if p.connection != Some(connection) {
             return;
-        };
+        }
         p.connection = None;
-        let believed = p.leader.unwrap_or(leader);
+
+        let leader = p.leader.unwrap_or(connected_leader);
         let delay = self.random.latency.millis(1, 4);
-        self.schedule(delay, Event::ConnectionLost { n: c.replica, generation, leader: believed });
+        self.schedule(delay, Event::ConnectionLost { n: c.replica, generation, leader });
     }
 
     /// Ends a replica's connection from its own side.
@@ -189,29 +216,25 @@ impl World {
 
     /// Closes all connections of a process that has exited. Its peers notice immediately.
     pub(super) fn close_connections_of(&mut self, n: NodeIx) {
-        let gone: Vec<u64> =
-            self.connections.iter().filter(|(_, c)| c.leader == n || c.replica == n).map(|(id, _)| *id).collect();
-        for connection in gone {
-            let Some(c) = self.connections.get(&connection) else { continue };
-            let (leader, replica) = (c.leader, c.replica);
+        for connection in self.connections_where(|c| c.leader == n || c.replica == n) {
+            let Some(&Connection { leader, replica, .. }) = self.connections.get(&connection) else { continue };
             if leader == n {
                 self.drop_connection(connection);
             } else {
                 self.connections.remove(&connection);
-                let process = self.nodes[leader].process.as_ref().and_then(|p| p.view.get(&replica)).map(|e| e.process);
-                if let Some(process) = process {
-                    self.check_peer(leader, replica, process);
+                if let Some(entry) = self.entry_in_view(leader, replica) {
+                    self.check_peer(leader, replica, entry.process);
                 }
             }
         }
     }
 
     /// Handles the loss of a replica's connection.
-    pub(super) fn connection_lost(&mut self, n: NodeIx, leader: (NodeIx, ProcessId)) {
-        let Some(p) = self.nodes[n].process.as_ref().filter(|p| p.connection.is_none() && p.leader == Some(leader))
-        else {
+    pub(super) fn connection_lost(&mut self, n: NodeIx, leader: LeaderId) {
+        let Some(p) = &self.nodes[n].process else { return };
+        if p.connection.is_some() || p.leader != Some(leader) {
             return;
-        };
+        }
         if !matches!(
             p.state,
             NodeState::PreReplica
@@ -223,18 +246,17 @@ impl World {
         ) {
             return;
         }
+
         // In recordings, a read-only replica usually keeps its previous leader until the two exchange gossip.
         if self.nodes[n].voter || self.random.latency.percent(30) {
-            self.check_peer(n, leader.0, leader.1);
+            self.check_peer(n, leader.node, leader.process);
         }
         self.plan_connect(n, RETRY);
     }
 
     /// Schedules heartbeat timeouts for the peers of a frozen process (700 ms interval, 700 ms timeout).
     pub(super) fn miss_heartbeats(&mut self, n: NodeIx) {
-        let ours: Vec<u64> =
-            self.connections.iter().filter(|(_, c)| c.leader == n || c.replica == n).map(|(id, _)| *id).collect();
-        for connection in ours {
+        for connection in self.connections_where(|c| c.leader == n || c.replica == n) {
             let delay = self.random.latency.millis(1400, 2200);
             self.schedule(delay, Event::HeartbeatMissed { connection, frozen: n });
         }
@@ -252,31 +274,36 @@ impl World {
 
     /// Sends a lagging replica as many records as the catch-up rate allows.
     pub(super) fn pump(&mut self, connection: u64) {
-        let now = self.now;
+        let Some(c) = self.connections.get_mut(&connection) else { return };
+        if c.current {
+            return;
+        }
+
         let rate = self.config.catch_up_bytes_per_second.max(1);
-        let Some(c) = self.connections.get_mut(&connection).filter(|c| !c.current) else { return };
-        let log = &self.nodes[c.leader].log;
-        let earned = u128::from(rate) * now.saturating_sub(c.pumped).as_micros() / 1_000_000;
+        let earned = u128::from(rate) * self.now.saturating_sub(c.pumped).as_micros() / 1_000_000;
         c.credit = c.credit.saturating_add(u64::try_from(earned).unwrap_or(u64::MAX));
-        c.pumped = now;
-        let before = c.sent;
-        let mut next = None;
+        c.pumped = self.now;
+
+        let log = &self.nodes[c.leader].log;
+        let sent_before = c.sent;
+        let mut missing_credit = None;
         while let Some(stored) = log.get(c.sent) {
             let size = stored.record.size;
             if size > c.credit {
-                next = Some(size - c.credit);
+                missing_credit = Some(size - c.credit);
                 break;
             }
             c.credit -= size;
             c.bytes += size;
             c.sent += 1;
         }
-        let (sent, moved) = (c.sent, c.sent > before);
-        c.current = next.is_none();
-        if moved {
+        c.current = missing_credit.is_none();
+
+        let sent = c.sent;
+        if sent > sent_before {
             self.deliver_later(connection, sent);
         }
-        if let Some(missing) = next {
+        if let Some(missing) = missing_credit {
             let wait = Duration::from_secs_f64(missing as f64 / rate as f64).max(PUMP);
             self.schedule(wait, Event::Pump { connection });
         }
@@ -295,34 +322,34 @@ impl World {
         let size = stored.record.size;
         self.nodes[n].log.push(stored);
         let len = self.nodes[n].log.len();
-        let current: Vec<u64> =
-            self.connections.iter().filter(|(_, c)| c.leader == n && c.current).map(|(id, _)| *id).collect();
-        for connection in current {
+
+        for connection in self.connections_where(|c| c.leader == n && c.current) {
             if let Some(c) = self.connections.get_mut(&connection) {
                 c.sent = len;
                 c.bytes += size;
             }
             self.deliver_later(connection, len);
         }
+
         self.advance_commit(n);
         self.touch();
     }
 
     /// Delivers records to a replica.
     pub(super) fn deliver(&mut self, connection: u64, len: usize) {
-        let Some(c) = self.connections.get(&connection) else { return };
-        let (leader, n) = (c.leader, c.replica);
-        let have = self.nodes[n].log.len();
-        let new: Vec<Arc<Stored>> =
-            self.nodes[leader].log.records().get(have..len).map_or_else(Vec::new, <[_]>::to_vec);
-        for stored in new {
+        let Some(&Connection { leader, replica: n, .. }) = self.connections.get(&connection) else { return };
+        let already_stored = self.nodes[n].log.len();
+        let delivered = self.nodes[leader].log.records().get(already_stored..len).unwrap_or_default().to_vec();
+        for stored in delivered {
             self.nodes[n].log.push(stored);
         }
+
         if self.own_state(n) == NodeState::CatchingUp
             && self.nodes[leader].log.end() - self.nodes[n].log.end() <= CLONE_THRESHOLD
         {
             self.enter(n, NodeState::Clone);
         }
+
         let delay = self.random.latency.micros(300, 1500);
         self.schedule(delay, Event::Acknowledge { connection, len });
         let committed = self.nodes[leader].committed;
@@ -370,47 +397,59 @@ impl World {
     /// Commits the records that are stored on a majority of voters. The leader counts towards that majority. Records
     /// from an earlier term are committed only together with this term's epoch record.
     pub(super) fn advance_commit(&mut self, n: NodeIx) {
-        let Some(p) =
-            self.nodes[n].up().filter(|p| p.accepts && matches!(p.state, NodeState::Leader | NodeState::PreLeader))
-        else {
-            return;
-        };
-        if p.won < self.nodes[n].promised {
+        let node = &self.nodes[n];
+        let Some(p) = node.up() else { return };
+        if !p.accepts || !matches!(p.state, NodeState::Leader | NodeState::PreLeader) || p.won < node.promised {
             return;
         }
+
         let inaugurated_at = p.inaugurated_at;
-        let mut have = vec![0; self.config.voters];
-        have[n] = self.nodes[n].log.len();
-        for c in self.connections.values().filter(|c| c.leader == n && self.nodes[c.replica].voter) {
-            have[c.replica] = have[c.replica].max(c.acknowledged);
-        }
-        have.sort_unstable_by(|a, b| b.cmp(a));
-        let len = have[self.config.voters / 2];
-        if len < inaugurated_at || len <= self.nodes[n].committed {
+        let committed_before = node.committed;
+        let len = self.stored_on_majority(n);
+        if len < inaugurated_at || len <= committed_before {
             return;
         }
-        let before = self.nodes[n].committed;
+
         self.nodes[n].committed = len;
-        assert!(
-            self.acknowledged_log.len().min(len).checked_sub(1).is_none_or(|last| {
-                self.nodes[n].log.get(last).is_some_and(|s| Arc::ptr_eq(s, &self.acknowledged_log[last]))
-            }),
-            "records acknowledged by a quorum must never be lost"
-        );
-        for at in self.acknowledged_log.len()..len {
-            if let Some(stored) = self.nodes[n].log.get(at) {
-                self.acknowledged_log.push(Arc::clone(stored));
-            }
-        }
+        self.extend_acknowledged_log(n, len);
         self.touch();
+
         self.complete_writes(n);
-        let caught_up: Vec<u64> =
-            self.connections.iter().filter(|(_, c)| c.leader == n && c.current).map(|(id, _)| *id).collect();
-        for connection in caught_up {
+        for connection in self.connections_where(|c| c.leader == n && c.current) {
             self.announce(connection, len);
         }
-        if before < inaugurated_at && self.own_state(n) == NodeState::PreLeader {
+        if committed_before < inaugurated_at && self.own_state(n) == NodeState::PreLeader {
             self.await_inauguration(n);
+        }
+    }
+
+    /// Returns how many records of its log a leader knows to be on a majority of voters.
+    fn stored_on_majority(&self, leader: NodeIx) -> usize {
+        let mut stored_by_voter = vec![0; self.config.voters];
+        stored_by_voter[leader] = self.nodes[leader].log.len();
+        for c in self.connections.values().filter(|c| c.leader == leader && self.nodes[c.replica].voter) {
+            stored_by_voter[c.replica] = stored_by_voter[c.replica].max(c.acknowledged);
+        }
+
+        stored_by_voter.sort_unstable_by(|a, b| b.cmp(a));
+        stored_by_voter[self.config.voters / 2]
+    }
+
+    /// Records that a quorum has acknowledged the first `len` records of a leader's log.
+    fn extend_acknowledged_log(&mut self, leader: NodeIx, len: usize) {
+        let log = &self.nodes[leader].log;
+        if let Some(last_shared) = self.acknowledged_log.len().min(len).checked_sub(1) {
+            let acknowledged = &self.acknowledged_log[last_shared];
+            assert!(
+                log.get(last_shared).is_some_and(|stored| Arc::ptr_eq(stored, acknowledged)),
+                "records acknowledged by a quorum must never be lost"
+            );
+        }
+
+        for at in self.acknowledged_log.len()..len {
+            if let Some(stored) = log.get(at) {
+                self.acknowledged_log.push(Arc::clone(stored));
+            }
         }
     }
 }

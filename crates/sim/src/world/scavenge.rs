@@ -92,29 +92,43 @@ impl World {
         if self.facts.scavenges.contains_key(&n) {
             return None;
         }
+
         let scavenge = self.random.ids.uuid();
         let id = scavenge.to_string();
         self.facts.scavenges.insert(n, id.clone());
+        self.write_scavenge_start(n, &id);
+
+        let work_left = self.find_scavenge_work(n);
+        let awaits_point = work_left.is_none() && !sync_only;
+        if awaits_point {
+            self.write_scavenge_point(n, options);
+        }
+
+        let throttle_percent = options.throttle_percent.unwrap_or(100).clamp(1, 100);
+        let threads = options.threads.unwrap_or(1).clamp(1, 4);
+        let full_duration = FULL_DURATION * 100 / throttle_percent / threads;
+        self.scavenger(n).run = Some(Run { id: scavenge, started: self.now, full_duration, awaits_point });
+        self.scavenger(n).last = Some(LastScavenge::new(&id, "InProgress"));
+        self.continue_scavenge_after(n, scavenge, work_left.map_or(TICK, |left| full_duration.mul_f64(left)));
+        Some(id)
+    }
+
+    fn write_scavenge_start(&mut self, n: NodeIx, id: &str) {
         // The ACL grants the `$ops` group access to both the stream and its metadata.
         let acl = json!({ "$r": "$ops", "$w": "$ops", "$d": "$ops", "$mr": "$ops", "$mw": "$ops" });
         let metadata = json!({ "$maxAge": 2_592_000, "$acl": acl });
-        self.write_system_event(n, &format!("$${}", Scavenged::stream(&id)), "$metadata", &metadata);
-        let started = json!({ "scavengeId": id, "nodeEndpoint": self.address(n).to_string() });
-        self.write_system_event(n, &Scavenged::stream(&id), "$scavengeStarted", &started);
+        self.write_system_event(n, &format!("$${}", Scavenged::stream(id)), "$metadata", &metadata);
 
-        let throttle_percent = options.throttle_percent.unwrap_or(100).clamp(1, 100);
-        let full_duration = FULL_DURATION * 100 / throttle_percent / options.threads.unwrap_or(1).clamp(1, 4);
-        let work = self.find_scavenge_work(n);
-        let awaits_point = work.is_none() && !sync_only;
-        if awaits_point {
-            let threshold = options.server_threshold().filter(|threshold| *threshold != 0);
-            let point = threshold.map_or_else(|| json!({}), |threshold| json!({ "threshold": threshold }));
-            self.write_system_event(n, POINTS, "$scavengePoint", &point);
-        }
-        self.scavenger(n).run = Some(Run { id: scavenge, started: self.now, full_duration, awaits_point });
-        self.scavenger(n).last = Some(LastScavenge::new(&id, "InProgress"));
-        self.continue_scavenge_after(n, scavenge, work.map_or(TICK, |left| full_duration.mul_f64(left)));
-        Some(id)
+        let started = json!({ "scavengeId": id, "nodeEndpoint": self.address(n).to_string() });
+        self.write_system_event(n, &Scavenged::stream(id), "$scavengeStarted", &started);
+    }
+
+    fn write_scavenge_point(&mut self, n: NodeIx, options: &Scavenge) {
+        let point = match options.server_threshold() {
+            None | Some(0) => json!({}),
+            Some(threshold) => json!({ "threshold": threshold }),
+        };
+        self.write_system_event(n, POINTS, "$scavengePoint", &point);
     }
 
     /// Selects the existing point that a node has to scavenge to, if any. Returns the fraction of the work that remains.
@@ -123,8 +137,12 @@ impl World {
         // A lagging node does not know the newest points.
         let newest = node.log.last_index(POINTS, node.committed);
         let checkpoint = &mut node.log.checkpoint;
-        let unreached = newest.filter(|point| Some(*point) > checkpoint.reached);
-        checkpoint.unfinished = checkpoint.unfinished.or(unreached.map(|point| (point, 1.0)));
+        if checkpoint.unfinished.is_none()
+            && let Some(point) = newest
+            && checkpoint.reached.is_none_or(|reached| point > reached)
+        {
+            checkpoint.unfinished = Some((point, 1.0));
+        }
         checkpoint.unfinished.map(|(_, left)| left)
     }
 
@@ -136,14 +154,18 @@ impl World {
     /// Stops a scavenge. Returns false if the node is not running a scavenge with this id.
     pub fn stop_scavenge(&mut self, n: NodeIx, id: &str) -> bool {
         let is_running = self.facts.scavenges.get(&n).is_some_and(|running| id == "current" || running == id);
-        if is_running {
-            if let (Some(run), Some((_, left))) = (self.scavenger(n).run, &mut self.nodes[n].log.checkpoint.unfinished)
-            {
-                *left = (*left - self.now.saturating_sub(run.started).div_duration_f64(run.full_duration)).max(0.01);
-            }
-            self.end_scavenge(n, "Stopped", None, 0);
+        if !is_running {
+            return false;
         }
-        is_running
+
+        if let Some(run) = self.scavenger(n).run
+            && let Some((_, work_left)) = &mut self.nodes[n].log.checkpoint.unfinished
+        {
+            let work_done = self.now.saturating_sub(run.started).div_duration_f64(run.full_duration);
+            *work_left = (*work_left - work_done).max(0.01);
+        }
+        self.end_scavenge(n, "Stopped", None, 0);
+        true
     }
 
     /// Ends a run, or continues it if it was waiting for its new point.
@@ -151,13 +173,7 @@ impl World {
         let Some(run) = self.scavenger(n).run.filter(|run| run.id == scavenge) else { return };
         let elapsed = self.now.saturating_sub(run.started);
         if !run.awaits_point {
-            let is_archiver = self.is_archiver(n);
-            let log = &mut self.nodes[n].log;
-            let point = log.checkpoint.unfinished.take().map(|(point, _)| point);
-            log.checkpoint.reached = point.or(log.checkpoint.reached);
-            let saved = point.filter(|_| !is_archiver).map_or(0, |point| erasure::erase(log, point));
-            self.scavenges_succeeded.insert(scavenge.to_string());
-            self.end_scavenge(n, "Success", None, saved);
+            self.complete_scavenge(n, scavenge);
         } else if self.find_scavenge_work(n).is_some() {
             self.scavenger(n).run = Some(Run { awaits_point: false, ..run });
             self.continue_scavenge_after(n, scavenge, run.full_duration.saturating_sub(elapsed));
@@ -170,6 +186,22 @@ impl World {
         }
     }
 
+    /// Erases the records up to the run's point, and ends the run as a success.
+    fn complete_scavenge(&mut self, n: NodeIx, scavenge: Uuid) {
+        let is_archiver = self.is_archiver(n);
+        let log = &mut self.nodes[n].log;
+        let mut saved = 0;
+        if let Some((point, _)) = log.checkpoint.unfinished.take() {
+            log.checkpoint.reached = Some(point);
+            if !is_archiver {
+                saved = erasure::erase(log, point);
+            }
+        }
+
+        self.scavenges_succeeded.insert(scavenge.to_string());
+        self.end_scavenge(n, "Success", None, saved);
+    }
+
     /// Returns whether a scavenge completed, even if its node could not record the result.
     pub fn scavenge_succeeded(&self, id: &str) -> bool {
         self.scavenges_succeeded.contains(id)
@@ -179,8 +211,11 @@ impl World {
     pub(super) fn interrupt_scavenge(&mut self, n: NodeIx) {
         let id = self.facts.scavenges.remove(&n);
         let scavenger = self.scavenger(n);
-        (scavenger.run, scavenger.last) = (None, None);
-        scavenger.interrupted.extend(id);
+        scavenger.run = None;
+        scavenger.last = None;
+        if let Some(id) = id {
+            scavenger.interrupted.push(id);
+        }
     }
 
     /// Writes the results of interrupted scavenges. A node does this when it becomes leader or follower, so a read-only
@@ -195,7 +230,8 @@ impl World {
     fn end_scavenge(&mut self, n: NodeIx, result: &str, error: Option<&str>, saved: u64) {
         let Some(id) = self.facts.scavenges.remove(&n) else { return };
         let scavenger = self.scavenger(n);
-        (scavenger.run, scavenger.last) = (None, Some(LastScavenge::new(&id, result)));
+        scavenger.run = None;
+        scavenger.last = Some(LastScavenge::new(&id, result));
         self.write_scavenge_result(n, &id, result, error, saved);
     }
 
@@ -208,10 +244,13 @@ impl World {
 
     /// Returns the result of a scavenge, if this node's log contains it.
     pub fn scavenged(&self, n: NodeIx, id: &str) -> Option<Scavenged> {
-        let (stream, log) = (Scavenged::stream(id), &self.nodes[n].log);
+        let stream = Scavenged::stream(id);
+        let log = &self.nodes[n].log;
+
         // Forwarded writes can overtake each other, so the result need not be the stream's last event.
         let mut events = (0..).map_while(|revision| log.event(&stream, revision));
-        events.find(|(_, event)| event.event_type == Scavenged::EVENT).and_then(|(_, end)| Scavenged::read(&end.data))
+        let (_, result) = events.find(|(_, event)| event.event_type == Scavenged::EVENT)?;
+        Scavenged::read(&result.data)
     }
 
     /// Returns whether the nodes have `GET /admin/scavenge/last`, which was added in 24.10.
@@ -259,7 +298,9 @@ impl World {
 
     /// Denies the in-process ports access to the `$scavenges-*` streams, as stream policies do for `$ops`.
     pub fn deny_scavenge_results(&mut self) {
-        (0..self.node_count()).for_each(|n| self.scavenger(n).results_denied = true);
+        for n in 0..self.node_count() {
+            self.scavenger(n).results_denied = true;
+        }
     }
 
     pub(crate) fn denies_scavenge_results(&self, n: NodeIx) -> bool {
@@ -268,7 +309,9 @@ impl World {
 
     /// Sets the status that `/auto-scavenge/status` reports. The schedule itself is not simulated.
     pub fn set_auto_scavenge(&mut self, status: &AutoScavenge) {
-        (0..self.node_count()).for_each(|n| self.scavenger(n).auto_scavenge = Some(status.clone()));
+        for n in 0..self.node_count() {
+            self.scavenger(n).auto_scavenge = Some(status.clone());
+        }
     }
 
     /// Returns the status of auto-scavenge, or `None` if the cluster lacks the feature.
@@ -278,9 +321,13 @@ impl World {
 
     /// Writes an event on the node's own behalf. The event is lost if there is no leader.
     fn write_system_event(&mut self, n: NodeIx, stream: &str, event_type: &str, data: &Value) {
-        let id = self.random.ids.uuid();
-        let data = data.to_string().into_bytes();
-        let event = ProposedEvent { id, event_type: event_type.to_owned(), is_json: true, data, metadata: Vec::new() };
+        let event = ProposedEvent {
+            id: self.random.ids.uuid(),
+            event_type: event_type.to_owned(),
+            is_json: true,
+            data: data.to_string().into_bytes(),
+            metadata: Vec::new(),
+        };
         let _is_not_awaited = self.write(n, false, stream, ExpectedRevision::Any, Write::Append(vec![event]));
     }
 }

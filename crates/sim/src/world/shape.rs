@@ -72,6 +72,10 @@ impl Shape {
         change(&mut self);
         self
     }
+
+    fn client_spelling(&self) -> Spelling {
+        self.clients.unwrap_or(self.peers)
+    }
 }
 
 /// A gossip entry that belongs to no node. Its key in a view is the number of nodes plus its index.
@@ -92,45 +96,81 @@ impl World {
     #[doc(hidden)]
     pub fn shaped(config: WorldConfig, shape: Shape) -> World {
         let mut world = World::unsettled(config, shape);
-        let (shape, count) = (world.shape.clone(), world.nodes.len());
-        let clients = shape.clients.unwrap_or(shape.peers);
-        for n in 0..count {
-            let peer_address = world.spelt(n, shape.peers);
-            world.nodes[n].address = world.spelt(n, clients);
-            world.nodes[n].replication.host.clone_from(&peer_address.host);
-            world.nodes[n].peer_address = peer_address;
-            if clients == Spelling::Public {
-                let details = &mut world.facts.instances[n].details;
-                (details.public_ip, details.elastic_ip) = (world.nodes[n].address.host.parse().ok(), true);
-            }
+        world.advertise_addresses();
+        for n in 0..world.config.voters {
+            world.add_seed(n);
         }
-        for n in (0..world.config.voters).chain(shape.retired_seed.then_some(RETIRED_SEED)) {
-            let address = world.spelt(n, shape.seeds);
-            // The server compares the strings, also in their letter case.
-            let key = if world.nodes.get(n).is_some_and(|node| node.peer_address.host == address.host) {
-                n
-            } else {
-                let alias_of = (n < count).then_some(n);
-                world.add_stray(Stray { peer_address: address.clone(), address, is_replica: false, alias_of })
-            };
-            world.seeds.push(key);
+        if world.shape.retired_seed {
+            world.add_seed(RETIRED_SEED);
         }
+
         world.settle();
-        // The cluster has had an election. A placeholder is dead if a request to it has ever failed.
-        for key in count..count + world.strays.len() {
-            let alive = world.strays[key - count].alias_of.is_some() && world.random.gossip.percent(50);
-            world.add_to_views(key, &Entry { state: NodeState::Unknown, alive, ..Entry::seed(world.now) });
+
+        world.add_placeholders_to_views();
+        if world.shape.replaced_voter {
+            world.add_former_member(REPLACED_VOTER);
         }
-        let former = [(shape.replaced_voter, REPLACED_VOTER), (shape.removed_replica, REMOVED_REPLICA)];
-        for n in former.into_iter().filter_map(|(was_there, n)| was_there.then_some(n)) {
-            let (address, peer_address) = (world.spelt(n, clients), world.spelt(n, shape.peers));
-            let is_replica = n == REMOVED_REPLICA;
-            let key = world.add_stray(Stray { address, peer_address, is_replica, alias_of: None });
-            let state = if is_replica { NodeState::ReadOnlyReplica } else { NodeState::Follower };
-            let (process, own) = (ProcessId(world.random.ids.uuid()), world.own_entry(0));
-            own.into_iter().for_each(|own| world.add_to_views(key, &Entry { process, state, alive: false, ..own }));
+        if world.shape.removed_replica {
+            world.add_former_member(REMOVED_REPLICA);
         }
         world
+    }
+
+    /// Gives each node the addresses that it advertises to peers and to clients.
+    fn advertise_addresses(&mut self) {
+        let clients = self.shape.client_spelling();
+        for n in 0..self.nodes.len() {
+            let peer_address = self.spelt(n, self.shape.peers);
+            self.nodes[n].address = self.spelt(n, clients);
+            self.nodes[n].replication.host.clone_from(&peer_address.host);
+            self.nodes[n].peer_address = peer_address;
+
+            if clients == Spelling::Public {
+                let details = &mut self.facts.instances[n].details;
+                details.public_ip = self.nodes[n].address.host.parse().ok();
+                details.elastic_ip = true;
+            }
+        }
+    }
+
+    /// Adds host `n` to the gossip seeds. A seed that is not a node's peer address gets an entry of its own.
+    fn add_seed(&mut self, n: NodeIx) {
+        let address = self.spelt(n, self.shape.seeds);
+        // The server compares the strings, also in their letter case.
+        let key = if self.nodes.get(n).is_some_and(|node| node.peer_address.host == address.host) {
+            n
+        } else {
+            let alias_of = (n < self.nodes.len()).then_some(n);
+            self.add_stray(Stray { peer_address: address.clone(), address, is_replica: false, alias_of })
+        };
+        self.seeds.push(key);
+    }
+
+    /// Adds the seeds that have their own entries to every view.
+    fn add_placeholders_to_views(&mut self) {
+        // The cluster has had an election. A placeholder is dead if a request to it has ever failed.
+        for index in 0..self.strays.len() {
+            let alive = self.strays[index].alias_of.is_some() && self.random.gossip.percent(50);
+            let placeholder = Entry { state: NodeState::Unknown, alive, ..Entry::seed(self.now) };
+            self.add_to_views(self.nodes.len() + index, &placeholder);
+        }
+    }
+
+    /// Adds a dead entry for host `n`, which no longer exists, to every view.
+    fn add_former_member(&mut self, n: NodeIx) {
+        let is_replica = n == REMOVED_REPLICA;
+        let key = self.add_stray(Stray {
+            address: self.spelt(n, self.shape.client_spelling()),
+            peer_address: self.spelt(n, self.shape.peers),
+            is_replica,
+            alias_of: None,
+        });
+
+        let state = if is_replica { NodeState::ReadOnlyReplica } else { NodeState::Follower };
+        let process = ProcessId(self.random.ids.uuid());
+        if let Some(template) = self.own_entry(0) {
+            self.add_to_views(key, &Entry { process, state, alive: false, ..template });
+        }
     }
 
     fn add_stray(&mut self, stray: Stray) -> NodeIx {
@@ -153,8 +193,9 @@ impl World {
     /// The address of node `n` in a spelling. A number beyond the nodes gives an address at which nothing responds.
     #[doc(hidden)]
     pub fn spelt(&self, n: NodeIx, spelling: Spelling) -> Address {
-        let private = self.config.addresses.get(n).filter(|_| n < self.nodes.len());
+        let private = if n < self.nodes.len() { self.config.addresses.get(n) } else { None };
         let Address { host, port } = private.unwrap_or(&self.config.addresses[0]);
+
         // An address on another network. Loopback addresses stay so, and the others are reserved for benchmarks.
         let on_network = |network: u8| {
             let [a, b, c, d] = host.parse::<Ipv4Addr>().expect("a shape needs IPv4 addresses").octets();
@@ -166,6 +207,7 @@ impl World {
             }
             .to_string()
         };
+
         let host = match spelling {
             Spelling::Private if private.is_some() => host.clone(),
             Spelling::Private => on_network(0),
@@ -182,35 +224,45 @@ impl World {
     /// Resolves an IP address, or the name of a node.
     #[doc(hidden)]
     pub fn resolve(&self, host: &str) -> Option<IpAddr> {
-        let named = || (0..self.nodes.len()).find(|n| self.spelt(*n, Spelling::Name).has_host(host));
-        host.parse().ok().or_else(|| self.config.addresses[named()?].host.parse().ok())
+        if let Ok(ip) = host.parse() {
+            return Some(ip);
+        }
+
+        let n = (0..self.nodes.len()).find(|n| self.spelt(*n, Spelling::Name).has_host(host))?;
+        self.config.addresses[n].host.parse().ok()
     }
 
     /// The addresses at which a node accepts connections. None of them is one of the names in [`Spelling`].
     #[doc(hidden)]
     pub fn listens_at(&self, n: NodeIx) -> Vec<Address> {
         let is_forwarded = matches!(self.shape.clients, Some(Spelling::Public | Spelling::Translated));
-        let forwarded = is_forwarded.then(|| self.nodes[n].address.clone());
-        [self.config.addresses[n].clone()].into_iter().chain(forwarded).collect()
+        let private = self.config.addresses[n].clone();
+        if is_forwarded { vec![private, self.nodes[n].address.clone()] } else { vec![private] }
     }
 
     /// The node that accepts connections at an address.
     pub(crate) fn node_at(&self, address: &Address) -> Option<NodeIx> {
         let is_reachable = self.shape.clients != Some(Spelling::Unreachable);
-        let advertising = self.nodes.iter().position(|node| is_reachable && node.address == *address);
-        advertising.or_else(|| {
-            let address = Address::new(self.resolve(&address.host)?.to_string(), address.port);
-            (0..self.nodes.len()).find(|n| self.listens_at(*n).contains(&address))
-        })
+        if is_reachable && let Some(n) = self.nodes.iter().position(|node| node.address == *address) {
+            return Some(n);
+        }
+
+        let ip = self.resolve(&address.host)?;
+        let resolved = Address::new(ip.to_string(), address.port);
+        (0..self.nodes.len()).find(|n| self.listens_at(*n).contains(&resolved))
     }
 
     /// The node that a request to a view's entry reaches.
     pub(super) fn node_behind(&self, key: NodeIx) -> Option<NodeIx> {
-        self.stray(key).map_or(Some(key), |stray| stray.alias_of)
+        match self.stray(key) {
+            Some(stray) => stray.alias_of,
+            None => Some(key),
+        }
     }
 
     pub(super) fn stray(&self, key: NodeIx) -> Option<&Stray> {
-        self.strays.get(key.checked_sub(self.nodes.len())?)
+        let index = key.checked_sub(self.nodes.len())?;
+        self.strays.get(index)
     }
 
     /// Makes EC2 report no private address for a node's instance, so that only a name can identify it.
@@ -233,7 +285,9 @@ impl World {
         let is_seed = self.seeds.contains(&n);
         for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
             process.view.remove(&n);
-            process.view.extend(is_seed.then(|| (n, placeholder.clone())));
+            if is_seed {
+                process.view.insert(n, placeholder.clone());
+            }
         }
     }
 }

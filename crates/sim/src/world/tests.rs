@@ -656,7 +656,7 @@ fn gossip_about_other_nodes_lags_behind_their_own_state() {
                 own_words = w.now;
             }
             for (n, until) in views.iter_mut().enumerate() {
-                if w.sole_leader(n).map(|(leader, _)| leader) != Some(new) {
+                if w.sole_leader(n).map(|leader| leader.node) != Some(new) {
                     *until = w.now;
                 }
             }

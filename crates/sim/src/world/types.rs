@@ -31,7 +31,7 @@ pub(super) enum Event {
     GossipFailed { n: NodeIx, generation: u64, peer: NodeIx, asked: Duration },
     PeerLost { n: NodeIx, generation: u64, peer: NodeIx, process: ProcessId },
     Connect { n: NodeIx, generation: u64, attempt: u64 },
-    ConnectionLost { n: NodeIx, generation: u64, leader: (NodeIx, ProcessId) },
+    ConnectionLost { n: NodeIx, generation: u64, leader: LeaderId },
     HeartbeatMissed { connection: u64, frozen: NodeIx },
     Pump { connection: u64 },
     Deliver { connection: u64, len: usize },
@@ -45,13 +45,20 @@ pub(super) enum Event {
     Inaugurated { n: NodeIx, generation: u64, term: u64 },
     ResignationAgreed { n: NodeIx, generation: u64 },
     ElectionRound { number: u64 },
-    ElectionsDone { n: NodeIx, generation: u64, leader: (NodeIx, ProcessId) },
+    ElectionsDone { n: NodeIx, generation: u64, leader: LeaderId },
     ForwardArrives { write: WriteId },
     ForwardTimesOut { write: WriteId },
     WriteProcessed { n: NodeIx },
     ScavengeEnds { n: NodeIx, generation: u64, scavenge: Uuid },
     GroupsCheck,
     Load,
+}
+
+/// Identifies a leader. A node that has restarted is no longer the same leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct LeaderId {
+    pub node: NodeIx,
+    pub process: ProcessId,
 }
 
 /// A write whose outcome is not known yet.
@@ -136,8 +143,10 @@ pub(super) struct Election {
 /// A node's data volume.
 #[derive(Debug)]
 pub(super) struct Volume {
-    /// The total size and the space used by other files, in bytes.
-    pub(super) size: (u64, u64),
+    /// The total size in bytes.
+    pub(super) size: u64,
+    /// The bytes that other files use.
+    pub(super) used_by_others: u64,
     /// Whether the node reports its disk in `/stats`.
     pub(super) reported: bool,
     /// The mount point, if it is not the server's default database directory.

@@ -23,10 +23,15 @@ impl World {
     /// Returns the usage that a node's `/stats` reports: a third of its memory, and by default half of its vCPUs.
     pub fn usage(&self, n: NodeIx) -> Option<Usage> {
         let machine = &self.nodes[n].machine;
-        let has = self.facts.type_details(&machine.instance_type, &machine.architecture);
-        let memory = has.memory_mib.map(|mib| mib << 20);
+        let details = self.facts.type_details(&machine.instance_type, &machine.architecture);
+        let memory = details.memory_mib.map(|mib| mib << 20);
+
         let share = if self.leader() == Some(n) { 1.0 } else { FOLLOWER_SHARE };
-        let load = self.leader_load.map(|load| load * share).or(has.vcpus.map(|vcpus| f64::from(vcpus) / 2.0));
+        let load = match self.leader_load {
+            Some(leader_load) => Some(leader_load * share),
+            None => details.vcpus.map(|vcpus| f64::from(vcpus) / 2.0),
+        };
+
         let mut usage = Usage::new(load, memory.map(|memory| memory / 3), memory)?;
         usage.recent_load = load;
         Some(usage)
@@ -39,9 +44,16 @@ impl World {
         let machine = &self.nodes[n].machine;
         let vcpus = self.facts.type_details(&machine.instance_type, &machine.architecture).vcpus;
         let share = vcpus.map_or(1.0, |vcpus| f64::from(vcpus) / load).clamp(SLOWDOWN[4].0, 1.0);
-        let between = SLOWDOWN.iter().zip(&SLOWDOWN[1..]).find(|(_, (less, _))| share >= *less);
-        let interpolated =
-            between.map(|((more, low), (less, high))| low + (high - low) * (more - share) / (more - less));
-        Duration::from_micros((interpolated.unwrap_or_default() * 1000.0) as u64)
+        Duration::from_micros((slowdown_millis(share) * 1000.0) as u64)
     }
+}
+
+/// Interpolates linearly between the two points of [`SLOWDOWN`] that enclose `share`.
+fn slowdown_millis(share: f64) -> f64 {
+    for (&(upper_share, upper_millis), &(lower_share, lower_millis)) in SLOWDOWN.iter().zip(&SLOWDOWN[1..]) {
+        if share >= lower_share {
+            return upper_millis + (lower_millis - upper_millis) * (upper_share - share) / (upper_share - lower_share);
+        }
+    }
+    0.0
 }

@@ -73,8 +73,16 @@ impl World {
 
     /// Returns the status of each continuous projection. The result is empty unless the node manages them.
     pub fn projections(&self, n: NodeIx) -> BTreeMap<String, String> {
-        let listed = self.workloads.projections.iter().filter(|_| self.manages_projections(n));
-        listed.map(|(name, runs)| (name.clone(), if *runs { "Running" } else { "Stopped" }.to_owned())).collect()
+        if !self.manages_projections(n) {
+            return BTreeMap::new();
+        }
+
+        let status = |is_running: bool| if is_running { "Running" } else { "Stopped" };
+        self.workloads
+            .projections
+            .iter()
+            .map(|(name, is_running)| (name.clone(), status(*is_running).to_owned()))
+            .collect()
     }
 
     /// Creates the group `STREAM::GROUP`, or replaces its consumer.
@@ -101,20 +109,29 @@ impl World {
         if self.workloads.are_groups_denied {
             return Err(401);
         }
-        self.leader().filter(|n| self.own_state(*n) == NodeState::Leader).ok_or(503_u16)?;
+        if self.leader().is_none() {
+            return Err(503_u16);
+        }
+
         let connections = |from: &Option<Duration>| u32::from(from.is_some_and(|from| from <= self.now()));
         Ok(self.workloads.groups.iter().map(|(name, (_, from))| (name.clone(), connections(from))).collect())
     }
 
     /// Applies an election.
     pub(super) fn interrupt_workloads(&mut self) {
-        let (now, workloads) = (self.now(), &mut self.workloads);
-        workloads.projections.extend(std::mem::take(&mut workloads.stopping).into_iter().map(|name| (name, false)));
+        let workloads = &mut self.workloads;
+        for name in std::mem::take(&mut workloads.stopping) {
+            workloads.projections.insert(name, false);
+        }
         if workloads.are_projections_lost {
             workloads.projections.clear();
         }
-        for (consumer, from) in workloads.groups.values_mut() {
-            *from = if let Consumer::Resubscribes(after) = consumer { Some(now + *after) } else { None };
+
+        for (consumer, connected_from) in workloads.groups.values_mut() {
+            *connected_from = match consumer {
+                Consumer::Resubscribes(after) => Some(self.now + *after),
+                Consumer::Absent | Consumer::UntilElection => None,
+            };
         }
     }
 }

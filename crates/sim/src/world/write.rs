@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use uuid::Uuid;
 
 use super::log::{DELETED, Stored};
 use super::state::World;
@@ -109,16 +108,9 @@ impl World {
             | NodeState::ReadOnlyLeaderless => {
                 // Without authentication, every client is the system user. Even a read-only replica forwards that
                 // user's writes.
-                let leader = p.leader.map_or(n, |(leader, _)| leader);
-                let request = Some(Request { stream: stream.to_owned(), expected, write });
-                let write = self.pend(n, Stage::Forwarded { leader, request });
-                if leader != n {
-                    let delay = self.random.latency.micros(300, 1500);
-                    self.schedule(delay, Event::ForwardArrives { write });
-                }
-                let delay = self.random.latency.millis(4300, 4700);
-                self.schedule(delay, Event::ForwardTimesOut { write });
-                WriteStart::Pending(write)
+                let leader = p.leader.map_or(n, |leader| leader.node);
+                let request = Request { stream: stream.to_owned(), expected, write };
+                WriteStart::Pending(self.forward(n, leader, request))
             }
             NodeState::Initializing
             | NodeState::DiscoverLeader
@@ -130,6 +122,19 @@ impl World {
             | NodeState::Shutdown
             | NodeState::Unrecognized => not_handled(NotHandled::NotReady),
         }
+    }
+
+    /// Forwards a request from node `n` to its leader. If `leader` is `n` itself, the request only times out.
+    fn forward(&mut self, n: NodeIx, leader: NodeIx, request: Request) -> WriteId {
+        let write = self.pend(n, Stage::Forwarded { leader, request: Some(request) });
+        if leader != n {
+            let delay = self.random.latency.micros(300, 1500);
+            self.schedule(delay, Event::ForwardArrives { write });
+        }
+
+        let timeout = self.random.latency.millis(4300, 4700);
+        self.schedule(timeout, Event::ForwardTimesOut { write });
+        write
     }
 
     /// Removes and returns the outcome of a pending write, or returns `None` if the write is still in progress.
@@ -170,12 +175,13 @@ impl World {
         let Some(PendingWrite { stage: Stage::Forwarded { leader, request }, .. }) = self.writes.get_mut(&write) else {
             return;
         };
-        let (leader, request) = (*leader, request.take());
-        let Some(request) = request else { return };
+        let leader = *leader;
+        let Some(request) = request.take() else { return };
         if self.own_state(leader) != NodeState::Leader || self.nodes[leader].volume_hangs {
             // The request is dropped, so the forwarding node waits until it times out.
             return;
         }
+
         let stage = match self.write_at_leader(leader, &request.stream, request.expected, request.write) {
             Verdict::Ended(outcome) => Stage::Ended(outcome),
             Verdict::Written(len, outcome) => self.await_commit(leader, len, outcome),
@@ -198,19 +204,21 @@ impl World {
 
     /// Completes the pending writes that are now committed.
     pub(super) fn complete_writes(&mut self, n: NodeIx) {
-        let (committed, processed) = (self.nodes[n].committed, self.now.saturating_sub(self.write_delay(n)));
-        let mut some = false;
+        let committed = self.nodes[n].committed;
+        let processed_until = self.now.saturating_sub(self.write_delay(n));
+
+        let mut has_ended_any = false;
         for pending in self.writes.values_mut() {
             if let Stage::Written { leader, len, since, outcome } = &pending.stage
                 && *leader == n
                 && *len <= committed
-                && *since <= processed
+                && *since <= processed_until
             {
                 pending.stage = Stage::Ended(outcome.clone());
-                some = true;
+                has_ended_any = true;
             }
         }
-        if some {
+        if has_ended_any {
             self.touch();
         }
     }
@@ -218,17 +226,17 @@ impl World {
     /// Ends the writes that have waited too long for a quorum.
     pub(super) fn expire_writes(&mut self, n: NodeIx) {
         let now = self.now;
-        let mut some = false;
+        let mut has_ended_any = false;
         for pending in self.writes.values_mut() {
             if let Stage::Written { leader, since, .. } = pending.stage
                 && leader == n
                 && now.saturating_sub(since) >= COMMIT_TIMEOUT
             {
                 pending.stage = Stage::Ended(WriteOutcome::TimedOut(COMMIT_PHASE));
-                some = true;
+                has_ended_any = true;
             }
         }
-        if some {
+        if has_ended_any {
             self.touch();
         }
     }
@@ -278,6 +286,7 @@ impl World {
         if bytes > MAX_APPEND {
             return Verdict::Ended(WriteOutcome::TooLarge);
         }
+
         let (next, undelete) = match self.check(n, stream, expected, events) {
             Check::Write { next, undelete } => (next, undelete),
             Check::Duplicate { last, position, at } => {
@@ -289,10 +298,12 @@ impl World {
             let position = self.nodes[n].log.end();
             return Verdict::Ended(WriteOutcome::Done { last_revision: next.checked_sub(1), position });
         }
+
         if undelete {
             self.write_metadata(n, stream, json!({ "$tb": next }));
         }
-        let undeleted = stream.strip_prefix("$$").filter(|original| self.nodes[n].log.is_soft_deleted(original));
+        let soft_deleted_original =
+            stream.strip_prefix("$$").filter(|original| self.nodes[n].log.is_soft_deleted(original));
         let mut position = 0;
         for (event, revision) in events.iter().zip(next..) {
             position = self.write_record(n, stream, revision, event, 0);
@@ -300,9 +311,10 @@ impl World {
                 p.ids.insert(event.id, stream, revision);
             }
         }
-        if let (Some(original), Some(metadata)) = (undeleted, events.last()) {
+        if let (Some(original), Some(metadata)) = (soft_deleted_original, events.last()) {
             self.undelete_with(n, original, metadata);
         }
+
         let last = next + events.len() as u64 - 1;
         Verdict::Written(self.nodes[n].log.len(), WriteOutcome::Done { last_revision: Some(last), position })
     }
@@ -310,7 +322,7 @@ impl World {
     /// A write of its metadata undeletes a soft-deleted stream. It then reads as empty, and keeps its revision.
     fn undelete_with(&mut self, n: NodeIx, stream: &str, metadata: &ProposedEvent) {
         let mut content: Map<String, Value> = serde_json::from_slice(&metadata.data).unwrap_or_default();
-        let next = self.nodes[n].log.last_revision(stream).map_or(0, |last| last + 1);
+        let next = self.nodes[n].log.next_revision(stream);
         content.insert("$tb".to_owned(), next.into());
         self.write_metadata(n, stream, Value::Object(content));
     }
@@ -322,6 +334,7 @@ impl World {
         if current == Some(DELETED) {
             return Check::Refused(WriteOutcome::StreamDeleted);
         }
+
         let wrong = || Check::Refused(WriteOutcome::WrongExpectedVersion { current });
         let deleted = log.is_soft_deleted(stream);
         let next = current.map_or(0, |c| c + 1);
@@ -345,25 +358,33 @@ impl World {
     /// Checks whether the stream already has exactly these events, starting at revision `first`.
     fn check_duplicate(&self, n: NodeIx, stream: &str, first: u64, events: &[ProposedEvent]) -> Option<Check> {
         let log = &self.nodes[n].log;
-        let mut found = None;
+        let mut duplicate = None;
         for (event, revision) in events.iter().zip(first..) {
-            let (at, record) = log.event(stream, revision).filter(|(_, r)| r.id == event.id)?;
-            found = Some(Check::Duplicate { last: revision, position: record.position, at });
+            let (at, record) = log.event(stream, revision)?;
+            if record.id != event.id {
+                return None;
+            }
+            duplicate = Some(Check::Duplicate { last: revision, position: record.position, at });
         }
-        found
+        duplicate
     }
 
     /// Checks the id cache for a recent write of these events. Returns `None` if there was none.
     fn check_ids(&self, n: NodeIx, stream: &str, events: &[ProposedEvent]) -> Option<Check> {
-        let ids = &self.nodes[n].process.as_ref()?.ids;
-        let mut known = events.iter().map(|e| ids.revision(&e.id, stream));
-        known.next()??;
-        if events.iter().any(|e| ids.revision(&e.id, stream).is_none()) {
-            let current = self.nodes[n].log.last_revision(stream);
+        let node = &self.nodes[n];
+        let ids = &node.process.as_ref()?.ids;
+        let is_cached = |event: &ProposedEvent| ids.revision(&event.id, stream).is_some();
+        if !events.first().is_some_and(is_cached) {
+            return None;
+        }
+        if !events.iter().all(is_cached) {
+            let current = node.log.last_revision(stream);
             return Some(Check::Refused(WriteOutcome::WrongExpectedVersion { current }));
         }
-        let last = events.last().and_then(|e| ids.revision(&e.id, stream))?;
-        let (at, record) = self.nodes[n].log.event(stream, last)?;
+
+        let last_event = events.last()?;
+        let last = ids.revision(&last_event.id, stream)?;
+        let (at, record) = node.log.event(stream, last)?;
         Some(Check::Duplicate { last, position: record.position, at })
     }
 
@@ -376,6 +397,7 @@ impl World {
         if let Some(outcome) = self.check_no_events(n, stream, expected) {
             return Verdict::Ended(outcome);
         }
+
         let position = self.write_metadata(n, stream, json!({ "$tb": DELETED }));
         Verdict::Written(self.nodes[n].log.len(), WriteOutcome::Done { last_revision: current, position })
     }
@@ -384,6 +406,7 @@ impl World {
         if let Some(outcome) = self.check_no_events(n, stream, expected) {
             return Verdict::Ended(outcome);
         }
+
         let event = ProposedEvent {
             id: self.random.ids.uuid(),
             event_type: "$streamDeleted".to_owned(),
@@ -405,7 +428,7 @@ impl World {
 
     fn write_metadata(&mut self, n: NodeIx, stream: &str, content: Value) -> u64 {
         let metastream = format!("$${stream}");
-        let revision = self.nodes[n].log.last_revision(&metastream).map_or(0, |r| r + 1);
+        let revision = self.nodes[n].log.next_revision(&metastream);
         let event = ProposedEvent {
             id: self.random.ids.uuid(),
             event_type: "$metadata".to_owned(),
@@ -416,12 +439,12 @@ impl World {
         self.write_record(n, &metastream, revision, &event, 0)
     }
 
-    /// Appends one record, padded by `more` bytes, and returns its position.
-    fn write_record(&mut self, n: NodeIx, stream: &str, revision: u64, event: &ProposedEvent, more: u64) -> u64 {
+    /// Appends one record, padded by `padding` bytes, and returns its position.
+    fn write_record(&mut self, n: NodeIx, stream: &str, revision: u64, event: &ProposedEvent, padding: u64) -> u64 {
         let position = self.nodes[n].log.end();
         let record = Record {
             position,
-            size: record_size(stream, event.data.len(), event.metadata.len()) + more,
+            size: record_size(stream, event.data.len(), event.metadata.len()) + padding,
             stream: stream.to_owned(),
             revision,
             id: event.id,
@@ -437,19 +460,24 @@ impl World {
 
     /// Writes one filler record of `bytes` bytes, simulating another client.
     fn write_filler(&mut self, n: NodeIx, bytes: u64) {
-        let revision = self.nodes[n].log.last_revision(LOAD_STREAM).map_or(0, |r| r + 1);
-        let id: Uuid = self.random.ids.uuid();
-        let data = Value::Object(Map::new()).to_string().into_bytes();
-        let event =
-            ProposedEvent { id, event_type: "loadWritten".to_owned(), is_json: true, data, metadata: Vec::new() };
-        let more = bytes.saturating_sub(record_size(LOAD_STREAM, event.data.len(), 0));
-        self.write_record(n, LOAD_STREAM, revision, &event, more);
+        let revision = self.nodes[n].log.next_revision(LOAD_STREAM);
+        let event = ProposedEvent {
+            id: self.random.ids.uuid(),
+            event_type: "loadWritten".to_owned(),
+            is_json: true,
+            data: Value::Object(Map::new()).to_string().into_bytes(),
+            metadata: Vec::new(),
+        };
+        let padding = bytes.saturating_sub(record_size(LOAD_STREAM, event.data.len(), 0));
+        self.write_record(n, LOAD_STREAM, revision, &event, padding);
     }
 
     /// Writes the next batch of background load, if there is a working leader.
     pub(super) fn load(&mut self) {
-        let leader = self.leader().filter(|&n| !self.nodes[n].frozen && !self.nodes[n].volume_hangs);
-        if let Some(n) = leader {
+        if let Some(n) = self.leader()
+            && !self.nodes[n].frozen
+            && !self.nodes[n].volume_hangs
+        {
             let bytes = self.config.load_bytes_per_second as f64 * self.load_interval().as_secs_f64();
             self.write_filler(n, bytes as u64);
         }

@@ -16,20 +16,25 @@ pub(super) fn erase(log: &mut Log, point: usize) -> u64 {
     let Some(Record { data, created_ticks, .. }) = log.get(point).map(|stored| &stored.record) else { return 0 };
     // Use the threshold that is stored in the point, even if the run was started with a different one.
     let threshold = serde_json::from_slice::<Value>(data).ok().and_then(|point| point["threshold"].as_i64());
+
     let records: Vec<(usize, &Record)> = log.records()[..point].iter().map(|s| &s.record).enumerate().collect();
     let last_revisions: BTreeMap<&str, u64> = records.iter().map(|(_, r)| (r.stream.as_str(), r.revision)).collect();
     let streams: BTreeMap<&str, (u64, Retention)> =
         last_revisions.into_iter().map(|(stream, last)| (stream, (last, log.rules(stream, point)))).collect();
-    let is_removable = |(at, record): &&(usize, &Record)| {
+    let is_removable = |at: usize, record: &Record| {
         let (last, retention) = streams[record.stream.as_str()];
-        !log.erased.contains(at) && is_obsolete(record, last, retention, *created_ticks)
+        !log.erased.contains(&at) && is_obsolete(record, last, retention, *created_ticks)
     };
-    let (mut erased, mut saved) = (Vec::new(), 0);
+
+    let mut erased = Vec::new();
+    let mut saved = 0;
     // Each point closes a chunk. A chunk's weight is twice the number of its removable records.
     for chunk in records.split_inclusive(|(_, record)| record.stream == POINTS) {
-        let removable: Vec<_> = chunk.iter().filter(is_removable).collect();
-        if 2 * removable.len() as i64 > threshold.unwrap_or(0) {
-            saved += removable.iter().map(|(_, record)| record.size).sum::<u64>() / ALIGNMENT * ALIGNMENT;
+        let removable: Vec<_> = chunk.iter().filter(|(at, record)| is_removable(*at, record)).collect();
+        let weight = 2 * removable.len() as i64;
+        if weight > threshold.unwrap_or(0) {
+            let bytes: u64 = removable.iter().map(|(_, record)| record.size).sum();
+            saved += bytes / ALIGNMENT * ALIGNMENT;
             erased.extend(removable.iter().map(|(at, _)| *at));
         }
     }
