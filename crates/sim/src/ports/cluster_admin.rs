@@ -75,7 +75,7 @@ impl ClusterAdmin for SimPorts {
 
     async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
         self.call_node(node, "GET /info/options", |w, _| {
-            u32::try_from(w.config().voters).ok().filter(|_| !w.shape().hides_options)
+            if w.shape().hides_options { None } else { u32::try_from(w.config().voters).ok() }
         })
         .await
     }
@@ -98,7 +98,8 @@ impl ClusterAdmin for SimPorts {
     }
 
     async fn scavenge(&self, node: &Address) -> Result<Option<String>, NodeError> {
-        let current = |w: &mut World, n| w.has_scavenge_api(n).then(|| w.facts().scavenges.get(&n).cloned()).ok_or(404);
+        let current =
+            |w: &mut World, n| if w.has_scavenge_api(n) { Ok(w.facts().scavenges.get(&n).cloned()) } else { Err(404) };
         self.call_with_status(node, "GET /admin/scavenge/current", current).await
     }
 
@@ -110,13 +111,13 @@ impl ClusterAdmin for SimPorts {
     }
 
     async fn stop_scavenge(&self, node: &Address, id: &str) -> Result<(), NodeError> {
-        let stop = |w: &mut World, n| w.stop_scavenge(n, id).then_some(()).ok_or(404);
+        let stop = |w: &mut World, n| if w.stop_scavenge(n, id) { Ok(()) } else { Err(404) };
         self.call_with_status(node, "DELETE /admin/scavenge", stop).await
     }
 
     async fn last_scavenge(&self, node: &Address) -> Result<Option<LastScavenge>, NodeError> {
         self.call_node(node, "GET /admin/scavenge/last", |w, n| {
-            w.last_scavenge(n).filter(|_| w.has_last_scavenge_endpoint())
+            if w.has_last_scavenge_endpoint() { w.last_scavenge(n) } else { None }
         })
         .await
     }
@@ -134,10 +135,12 @@ impl ClusterAdmin for SimPorts {
         if !self.world.with(|w| w.runs_projections()) {
             return Ok(BTreeMap::new());
         }
+
         let listed = self.call_node(leader, "Statistics", |w, n| w.manages_projections(n).then(|| w.projections(n)));
         if let Some(projections) = listed.await? {
             return Ok(projections);
         }
+
         tokio::time::sleep(NODE_TIMEOUT).await;
         Err(node_error(leader, &Unreachable::Silent))
     }
@@ -161,7 +164,7 @@ impl ClusterAdmin for SimPorts {
         let n = self.index(node, "GET /stats")?;
         self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
         // Like the HTTP adapter, ignore a report that is known to be wrong.
-        Ok(self.world.with(|w| w.disk(n).filter(|_| !w.always_reports_root_disk(n))))
+        Ok(self.world.with(|w| if w.always_reports_root_disk(n) { None } else { w.disk(n) }))
     }
 
     async fn has_license(&self, node: &Address) -> Result<bool, NodeError> {

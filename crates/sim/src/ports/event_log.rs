@@ -59,24 +59,15 @@ impl SimPorts {
     /// then waits for the full timeout.
     async fn responding_nodes(&self) -> Vec<NodeIx> {
         self.simulate_latency().await;
-        let responds = || {
-            self.world.with(|w| {
-                let all: Vec<NodeIx> = (0..w.node_count()).collect();
-                let drops_packets = |n: &NodeIx| {
-                    w.instance_state(*n) != InstanceState::Running || w.reachability(*n) == Reachability::Silent
-                };
-                let waits = all.iter().any(drops_packets);
-                let responding_nodes: Vec<NodeIx> =
-                    all.into_iter().filter(|n| w.reachability(*n) == Reachability::Answers).collect();
-                (responding_nodes, waits)
-            })
-        };
-        let (first, waits) = responds();
-        if !waits {
-            return first;
+        let (responding, must_wait) = self.world.with(|w| (responding_in(w), some_node_drops_packets(w)));
+        if !must_wait {
+            return responding;
         }
+
         sleep(PROBE_TIMEOUT).await;
-        responds().0.into_iter().chain(first).collect::<BTreeSet<_>>().into_iter().collect()
+        let responding_later = self.world.with(|w| responding_in(w));
+        let at_either_time: BTreeSet<NodeIx> = responding_later.into_iter().chain(responding).collect();
+        at_either_time.into_iter().collect()
     }
 
     /// Backs off after a node declined a request, and returns the target of the next attempt.
@@ -94,6 +85,30 @@ impl SimPorts {
         }
     }
 
+    /// Retries until the presumed leader responds, and returns it. Each failed attempt is described in `last_failure`.
+    async fn reach_leader(&self, mut next: Next, last_failure: &mut String) -> NodeIx {
+        loop {
+            let leader = match next {
+                Next::Node(n) => Some(n),
+                Next::Discover => self.find_leader().await,
+            };
+            next = Next::Discover;
+            let Some(n) = leader else {
+                *last_failure = "no leader is known".to_owned();
+                sleep(RETRY_DELAY).await;
+                continue;
+            };
+
+            match self.reach(n, NODE_TIMEOUT).await {
+                Ok(()) => return n,
+                Err(unreachable) => {
+                    *last_failure = describe_unreachable(&unreachable).to_owned();
+                    sleep(RETRY_DELAY / 2).await;
+                }
+            }
+        }
+    }
+
     /// Retries a read on the leader until it responds. On timeout, the error describes the last failure.
     async fn read_leader<T>(
         &self,
@@ -101,46 +116,31 @@ impl SimPorts {
         f: impl Fn(&World, NodeIx) -> ReadOutcome<T>,
     ) -> Result<Option<T>, ReadError> {
         let until = Instant::now() + STORE_TIMEOUT;
-        let mut found = "no node responds".to_owned();
+        let mut last_failure = "no node responds".to_owned();
         let tries = async {
             let mut next = Next::Discover;
             loop {
-                let leader = match next {
-                    Next::Node(n) => Some(n),
-                    Next::Discover => self.find_leader().await,
-                };
-                let Some(n) = leader else {
-                    found = "no leader is known".to_owned();
-                    sleep(RETRY_DELAY).await;
-                    next = Next::Discover;
-                    continue;
-                };
-                match self.reach(n, NODE_TIMEOUT).await {
-                    Ok(()) => match self.world.with(|w| f(w, n)) {
-                        ReadOutcome::Found(page) => return Ok(Some(page)),
-                        ReadOutcome::NoStream => return Ok(None),
-                        ReadOutcome::StreamDeleted => {
-                            return Err(ReadError::Refused {
-                                what: what.to_owned(),
-                                found: "the stream is deleted".to_owned(),
-                            });
-                        }
-                        ReadOutcome::NotHandled(why) => {
-                            found = format!("{why:?}");
-                            next = self.after(&why).await;
-                        }
-                    },
-                    Err(unreachable) => {
-                        found = describe_unreachable(&unreachable).to_owned();
-                        sleep(RETRY_DELAY / 2).await;
-                        next = Next::Discover;
+                let n = self.reach_leader(next, &mut last_failure).await;
+                match self.world.with(|w| f(w, n)) {
+                    ReadOutcome::Found(page) => return Ok(Some(page)),
+                    ReadOutcome::NoStream => return Ok(None),
+                    ReadOutcome::StreamDeleted => {
+                        return Err(ReadError::Refused {
+                            what: what.to_owned(),
+                            found: "the stream is deleted".to_owned(),
+                        });
+                    }
+                    ReadOutcome::NotHandled(why) => {
+                        last_failure = format!("{why:?}");
+                        next = self.after(&why).await;
                     }
                 }
             }
         };
+
         match timeout_at(until, tries).await {
             Ok(response) => response,
-            Err(_) => Err(ReadError::Unavailable { what: what.to_owned(), found }),
+            Err(_) => Err(ReadError::Unavailable { what: what.to_owned(), found: last_failure }),
         }
     }
 
@@ -152,77 +152,60 @@ impl SimPorts {
         events: Vec<ProposedEvent>,
     ) -> Result<Appended, AppendError> {
         let until = Instant::now() + STORE_TIMEOUT;
-        let mut found = "no node responds".to_owned();
+        let refused = |reason: &str| AppendError::Refused { stream: stream.clone(), found: reason.to_owned() };
+        let mut last_failure = "no node responds".to_owned();
         // Set once an attempt with an unknown outcome has been sent.
-        let mut sent = false;
+        let mut may_be_written = false;
+
         let tries = async {
             let mut next = Next::Discover;
             loop {
-                let leader = match next {
-                    Next::Node(n) => Some(n),
-                    Next::Discover => self.find_leader().await,
-                };
-                let Some(n) = leader else {
-                    found = "no leader is known".to_owned();
-                    sleep(RETRY_DELAY).await;
-                    next = Next::Discover;
-                    continue;
-                };
-                if let Err(unreachable) = self.reach(n, NODE_TIMEOUT).await {
-                    found = describe_unreachable(&unreachable).to_owned();
-                    sleep(RETRY_DELAY / 2).await;
-                    next = Next::Discover;
-                    continue;
-                }
-                let before = sent;
-                sent = true;
+                let n = self.reach_leader(next, &mut last_failure).await;
+
+                let may_be_written_earlier = may_be_written;
+                may_be_written = true;
                 let outcome = self.world.write(n, true, stream.as_str(), expected, Write::Append(events.clone())).await;
                 // Latency of the response. A caller that times out now never learns the outcome.
                 self.simulate_latency().await;
+
                 match outcome {
                     WriteOutcome::Done { last_revision: Some(last), .. } => {
                         return Ok(Appended { last: Revision(last) });
                     }
-                    WriteOutcome::Done { last_revision: None, .. } => {
-                        return Err(AppendError::Refused {
-                            stream: stream.clone(),
-                            found: "nothing was appended".to_owned(),
-                        });
-                    }
+                    WriteOutcome::Done { last_revision: None, .. } => return Err(refused("nothing was appended")),
                     WriteOutcome::WrongExpectedVersion { current: Some(last) }
-                        if expected == ExpectedRevision::NoStream
-                            && self.world.with(|w| is_hidden(w, n, stream, Revision(last)))? =>
+                        if expected == ExpectedRevision::NoStream =>
                     {
-                        (expected, sent, next) = (ExpectedRevision::Exact(last), before, Next::Node(n));
+                        let reads_as_empty = self.world.with(|w| is_hidden(w, n, stream, Revision(last)))?;
+                        if !reads_as_empty {
+                            return Err(AppendError::Conflict { stream: stream.clone() });
+                        }
+                        expected = ExpectedRevision::Exact(last);
+                        may_be_written = may_be_written_earlier;
+                        next = Next::Node(n);
                     }
                     WriteOutcome::WrongExpectedVersion { .. } => {
                         return Err(AppendError::Conflict { stream: stream.clone() });
                     }
-                    WriteOutcome::StreamDeleted => {
-                        return Err(AppendError::Refused {
-                            stream: stream.clone(),
-                            found: "the stream is deleted".to_owned(),
-                        });
-                    }
-                    WriteOutcome::TooLarge => {
-                        return Err(AppendError::Refused { stream: stream.clone(), found: "too large".to_owned() });
-                    }
+                    WriteOutcome::StreamDeleted => return Err(refused("the stream is deleted")),
+                    WriteOutcome::TooLarge => return Err(refused("too large")),
                     WriteOutcome::NotHandled(why) => {
-                        sent = before;
-                        found = format!("{why:?}");
+                        may_be_written = may_be_written_earlier;
+                        last_failure = format!("{why:?}");
                         next = self.after(&why).await;
                     }
                     WriteOutcome::TimedOut(why) => {
-                        found = format!("Operation timed out: {why}");
+                        last_failure = format!("Operation timed out: {why}");
                         next = Next::Discover;
                     }
                 }
             }
         };
+
         match timeout_at(until, tries).await {
             Ok(response) => response,
-            Err(_) if sent => Err(AppendError::Unknown { stream: stream.clone(), found }),
-            Err(_) => Err(AppendError::Unavailable { stream: stream.clone(), found }),
+            Err(_) if may_be_written => Err(AppendError::Unknown { stream: stream.clone(), found: last_failure }),
+            Err(_) => Err(AppendError::Unavailable { stream: stream.clone(), found: last_failure }),
         }
     }
 
@@ -260,10 +243,12 @@ impl SimPorts {
             ReadError::Denied { found, .. } => AppendError::Denied { stream: metastream.clone(), found },
             ReadError::Refused { found, .. } => AppendError::Refused { stream: metastream.clone(), found },
         })?;
+
         let mut content = last.as_ref().and_then(|e| e.data.as_object().cloned()).unwrap_or_default();
         if !change(&mut content) {
             return Ok(false);
         }
+
         let expected = last.map_or(ExpectedRevision::NoStream, |e| ExpectedRevision::Exact(e.revision.0));
         let data = Value::Object(content).to_string();
         let id = Uuid::new_v5(&Uuid::NAMESPACE_URL, format!("{metastream}{expected:?}{data}").as_bytes());
@@ -277,6 +262,15 @@ impl SimPorts {
         self.append_events(&metastream, expected, vec![event]).await?;
         Ok(true)
     }
+}
+
+fn responding_in(world: &World) -> Vec<NodeIx> {
+    (0..world.node_count()).filter(|n| world.reachability(*n) == Reachability::Answers).collect()
+}
+
+fn some_node_drops_packets(world: &World) -> bool {
+    (0..world.node_count())
+        .any(|n| world.instance_state(n) != InstanceState::Running || world.reachability(n) == Reachability::Silent)
 }
 
 /// Whether a stream that ends at `last` reads as empty because of its metadata.
@@ -302,15 +296,16 @@ fn describe_unreachable(why: &Unreachable) -> &'static str {
 /// Returns the live leader in a node's gossip, preferring the node's own entry.
 fn leader_in(world: &World, n: NodeIx) -> Option<NodeIx> {
     let view = Gossip::from(world.view(n)).view;
-    let leads = |state| state == NodeState::Leader;
-    let own = view.own().filter(|e| leads(e.state));
-    let named = own.or_else(|| view.members.iter().find(|e| e.is_alive && leads(e.state)))?;
-    (0..world.node_count()).find(|&n| *world.address(n) == named.address)
+    let leader = match view.own() {
+        Some(own) if own.state == NodeState::Leader => own,
+        _ => view.members.iter().find(|entry| entry.is_alive && entry.state == NodeState::Leader)?,
+    };
+    (0..world.node_count()).find(|&n| *world.address(n) == leader.address)
 }
 
 /// Converts a record to the port's event type.
 pub(super) fn stored(record: &Record) -> StoredEvent {
-    let data = record.is_json.then(|| serde_json::from_slice(&record.data).ok()).flatten();
+    let data = if record.is_json { serde_json::from_slice(&record.data).ok() } else { None };
     let is_json = data.is_some();
     let created = i128::from(record.created_ticks) * 100;
     StoredEvent {
@@ -340,6 +335,7 @@ impl EventLog for SimPorts {
                 found: "an append requires at least one event".to_owned(),
             });
         }
+
         let expected = match expected {
             Expected::NoStream => ExpectedRevision::NoStream,
             Expected::Exact(Revision(n)) => ExpectedRevision::Exact(n),

@@ -47,6 +47,29 @@ impl SimPorts {
         }
     }
 
+    /// Makes a dry run of each action on the instances that need it.
+    async fn dry_run_actions(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> BTreeMap<IamAction, Right> {
+        let mut rights = BTreeMap::new();
+        for verb in IamAction::ALL {
+            let min_types = if verb == IamAction::Modify { 2 } else { 1 };
+            let affected: Vec<(&InstanceId, &Vec<InstanceType>)> =
+                instances.iter().filter(|(_, types)| types.len() >= min_types).collect();
+            if affected.is_empty() {
+                continue;
+            }
+
+            let ids: Vec<InstanceId> = affected.iter().map(|(id, _)| (*id).clone()).collect();
+            let types: Vec<&InstanceType> = match verb {
+                IamAction::Modify => affected.iter().flat_map(|(_, types)| *types).collect(),
+                IamAction::Stop | IamAction::Start | IamAction::Reboot | IamAction::Tag | IamAction::Untag => {
+                    Vec::new()
+                }
+            };
+            rights.insert(verb, self.dry_run(verb.action(), &ids, &types).await);
+        }
+        rights
+    }
+
     async fn attribute(&self, id: &InstanceId, name: &str) -> Ec2Answer<String> {
         let response = self.ec2("DescribeInstanceAttribute", |w| w.instance_attribute(id, name)).await;
         response.map(|(value, _)| value).map_err(Unanswered::from)
@@ -60,8 +83,9 @@ impl Fleet for SimPorts {
             // Unknown instances are omitted from the result instead of failing the call.
             let known = (0..w.node_count()).filter(|n| !w.is_abroad(*n)).map(|n| w.instance_of(n));
             let known: Vec<InstanceId> = known.filter(|id| ids.contains(id)).cloned().collect();
-            let found = w.describe_instances(&known);
-            found.map(|found| if known.is_empty() { Vec::new() } else { found })
+            let described = w.describe_instances(&known)?;
+            // An empty list selects all instances.
+            Ok(if known.is_empty() { Vec::new() } else { described })
         };
         Ok(self.ec2("DescribeInstances", describe).await?.0)
     }
@@ -97,14 +121,13 @@ impl Fleet for SimPorts {
             self.world.with(|w| w.authorize(call)).map_err(|fault| fleet_error(call, fault, None))?;
         }
         Ok(self.world.with(|w| {
-            let mut of_type = w.config().offered_types.iter().filter(|(name, _)| *name == instance_type.0);
-            let architecture = of_type.next().map(|(_, architecture)| architecture.clone())?;
+            let (_, architecture) = w.config().offered_types.iter().find(|(name, _)| *name == instance_type.0)?;
             let offered = |zone: &String| !w.facts().not_offered.contains(&(instance_type.0.clone(), zone.clone()));
             Some(TypeInfo {
                 instance_type: instance_type.clone(),
                 zones: w.zones().into_iter().filter(offered).collect(),
-                details: w.facts().type_details(&instance_type.0, &architecture),
-                architectures: vec![architecture],
+                details: w.facts().type_details(&instance_type.0, architecture),
+                architectures: vec![architecture.clone()],
             })
         }))
     }
@@ -117,25 +140,11 @@ impl Fleet for SimPorts {
             let shutdown_behavior = self.attribute(id, "instanceInitiatedShutdownBehavior").await;
             attributes.insert(id.clone(), Attributes { stop_protected, shutdown_behavior });
         }
+
         let events = self.ec2("DescribeInstanceStatus", |w| w.scheduled_events(ids)).await;
         let volumes = self.ec2("DescribeVolumes", |w| w.volumes(ids)).await;
-        let mut rights = BTreeMap::new();
-        for verb in IamAction::ALL {
-            let least = if verb == IamAction::Modify { 2 } else { 1 };
-            let touched: Vec<(&InstanceId, &Vec<InstanceType>)> =
-                instances.iter().filter(|(_, types)| types.len() >= least).collect();
-            if touched.is_empty() {
-                continue;
-            }
-            let ids: Vec<InstanceId> = touched.iter().map(|(id, _)| (*id).clone()).collect();
-            let types: Vec<&InstanceType> = match verb {
-                IamAction::Modify => touched.iter().flat_map(|(_, types)| *types).collect(),
-                IamAction::Stop | IamAction::Start | IamAction::Reboot | IamAction::Tag | IamAction::Untag => {
-                    Vec::new()
-                }
-            };
-            rights.insert(verb, self.dry_run(verb.action(), &ids, &types).await);
-        }
+        let rights = self.dry_run_actions(instances).await;
+
         Inspection {
             attributes,
             events: Some(events.map(|(events, _)| events.into_iter().collect()).map_err(Unanswered::from)),

@@ -76,6 +76,7 @@ impl SimPorts {
             if readable.generation != generation {
                 return Ok("the node's process exited".to_owned());
             }
+
             match (readable.reachability, page) {
                 (Reachability::Refused, _) => return Ok("the connection was refused".to_owned()),
                 (Reachability::Silent, _) if last_response.elapsed() >= KEEPALIVE => {
@@ -87,22 +88,25 @@ impl SimPorts {
                 }
                 (Reachability::Answers, ReadOutcome::Found(page)) => {
                     last_response = Instant::now();
-                    let more = !page.end;
                     if !page.records.is_empty() {
                         self.simulate_latency().await;
                     }
                     for record in &page.records {
                         to.send(Feed::Event(stored(record))).await?;
                     }
+
                     *next = page.next.max(*next);
                     looked += page.looked;
-                    if let Some(last) = page.last.filter(|_| looked >= CHECKPOINT_INTERVAL) {
+                    if let Some(last) = page.last
+                        && looked >= CHECKPOINT_INTERVAL
+                    {
                         looked = 0;
                         to.send(Feed::Looked(Position { commit: last, prepare: last })).await?;
                     }
-                    if more {
+                    if !page.end {
                         continue;
                     }
+
                     if !caught_up {
                         caught_up = true;
                         to.send(Feed::CaughtUp).await?;
