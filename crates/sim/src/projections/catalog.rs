@@ -115,7 +115,8 @@ impl Catalog {
             Catalog { entries: BTreeMap::new(), categorised: 0, log: 0, emissions: Vec::new(), created: 0 };
         for name in SYSTEM {
             let mut entry = Entry::load("", false, name);
-            (entry.system, entry.status) = (true, Status::Running);
+            entry.system = true;
+            entry.status = Status::Running;
             catalog.entries.insert(name.to_owned(), entry);
         }
         catalog
@@ -145,6 +146,7 @@ impl Catalog {
         if entry.system {
             return Err(CatalogError::OperationFailed("a system projection"));
         }
+
         entry.emit = emit.unwrap_or(entry.emit);
         entry.version += 1;
         if entry.query != query {
@@ -153,7 +155,8 @@ impl Catalog {
             if let (Ok(run), Ok(old)) = (&mut run, &mut entry.run) {
                 run.take_over(old);
             }
-            (entry.query, entry.run) = (query.to_owned(), run);
+            entry.query = query.to_owned();
+            entry.run = run;
         }
         if let Ok(run) = &mut entry.run {
             run.allow_emit(entry.emit);
@@ -183,7 +186,7 @@ impl Catalog {
         entry.enabled = false;
         entry.reason.clear();
         entry.status = if checkpoint { Status::Stopped } else { Status::Aborted };
-        if let (true, Ok(run)) = (checkpoint, &entry.run) {
+        if checkpoint && let Ok(run) = &entry.run {
             entry.checkpoint = run.position();
         }
         Ok(())
@@ -248,12 +251,14 @@ impl Catalog {
     /// # Errors
     /// There is no such projection, or its source cannot be loaded.
     pub fn statistics(&mut self, name: &str) -> Result<Statistics, CatalogError> {
-        let (log, entry) = (self.log, self.entry(name)?);
+        let log_len = self.log;
+        let entry = self.entry(name)?;
         let run = match &entry.run {
             Ok(run) => Some(run),
             Err(_) if entry.system => None,
             Err(Fault(why)) => return Err(CatalogError::NotLoaded(why.clone())),
         };
+
         let status = match (entry.status, entry.enabled) {
             (Status::Running, _) => "Running",
             (Status::Stopped, _) => "Stopped",
@@ -263,10 +268,14 @@ impl Catalog {
         };
         let processed = run.map_or(0, Run::processed);
         #[expect(clippy::cast_precision_loss, reason = "a percentage needs little precision")]
-        let progress = match (processed, log) {
-            (0, _) | (_, 0) if run.is_some() => -1.0,
-            _ => entry.passed.min(log) as f32 * 100.0 / log.max(1) as f32,
+        let progress = if entry.system {
+            100.0
+        } else if processed == 0 || log_len == 0 {
+            -1.0
+        } else {
+            entry.passed.min(log_len) as f32 * 100.0 / log_len as f32
         };
+
         Ok(Statistics {
             name: name.to_owned(),
             status: status.to_owned(),
@@ -274,7 +283,7 @@ impl Catalog {
             version: entry.version,
             position: run.map(Run::position).unwrap_or_default(),
             checkpoint: entry.checkpoint.clone(),
-            progress: if entry.system { 100.0 } else { progress },
+            progress,
             partitions: run.map_or(1, |r| r.partitions().count().max(1)),
             processed: processed - entry.started_at.min(processed),
         })
@@ -282,9 +291,9 @@ impl Catalog {
 
     /// Returns the index of the first record that [`Catalog::advance`] needs, or `None` if no projection can advance.
     pub fn passed(&self) -> Option<usize> {
-        let categories = self.categories_run();
-        let running = self.entries.values().filter(|e| !e.system && e.status == Status::Running);
-        running.filter(|e| categories || !e.reads_categories() || e.passed < self.categorised).map(|e| e.passed).min()
+        let categories_run = self.categories_run();
+        let waits_for_links = |e: &Entry| !categories_run && e.reads_categories() && e.passed >= self.categorised;
+        self.entries.values().filter(|e| e.processes_records() && !waits_for_links(e)).map(|e| e.passed).min()
     }
 
     fn categories_run(&self) -> bool {
@@ -297,7 +306,7 @@ impl Catalog {
         if self.categories_run() {
             self.categorised = self.log;
         }
-        for (name, entry) in self.entries.iter_mut().filter(|(_, e)| !e.system && e.status == Status::Running) {
+        for (name, entry) in self.entries.iter_mut().filter(|(_, e)| e.processes_records()) {
             let end = if entry.reads_categories() { self.categorised } else { self.log };
             while entry.passed < end && entry.status == Status::Running {
                 let Some(record) = entry.passed.checked_sub(from).and_then(|at| records.get(at)) else { break };
@@ -340,6 +349,10 @@ impl Entry {
         }
     }
 
+    fn processes_records(&self) -> bool {
+        !self.system && self.status == Status::Running
+    }
+
     fn reads_categories(&self) -> bool {
         self.run.as_ref().is_ok_and(|run| {
             let d = run.definition();
@@ -357,12 +370,12 @@ impl Entry {
                 self.passed += 1;
                 let version = self.version;
                 let tag = format!("{}:-1:{version}:4", self.number);
-                let number = |(i, mut event): (usize, Emitted)| {
+                let emissions = done.emitted.into_iter().enumerate().map(|(i, mut event)| {
                     event.metadata["$v"] = tag.clone().into();
                     let content = format!("{name} {version} {i} {}", event.stream);
                     Emission { id: Uuid::new_v5(&event.caused_by, content.as_bytes()), event }
-                };
-                done.emitted.into_iter().enumerate().map(number).collect()
+                });
+                emissions.collect()
             }
             Err(Fault(reason)) => {
                 self.status = Status::Faulted;

@@ -133,9 +133,11 @@ impl Run {
     /// # Errors
     /// The projection's `transformBy` or `filterBy` threw an exception.
     pub fn result(&self, partition: &str) -> Result<Option<Value>, Fault> {
-        let (true, Some(Some(state))) = (self.script.definition().outputs, self.states.get(partition)) else {
+        if !self.script.definition().outputs {
             return Ok(None);
-        };
+        }
+        let Some(Some(state)) = self.states.get(partition) else { return Ok(None) };
+
         let text = self.script.result(Some(state))?;
         Ok(text.map(|text| serde_json::from_str(&text).unwrap_or(Value::String(text))))
     }
@@ -146,93 +148,113 @@ impl Run {
     /// The projection faulted. Its position is unchanged.
     pub fn process(&mut self, record: &Record) -> Result<Processed, Fault> {
         let Some(tag) = self.source(record) else { return Ok(Processed::default()) };
-        let d = self.script.definition();
-        let known = d.every_event || d.types.contains(&record.event_type);
-        let blank = record.data.iter().all(u8::is_ascii_whitespace);
+        let definition = self.script.definition();
+        let is_handled = definition.every_event || definition.types.contains(&record.event_type);
+        let is_blank = record.data.iter().all(u8::is_ascii_whitespace);
+
         let mut done = Processed::default();
-        if known && d.folds && !blank {
-            let (emitted, states) = self.fold(record, &tag).map_err(|fault| self.failed(&tag, fault))?;
-            if !self.emit && emitted.iter().any(|(result, _)| !result) {
-                return Err(Fault(EMIT_REFUSED.to_owned()));
+        if is_handled && definition.folds && !is_blank {
+            let folded = self.fold(record, &tag).map_err(|fault| self.failed(&tag, fault))?;
+            if let Some(folded) = folded {
+                if folded.has_emit_calls && !self.emit {
+                    return Err(Fault(EMIT_REFUSED.to_owned()));
+                }
+                done.emitted = folded.events;
+                self.states.insert(folded.partition, folded.state);
             }
-            done.emitted = emitted.into_iter().map(|(_, e)| e).collect();
-            self.states.extend(states);
         }
+
         match tag.number {
             Some(number) => {
                 self.numbers.insert(tag.source, number);
             }
             None => self.position = (record.position, record.position),
         }
-        self.processed += u64::from(known);
+        self.processed += u64::from(is_handled);
         Ok(done)
     }
 
     /// Returns the source that the record belongs to and its number in that source, if the projection reads it.
     fn source(&self, record: &Record) -> Option<Tag> {
-        let d = self.script.definition();
-        if let Some(category) = &d.category {
+        let definition = self.script.definition();
+        if let Some(category) = &definition.category {
+            if category_of(&record.stream) != Some(category) {
+                return None;
+            }
             let source = format!("$ce-{category}");
             let number = self.numbers.get(&source).copied().unwrap_or(-1) + 1;
-            return (category_of(&record.stream) == Some(category)).then_some(Tag { source, number: Some(number) });
+            return Some(Tag { source, number: Some(number) });
         }
-        if d.all {
-            let hidden = record.stream.starts_with('$') && !user_metadata(&record.stream);
-            let link = record.event_type == LINK && !d.links;
-            return (!hidden && !link).then(|| Tag { source: String::new(), number: None });
+
+        if definition.all {
+            let is_hidden = record.stream.starts_with('$') && !user_metadata(&record.stream);
+            let is_excluded_link = record.event_type == LINK && !definition.links;
+            if is_hidden || is_excluded_link {
+                return None;
+            }
+            return Some(Tag { source: String::new(), number: None });
         }
-        if let Some(source) = d.streams.iter().find(|s| **s == record.stream) {
-            return Some(Tag { source: source.clone(), number: i64::try_from(record.revision).ok() });
+
+        if definition.streams.contains(&record.stream) {
+            return Some(Tag { source: record.stream.clone(), number: i64::try_from(record.revision).ok() });
         }
-        let source = format!("$ce-{}", category_of(&record.stream)?);
-        let number = self.numbers.get(&source)? + 1;
-        Some(Tag { source, number: Some(number) })
+
+        // The projection may name the record's category stream among its streams.
+        let category = category_of(&record.stream)?;
+        let source = format!("$ce-{category}");
+        let last_number = self.numbers.get(&source)?;
+        Some(Tag { source, number: Some(last_number + 1) })
     }
 
-    /// Runs the handler. Returns the events to write and the new partition state. Each event has a flag that is true
-    /// for a result event.
-    fn fold(&self, record: &Record, tag: &Tag) -> Result<Folded, Fault> {
-        let d = self.script.definition();
+    /// Runs the handler. Returns `None` if `partitionBy` skips the event.
+    fn fold(&self, record: &Record, tag: &Tag) -> Result<Option<Folded>, Fault> {
         let mut event = envelope(record);
-        let partition = if d.by_stream {
-            record.stream.clone()
-        } else if d.custom {
-            match self.script.partition(&Value::Object(event.clone()).to_string())? {
-                Some(partition) => partition,
-                None => return Ok((Vec::new(), None)),
-            }
-        } else {
-            String::new()
-        };
+        let Some(partition) = self.partition_of(record, &event)? else { return Ok(None) };
         event.insert("partition".to_owned(), json!(partition));
         let event = Value::Object(event).to_string();
+
         let mut outs: Vec<Out> = Vec::new();
         let before = match self.states.get(&partition) {
             Some(state) => state.clone(),
             None => {
                 let state = self.script.initial()?;
-                outs.extend(read::<Vec<Out>>(&self.script.created(state.as_deref(), &event)?)?);
+                let created = self.script.created(state.as_deref(), &event)?;
+                outs = read(&created)?;
                 state
             }
         };
-        let handled: Handled = read(&self.script.handle(before.as_deref(), &event)?)?;
-        outs.extend(handled.emitted);
-        let mut all: Vec<(bool, Emitted)> =
-            outs.into_iter().map(|o| (false, self.emission(o, tag, record.id))).collect();
-        if d.outputs && handled.state != before {
-            let result = self.script.result(handled.state.as_deref())?;
-            if let Some(data) = result {
-                let out = Out {
-                    stream: self.result_stream(&partition),
-                    r#type: "Result".into(),
-                    is_json: true,
-                    data,
-                    metadata: Map::new(),
-                };
-                all.push((true, self.emission(out, tag, record.id)));
-            }
+        let handled = self.script.handle(before.as_deref(), &event)?;
+        let Handled { state, emitted } = read(&handled)?;
+        outs.extend(emitted);
+        let has_emit_calls = !outs.is_empty();
+
+        if self.script.definition().outputs
+            && state != before
+            && let Some(data) = self.script.result(state.as_deref())?
+        {
+            outs.push(Out {
+                stream: self.result_stream(&partition),
+                r#type: "Result".into(),
+                is_json: true,
+                data,
+                metadata: Map::new(),
+            });
         }
-        Ok((all, Some((partition, handled.state))))
+
+        let events = outs.into_iter().map(|out| self.emission(out, tag, record.id)).collect();
+        Ok(Some(Folded { partition, state, events, has_emit_calls }))
+    }
+
+    /// Returns the partition of an event, or `None` if `partitionBy` skips it.
+    fn partition_of(&self, record: &Record, event: &Map<String, Value>) -> Result<Option<String>, Fault> {
+        let definition = self.script.definition();
+        if definition.by_stream {
+            Ok(Some(record.stream.clone()))
+        } else if definition.custom {
+            self.script.partition(&Value::Object(event.clone()).to_string())
+        } else {
+            Ok(Some(String::new()))
+        }
     }
 
     fn result_stream(&self, partition: &str) -> String {
@@ -278,7 +300,16 @@ impl Run {
     }
 }
 
-type Folded = (Vec<(bool, Emitted)>, Option<(String, Option<String>)>);
+/// What a handler made of one event.
+struct Folded {
+    partition: String,
+    /// The new state of the partition.
+    state: Option<String>,
+    /// The events that the handlers emitted, followed by the result event, if any.
+    events: Vec<Emitted>,
+    /// Whether the handlers emitted any. A result event is written even if emitting is disabled.
+    has_emit_calls: bool,
+}
 
 /// The position of an event within one of a projection's sources.
 #[derive(Clone, Debug)]

@@ -81,9 +81,11 @@ impl Script {
         let steps = Arc::new(AtomicU32::new(0));
         let counted = Arc::clone(&steps);
         runtime.set_interrupt_handler(Some(Box::new(move || counted.fetch_add(1, Ordering::Relaxed) >= STEPS_MAX)));
+
         let context = Context::full(&runtime).map_err(engine)?;
         context.with(|ctx| ctx.eval::<(), _>(RUNTIME).catch(&ctx).map_err(|e| to_fault(&e)))?;
         context.with(|ctx| ctx.eval::<(), _>(text).catch(&ctx).map_err(|e| to_fault(&e)))?;
+
         let mut script = Script { context, steps, definition: Definition::default() };
         let definition: String = script.call("loaded", ())?;
         script.definition = serde_json::from_str(&definition).map_err(|e| Fault(e.to_string()))?;
@@ -172,5 +174,8 @@ fn validate(d: &Definition) -> Result<(), Fault> {
         (d.reorder && d.streams.len() < 2, "Event reordering is only available in fromStreams([]) projections"),
         (d.reorder && d.lag < 50, "Event reordering requires processing lag at least of 50ms"),
     ];
-    refusals.iter().find(|(refused, _)| *refused).map_or(Ok(()), |(_, why)| Err(Fault((*why).to_owned())))
+    match refusals.into_iter().find(|(applies, _)| *applies) {
+        Some((_, reason)) => Err(Fault(reason.to_owned())),
+        None => Ok(()),
+    }
 }
