@@ -16,13 +16,19 @@ pub(super) async fn relay(
     round_trip: Duration,
 ) -> io::Result<()> {
     sleep(round_trip).await;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (split(client), split(server));
+
+    let (mut from_client, mut to_client) = split(client);
+    let (mut from_server, mut to_server) = split(server);
     let (send, mut in_flight) = mpsc::unbounded_channel();
+
     let receive = async move {
         loop {
             let mut bytes = Vec::with_capacity(BUFFER_BYTES);
-            if from_client.read_buf(&mut bytes).await? == 0 || send.send((Instant::now() + round_trip, bytes)).is_err()
-            {
+            if from_client.read_buf(&mut bytes).await? == 0 {
+                return Ok(());
+            }
+            let due = Instant::now() + round_trip;
+            if send.send((due, bytes)).is_err() {
                 return Ok(());
             }
         }
@@ -38,5 +44,6 @@ pub(super) async fn relay(
         copy(&mut from_server, &mut to_client).await?;
         to_client.shutdown().await
     };
+
     tokio::try_join!(receive, deliver, respond).map(drop)
 }

@@ -84,13 +84,14 @@ impl From<Option<Security>> for Options {
 /// # Errors
 /// The host name does not resolve.
 pub async fn listens_at(address: &Address) -> io::Result<SocketAddr> {
-    let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await.map_err(|error| {
+    let resolved = tokio::net::lookup_host((address.host.as_str(), address.port)).await.map_err(|error| {
         io::Error::new(error.kind(), format!("cannot resolve {address}: {error}; use an IP address"))
     })?;
-    let found: Vec<SocketAddr> = found.collect();
+    let resolved: Vec<SocketAddr> = resolved.collect();
+
     // Prefer IPv4: local names resolve to both families, but EC2's private addresses are IPv4.
-    let first = found.iter().find(|at| at.is_ipv4()).or(found.first()).copied();
-    first.ok_or_else(|| io::Error::other(format!("{address} resolves to no addresses; use an IP address")))
+    let preferred = resolved.iter().find(|at| at.is_ipv4()).or(resolved.first()).copied();
+    preferred.ok_or_else(|| io::Error::other(format!("{address} resolves to no addresses; use an IP address")))
 }
 
 /// Serves each node of the world at its address, and EC2 at `ec2` (at a free port of 127.0.0.1 if `None`).
@@ -114,12 +115,9 @@ pub async fn serve_with(
     let ec2 = listener.local_addr()?;
     let mut cluster = serve_nodes(world.clone(), options).await?;
     cluster.ec2 = Some(ec2);
-    let server = NodeListener::begin(
-        listener,
-        None,
-        ssm::add_to(ec2::router(world.clone()), world),
-        cluster.round_trip.subscribe(),
-    );
+
+    let aws_router = ssm::add_to(ec2::router(world.clone()), world);
+    let server = NodeListener::begin(listener, None, aws_router, cluster.round_trip.subscribe());
     let mut stopped = cluster.stop.subscribe();
     cluster.tasks.spawn(async move {
         shutdown_requested(&mut stopped).await;
@@ -151,6 +149,7 @@ pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Re
     let projections = node::Shared::default();
     #[cfg(feature = "projections")]
     tasks.spawn(projections.clone().drive(world.clone(), stopped.clone()));
+
     for (n, at, listener) in nodes {
         let version = world.with(|w| Version::parse(&w.config().version));
         let node = Node {
@@ -192,6 +191,12 @@ impl WireCluster {
     }
 }
 
+/// The listener of one process of a node.
+struct Server {
+    generation: u64,
+    listener: NodeListener,
+}
+
 /// Serves one node, across restarts of its process, until the cluster is shut down.
 async fn run_node(
     mut node: Node,
@@ -201,49 +206,59 @@ async fn run_node(
     mut stopped: watch::Receiver<bool>,
 ) {
     let mut spare = Some(listener);
-    let mut server: Option<(u64, NodeListener)> = None;
+    let mut server: Option<Server> = None;
     loop {
         let (version, reachability, generation) =
             node.world.with(|w| (w.version(), w.reachability(node.n), w.process_generation(node.n)));
-        if let Some((_, old)) = server
-            .take_if(|(served_generation, _)| *served_generation != generation || reachability == Reachability::Refused)
-        {
-            old.end().await;
+
+        let is_down = reachability == Reachability::Refused;
+        if let Some(exited) = server.take_if(|server| server.generation != generation || is_down) {
+            exited.listener.end().await;
         }
+
         let mut retry = None;
-        if reachability == Reachability::Refused {
+        if is_down {
             spare = None;
-        } else {
-            if server.is_none() {
-                // A restart activates a newly installed server version.
-                node.version = node.world.with(|w| Version::parse(w.server_version(node.n)));
-                let bound = spare.take().map_or_else(|| listener::bind(at), Ok);
-                match bound.and_then(|listener| Ok((listener, node.tls()?))) {
-                    Ok((listener, tls)) => {
-                        server = Some((
-                            generation,
-                            NodeListener::begin(listener, tls, router(node.clone()), round_trip.clone()),
-                        ));
-                    }
-                    Err(error) => {
-                        tracing::error!(%error, node = node.n, "cannot restart the node's listener; retrying");
-                        retry = Some(BIND_RETRY);
-                    }
+        } else if server.is_none() {
+            // A restart activates a newly installed server version.
+            node.version = node.world.with(|w| Version::parse(w.server_version(node.n)));
+            match start_listener(&node, at, spare.take(), &round_trip) {
+                Ok(listener) => server = Some(Server { generation, listener }),
+                Err(error) => {
+                    tracing::error!(%error, node = node.n, "cannot restart the node's listener; retrying");
+                    retry = Some(BIND_RETRY);
                 }
             }
-            if let Some((_, server)) = &server {
-                server.freeze(reachability == Reachability::Silent);
-            }
         }
+        if let Some(server) = &server {
+            server.listener.freeze(reachability == Reachability::Silent);
+        }
+
         tokio::select! {
             _ = node.world.changed(version) => {}
             () = tokio::time::sleep(retry.unwrap_or_default()), if retry.is_some() => {}
             () = shutdown_requested(&mut stopped) => break,
         }
     }
-    if let Some((_, server)) = server {
-        server.end().await;
+
+    if let Some(server) = server {
+        server.listener.end().await;
     }
+}
+
+/// Starts to serve a node on the socket that is already bound, or else on a new one at `at`.
+fn start_listener(
+    node: &Node,
+    at: SocketAddr,
+    bound: Option<TcpListener>,
+    round_trip: &RoundTrip,
+) -> io::Result<NodeListener> {
+    let listener = match bound {
+        Some(listener) => listener,
+        None => listener::bind(at)?,
+    };
+    let tls = node.tls()?;
+    Ok(NodeListener::begin(listener, tls, router(node.clone()), round_trip.clone()))
 }
 
 /// Builds all HTTP and gRPC routes of one node.

@@ -36,26 +36,33 @@ enum IoState {
 /// The I/O state shared by all connections of one process.
 #[derive(Debug)]
 struct Gate {
-    state: Mutex<(IoState, Vec<Waker>)>,
+    state: Mutex<GateState>,
+}
+
+#[derive(Debug)]
+struct GateState {
+    io: IoState,
+    /// The tasks to wake when the process is no longer frozen.
+    waiting: Vec<Waker>,
 }
 
 impl Gate {
     fn new() -> Arc<Gate> {
-        Arc::new(Gate { state: Mutex::new((IoState::Running, Vec::new())) })
+        Arc::new(Gate { state: Mutex::new(GateState { io: IoState::Running, waiting: Vec::new() }) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, (IoState, Vec<Waker>)> {
+    fn lock(&self) -> MutexGuard<'_, GateState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn set(&self, io_state: IoState) {
         let waiting = {
             let mut state = self.lock();
-            if state.0 == io_state {
+            if state.io == io_state {
                 return;
             }
-            state.0 = io_state;
-            std::mem::take(&mut state.1)
+            state.io = io_state;
+            std::mem::take(&mut state.waiting)
         };
         for waker in waiting {
             waker.wake();
@@ -65,12 +72,12 @@ impl Gate {
     /// Returns ready while the process runs, pending while it is frozen, and an error after it has exited.
     fn poll(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.lock();
-        match state.0 {
+        match state.io {
             IoState::Running => Poll::Ready(Ok(())),
             IoState::Ended => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
             IoState::Frozen => {
-                if !state.1.iter().any(|known| known.will_wake(cx.waker())) {
-                    state.1.push(cx.waker().clone());
+                if !state.waiting.iter().any(|known| known.will_wake(cx.waker())) {
+                    state.waiting.push(cx.waker().clone());
                 }
                 Poll::Pending
             }
@@ -86,7 +93,7 @@ struct GatedStream {
 
 impl Drop for GatedStream {
     fn drop(&mut self) {
-        if self.gate.lock().0 == IoState::Ended {
+        if self.gate.lock().io == IoState::Ended {
             // The peer of a dead process sees a reset (RST), not an orderly close (FIN).
             if let Err(error) = socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO)) {
                 tracing::debug!(%error, "cannot set SO_LINGER; closing the connection without a reset");
@@ -162,34 +169,31 @@ impl NodeListener {
     pub async fn end(mut self) {
         // Set the state without waking the connections. The listener must close first, so that a client whose
         // connection is reset also finds the port closed.
-        self.gate.lock().0 = IoState::Ended;
+        self.gate.lock().io = IoState::Ended;
         self.tasks.shutdown().await;
     }
 }
 
 /// Binds an address. The error includes the address and a remedy.
 pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let bound = || {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(1024)
-    };
-    bound().map_err(|error: io::Error| {
-        let advice = [
-            (io::ErrorKind::AddrInUse, "another program is using this port; stop it or choose other ports"),
-            (
-                io::ErrorKind::AddrNotAvailable,
-                "the address is not assigned to this machine; choose a local address such as 127.0.0.1",
-            ),
-            (io::ErrorKind::PermissionDenied, "ports below 1024 are privileged; choose a higher port"),
-        ];
-        let advice = advice
-            .iter()
-            .find(|(kind, _)| *kind == error.kind())
-            .map_or("choose another address", |(_, advice)| advice);
+    listen(address).map_err(|error| {
+        let advice = match error.kind() {
+            io::ErrorKind::AddrInUse => "another program is using this port; stop it or choose other ports",
+            io::ErrorKind::AddrNotAvailable => {
+                "the address is not assigned to this machine; choose a local address such as 127.0.0.1"
+            }
+            io::ErrorKind::PermissionDenied => "ports below 1024 are privileged; choose a higher port",
+            _ => "choose another address",
+        };
         io::Error::new(error.kind(), format!("cannot listen on {address}: {error}; {advice}"))
     })
+}
+
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(1024)
 }
 
 async fn accept(
@@ -234,8 +238,10 @@ async fn delayed(stream: GatedStream, tls: Option<TlsAcceptor>, router: Router, 
     if round_trip.is_zero() {
         return connection(Box::new(stream), tls, router).await;
     }
+
     let (near, far) = tokio::io::duplex(BUFFER_BYTES);
-    if let (Err(error), ()) = tokio::join!(relay(stream, near, round_trip), connection(Box::new(far), tls, router)) {
+    let (relayed, ()) = tokio::join!(relay(stream, near, round_trip), connection(Box::new(far), tls, router));
+    if let Err(error) = relayed {
         tracing::debug!(%error, "a delayed connection ended");
     }
 }

@@ -40,7 +40,6 @@ impl Certificates {
     /// # Errors
     /// A name is not valid in a certificate.
     pub fn make(names: &[Vec<String>]) -> io::Result<Certificates> {
-        let failed = |what: &'static str| move |error: rcgen::Error| io::Error::other(format!("{what}: {error}"));
         let ca_key = KeyPair::generate().map_err(failed("cannot generate the simulated CA's key"))?;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "Simulated EventStoreDB CA");
@@ -49,27 +48,7 @@ impl Certificates {
         let ca = params.self_signed(&ca_key).map_err(failed("cannot create the simulated CA"))?;
         let issuer = Issuer::new(params, ca_key);
 
-        let acceptor = |names: &Vec<String>| {
-            let key = KeyPair::generate().map_err(failed("cannot generate a node's key"))?;
-            let mut params =
-                CertificateParams::new(names.clone()).map_err(failed("invalid name for a node's certificate"))?;
-            params.distinguished_name.push(DnType::CommonName, NODE_COMMON_NAME);
-            params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
-            // The nodes of a real cluster also connect to each other as clients.
-            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-            params.use_authority_key_identifier_extension = true;
-            let certificate = params.signed_by(&key, &issuer).map_err(failed("cannot sign a node's certificate"))?;
-            let chain = vec![CertificateDer::from(certificate)];
-            let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
-            // Use a separate crypto provider, because the client library installs the process-wide one.
-            let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-                .with_safe_default_protocol_versions()
-                .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
-                .map_err(|error| io::Error::other(format!("cannot configure TLS for a node: {error}")))?;
-            config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-            Ok(TlsAcceptor::from(Arc::new(config)))
-        };
-        let acceptors = names.iter().map(acceptor).collect::<io::Result<_>>()?;
+        let acceptors = names.iter().map(|names| node_acceptor(names, &issuer)).collect::<io::Result<_>>()?;
         Ok(Certificates { ca_pem: ca.pem(), acceptors, renewed: Arc::default() })
     }
 
@@ -99,4 +78,31 @@ impl Certificates {
         let renewed = self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
         renewed.get(n).or(self.acceptors.get(n)).cloned().ok_or_else(missing)
     }
+}
+
+/// Generates a node's key and its certificate for these names, and configures TLS with them.
+fn node_acceptor(names: &[String], issuer: &Issuer<'_, KeyPair>) -> io::Result<TlsAcceptor> {
+    let key = KeyPair::generate().map_err(failed("cannot generate a node's key"))?;
+    let mut params = CertificateParams::new(names).map_err(failed("invalid name for a node's certificate"))?;
+    params.distinguished_name.push(DnType::CommonName, NODE_COMMON_NAME);
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
+    // The nodes of a real cluster also connect to each other as clients.
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.use_authority_key_identifier_extension = true;
+    let certificate = params.signed_by(&key, issuer).map_err(failed("cannot sign a node's certificate"))?;
+
+    let chain = vec![CertificateDer::from(certificate)];
+    let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
+    // Use a separate crypto provider, because the client library installs the process-wide one.
+    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
+        .map_err(|error| io::Error::other(format!("cannot configure TLS for a node: {error}")))?;
+    config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+    Ok(TlsAcceptor::from(Arc::new(config)))
+}
+
+/// Returns a conversion to an I/O error that starts with `what`.
+fn failed(what: &'static str) -> impl FnOnce(rcgen::Error) -> io::Error {
+    move |error| io::Error::other(format!("{what}: {error}"))
 }
