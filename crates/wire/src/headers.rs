@@ -1,8 +1,8 @@
-//! Builders for HTTP responses with the server's standard headers.
+//! Builders for HTTP responses with the server's standard headers, and the check for a gRPC request.
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 
 use super::node::{Node, Version};
@@ -23,23 +23,22 @@ pub(super) fn build_response(
     content_type: Option<&'static str>,
     body: impl Into<Body>,
 ) -> Response {
-    let newer = version.at_least(25, 0);
+    let (allowed_headers, exposed_headers) = if version.at_least(25, 0) {
+        (NEWER_ALLOWED_HEADERS, "Location, Kurrent-Position, Kurrent-CurrentVersion, ES-Position, ES-CurrentVersion, ")
+    } else {
+        (ALLOWED_HEADERS, "Location, ES-Position, ES-CurrentVersion")
+    };
+
     let mut response = (status, body.into()).into_response();
     let headers = response.headers_mut();
     headers.remove(CONTENT_TYPE);
+
     let mut put = |name: &'static str, value: &'static str| {
         headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value))
     };
-    put("access-control-allow-headers", if newer { NEWER_ALLOWED_HEADERS } else { ALLOWED_HEADERS });
+    put("access-control-allow-headers", allowed_headers);
     put("access-control-allow-origin", "*");
-    put(
-        "access-control-expose-headers",
-        if newer {
-            "Location, Kurrent-Position, Kurrent-CurrentVersion, ES-Position, ES-CurrentVersion, "
-        } else {
-            "Location, ES-Position, ES-CurrentVersion"
-        },
-    );
+    put("access-control-expose-headers", exposed_headers);
     if let Some(methods) = methods {
         put("access-control-allow-methods", methods);
     }
@@ -60,4 +59,9 @@ pub(super) fn not_found(version: &Version) -> Response {
         return StatusCode::NOT_FOUND.into_response();
     }
     build_response(version, StatusCode::NOT_FOUND, None, None, Body::empty())
+}
+
+/// Returns whether a request with these headers is a gRPC call.
+pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|content_type| content_type.as_bytes().starts_with(b"application/grpc"))
 }

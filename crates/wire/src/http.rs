@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Query, State};
-use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, VARY};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, VARY};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tonic::Status;
 use uuid::Uuid;
 
-use super::headers::{build_response, not_found, other_method};
+use super::headers::{build_response, is_grpc, not_found, other_method};
 use super::node::{Node, Version};
 use super::{atom, scavenge};
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState};
@@ -27,25 +27,25 @@ const CLIENT_TCP_PORT: u16 = 1113;
 
 /// Builds a node's HTTP routes. A gRPC call to an unknown service gets a gRPC error rather than a 404.
 pub(super) fn router(node: Node) -> Router {
-    let route_get = |methods: &'static str| {
+    let allow = |methods: &'static str| {
         move |State(node): State<Node>, method: Method| async move { other_method(&node, &method, methods) }
     };
     let streams = if node.atom_pub { atom::router() } else { Router::new() };
     streams
         .route("/health/live", get(live).fallback(no_method))
-        .route("/gossip", get(gossip).fallback(route_get(GET)))
-        .route("/info", get(info).fallback(route_get(GET)))
-        .route("/info/options", get(options).fallback(route_get(GET)))
+        .route("/gossip", get(gossip).fallback(allow(GET)))
+        .route("/info", get(info).fallback(allow(GET)))
+        .route("/info/options", get(options).fallback(allow(GET)))
         .route("/license", get(license).fallback(no_method))
-        .route("/ping", get(ping).fallback(route_get(GET)))
-        .route("/stats", get(statistics).fallback(route_get(GET)))
-        .route("/stats/replication", get(replication).fallback(route_get("GET, GET, OPTIONS")))
-        .route("/subscriptions", get(subscriptions).fallback(route_get(GET)))
-        .route("/users/:login", get(user).fallback(route_get(GET)))
-        .route("/admin/node/priority/:priority", post(priority).fallback(route_get(POST)))
-        .route("/admin/node/resign", post(resign).fallback(route_get(POST)))
+        .route("/ping", get(ping).fallback(allow(GET)))
+        .route("/stats", get(statistics).fallback(allow(GET)))
+        .route("/stats/replication", get(replication).fallback(allow("GET, GET, OPTIONS")))
+        .route("/subscriptions", get(subscriptions).fallback(allow(GET)))
+        .route("/users/:login", get(user).fallback(allow(GET)))
+        .route("/admin/node/priority/:priority", post(priority).fallback(allow(POST)))
+        .route("/admin/node/resign", post(resign).fallback(allow(POST)))
         .merge(scavenge::router())
-        .route("/admin/shutdown", post(shutdown).fallback(route_get(POST)))
+        .route("/admin/shutdown", post(shutdown).fallback(allow(POST)))
         .fallback(unknown_route)
         .with_state(node)
         .layer(axum::middleware::map_response(server_name))
@@ -53,12 +53,12 @@ pub(super) fn router(node: Node) -> Router {
 
 /// Lists the persistent subscription groups, with only their names and connections.
 async fn subscriptions(State(node): State<Node>) -> Response {
-    let group = |(name, connections): (String, u32)| {
-        let (stream, group) = name.rsplit_once("::").unwrap_or_default();
-        serde_json::json!({ "eventStreamId": stream, "groupName": group, "connectionCount": connections })
-    };
     match node.world.with(|w| w.subscription_groups()) {
-        Ok(groups) => json(&node.version, GET, None, &Vec::from_iter(groups.into_iter().map(group))),
+        Ok(groups) => {
+            let groups: Vec<_> =
+                groups.into_iter().map(|(name, connections)| subscription_group(&name, connections)).collect();
+            json(&node.version, GET, None, &groups)
+        }
         Err(status) => {
             let status = StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
             build_response(&node.version, status, Some(GET), Some(JSON), "[]".to_owned())
@@ -66,10 +66,16 @@ async fn subscriptions(State(node): State<Node>) -> Response {
     }
 }
 
+/// Describes a group whose name is `stream::group`.
+fn subscription_group(name: &str, connections: u32) -> serde_json::Value {
+    let (stream, group) = name.rsplit_once("::").unwrap_or_default();
+    serde_json::json!({ "eventStreamId": stream, "groupName": group, "connectionCount": connections })
+}
+
 /// Returns a user's details. Only admins can call this.
 async fn user(State(node): State<Node>, Path(login): Path<String>) -> Response {
-    let users = node.security.iter().flat_map(|security| &security.users);
-    match users.into_iter().find(|user| user.name == login) {
+    let user = node.security.as_ref().and_then(|security| security.users.iter().find(|user| user.name == login));
+    match user {
         Some(user) => {
             let data = serde_json::json!({ "loginName": user.name, "groups": user.groups, "disabled": false });
             json(&node.version, GET, None, &serde_json::json!({ "data": data, "success": true, "error": "Success" }))
@@ -99,12 +105,17 @@ fn json(version: &Version, methods: &'static str, cache: Option<&'static str>, b
             );
         }
     };
+
     let mut response = build_response(version, StatusCode::OK, Some(methods), Some(JSON), text);
     if let Some(cache) = cache {
-        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(cache));
-        response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+        set_cache_headers(&mut response, cache);
     }
     response
+}
+
+fn set_cache_headers(response: &mut Response, cache: &'static str) {
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(cache));
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
 }
 
 async fn no_method() -> StatusCode {
@@ -112,8 +123,7 @@ async fn no_method() -> StatusCode {
 }
 
 async fn unknown_route(State(node): State<Node>, uri: Uri, headers: HeaderMap) -> Response {
-    let grpc = headers.get(CONTENT_TYPE).is_some_and(|t| t.as_bytes().starts_with(b"application/grpc"));
-    if grpc {
+    if is_grpc(&headers) {
         let method = uri.path().trim_start_matches('/');
         let message = format!(
             "the simulated cluster does not implement {method}; it serves Streams, Gossip, ServerFeatures, and parts of Operations and Projections"
@@ -133,8 +143,12 @@ async fn live(State(node): State<Node>, Query(query): Query<LiveQuery>) -> Statu
     if !node.world.with(|w| w.live(node.n)) {
         return StatusCode::SERVICE_UNAVAILABLE;
     }
-    let wanted = query.live_code.filter(|_| node.version.at_least(24, 10)).and_then(|code| code.parse().ok());
-    wanted.and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(StatusCode::NO_CONTENT)
+    if !node.version.at_least(24, 10) {
+        return StatusCode::NO_CONTENT;
+    }
+
+    let requested = query.live_code.and_then(|code| code.parse().ok());
+    requested.and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(StatusCode::NO_CONTENT)
 }
 
 /// The response of `/gossip`. The fields are in the same order as on the real server.
@@ -180,25 +194,27 @@ struct Member {
 impl Member {
     fn of(node: &Node, entry: MemberEntry) -> Member {
         let Address { host, port } = entry.address;
-        let newer = node.version.at_least(24, 10);
-        let client_port = if newer { 0 } else { CLIENT_TCP_PORT };
+        let is_24_10_or_later = node.version.at_least(24, 10);
+        let client_port = if is_24_10_or_later { 0 } else { CLIENT_TCP_PORT };
+
         // Each port is advertised as either plain or secure, and the other field is 0.
-        let either = |port: u16| if node.security.is_some() { (0, port) } else { (port, 0) };
-        let (internal_tcp_port, internal_secure_tcp_port) = either(entry.replication.port);
-        let (external_tcp_port, external_secure_tcp_port) = either(client_port);
+        let plain_and_secure = |port: u16| if node.security.is_some() { (0, port) } else { (port, 0) };
+        let (internal_tcp_port, internal_secure_tcp_port) = plain_and_secure(entry.replication.port);
+        let (external_tcp_port, external_secure_tcp_port) = plain_and_secure(client_port);
+
         Member {
             instance_id: entry.process.0,
             time_stamp: entry.time_stamp,
             state: entry.state,
             is_alive: entry.is_alive,
-            internal_http_end_point_ip: newer.then(|| entry.replication.host.clone()),
+            internal_http_end_point_ip: is_24_10_or_later.then(|| entry.replication.host.clone()),
             internal_tcp_ip: entry.replication.host,
             internal_tcp_port,
             internal_secure_tcp_port,
             external_tcp_ip: host.clone(),
             external_tcp_port,
             external_secure_tcp_port,
-            internal_http_end_point_port: newer.then_some(port),
+            internal_http_end_point_port: is_24_10_or_later.then_some(port),
             http_end_point_ip: host,
             http_end_point_port: port,
             last_commit_position: entry.last_commit,
@@ -271,16 +287,15 @@ async fn gossip(State(node): State<Node>, headers: HeaderMap) -> Response {
         server_ip: view.server.host,
         server_port: view.server.port,
     };
-    let accepts = headers.get(ACCEPT).and_then(|a| a.to_str().ok()).unwrap_or_default();
-    if ["application/xml", "text/xml"].contains(&accepts) {
-        let content_type = if accepts == "text/xml" { "text/xml; charset=utf-8" } else { XML };
-        let mut response =
-            build_response(&node.version, StatusCode::OK, Some(GET), Some(content_type), gossip_xml(&body));
-        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(NO_CACHE));
-        response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
-        return response;
-    }
-    json(&node.version, GET, Some(NO_CACHE), &body)
+
+    let xml_type = match headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()) {
+        Some("application/xml") => XML,
+        Some("text/xml") => "text/xml; charset=utf-8",
+        _ => return json(&node.version, GET, Some(NO_CACHE), &body),
+    };
+    let mut response = build_response(&node.version, StatusCode::OK, Some(GET), Some(xml_type), gossip_xml(&body));
+    set_cache_headers(&mut response, NO_CACHE);
+    response
 }
 
 #[derive(Serialize)]
@@ -309,9 +324,8 @@ struct Authentication {
 }
 
 async fn info(State(node): State<Node>) -> Response {
-    let newer = node.version.at_least(25, 0);
     let body = Info {
-        db_version: newer.then(|| node.version.text.clone()),
+        db_version: node.version.at_least(25, 0).then(|| node.version.text.clone()),
         es_version: node.version.text.clone(),
         state: node.world.with(|w| w.own_state(node.n)).to_string().to_lowercase(),
         features: Features { projections: true, user_management: false, atom_pub: node.atom_pub },
@@ -340,10 +354,14 @@ async fn options(State(node): State<Node>) -> Response {
     if node.world.with(|w| w.shape().hides_options) {
         return StatusCode::NOT_FOUND.into_response();
     }
-    let (voters, replica, address) = node.world.with(|w| {
+
+    let (voters, is_replica, address) = node.world.with(|w| {
         let voters = w.config().voters;
         (voters, node.n >= voters, w.config().addresses[node.n].clone())
     });
+    let is_in_memory = node.world.with(|w| w.is_in_memory(node.n));
+    let is_archiver = node.world.with(|w| w.is_archiver(node.n));
+
     let option = |name, group, description, value: String| ServerOption {
         name,
         description,
@@ -353,16 +371,11 @@ async fn options(State(node): State<Node>) -> Response {
         configuration_source: "Command Line",
         deprecation_message: None,
     };
-    let body = [
+    let mut body = vec![
         option("ClusterSize", "Cluster", "The number of nodes in the cluster.", voters.to_string()),
-        option("ReadOnlyReplica", "Cluster", "Sets this node as a read only replica.", replica.to_string()),
+        option("ReadOnlyReplica", "Cluster", "Sets this node as a read only replica.", is_replica.to_string()),
         option("NodePriority", "Cluster", "The node priority used during leader election.", "0".to_owned()),
-        option(
-            "MemDb",
-            "Database",
-            "Keep everything in memory.",
-            node.world.with(|w| w.is_in_memory(node.n)).to_string(),
-        ),
+        option("MemDb", "Database", "Keep everything in memory.", is_in_memory.to_string()),
         option("NodeIp", "Interface", "The IP Address for the node.", address.host),
         option("NodePort", "Interface", "The Port to run the HTTP server on.", address.port.to_string()),
         option(
@@ -373,10 +386,10 @@ async fn options(State(node): State<Node>) -> Response {
         ),
     ];
     // Servers before 25.0 lack this option.
-    let is_archiver = node.world.with(|w| w.is_archiver(node.n));
-    let archiver =
-        is_archiver.then(|| option("Archiver", "Cluster", "Sets this node as an Archiver node.", "True".into()));
-    json(&node.version, GET, None, &Vec::from_iter(body.into_iter().chain(archiver)))
+    if is_archiver {
+        body.push(option("Archiver", "Cluster", "Sets this node as an Archiver node.", "True".into()));
+    }
+    json(&node.version, GET, None, &body)
 }
 
 #[derive(Serialize)]
@@ -389,7 +402,7 @@ struct Ping {
 }
 
 async fn ping(State(node): State<Node>) -> Response {
-    let msg_type_id = (!node.version.at_least(25, 0)).then_some(123);
+    let msg_type_id = if node.version.at_least(25, 0) { None } else { Some(123) };
     json(&node.version, GET, None, &Ping { text: "Ping request successfully handled", msg_type_id, label: "Http" })
 }
 
@@ -413,19 +426,21 @@ struct Process {
 async fn statistics(State(node): State<Node>) -> Response {
     let (started, disk, usage) =
         node.world.with(|w| (w.process_start(node.n), w.disk(node.n), w.usage(node.n).unwrap_or_default()));
+
     let mut sys = serde_json::json!({ "loadavg": { "1m": usage.recent_load, "15m": usage.load }, "totalMem": usage.total_memory });
-    let process = Process { start_time: format!("{started:.7}"), mem: usage.process_memory };
     if let Some(disk) = disk {
         let used = disk.total - disk.available;
         let percent = used * 100 / disk.total;
-        let usage: serde_json::Value =
+        let disk_usage: serde_json::Value =
             if node.version.at_least(24, 10) { percent.into() } else { format!("{percent}%").into() };
         let drive: serde_json::Value = serde_json::json!({
-            "availableBytes": disk.available, "totalBytes": disk.total, "usage": usage, "usedBytes": used
+            "availableBytes": disk.available, "totalBytes": disk.total, "usage": disk_usage, "usedBytes": used
         });
         // The server nests its statistics by splitting their keys at hyphens, including those of the mount point.
         sys["drive"] = disk.mount.rsplit('-').fold(drive, |nested, part| serde_json::json!({ part: nested }));
     }
+
+    let process = Process { start_time: format!("{started:.7}"), mem: usage.process_memory };
     json(&node.version, GET, Some("max-age=1, public"), &Statistics { process, sys })
 }
 

@@ -38,6 +38,10 @@ impl Node {
     pub(super) fn generation(&self) -> u64 {
         self.world.with(|w| w.process_generation(self.n))
     }
+
+    pub(super) fn is_read_only_replica(&self) -> bool {
+        self.world.with(|w| self.n >= w.config().voters)
+    }
 }
 
 /// The projections of a cluster.
@@ -58,7 +62,8 @@ pub(super) struct Version {
 impl Version {
     pub(super) fn parse(text: &str) -> Version {
         let mut parts = text.split('.').map(|part| part.parse().unwrap_or(0));
-        let (major, minor) = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
+        let major = parts.next().unwrap_or(0);
+        let minor = parts.next().unwrap_or(0);
         Version { text: text.to_owned(), major, minor }
     }
 

@@ -42,11 +42,13 @@ fn text(node: &Node, status: StatusCode, body: impl Into<Body>) -> Response {
 
 /// Responds with these fields, as JSON if the client asks for it, and otherwise as `ScavengeId: …, ScavengeLink: …`.
 fn fields(node: &Node, headers: &HeaderMap, methods: &'static str, fields: &[(&str, &str)]) -> Response {
-    let (content_type, body) = if headers.get(ACCEPT).is_some_and(|accept| accept == "application/json") {
+    let wants_json = headers.get(ACCEPT).is_some_and(|accept| accept == "application/json");
+    let (content_type, body) = if wants_json {
         let object: Map<_, _> = fields.iter().map(|(name, value)| (format!("scavenge{name}"), json!(value))).collect();
         (JSON, Value::Object(object).to_string())
     } else {
-        (TEXT, fields.iter().map(|(name, value)| format!("Scavenge{name}: {value}")).collect::<Vec<_>>().join(", "))
+        let pairs: Vec<_> = fields.iter().map(|(name, value)| format!("Scavenge{name}: {value}")).collect();
+        (TEXT, pairs.join(", "))
     };
     build_response(&node.version, StatusCode::OK, Some(methods), Some(content_type), body)
 }
@@ -65,6 +67,7 @@ async fn last(State(node): State<Node>, headers: HeaderMap) -> Response {
     if !node.version.at_least(24, 10) {
         return other_method(&node, &Method::GET, DELETE);
     }
+
     let last = node.world.with(|w| w.last_scavenge(node.n));
     let link = link(last.as_ref().map(|last| last.id.as_str()));
     let last = last.unwrap_or_else(|| LastScavenge::new(Uuid::nil().to_string(), "Unknown"));
@@ -83,15 +86,20 @@ struct StartQuery {
 
 async fn start(State(node): State<Node>, Query(query): Query<StartQuery>, headers: HeaderMap) -> Response {
     let mut options = Scavenge::default();
-    (options.throttle_percent, options.threads) = (query.throttle_percent, query.threads);
+    options.throttle_percent = query.throttle_percent;
+    options.threads = query.threads;
     options.threshold = query.threshold.and_then(|threshold| threshold.try_into().ok());
     options.all_chunks = query.threshold.is_some_and(i32::is_negative);
-    if query.threads > Some(1) && query.throttle_percent.is_some_and(|percent| percent != 100) {
+
+    let is_multi_threaded = query.threads.is_some_and(|threads| threads > 1);
+    let is_throttled = query.throttle_percent.is_some_and(|percent| percent != 100);
+    if is_multi_threaded && is_throttled {
         return text(&node, StatusCode::BAD_REQUEST, "throttlePercent must be 100 for a multi-threaded scavenge");
     }
     if let Err(problem) = options.validate() {
         return text(&node, StatusCode::BAD_REQUEST, problem);
     }
+
     match node.world.with(|w| w.start_scavenge_with(node.n, &options, query.sync_only)) {
         Some(id) => fields(&node, &headers, POST, &[("Id", &id)]),
         None => text(&node, StatusCode::BAD_REQUEST, "Scavenge is already running"),

@@ -56,10 +56,13 @@ struct DefaultRules {
 impl Policies {
     fn is_valid(&self) -> bool {
         let defaults = [&self.default_stream_rules.user_streams, &self.default_stream_rules.system_streams];
-        let mut used = self.stream_rules.iter().map(|rule| &rule.policy).chain(defaults);
-        used.all(|name| self.stream_policies.contains_key(name))
-            && self.stream_rules.iter().all(|rule| !rule.starts_with.is_empty())
-            && self.stream_policies.values().all(|policy| KEYS.iter().all(|key| policy.contains_key(*key)))
+        let mut used_names = self.stream_rules.iter().map(|rule| &rule.policy).chain(defaults);
+
+        let used_policies_exist = used_names.all(|name| self.stream_policies.contains_key(name));
+        let rules_have_prefixes = self.stream_rules.iter().all(|rule| !rule.starts_with.is_empty());
+        let policies_are_complete =
+            self.stream_policies.values().all(|policy| KEYS.iter().all(|key| policy.contains_key(*key)));
+        used_policies_exist && rules_have_prefixes && policies_are_complete
     }
 
     fn allow(&self, user: &User, stream: &str, key: &str) -> bool {
@@ -68,6 +71,7 @@ impl Policies {
             None if stream.starts_with('$') => &self.default_stream_rules.system_streams,
             None => &self.default_stream_rules.user_streams,
         };
+
         // Unlike in an ACL, the role `$all` excludes a user whose only group is `$ops`.
         let is_only_operator = !user.groups.is_empty() && user.groups.iter().all(|group| group == OPS);
         self.stream_policies[name][key].iter().any(|role| user.is(role) || (role == EVERYBODY && !is_only_operator))
@@ -82,6 +86,28 @@ enum Mechanism {
     AdminsOnly,
 }
 
+impl Mechanism {
+    /// Returns the mechanism that an event selects, if it is a valid change of the settings.
+    fn selected_by(event: &Event) -> Option<Mechanism> {
+        if event.event_type != "$authorization-policy-changed" {
+            return None;
+        }
+        match event.data["streamAccessPolicyType"].as_str() {
+            Some("acl") => Some(Mechanism::Acls),
+            Some("streampolicy") => Some(Mechanism::Policies),
+            Some("system-fallback") => Some(Mechanism::AdminsOnly),
+            _ => None,
+        }
+    }
+}
+
+/// An event of a settings, policy or metadata stream.
+struct Event {
+    event_type: String,
+    /// `Null` if the data is not JSON. The server ignores the event's content type.
+    data: Value,
+}
+
 impl Node {
     /// Returns whether a user who is not an admin has this permission, according to this node's copy of the log.
     pub(super) fn allows(&self, user: &User, permission: Permission, stream: &str) -> bool {
@@ -93,6 +119,7 @@ impl Node {
             (None, Permission::Write) => (stream, "$w"),
             (None, Permission::Delete) => (stream, "$d"),
         };
+
         match self.mechanism() {
             Mechanism::Acls => self.acls_allow(user, stream, key),
             Mechanism::Policies => self.policies().is_some_and(|policies| policies.allow(user, stream, key)),
@@ -104,15 +131,9 @@ impl Node {
         if !self.version.at_least(24, 10) {
             return Mechanism::Acls;
         }
+
         let events = self.newest("$authorization-policy-settings", HISTORY);
-        let mut changes = events.iter().filter(|(event_type, _)| event_type == "$authorization-policy-changed");
-        let selected = changes.find_map(|(_, data)| match data["streamAccessPolicyType"].as_str()? {
-            "acl" => Some(Mechanism::Acls),
-            "streampolicy" => Some(Mechanism::Policies),
-            "system-fallback" => Some(Mechanism::AdminsOnly),
-            _ => None,
-        });
-        match selected {
+        match events.iter().find_map(Mechanism::selected_by) {
             Some(mechanism) => mechanism,
             None if !events.is_empty() => Mechanism::AdminsOnly,
             None if self.security.as_ref().is_some_and(|security| security.policies_by_default) => Mechanism::Policies,
@@ -123,33 +144,45 @@ impl Node {
     /// Returns the latest valid policies. The server skips invalid ones.
     fn policies(&self) -> Option<Policies> {
         let events = self.newest("$policies", HISTORY).into_iter();
-        let updates = events.filter(|(event_type, _)| event_type == "$policy-updated");
-        updates.filter_map(|(_, data)| Policies::deserialize(data).ok()).find(Policies::is_valid)
+        let updates = events.filter(|event| event.event_type == "$policy-updated");
+        updates.filter_map(|event| Policies::deserialize(event.data).ok()).find(Policies::is_valid)
     }
 
     /// Each permission comes from the first that defines it: the stream's ACL, the default ACL, the built-in default.
     fn acls_allow(&self, user: &User, stream: &str, key: &str) -> bool {
-        let roles = |source: &str, field: &str| {
-            let (_, data) = self.newest(source, 1).pop()?;
-            Acl::deserialize(data.get(field)?).ok()?.remove(key)
-        };
         let is_system = stream.starts_with('$');
-        let default = || roles("$settings", if is_system { "$systemStreamAcl" } else { "$userStreamAcl" });
+        let default_field = if is_system { "$systemStreamAcl" } else { "$userStreamAcl" };
+        let roles = self
+            .acl_roles(&format!("$${stream}"), "$acl", key)
+            .or_else(|| self.acl_roles("$settings", default_field, key));
+
         let includes_user = |role: &String| role == EVERYBODY || user.is(role);
-        match roles(&format!("$${stream}"), "$acl").or_else(default) {
+        match roles {
             Some(Roles::One(role)) => includes_user(&role),
             Some(Roles::Several(roles)) => roles.iter().any(includes_user),
             None => !is_system,
         }
     }
 
-    /// Returns the type and data of a stream's last events, newest first. The server ignores their content type.
-    fn newest(&self, stream: &str, count: usize) -> Vec<(String, Value)> {
+    /// Returns the roles for `key` in the ACL that the last event of the stream `source` has in `field`.
+    fn acl_roles(&self, source: &str, field: &str, key: &str) -> Option<Roles> {
+        let event = self.newest(source, 1).pop()?;
+        let acl = event.data.get(field)?;
+        let mut acl = Acl::deserialize(acl).ok()?;
+        acl.remove(key)
+    }
+
+    /// Returns a stream's last events, newest first.
+    fn newest(&self, stream: &str, count: usize) -> Vec<Event> {
         match self.world.with(|w| w.read_stream(self.n, false, stream, StreamStart::End, Direction::Backwards, count)) {
-            ReadOutcome::Found(page) => {
-                let records = page.records.into_iter();
-                records.map(|r| (r.event_type, serde_json::from_slice(&r.data).unwrap_or(Value::Null))).collect()
-            }
+            ReadOutcome::Found(page) => page
+                .records
+                .into_iter()
+                .map(|record| Event {
+                    event_type: record.event_type,
+                    data: serde_json::from_slice(&record.data).unwrap_or(Value::Null),
+                })
+                .collect(),
             // A node that cannot read yet uses the built-in default, so it may deny a request that it allows later.
             ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, SERVER, WWW_AUTHENTICATE};
+use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH, SERVER, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tonic::{Code, Status};
 
-use super::headers::not_found;
+use super::headers::{is_grpc, not_found};
 use super::node::{self, Node, Version};
 use super::security::{Hardening, User};
 use super::status;
@@ -107,8 +107,7 @@ impl Node {
     /// Returns whether only the leader may handle a write. This is always so at a read-only replica of a secure
     /// cluster, because a replica forwards only writes made as the system user.
     pub(super) fn write_requires_leader(&self, metadata: &tonic::metadata::MetadataMap) -> bool {
-        let replica = || self.world.with(|w| self.n >= w.config().voters);
-        node::requires_leader(metadata) || (self.security.is_some() && replica())
+        node::requires_leader(metadata) || (self.security.is_some() && self.is_read_only_replica())
     }
 }
 
@@ -118,41 +117,61 @@ pub(super) async fn guard(State(node): State<Node>, mut request: Request, next: 
         request.extensions_mut().insert(Caller::System);
         return next.run(request).await;
     };
-    let grpc = request.headers().get(CONTENT_TYPE).is_some_and(|t| t.as_bytes().starts_with(b"application/grpc"));
-    let path = request.uri().path();
-    if !grpc && is_disabled(security.hardening, path) {
+
+    let is_grpc = is_grpc(request.headers());
+    if !is_grpc && is_disabled(security.hardening, request.uri().path()) {
         return not_found(&node.version);
     }
-    let access = match grpc {
-        true => grpc_access(path),
-        false => http_access(&node.version, request.method(), path),
-    };
-    let names_members = matches!(path, "/gossip" | "/event_store.client.gossip.Gossip/Read");
-    let access = if names_members && security.hardening.gossip_for_users_alone { Access::Known } else { access };
+
+    let access = required_access(&node.version, security.hardening, &request, is_grpc);
     if access == Access::Nothing {
         request.extensions_mut().insert(Caller::Anonymous);
         return next.run(request).await;
     }
+
     let Some(caller) = authenticate(&security.users, request.headers()) else {
-        return if grpc { grpc_error(Status::unauthenticated("Unauthenticated")) } else { unauthorized(true) };
+        return if is_grpc { grpc_error(Status::unauthenticated("Unauthenticated")) } else { unauthorized(true) };
     };
-    let may = match &access {
-        Access::Nothing | Access::Anyone => true,
-        Access::Known => caller.is_known(),
-        Access::Operator => caller.may_operate(),
-        Access::Admin => caller.is_admin(),
-        Access::Stream(permission, stream) => node.may(&caller, *permission, stream),
-        Access::ProjectionOwner if caller.is_known() && !caller.may_operate() => {
-            let text = "Envelope callback expected Updated, received NotAuthorized instead";
-            return grpc_error(Status::new(Code::Unknown, text));
-        }
-        Access::ProjectionOwner => caller.is_known(),
-    };
-    if !may {
-        return if grpc { grpc_error(status::access_denied()) } else { unauthorized(false) };
+    if !has_access(&node, &caller, &access) {
+        return denial(&caller, &access, is_grpc);
     }
+
     request.extensions_mut().insert(caller);
     next.run(request).await
+}
+
+fn required_access(version: &Version, hardening: Hardening, request: &Request, is_grpc: bool) -> Access {
+    let path = request.uri().path();
+    let is_gossip = matches!(path, "/gossip" | "/event_store.client.gossip.Gossip/Read");
+    if is_gossip && hardening.gossip_for_users_alone {
+        Access::Known
+    } else if is_grpc {
+        grpc_access(path)
+    } else {
+        http_access(version, request.method(), path)
+    }
+}
+
+fn has_access(node: &Node, caller: &Caller, access: &Access) -> bool {
+    match access {
+        Access::Nothing | Access::Anyone => true,
+        Access::Known => caller.is_known(),
+        Access::Operator | Access::ProjectionOwner => caller.may_operate(),
+        Access::Admin => caller.is_admin(),
+        Access::Stream(permission, stream) => node.may(caller, *permission, stream),
+    }
+}
+
+/// Builds the response for a caller who lacks the required access.
+fn denial(caller: &Caller, access: &Access, is_grpc: bool) -> Response {
+    if *access == Access::ProjectionOwner && caller.is_known() {
+        let text = "Envelope callback expected Updated, received NotAuthorized instead";
+        grpc_error(Status::new(Code::Unknown, text))
+    } else if is_grpc {
+        grpc_error(status::access_denied())
+    } else {
+        unauthorized(false)
+    }
 }
 
 /// Returns whether the hardening options disable this path for all callers.
@@ -162,14 +181,19 @@ fn is_disabled(hardening: Hardening, path: &str) -> bool {
 
 /// Returns the caller, or `None` if the credentials are invalid.
 fn authenticate(users: &[Arc<User>], headers: &HeaderMap) -> Option<Caller> {
-    let Some(given) = headers.get(AUTHORIZATION) else { return Some(Caller::Anonymous) };
-    let (scheme, encoded) = given.to_str().ok()?.split_once(' ')?;
+    let Some(authorization) = headers.get(AUTHORIZATION) else { return Some(Caller::Anonymous) };
+    let authorization = authorization.to_str().ok()?;
+    let (scheme, encoded) = authorization.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
     }
-    let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
-    let (name, password) = decoded.split_once(':')?;
-    users.iter().find(|u| u.name == name && u.password == password).cloned().map(Caller::User)
+
+    let decoded = STANDARD.decode(encoded.trim()).ok()?;
+    let credentials = String::from_utf8(decoded).ok()?;
+    let (name, password) = credentials.split_once(':')?;
+
+    let user = users.iter().find(|user| user.name == name && user.password == password)?;
+    Some(Caller::User(Arc::clone(user)))
 }
 
 /// Returns the access level that an HTTP request requires.
@@ -220,12 +244,12 @@ fn grpc_error(status: Status) -> Response {
 }
 
 /// Builds a 401 response. It has a challenge only for wrong credentials, not for missing credentials or permissions.
-fn unauthorized(wrong: bool) -> Response {
+fn unauthorized(has_wrong_credentials: bool) -> Response {
     let mut response = (StatusCode::UNAUTHORIZED, Body::empty()).into_response();
     let headers = response.headers_mut();
     headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
     headers.insert(SERVER, HeaderValue::from_static("Kestrel"));
-    if wrong {
+    if has_wrong_credentials {
         headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("X-Basic realm=\"ESDB\""));
     }
     response
