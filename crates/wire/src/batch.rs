@@ -82,9 +82,10 @@ impl Call {
                 Some(reply) = self.pending.next() => Some(reply),
                 else => return,
             };
+
             let Some(reply) = reply else { continue };
-            let last = reply.is_err();
-            if self.replies.send(reply).await.is_err() || last {
+            let ends_call = reply.is_err();
+            if self.replies.send(reply).await.is_err() || ends_call {
                 return;
             }
         }
@@ -97,6 +98,7 @@ impl Call {
             let stream_identifier = request.options.and_then(|o| o.stream_identifier);
             return Some(Ok(BatchAppendResp { result: Some(reply), stream_identifier, ..BatchAppendResp::default() }));
         };
+
         let key = id.encode_to_vec();
         if let Some(options) = request.options {
             let stream = options.stream_identifier.clone();
@@ -107,10 +109,11 @@ impl Call {
                 Err(error) => return Some(Ok(response(id, stream, bad_request(error.message())))),
             }
         }
+
         // Like the real server, ignore messages for an append whose options never arrived.
         let part = self.parts.get_mut(&key)?;
-        for m in request.proposed_messages {
-            match proposed(m.id, m.metadata, m.custom_metadata, m.data) {
+        for message in request.proposed_messages {
+            match proposed(message.id, message.metadata, message.custom_metadata, message.data) {
                 Ok(event) => part.events.push(event),
                 Err(error) => {
                     let stream = stream_identifier(&part.stream);
@@ -122,12 +125,18 @@ impl Call {
         if !request.is_final {
             return None;
         }
+
         let part = self.parts.remove(&key)?;
+        self.start_append(id, part)
+    }
+
+    /// Starts an append whose messages have all arrived, and returns the response if it is available immediately.
+    fn start_append(&mut self, id: WireUuid, part: Part) -> Option<Result<BatchAppendResp, Status>> {
         if !self.node.may(&self.caller, Permission::Write, &part.stream) {
-            let what = detail("event_store.client.AccessDenied", &());
-            let reply = error(Code::PermissionDenied, "AccessDenied", what);
+            let reply = error(Code::PermissionDenied, "AccessDenied", detail("event_store.client.AccessDenied", &()));
             return Some(Ok(response(id, Some(stream_identifier(&part.stream)), reply)));
         }
+
         let mut append = append(self.node.clone(), self.requires_leader, id, part).boxed();
         // Poll once now, so that appends reach the log in request order.
         if let Some(reply) = (&mut append).now_or_never() {
@@ -171,15 +180,17 @@ fn until(at: &prost_types::Timestamp) -> Duration {
 
 async fn append(node: Node, requires_leader: bool, id: WireUuid, part: Part) -> Result<BatchAppendResp, Status> {
     let Part { stream, expected, deadline, events } = part;
-    let timeout = || error(Code::DeadlineExceeded, "Timeout", detail("event_store.client.Timeout", &Timeout {}));
     let outcome = if deadline.is_zero() {
         None
     } else {
         let write = node.world.write(node.n, requires_leader, &stream, expected, Write::Append(events));
         tokio::time::timeout(deadline, write).await.ok()
     };
+
     let reply = match outcome {
-        None | Some(WriteOutcome::TimedOut(_)) => timeout(),
+        None | Some(WriteOutcome::TimedOut(_)) => {
+            error(Code::DeadlineExceeded, "Timeout", detail("event_store.client.Timeout", &Timeout {}))
+        }
         Some(WriteOutcome::Done { last_revision, position: at }) => AppendResult::Success(Success {
             current_revision_option: Some(match last_revision {
                 Some(n) => success::CurrentRevisionOption::CurrentRevision(n),
@@ -188,17 +199,17 @@ async fn append(node: Node, requires_leader: bool, id: WireUuid, part: Part) -> 
             position_option: Some(success::PositionOption::Position(position(at))),
         }),
         Some(WriteOutcome::WrongExpectedVersion { current }) => {
-            let what = wrong_expected(expected, current);
-            error(Code::AlreadyExists, "WrongExpectedVersion", detail("event_store.client.WrongExpectedVersion", &what))
+            let details = detail("event_store.client.WrongExpectedVersion", &wrong_expected(expected, current));
+            error(Code::AlreadyExists, "WrongExpectedVersion", details)
         }
         Some(WriteOutcome::StreamDeleted) => {
-            let what = StreamDeleted { stream_identifier: Some(stream_identifier(&stream)) };
-            error(Code::NotFound, "StreamDeleted", detail("event_store.client.StreamDeleted", &what))
+            let deleted = StreamDeleted { stream_identifier: Some(stream_identifier(&stream)) };
+            error(Code::NotFound, "StreamDeleted", detail("event_store.client.StreamDeleted", &deleted))
         }
         Some(WriteOutcome::TooLarge) => {
-            let what = MaximumAppendSizeExceeded { max_append_size: MAX_APPEND_SIZE };
-            let what = detail("event_store.client.MaximumAppendSizeExceeded", &what);
-            error(Code::InvalidArgument, "MaximumAppendSizeExceeded", what)
+            let exceeded = MaximumAppendSizeExceeded { max_append_size: MAX_APPEND_SIZE };
+            let details = detail("event_store.client.MaximumAppendSizeExceeded", &exceeded);
+            error(Code::InvalidArgument, "MaximumAppendSizeExceeded", details)
         }
         // The real server omits the status code here, so clients see 0.
         Some(WriteOutcome::NotHandled(NotHandled::NotReady)) => {
@@ -238,8 +249,8 @@ fn wrong_expected(expected: ExpectedRevision, current: Option<u64>) -> WrongExpe
 }
 
 fn bad_request(message: &str) -> AppendResult {
-    let what = detail("event_store.client.BadRequest", &BadRequest { message: message.to_owned() });
-    error(Code::InvalidArgument, "BadRequest", what)
+    let details = detail("event_store.client.BadRequest", &BadRequest { message: message.to_owned() });
+    error(Code::InvalidArgument, "BadRequest", details)
 }
 
 fn error(code: Code, message: &str, details: prost_types::Any) -> AppendResult {

@@ -109,11 +109,12 @@ pub(super) fn router(node: Node) -> Router {
 }
 
 async fn query(State(node): State<Node>, Path(name): Path<String>) -> HttpResponse {
-    node.leads().await;
+    node.hang_unless_leader().await;
     let catalog = node.projections.lock();
     let Some((text, emit)) = catalog.query(&name) else {
         return (StatusCode::NOT_FOUND, "Not Found").into_response();
     };
+
     let mut body = json!({ "name": name, "query": text, "type": "Continuous" });
     if emit {
         body["emitEnabled"] = true.into();
@@ -138,7 +139,7 @@ fn unexpected(node: &Node, name: &str, expected: &str, error: &CatalogError) -> 
 impl Node {
     /// Returns at once if this node is the leader, and never returns otherwise. Only the leader runs the projection
     /// manager, so requests to other nodes hang. So do those to a leader whose projections are stuck.
-    async fn leads(&self) {
+    async fn hang_unless_leader(&self) {
         if !self.world.with(|w| w.leader() == Some(self.n) && w.manages_projections(self.n)) {
             std::future::pending::<()>().await;
         }
@@ -149,40 +150,40 @@ impl Node {
         name: String,
         act: impl FnOnce(&mut Catalog, &str) -> Result<(), CatalogError>,
     ) -> Result<(), Status> {
-        self.leads().await;
-        let done = act(&mut self.projections.current(&self.world), &name);
-        done.map_err(|error| unexpected(self, &name, "Updated", &error))
+        self.hang_unless_leader().await;
+        let result = act(&mut self.projections.current(&self.world), &name);
+        result.map_err(|error| unexpected(self, &name, "Updated", &error))
     }
 }
 
-fn options<T>(options: Option<T>) -> Result<T, Status> {
-    options.ok_or_else(status::handler_threw)
+/// Unwraps a field of a request, or fails with the server's generic error.
+fn required<T>(field: Option<T>) -> Result<T, Status> {
+    field.ok_or_else(status::handler_threw)
 }
 
-fn details(s: Statistics) -> StatisticsResp {
-    let count = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
+fn details(statistics: Statistics) -> StatisticsResp {
     StatisticsResp {
         details: Some(Details {
-            version: s.version,
+            version: statistics.version,
             epoch: -1,
-            effective_name: s.name.clone(),
-            partitions_cached: count(s.partitions),
-            status: s.status,
-            state_reason: s.reason,
-            name: s.name,
+            effective_name: statistics.name.clone(),
+            partitions_cached: i32::try_from(statistics.partitions).unwrap_or(i32::MAX),
+            status: statistics.status,
+            state_reason: statistics.reason,
+            name: statistics.name,
             mode: "Continuous".to_owned(),
-            position: s.position,
-            progress: s.progress,
-            last_checkpoint: s.checkpoint,
-            events_processed_after_restart: i64::try_from(s.processed).unwrap_or(i64::MAX),
+            position: statistics.position,
+            progress: statistics.progress,
+            last_checkpoint: statistics.checkpoint,
+            events_processed_after_restart: i64::try_from(statistics.processed).unwrap_or(i64::MAX),
             ..Details::default()
         }),
     }
 }
 
 /// Converts a state to protobuf. A missing state becomes an empty struct.
-fn value(found: Option<serde_json::Value>) -> prost_types::Value {
-    converted(found.unwrap_or_else(|| json!({})))
+fn value(state: Option<serde_json::Value>) -> prost_types::Value {
+    converted(state.unwrap_or_else(|| json!({})))
 }
 
 fn converted(value: serde_json::Value) -> prost_types::Value {
@@ -207,80 +208,88 @@ impl projections_server::Projections for Node {
     type StatisticsStream = BoxStream<'static, Result<StatisticsResp, Status>>;
 
     async fn create(&self, request: Request<CreateReq>) -> Result<Response<CreateResp>, Status> {
-        let given = options(request.into_inner().options)?;
-        let Some(Mode::Continuous(continuous)) = given.mode else {
+        let options = required(request.into_inner().options)?;
+        let Some(Mode::Continuous(continuous)) = options.mode else {
             return Err(Status::unimplemented("the simulated cluster supports only continuous projections"));
         };
         if continuous.track_emitted_streams {
             return Err(Status::unimplemented("the simulated cluster does not track emitted streams"));
         }
+
         let emit = continuous.emit_enabled;
-        self.manage(continuous.name, |catalog, name| catalog.create(name, &given.query, emit)).await?;
+        self.manage(continuous.name, |catalog, name| catalog.create(name, &options.query, emit)).await?;
         Ok(Response::new(CreateResp {}))
     }
 
     async fn update(&self, request: Request<UpdateReq>) -> Result<Response<UpdateResp>, Status> {
-        let given = options(request.into_inner().options)?;
-        let emit = match given.emit_option {
+        let options = required(request.into_inner().options)?;
+        let emit = match options.emit_option {
             Some(EmitOption::EmitEnabled(emit)) => Some(emit),
             Some(EmitOption::NoEmitOptions(())) | None => None,
         };
-        self.manage(given.name, |catalog, name| catalog.update(name, &given.query, emit)).await?;
+        self.manage(options.name, |catalog, name| catalog.update(name, &options.query, emit)).await?;
         Ok(Response::new(UpdateResp {}))
     }
 
     async fn delete(&self, request: Request<DeleteReq>) -> Result<Response<DeleteResp>, Status> {
-        self.manage(options(request.into_inner().options)?.name, Catalog::delete).await?;
+        let options = required(request.into_inner().options)?;
+        self.manage(options.name, Catalog::delete).await?;
         Ok(Response::new(DeleteResp {}))
     }
 
     async fn statistics(&self, request: Request<StatisticsReq>) -> Result<Response<Self::StatisticsStream>, Status> {
-        let which = options(options(request.into_inner().options)?.mode)?;
-        self.leads().await;
+        let options = required(request.into_inner().options)?;
+        let which = required(options.mode)?;
+        self.hang_unless_leader().await;
+
         let mut catalog = self.projections.current(&self.world);
         let names = match which {
             Which::Name(name) => vec![name],
             Which::All(()) | Which::Continuous(()) => catalog.names(),
             Which::Transient(()) | Which::OneTime(()) => Vec::new(),
         };
-        let one = |name: String| {
-            let found = catalog.statistics(&name);
-            found.map(details).map_err(|error| unexpected(self, &name, "Statistics", &error))
-        };
-        let found: Vec<StatisticsResp> = names.into_iter().map(one).collect::<Result<_, _>>()?;
-        Ok(Response::new(Box::pin(stream::iter(found.into_iter().map(Ok)))))
+
+        let mut responses = Vec::new();
+        for name in names {
+            let statistics =
+                catalog.statistics(&name).map_err(|error| unexpected(self, &name, "Statistics", &error))?;
+            responses.push(details(statistics));
+        }
+        Ok(Response::new(Box::pin(stream::iter(responses.into_iter().map(Ok)))))
     }
 
     async fn disable(&self, request: Request<DisableReq>) -> Result<Response<DisableResp>, Status> {
-        let given = options(request.into_inner().options)?;
-        self.manage(given.name, |catalog, name| catalog.disable(name, given.write_checkpoint)).await?;
+        let options = required(request.into_inner().options)?;
+        self.manage(options.name, |catalog, name| catalog.disable(name, options.write_checkpoint)).await?;
         Ok(Response::new(DisableResp {}))
     }
 
     async fn enable(&self, request: Request<EnableReq>) -> Result<Response<EnableResp>, Status> {
-        self.manage(options(request.into_inner().options)?.name, Catalog::enable).await?;
+        let options = required(request.into_inner().options)?;
+        self.manage(options.name, Catalog::enable).await?;
         Ok(Response::new(EnableResp {}))
     }
 
     async fn reset(&self, request: Request<ResetReq>) -> Result<Response<ResetResp>, Status> {
-        self.manage(options(request.into_inner().options)?.name, Catalog::reset).await?;
+        let options = required(request.into_inner().options)?;
+        self.manage(options.name, Catalog::reset).await?;
         Ok(Response::new(ResetResp {}))
     }
 
     async fn state(&self, request: Request<StateReq>) -> Result<Response<StateResp>, Status> {
-        let given = options(request.into_inner().options)?;
-        self.leads().await;
-        let found = self.projections.current(&self.world).state(&given.name, &given.partition);
-        let found = found.map_err(|error| unexpected(self, &given.name, "ProjectionState", &error))?;
-        Ok(Response::new(StateResp { state: Some(value(found)) }))
+        let options = required(request.into_inner().options)?;
+        self.hang_unless_leader().await;
+        let state = self.projections.current(&self.world).state(&options.name, &options.partition);
+        let state = state.map_err(|error| unexpected(self, &options.name, "ProjectionState", &error))?;
+        Ok(Response::new(StateResp { state: Some(value(state)) }))
     }
 
     async fn result(&self, request: Request<ResultReq>) -> Result<Response<ResultResp>, Status> {
-        let given = options(request.into_inner().options)?;
-        self.leads().await;
-        let found = self.projections.current(&self.world).result(&given.name, &given.partition);
-        let found = found.map_err(|error| unexpected(self, &given.name, "ProjectionResult", &error))?;
-        Ok(Response::new(ResultResp { result: Some(value(found)) }))
+        let options = required(request.into_inner().options)?;
+        self.hang_unless_leader().await;
+        let result = self.projections.current(&self.world).result(&options.name, &options.partition);
+        let result = result.map_err(|error| unexpected(self, &options.name, "ProjectionResult", &error))?;
+        Ok(Response::new(ResultResp { result: Some(value(result)) }))
     }
 
     async fn restart_subsystem(&self, _: Request<()>) -> Result<Response<()>, Status> {

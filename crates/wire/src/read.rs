@@ -21,9 +21,9 @@ use super::proto::streams::{ReadResp, read_req};
 use super::status;
 use super::users::{ALL, Caller, Permission};
 use esdb_rollout_sim::model::{
-    AllStart, Direction, Filter, NotHandled, Reachability, ReadOutcome, Record, StreamStart,
+    AllStart, Direction, Filter, NotHandled, Reachability, ReadOutcome, Record, StreamPage, StreamStart,
 };
-use esdb_rollout_sim::world::CompiledFilter;
+use esdb_rollout_sim::world::{AllPage, CompiledFilter};
 
 /// The response stream of one call.
 pub(super) type Responses = Pin<Box<dyn Stream<Item = Result<ReadResp, Status>> + Send>>;
@@ -44,39 +44,26 @@ pub(super) fn read(
 ) -> Result<Responses, Status> {
     match &options.stream_option {
         Some(StreamOption::Stream(stream)) => {
-            node.authorize(caller, Permission::Read, &stream_name(stream.stream_identifier.clone())?)?;
+            let stream = stream_name(stream.stream_identifier.clone())?;
+            node.authorize(caller, Permission::Read, &stream)?;
         }
         Some(StreamOption::All(_)) => node.authorize(caller, Permission::Read, ALL)?,
         None => {}
     }
+
     let form = Form::of(node, &options)?;
     let direction = match options.read_direction() {
         ReadDirection::Forwards => Direction::Forwards,
         ReadDirection::Backwards => Direction::Backwards,
     };
     let compatibility = options.control_option.map_or(0, |c| c.compatibility);
-    let combination = format!(
-        "The combination of ({}, {}, {:?}, {}) is invalid.",
-        options.stream_option.as_ref().map_or("None", |o| match o {
-            StreamOption::Stream(_) => "Stream",
-            StreamOption::All(_) => "All",
-        }),
-        options.count_option.as_ref().map_or("None", |o| match o {
-            CountOption::Count(_) => "Count",
-            CountOption::Subscription(_) => "Subscription",
-        }),
-        direction,
-        options.filter_option.as_ref().map_or("None", |o| match o {
-            FilterOption::Filter(_) => "Filter",
-            FilterOption::NoFilter(()) => "NoFilter",
-        }),
-    );
+    let invalid_combination = invalid_combination(&options, direction);
+
     match (options.stream_option, options.count_option, options.filter_option) {
         (Some(StreamOption::Stream(stream)), Some(CountOption::Count(count)), Some(FilterOption::NoFilter(()))) => {
             let (stream, from) = stream_start(stream)?;
-            let node = node.clone();
             pages(StreamPages {
-                node,
+                node: node.clone(),
                 form,
                 requires_leader,
                 stream,
@@ -88,7 +75,7 @@ pub(super) fn read(
             })
         }
         (Some(StreamOption::All(all)), Some(CountOption::Count(count)), Some(filter)) => {
-            let filter = compiled(filter)?.map(|(filter, _)| filter);
+            let filter = Window::compile(filter)?.map(|window| window.filter);
             let from = all_start(&all)?;
             pages(AllPages { node: node.clone(), form, requires_leader, from, direction, filter, left: count })
         }
@@ -96,32 +83,42 @@ pub(super) fn read(
             if direction == Direction::Forwards =>
         {
             let (stream, from) = stream_start(stream)?;
-            let next = match from {
-                StreamStart::Start => 0,
-                StreamStart::Revision(n) => n.saturating_add(1),
-                StreamStart::End => after_last(node, &stream)?,
-            };
-            let source = Source::Stream { name: stream, next };
-            Subscription::open(node, form, requires_leader, source, from == StreamStart::End)
+            let source = StreamSource::new(node, stream, from)?;
+            Subscription::open(node, form, requires_leader, Source::Stream(source), from == StreamStart::End)
         }
         (Some(StreamOption::All(all)), Some(CountOption::Subscription(_)), Some(filter))
             if direction == Direction::Forwards =>
         {
-            let window = compiled(filter)?;
-            if window.as_ref().is_some_and(|(_, interval)| *interval == 0) {
+            let window = Window::compile(filter)?;
+            if window.as_ref().is_some_and(|window| window.interval == 0) {
                 return Err(status::handler_threw());
             }
             let from = all_start(&all)?;
-            let (next, after) = match from {
-                AllStart::Start => (0, None),
-                AllStart::Position(p) => (p, Some(p)),
-                AllStart::End => (end_of_log(node)?, None),
-            };
-            let filter = window.map(|(filter, interval)| Window { filter, interval, considered: 0 });
-            Subscription::open(node, form, requires_leader, Source::All { next, after, filter }, from == AllStart::End)
+            let source = AllSource::new(node, from, window)?;
+            Subscription::open(node, form, requires_leader, Source::All(source), from == AllStart::End)
         }
-        _ => Err(Status::invalid_argument(combination)),
+        _ => Err(Status::invalid_argument(invalid_combination)),
     }
+}
+
+/// Returns the error message for options that do not form a read or a subscription.
+fn invalid_combination(options: &read_req::Options, direction: Direction) -> String {
+    let source = match options.stream_option {
+        Some(StreamOption::Stream(_)) => "Stream",
+        Some(StreamOption::All(_)) => "All",
+        None => "None",
+    };
+    let count = match options.count_option {
+        Some(CountOption::Count(_)) => "Count",
+        Some(CountOption::Subscription(_)) => "Subscription",
+        None => "None",
+    };
+    let filter = match options.filter_option {
+        Some(FilterOption::Filter(_)) => "Filter",
+        Some(FilterOption::NoFilter(())) => "NoFilter",
+        None => "None",
+    };
+    format!("The combination of ({source}, {count}, {direction:?}, {filter}) is invalid.")
 }
 
 /// Options for encoding events in responses.
@@ -175,8 +172,10 @@ impl Form {
 
 /// Parses the event number and stream that a link points to.
 pub(super) fn linked(link: &Record) -> Option<(u64, &str)> {
-    let (number, stream) = std::str::from_utf8(&link.data).ok()?.split_once('@')?;
-    Some((number.parse().ok()?, stream))
+    let data = std::str::from_utf8(&link.data).ok()?;
+    let (number, stream) = data.split_once('@')?;
+    let number = number.parse().ok()?;
+    Some((number, stream))
 }
 
 /// Reads the event that a link points to.
@@ -227,16 +226,19 @@ struct Matcher {
 impl Matcher {
     fn compile(options: filter_options::Filter) -> Result<Matcher, Status> {
         let of_stream = matches!(options, filter_options::Filter::StreamIdentifier(_));
-        let (filter_options::Filter::StreamIdentifier(e) | filter_options::Filter::EventType(e)) = options;
-        let excluded = excluded(&e.regex);
+        let (filter_options::Filter::StreamIdentifier(expression) | filter_options::Filter::EventType(expression)) =
+            options;
+
+        let excluded = excluded(&expression.regex);
         let excludes = excluded.is_some();
-        let regex = excluded.unwrap_or(e.regex);
+        let regex = excluded.unwrap_or(expression.regex);
         let filter = match (of_stream, regex.is_empty()) {
-            (true, true) => Filter::StreamPrefix(e.prefix),
+            (true, true) => Filter::StreamPrefix(expression.prefix),
             (true, false) => Filter::StreamRegex(regex),
-            (false, true) => Filter::TypePrefix(e.prefix),
+            (false, true) => Filter::TypePrefix(expression.prefix),
             (false, false) => Filter::TypeRegex(regex),
         };
+
         match CompiledFilter::compile(&filter) {
             Ok(filter) => Ok(Matcher { filter, excludes }),
             Err(why) => Err(Status::invalid_argument(format!("cannot compile the filter: {why}"))),
@@ -249,14 +251,16 @@ impl Matcher {
 
     /// Returns the filter if the simulator can apply it during the read. Inverted filters are applied afterwards.
     fn in_world(&self) -> Option<&CompiledFilter> {
-        (!self.excludes).then_some(&self.filter)
+        if self.excludes { None } else { Some(&self.filter) }
     }
 }
 
 /// If `regex` consists only of `^(?!…)`, returns an expression that matches the excluded text.
 fn excluded(regex: &str) -> Option<String> {
     let inside = regex.strip_prefix("^(?!")?.strip_suffix(')')?;
-    let (mut depth, mut escaped) = (0_i32, false);
+
+    let mut depth = 0_i32;
+    let mut escaped = false;
     for c in inside.chars() {
         match c {
             _ if escaped => escaped = false,
@@ -269,20 +273,11 @@ fn excluded(regex: &str) -> Option<String> {
             return None;
         }
     }
-    (depth == 0 && !escaped).then(|| format!("^(?:{inside})"))
-}
+    if depth != 0 || escaped {
+        return None;
+    }
 
-/// Compiles a filter, and returns it with the number of records between a subscription's checkpoints.
-fn compiled(option: FilterOption) -> Result<Option<(Matcher, u64)>, Status> {
-    let FilterOption::Filter(options) = option else { return Ok(None) };
-    let FilterOptions { filter, window, checkpoint_interval_multiplier } = options;
-    let matcher = Matcher::compile(filter.ok_or_else(|| status::not_valid("None", "FilterOneofCase"))?)?;
-    let window = match window {
-        Some(filter_options::Window::Max(n)) => u64::from(n),
-        Some(filter_options::Window::Count(())) => PAGE,
-        None => return Err(status::not_valid("None", "WindowOneofCase")),
-    };
-    Ok(Some((matcher, window * u64::from(checkpoint_interval_multiplier))))
+    Some(format!("^(?:{inside})"))
 }
 
 fn after_last(node: &Node, stream: &str) -> Result<u64, Status> {
@@ -302,29 +297,35 @@ fn end_of_log(node: &Node) -> Result<u64, Status> {
     }
 }
 
+/// The messages of one page of a read.
+struct Page {
+    messages: Vec<ReadResp>,
+    is_last: bool,
+}
+
 /// A read that produces its response in pages.
 trait Pages: Sized + Send + 'static {
-    /// The next page and whether it was the last.
-    fn page(&mut self) -> Result<(Vec<ReadResp>, bool), Status>;
+    /// Reads the next page.
+    fn page(&mut self) -> Result<Page, Status>;
 }
 
 fn pages(mut source: impl Pages) -> Result<Responses, Status> {
-    let (first, done) = source.page()?;
-    let rest = stream::try_unfold((source, done), |(mut source, done)| async move {
-        if done {
+    let first = source.page()?;
+    let rest = stream::try_unfold((source, first.is_last), |(mut source, is_done)| async move {
+        if is_done {
             return Ok::<_, Status>(None);
         }
-        let (page, done) = source.page()?;
-        Ok(Some((page, (source, done))))
+        let page = source.page()?;
+        Ok(Some((page.messages, (source, page.is_last))))
     });
-    Ok(items(first, rest))
+    Ok(items(first.messages, rest))
 }
 
+/// Flattens the first page and the later pages into one stream of messages.
 fn items(first: Vec<ReadResp>, rest: impl Stream<Item = Result<Vec<ReadResp>, Status>> + Send + 'static) -> Responses {
-    Box::pin(
-        stream::iter(first.into_iter().map(Ok))
-            .chain(rest.map_ok(|page| stream::iter(page.into_iter().map(Ok))).try_flatten()),
-    )
+    let first = stream::iter(first.into_iter().map(Ok));
+    let rest = rest.map_ok(|page| stream::iter(page.into_iter().map(Ok))).try_flatten();
+    Box::pin(first.chain(rest))
 }
 
 /// Returns the server's error for a count of zero.
@@ -348,32 +349,28 @@ struct StreamPages {
 }
 
 impl Pages for StreamPages {
-    fn page(&mut self) -> Result<(Vec<ReadResp>, bool), Status> {
+    fn page(&mut self) -> Result<Page, Status> {
         if self.left == 0 {
             return Err(no_count(&self.node, "ReadStreamResult"));
         }
+
         let want = self.left.min(PAGE);
-        let read = self.node.world.with(|w| {
-            w.read_stream(
-                self.node.n,
-                self.requires_leader,
-                &self.stream,
-                self.from,
-                self.direction,
-                usize::try_from(want).unwrap_or(usize::MAX),
-            )
-        });
+        let limit = usize::try_from(want).unwrap_or(usize::MAX);
+        let read = self
+            .node
+            .world
+            .with(|w| w.read_stream(self.node.n, self.requires_leader, &self.stream, self.from, self.direction, limit));
         let page = match read {
             ReadOutcome::Found(page) => page,
             ReadOutcome::NoStream => {
                 let missing = StreamNotFound { stream_identifier: Some(stream_identifier(&self.stream)) };
-                return Ok((vec![response(Content::StreamNotFound(missing))], true));
+                return Ok(Page { messages: vec![response(Content::StreamNotFound(missing))], is_last: true });
             }
             ReadOutcome::StreamDeleted => return Err(status::stream_deleted(&self.stream)),
             ReadOutcome::NotHandled(why) => return Err(status::not_handled(&why)),
         };
 
-        let mut responses = Vec::new();
+        let mut messages = Vec::new();
         if self.first && self.compatibility >= 1 && self.direction == Direction::Forwards {
             // The server's first page covers the requested revisions, even if they have been truncated. If the whole
             // page is truncated, the server reports the first revision that still exists.
@@ -383,25 +380,33 @@ impl Pages for StreamPages {
                 StreamStart::End => page.last + 1,
             };
             if start.saturating_add(want) <= page.first {
-                responses.push(response(Content::FirstStreamPosition(page.first)));
+                messages.push(response(Content::FirstStreamPosition(page.first)));
             }
         }
         self.first = false;
 
-        responses.extend(page.records.iter().map(|r| self.form.event(&self.node, r)));
+        messages.extend(page.records.iter().map(|record| self.form.event(&self.node, record)));
         self.left -= page.records.len() as u64;
-        let next = page.records.last().and_then(|r| match self.direction {
-            Direction::Forwards => (r.revision < page.last).then(|| r.revision + 1),
-            Direction::Backwards => (r.revision > page.first).then(|| r.revision - 1),
-        });
-        let done = self.left == 0 || next.is_none();
+        let next = next_revision(&page, self.direction);
         if let Some(next) = next {
             self.from = StreamStart::Revision(next);
         }
-        if done && self.compatibility >= 1 {
-            responses.push(response(Content::LastStreamPosition(page.last)));
+
+        let is_last = self.left == 0 || next.is_none();
+        if is_last && self.compatibility >= 1 {
+            messages.push(response(Content::LastStreamPosition(page.last)));
         }
-        Ok((responses, done))
+        Ok(Page { messages, is_last })
+    }
+}
+
+/// Returns the revision at which the next page starts, or `None` if no event follows in this direction.
+fn next_revision(page: &StreamPage, direction: Direction) -> Option<u64> {
+    let last_read = page.records.last()?;
+    match direction {
+        Direction::Forwards if last_read.revision < page.last => Some(last_read.revision + 1),
+        Direction::Backwards if last_read.revision > page.first => Some(last_read.revision - 1),
+        Direction::Forwards | Direction::Backwards => None,
     }
 }
 
@@ -417,11 +422,12 @@ struct AllPages {
 }
 
 impl Pages for AllPages {
-    fn page(&mut self) -> Result<(Vec<ReadResp>, bool), Status> {
+    fn page(&mut self) -> Result<Page, Status> {
         if self.left == 0 {
             let result = if self.filter.is_some() { "FilteredReadAllResult" } else { "ReadAllResult" };
             return Err(no_count(&self.node, result));
         }
+
         let want = usize::try_from(self.left.min(PAGE)).unwrap_or(usize::MAX);
         let filter = self.filter.as_ref().and_then(Matcher::in_world);
         let read = self.node.world.with(|w| {
@@ -432,33 +438,92 @@ impl Pages for AllPages {
             ReadOutcome::NotHandled(why) => return Err(status::not_handled(&why)),
             ReadOutcome::NoStream | ReadOutcome::StreamDeleted => return Err(status::handler_threw()),
         };
-        let shown = page.records.iter().filter(|r| self.filter.as_ref().is_none_or(|f| f.matches(r)));
-        let responses: Vec<_> = shown.map(|r| self.form.event(&self.node, r)).collect();
-        self.left -= responses.len() as u64;
+
+        let matching = page.records.iter().filter(|record| self.filter.as_ref().is_none_or(|f| f.matches(record)));
+        let messages: Vec<_> = matching.map(|record| self.form.event(&self.node, record)).collect();
+        self.left -= messages.len() as u64;
         self.from = AllStart::Position(page.next);
-        Ok((responses, page.end || self.left == 0))
+        Ok(Page { messages, is_last: page.end || self.left == 0 })
     }
 }
 
 /// The source of a subscription and the position in it.
 enum Source {
-    Stream {
-        name: String,
-        /// The revision of the next event.
-        next: u64,
-    },
-    All {
-        /// The position of the next read.
-        next: u64,
-        /// The client's starting position (exclusive).
-        after: Option<u64>,
-        filter: Option<Window>,
-    },
+    Stream(StreamSource),
+    All(AllSource),
+}
+
+struct StreamSource {
+    name: String,
+    /// The revision of the next event.
+    next: u64,
+}
+
+impl StreamSource {
+    fn new(node: &Node, name: String, from: StreamStart) -> Result<StreamSource, Status> {
+        let next = match from {
+            StreamStart::Start => 0,
+            StreamStart::Revision(n) => n.saturating_add(1),
+            StreamStart::End => after_last(node, &name)?,
+        };
+        Ok(StreamSource { name, next })
+    }
+
+    /// Moves past a page, and returns its messages.
+    fn consume(&mut self, page: &StreamPage, event: impl Fn(&Record) -> ReadResp) -> ReadStep {
+        // A node that has truncated its log may return events that were already sent, so skip those.
+        let messages = page.records.iter().filter(|record| record.revision >= self.next).map(event).collect();
+
+        let Some(last_read) = page.records.last() else { return ReadStep::End { messages, exists: true } };
+        self.next = self.next.max(last_read.revision + 1);
+
+        let is_full = page.records.len() == PAGE as usize;
+        if is_full && last_read.revision < page.last {
+            ReadStep::More(messages)
+        } else {
+            ReadStep::End { messages, exists: true }
+        }
+    }
+}
+
+struct AllSource {
+    /// The position of the next read.
+    next: u64,
+    /// The client's starting position (exclusive).
+    after: Option<u64>,
+    filter: Option<Window>,
+}
+
+impl AllSource {
+    fn new(node: &Node, from: AllStart, filter: Option<Window>) -> Result<AllSource, Status> {
+        Ok(match from {
+            AllStart::Start => AllSource { next: 0, after: None, filter },
+            AllStart::Position(position) => AllSource { next: position, after: Some(position), filter },
+            AllStart::End => AllSource { next: end_of_log(node)?, after: None, filter },
+        })
+    }
+
+    /// Moves past a page, and returns its messages.
+    fn consume(&mut self, page: &AllPage, live: bool, event: impl Fn(&Record) -> ReadResp) -> ReadStep {
+        let start = self.next;
+        self.next = page.next.max(start);
+
+        let is_new =
+            |record: &Record| record.position >= start && self.after.is_none_or(|after| record.position > after);
+        let records: Vec<_> = page.records.iter().filter(|record| is_new(record)).collect();
+        let messages = match &mut self.filter {
+            None => records.into_iter().map(event).collect(),
+            Some(window) => window.messages(&records, start, live, event),
+        };
+
+        if page.end { ReadStep::End { messages, exists: true } } else { ReadStep::More(messages) }
+    }
 }
 
 /// A filter with its checkpoint interval.
 struct Window {
     filter: Matcher,
+    /// The number of records between a subscription's checkpoints.
     interval: u64,
     considered: u64,
 }
@@ -508,16 +573,18 @@ impl Subscription {
         let confirmation = response(Content::Confirmation(SubscriptionConfirmation {
             subscription_id: subscription_id().to_string(),
         }));
-        let mut first = vec![confirmation];
-        match subscription.advance() {
-            Ok(messages) => first.extend(messages),
+
+        let mut first = match subscription.advance() {
+            Ok(messages) => messages,
             // Up to 23.10, the server confirms a subscription only after reading the first page. Later versions confirm
             // it before reading.
             Err(error) if subscription.node.version.at_least(24, 10) => {
-                return Ok(Box::pin(stream::iter([Ok(first.remove(0)), Err(error)])));
+                return Ok(Box::pin(stream::iter([Ok(confirmation), Err(error)])));
             }
             Err(error) => return Err(error),
-        }
+        };
+        first.insert(0, confirmation);
+
         let rest = stream::try_unfold(subscription, |mut subscription| async move {
             let messages = subscription.next().await?;
             Ok::<_, Status>(Some((messages, subscription)))
@@ -534,6 +601,7 @@ impl Subscription {
                 // The process has exited, so the connection is about to be reset.
                 return std::future::pending().await;
             }
+
             if reachability == Reachability::Silent {
                 self.was_frozen = true;
                 self.seen = self.node.world.with(|w| w.version());
@@ -549,6 +617,7 @@ impl Subscription {
                     return Ok(messages);
                 }
             }
+
             self.node.world.changed(self.seen).await;
         }
     }
@@ -584,77 +653,61 @@ impl Subscription {
 
     /// Reads one page and records the world's version.
     fn read_page(&mut self) -> Result<ReadStep, Status> {
-        let (n, requires_leader, limit) = (self.node.n, self.requires_leader, PAGE as usize);
+        let node = &self.node;
+        let limit = PAGE as usize;
+        let event = |record: &Record| self.form.event(node, record);
+
         match &mut self.source {
-            Source::Stream { name, next } => {
-                let (read, seen) = self.node.world.with(|w| {
-                    (
-                        w.read_stream(
-                            n,
-                            requires_leader,
-                            name,
-                            StreamStart::Revision(*next),
-                            Direction::Forwards,
-                            limit,
-                        ),
-                        w.version(),
-                    )
+            Source::Stream(source) => {
+                let from = StreamStart::Revision(source.next);
+                let (read, version) = node.world.with(|w| {
+                    let read =
+                        w.read_stream(node.n, self.requires_leader, &source.name, from, Direction::Forwards, limit);
+                    (read, w.version())
                 });
-                self.seen = seen;
+                self.seen = version;
+
                 match read {
-                    ReadOutcome::Found(page) => {
-                        // A node that has truncated its log may return events that were already sent, so skip those.
-                        let fresh = page.records.iter().filter(|r| r.revision >= *next);
-                        let messages: Vec<_> = fresh.map(|r| self.form.event(&self.node, r)).collect();
-                        let read_to = page.records.last().map(|r| r.revision);
-                        *next = read_to.map_or(*next, |r| (r + 1).max(*next));
-                        let more = page.records.len() == limit && read_to < Some(page.last);
-                        Ok(if more { ReadStep::More(messages) } else { ReadStep::End { messages, exists: true } })
-                    }
+                    ReadOutcome::Found(page) => Ok(source.consume(&page, event)),
                     ReadOutcome::NoStream => Ok(ReadStep::End { messages: Vec::new(), exists: false }),
-                    ReadOutcome::StreamDeleted => Err(status::stream_deleted(name)),
+                    ReadOutcome::StreamDeleted => Err(status::stream_deleted(&source.name)),
                     ReadOutcome::NotHandled(why) => self.paused(&why),
                 }
             }
-            Source::All { next, after, filter } => {
-                let start = *next;
-                let (read, seen) = self.node.world.with(|w| {
-                    (
-                        w.read_all(
-                            n,
-                            requires_leader,
-                            AllStart::Position(start),
-                            Direction::Forwards,
-                            None,
-                            limit,
-                            None,
-                        ),
-                        w.version(),
-                    )
+            Source::All(source) => {
+                let from = AllStart::Position(source.next);
+                let (read, version) = node.world.with(|w| {
+                    let read = w.read_all(node.n, self.requires_leader, from, Direction::Forwards, None, limit, None);
+                    (read, w.version())
                 });
-                self.seen = seen;
-                let page = match read {
-                    ReadOutcome::Found(page) => page,
-                    ReadOutcome::NotHandled(why) => return self.paused(&why),
-                    ReadOutcome::NoStream | ReadOutcome::StreamDeleted => return Err(status::handler_threw()),
-                };
-                *next = page.next.max(start);
-                let records: Vec<_> = page
-                    .records
-                    .iter()
-                    .filter(|r| r.position >= start && after.is_none_or(|a| r.position > a))
-                    .collect();
-                let messages = match filter {
-                    None => records.iter().map(|r| self.form.event(&self.node, r)).collect(),
-                    Some(window) => window.messages(&records, start, self.live, |r| self.form.event(&self.node, r)),
-                };
-                Ok(if page.end { ReadStep::End { messages, exists: true } } else { ReadStep::More(messages) })
+                self.seen = version;
+
+                match read {
+                    ReadOutcome::Found(page) => Ok(source.consume(&page, self.live, event)),
+                    ReadOutcome::NotHandled(why) => self.paused(&why),
+                    ReadOutcome::NoStream | ReadOutcome::StreamDeleted => Err(status::handler_threw()),
+                }
             }
         }
     }
 }
 
 impl Window {
+    /// Compiles a client's filter. Returns `None` if it has none.
+    fn compile(option: FilterOption) -> Result<Option<Window>, Status> {
+        let FilterOption::Filter(options) = option else { return Ok(None) };
+        let FilterOptions { filter, window, checkpoint_interval_multiplier } = options;
+
+        let filter = filter.ok_or_else(|| status::not_valid("None", "FilterOneofCase"))?;
+        let filter = Matcher::compile(filter)?;
+        let size = match window {
+            Some(filter_options::Window::Max(n)) => u64::from(n),
+            Some(filter_options::Window::Count(())) => PAGE,
+            None => return Err(status::not_valid("None", "WindowOneofCase")),
+        };
+        Ok(Some(Window { filter, interval: size * u64::from(checkpoint_interval_multiplier), considered: 0 }))
+    }
+
     /// Returns the matching events and any checkpoints that are due. During catch-up, the server works in whole pages:
     /// a checkpoint is at the page's last match, or at the start of the page if nothing matched. Once the subscription
     /// is live, a checkpoint is at the current record.

@@ -46,7 +46,9 @@ impl streams_server::Streams for Node {
         let requires_leader = self.write_requires_leader(request.metadata());
         let caller = Caller::of(request.extensions());
         let mut messages = request.into_inner();
-        let Some(append_req::Content::Options(options)) = messages.message().await?.and_then(|m| m.content) else {
+
+        let first = messages.message().await?;
+        let Some(append_req::Content::Options(options)) = first.and_then(|message| message.content) else {
             return Err(status::not_valid("ProposedMessage", "AppendReq.Options"));
         };
         let stream = stream_name(options.stream_identifier)?;
@@ -56,14 +58,14 @@ impl streams_server::Streams for Node {
         let mut events = Vec::new();
         let mut size = 0;
         while let Some(message) = messages.message().await? {
-            let Some(append_req::Content::ProposedMessage(m)) = message.content else {
+            let Some(append_req::Content::ProposedMessage(event)) = message.content else {
                 return Err(status::not_valid("Options", "AppendReq.ProposedMessage"));
             };
-            size += m.data.len() + m.custom_metadata.len();
+            size += event.data.len() + event.custom_metadata.len();
             if size > MAX_APPEND_SIZE as usize {
                 return Err(status::append_too_large());
             }
-            events.push(proposed(m.id, m.metadata, m.custom_metadata, m.data)?);
+            events.push(proposed(event.id, event.metadata, event.custom_metadata, event.data)?);
         }
 
         let outcome = self.world.write(self.n, requires_leader, &stream, expected, Write::Append(events)).await;
@@ -87,6 +89,7 @@ impl streams_server::Streams for Node {
         let caller = Caller::of(request.extensions());
         let options = request.into_inner().options.ok_or_else(status::handler_threw)?;
         let expected = expected!(delete_req::options::ExpectedStreamRevision, options.expected_stream_revision)?;
+
         let at =
             self.remove(&caller, requires_leader, "Delete", options.stream_identifier, expected, Write::Delete).await?;
         let position = delete_resp::Position { commit_position: at, prepare_position: at };
@@ -98,6 +101,7 @@ impl streams_server::Streams for Node {
         let caller = Caller::of(request.extensions());
         let options = request.into_inner().options.ok_or_else(status::handler_threw)?;
         let expected = expected!(tombstone_req::options::ExpectedStreamRevision, options.expected_stream_revision)?;
+
         let at = self
             .remove(&caller, requires_leader, "Tombstone", options.stream_identifier, expected, Write::Tombstone)
             .await?;
