@@ -79,9 +79,10 @@ struct RequestContext {
 impl RequestContext {
     /// Returns the header `ES-{name}`. From 25.0, `Kurrent-{name}` takes precedence.
     fn header(&self, name: &str) -> Option<&str> {
-        let newer = self.node.version.at_least(25, 0).then(|| self.headers.get(format!("kurrent-{name}"))).flatten();
-        let value = newer.or_else(|| self.headers.get(format!("es-{name}")))?;
-        value.to_str().ok().filter(|v| !v.is_empty())
+        let kurrent_value =
+            if self.node.version.at_least(25, 0) { self.headers.get(format!("kurrent-{name}")) } else { None };
+        let value = kurrent_value.or_else(|| self.headers.get(format!("es-{name}")))?;
+        value.to_str().ok().filter(|text| !text.is_empty())
     }
 
     fn prefix(&self) -> &'static str {
@@ -103,8 +104,15 @@ impl RequestContext {
     }
 
     fn requires_leader(&self) -> Result<bool, Rejection> {
-        let old = self.headers.get("es-requiremaster").is_some_and(|v| v.as_bytes().eq_ignore_ascii_case(b"true"));
-        Ok(self.flag("RequireLeader", false)? || old)
+        let requires_leader = self.flag("RequireLeader", false)?;
+        let requires_master =
+            self.headers.get("es-requiremaster").is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
+        Ok(requires_leader || requires_master)
+    }
+
+    fn event_id(&self) -> Result<Option<Uuid>, Rejection> {
+        let Some(id) = self.header("eventid") else { return Ok(None) };
+        Uuid::parse_str(id).map(Some).map_err(|_| self.malformed("EventId"))
     }
 
     fn expected(&self) -> Result<ExpectedRevision, Rejection> {
@@ -118,12 +126,20 @@ impl RequestContext {
         }
     }
 
+    fn scheme(&self) -> &'static str {
+        if self.node.security.is_some() { "https" } else { "http" }
+    }
+
     /// Returns the base URL, `http://host:port`, as the client specified it.
     fn base(&self) -> String {
-        let scheme = if self.node.security.is_some() { "https" } else { "http" };
-        let host = self.headers.get(HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
-        let host = host.or_else(|| self.uri.authority().map(ToString::to_string));
-        let host = host.unwrap_or_else(|| self.node.world.with(|w| w.address(self.node.n).to_string()));
+        let scheme = self.scheme();
+        let host = if let Some(host) = self.headers.get(HOST).and_then(|host| host.to_str().ok()) {
+            host.to_owned()
+        } else if let Some(authority) = self.uri.authority() {
+            authority.to_string()
+        } else {
+            self.node.world.with(|w| w.address(self.node.n).to_string())
+        };
         format!("{scheme}://{host}")
     }
 
@@ -137,8 +153,8 @@ impl RequestContext {
             NotHandled::NotReady => Rejection::Plain(StatusCode::SERVICE_UNAVAILABLE),
             NotHandled::NoLeaderInfo => Rejection::Plain(StatusCode::INTERNAL_SERVER_ERROR),
             NotHandled::NotLeader(leader) => {
-                let (scheme, path) = (if self.node.security.is_some() { "https" } else { "http" }, &self.uri);
-                let path = path.path_and_query().map_or("/", |p| p.as_str());
+                let scheme = self.scheme();
+                let path = self.uri.path_and_query().map_or("/", |path| path.as_str());
                 Rejection::Redirect(StatusCode::TEMPORARY_REDIRECT, format!("{scheme}://{leader}{path}"))
             }
         }
@@ -170,16 +186,11 @@ impl RequestContext {
 
     /// Returns 200 with a JSON body, or 304 if `tag` matches the client's ETag.
     fn found(&self, content_type: &'static str, tag: Option<String>, cache: &str, body: String) -> Response {
-        let known = self.headers.get(IF_NONE_MATCH).and_then(|t| t.to_str().ok());
-        if tag.is_some() && tag.as_deref() == known {
-            return build_response(
-                &self.node.version,
-                StatusCode::NOT_MODIFIED,
-                Some(self.methods),
-                Some(TEXT),
-                Body::empty(),
-            );
+        let client_tag = self.headers.get(IF_NONE_MATCH).and_then(|tag| tag.to_str().ok());
+        if tag.is_some() && tag.as_deref() == client_tag {
+            return self.empty_response(StatusCode::NOT_MODIFIED);
         }
+
         let mut response =
             build_response(&self.node.version, StatusCode::OK, Some(self.methods), Some(content_type), body);
         put(&mut response, CACHE_CONTROL, cache);
@@ -188,6 +199,10 @@ impl RequestContext {
             put(&mut response, ETAG, &tag);
         }
         response
+    }
+
+    fn empty_response(&self, status: StatusCode) -> Response {
+        build_response(&self.node.version, status, Some(self.methods), Some(TEXT), Body::empty())
     }
 
     fn respond(&self, outcome: Result<Response, Rejection>) -> Response {
@@ -219,9 +234,7 @@ async fn append(
     body: Bytes,
 ) -> Response {
     let context = RequestContext { node, headers, uri, methods: STREAM };
-    let id =
-        context.header("eventid").map(|id| Uuid::parse_str(id).map_err(|_| context.malformed("EventId"))).transpose();
-    let outcome = match id {
+    let outcome = match context.event_id() {
         Ok(id) => write(&context, &stream, id, None, &body).await,
         Err(rejection) => Err(rejection),
     };
@@ -251,9 +264,9 @@ async fn append_metadata(
     body: Bytes,
 ) -> Response {
     let context = RequestContext { node, headers, uri, methods: OF_METADATA };
-    let outcome = match context.header("eventid").map(Uuid::parse_str).transpose() {
+    let outcome = match context.event_id() {
         Ok(id) => write(&context, &format!("$${stream}"), id, Some(METADATA), &body).await,
-        Err(_) => Err(context.malformed("EventId")),
+        Err(rejection) => Err(rejection),
     };
     context.respond(outcome)
 }
@@ -266,26 +279,37 @@ async fn write(
     event_type: Option<&str>,
     body: &Bytes,
 ) -> Result<Response, Rejection> {
-    let media = media_type(context.headers.get(CONTENT_TYPE));
-    let events = match media.as_deref() {
-        Some("application/vnd.eventstore.events+json") => json::events(body).map_err(Rejection::Bad)?,
-        Some(single @ ("application/json" | "application/octet-stream")) => {
-            let is_json = single == "application/json";
-            match (event_type.or_else(|| context.header("eventtype")), id) {
-                (None, _) => {
-                    let header = context.prefix();
-                    return Err(Rejection::Bad(format!(
-                        "Must include an event type with the request either in body or as {header}-EventType header."
-                    )));
-                }
-                // Without an event id, redirect to a URL that contains one, so that retries are idempotent.
-                (Some(_), None) => return Err(incoming(context, stream)),
-                (Some(event_type), Some(id)) => {
-                    let event_type = event_type.to_owned();
-                    vec![ProposedEvent { id, event_type, is_json, data: body.to_vec(), metadata: Vec::new() }]
-                }
-            }
-        }
+    let events = proposed_events(context, stream, id, event_type, body)?;
+    if events.is_empty() {
+        return Err(Rejection::Bad("Write request body invalid.".to_owned()));
+    }
+    let size: usize = events.iter().map(|event| event.data.len() + event.metadata.len()).sum();
+    if size > MAX_APPEND_SIZE as usize {
+        return Err(Rejection::Plain(StatusCode::PAYLOAD_TOO_LARGE));
+    }
+
+    let count = events.len() as u64;
+    let last = perform_write(context, stream, Write::Append(events)).await?;
+
+    // `Location` points to the first event, including for a repeated append.
+    let first = last.map_or(0, |last| (last + 1).saturating_sub(count));
+    let mut response = context.empty_response(StatusCode::CREATED);
+    put(&mut response, LOCATION, &format!("{}/{first}", context.stream_url(stream)));
+    Ok(response)
+}
+
+/// Returns the events of a request. Depending on its media type, the body is a list of events or the data of one.
+fn proposed_events(
+    context: &RequestContext,
+    stream: &str,
+    id: Option<Uuid>,
+    event_type: Option<&str>,
+    body: &Bytes,
+) -> Result<Vec<ProposedEvent>, Rejection> {
+    let is_json = match media_type(context.headers.get(CONTENT_TYPE)).as_deref() {
+        Some("application/vnd.eventstore.events+json") => return json::events(body).map_err(Rejection::Bad),
+        Some("application/json") => true,
+        Some("application/octet-stream") => false,
         _ => {
             return Err(Rejection::NotSimulated(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -293,21 +317,23 @@ async fn write(
             ));
         }
     };
-    if events.is_empty() {
-        return Err(Rejection::Bad("Write request body invalid.".to_owned()));
-    }
-    let size: usize = events.iter().map(|e| e.data.len() + e.metadata.len()).sum();
-    if size > MAX_APPEND_SIZE as usize {
-        return Err(Rejection::Plain(StatusCode::PAYLOAD_TOO_LARGE));
-    }
-    let count = events.len() as u64;
-    let last = written(context, stream, Write::Append(events)).await?;
-    // `Location` points to the first event, including for a repeated append.
-    let first = last.map_or(0, |last| (last + 1).saturating_sub(count));
-    let mut response =
-        build_response(&context.node.version, StatusCode::CREATED, Some(context.methods), Some(TEXT), Body::empty());
-    put(&mut response, LOCATION, &format!("{}/{first}", context.stream_url(stream)));
-    Ok(response)
+
+    let Some(event_type) = event_type.or_else(|| context.header("eventtype")) else {
+        let header = context.prefix();
+        return Err(Rejection::Bad(format!(
+            "Must include an event type with the request either in body or as {header}-EventType header."
+        )));
+    };
+    // Without an event id, redirect to a URL that contains one, so that retries are idempotent.
+    let Some(id) = id else { return Err(incoming(context, stream)) };
+
+    Ok(vec![ProposedEvent {
+        id,
+        event_type: event_type.to_owned(),
+        is_json,
+        data: body.to_vec(),
+        metadata: Vec::new(),
+    }])
 }
 
 /// Redirects a request that has no event id to a URL with a generated one.
@@ -318,14 +344,16 @@ fn incoming(context: &RequestContext, stream: &str) -> Rejection {
 }
 
 /// Performs a write and returns the revision of the last event.
-async fn written(context: &RequestContext, stream: &str, write: Write) -> Result<Option<u64>, Rejection> {
+async fn perform_write(context: &RequestContext, stream: &str, write: Write) -> Result<Option<u64>, Rejection> {
     let expected = context.expected()?;
     let requires_leader = context.requires_leader()?;
+
     let node = &context.node;
-    let replica = node.world.with(|w| node.n >= w.config().voters);
+    let is_replica = node.is_read_only_replica();
     // A read-only replica forwards only writes made as the system user. Clients have that identity only in an insecure
     // cluster.
-    let forwards = node.security.is_none() || !replica;
+    let forwards = node.security.is_none() || !is_replica;
+
     match node.world.write(node.n, requires_leader || !forwards, stream, expected, write).await {
         WriteOutcome::Done { last_revision, .. } => Ok(last_revision),
         WriteOutcome::WrongExpectedVersion { current } => {
@@ -340,14 +368,15 @@ async fn written(context: &RequestContext, stream: &str, write: Write) -> Result
 
 async fn remove(State(node): State<Node>, Path(stream): Path<String>, uri: Uri, headers: HeaderMap) -> Response {
     let context = RequestContext { node, headers, uri, methods: STREAM };
-    let outcome = async {
-        let write = if context.flag("HardDelete", false)? { Write::Tombstone } else { Write::Delete };
-        written(&context, &stream, write).await?;
-        let status = StatusCode::NO_CONTENT;
-        Ok(build_response(&context.node.version, status, Some(context.methods), Some(TEXT), Body::empty()))
-    };
-    let outcome = outcome.await;
+    let outcome = delete_stream(&context, &stream).await;
     context.respond(outcome)
+}
+
+async fn delete_stream(context: &RequestContext, stream: &str) -> Result<Response, Rejection> {
+    let is_hard_delete = context.flag("HardDelete", false)?;
+    let write = if is_hard_delete { Write::Tombstone } else { Write::Delete };
+    perform_write(context, stream, write).await?;
+    Ok(context.empty_response(StatusCode::NO_CONTENT))
 }
 
 /// The response formats.
@@ -364,17 +393,21 @@ enum Format {
 impl Format {
     fn of(headers: &HeaderMap) -> Result<Format, Rejection> {
         let Some(accept) = headers.get(ACCEPT).and_then(|a| a.to_str().ok()) else { return Ok(Format::Description) };
-        let known =
-            accept.split(',').find_map(|one| match media_type(HeaderValue::from_str(one).ok().as_ref())?.as_str() {
-                "application/vnd.eventstore.atom+json" => Some(Format::Atom),
-                "application/json" | "text/json" => Some(Format::Json),
-                "application/vnd.eventstore.streamdesc+json" | "*/*" => Some(Format::Description),
-                _ => None,
-            });
-        known.ok_or(Rejection::NotSimulated(
+        accept.split(',').find_map(Format::named).ok_or(Rejection::NotSimulated(
             StatusCode::NOT_ACCEPTABLE,
             "the simulated nodes respond only in application/json and application/vnd.eventstore.atom+json",
         ))
+    }
+
+    /// Returns the format that one entry of an `Accept` header names.
+    fn named(entry: &str) -> Option<Format> {
+        let entry = HeaderValue::from_str(entry).ok();
+        match media_type(entry.as_ref()).as_deref() {
+            Some("application/vnd.eventstore.atom+json") => Some(Format::Atom),
+            Some("application/json" | "text/json") => Some(Format::Json),
+            Some("application/vnd.eventstore.streamdesc+json" | "*/*") => Some(Format::Description),
+            _ => None,
+        }
     }
 
     fn content_type(self) -> &'static str {

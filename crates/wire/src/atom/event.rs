@@ -4,7 +4,7 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 
-use super::feed::{Embed, Entry, one, text};
+use super::feed::{Embed, Entry, event_number, read_event, text};
 use super::{Format, IMMUTABLE, NO_CACHE, Node, OF_METADATA, PAGE, Rejection, RequestContext, json};
 use crate::read::{LINK, target};
 use crate::users::ALL;
@@ -20,7 +20,7 @@ pub(super) async fn event(
         let message = "the simulated nodes serve only unfiltered pages of $all over HTTP; use gRPC to filter";
         Err(Rejection::NotSimulated(StatusCode::NOT_IMPLEMENTED, message))
     } else {
-        numbered(&number).and_then(|number| shown(&context, &stream, number, true))
+        number_or_head(&number).and_then(|number| event_response(&context, &stream, number, true))
     };
     context.respond(outcome)
 }
@@ -32,29 +32,36 @@ pub(super) async fn metadata(
     headers: HeaderMap,
 ) -> Response {
     let context = RequestContext { node, headers, uri, methods: OF_METADATA };
-    let outcome = shown(&context, &format!("$${stream}"), None, false);
+    let outcome = event_response(&context, &format!("$${stream}"), None, false);
     context.respond(outcome)
 }
 
 /// Parses an event number. `head`, the last event, yields `None`.
-fn numbered(text: &str) -> Result<Option<u64>, Rejection> {
+fn number_or_head(text: &str) -> Result<Option<u64>, Rejection> {
     if text == "head" {
         return Ok(None);
     }
-    let number = text.parse().ok().filter(|n| i64::try_from(*n).is_ok());
-    number.map(Some).ok_or_else(|| Rejection::Bad(format!("'{text}' is not valid event number")))
+    event_number(text).map(Some)
 }
 
-fn shown(context: &RequestContext, stream: &str, number: Option<u64>, resolves: bool) -> Result<Response, Rejection> {
+fn event_response(
+    context: &RequestContext,
+    stream: &str,
+    number: Option<u64>,
+    resolves: bool,
+) -> Result<Response, Rejection> {
     let format = Format::of(&context.headers)?;
     let resolves = context.flag("ResolveLinkTos", resolves)?;
-    let record = one(context, stream, number)?;
+    let record = read_event(context, stream, number)?;
+
     let body = match format {
         Format::Atom => text(&Entry::of(context, &record, resolves, Embed::None, true))?,
         Format::Json => {
-            let event =
-                if resolves && record.event_type == LINK { target(&context.node, &record) } else { Some(record) };
-            let event = event.ok_or(Rejection::Plain(StatusCode::NOT_FOUND))?;
+            let event = if resolves && record.event_type == LINK {
+                target(&context.node, &record).ok_or(Rejection::Plain(StatusCode::NOT_FOUND))?
+            } else {
+                record
+            };
             json::indented(json::value(&event.data).get())
         }
         Format::Description => {
@@ -64,6 +71,7 @@ fn shown(context: &RequestContext, stream: &str, number: Option<u64>, resolves: 
             ));
         }
     };
+
     let cache = if number.is_some() { IMMUTABLE } else { NO_CACHE };
     Ok(context.found(format.content_type(), None, cache, body))
 }

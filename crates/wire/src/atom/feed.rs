@@ -1,5 +1,6 @@
 //! Feeds: pages of a stream or of `$all`, newest event first.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use axum::extract::{Path, Query, State};
@@ -13,7 +14,7 @@ use super::{ALL_PAGE, EmbedQuery, Format, IMMUTABLE, NO_CACHE, Rejection, Reques
 use super::{Node, PAGE};
 use crate::read::{LINK, linked, target};
 use crate::users::ALL;
-use esdb_rollout_sim::model::{AllStart, Direction, NotHandled, ReadOutcome, Record, StreamStart};
+use esdb_rollout_sim::model::{AllStart, Direction, NotHandled, ReadOutcome, Record, StreamPage, StreamStart};
 
 /// The default page size.
 const COUNT: u64 = 20;
@@ -40,6 +41,16 @@ impl Embed {
             _ => Embed::None,
         }
     }
+
+    /// Returns data or metadata as the text to embed. From `Pretty` on, a JSON object is indented.
+    fn payload(self, bytes: &[u8]) -> String {
+        let text = utf8(bytes);
+        if self >= Embed::Pretty && serde_json::from_str::<serde_json::Map<_, _>>(&text).is_ok() {
+            json::indented(&text)
+        } else {
+            text
+        }
+    }
 }
 
 /// A page of events in feed order, with its navigation links.
@@ -47,10 +58,48 @@ pub(super) struct Page {
     records: Vec<Record>,
     updated: Option<i64>,
     head: bool,
+    navigation: Navigation,
+    /// The `ETag` header. A page that can no longer change has none.
+    tag: Option<String>,
+    /// The `eTag` field of the feed.
+    feed_tag: Option<String>,
+}
+
+/// The links from a page to other pages of the same size.
+struct Navigation {
+    count: u64,
     /// The relation of each link and its path relative to the stream's URL.
     links: Vec<(&'static str, String)>,
-    tag: Option<String>,
-    own_tag: Option<String>,
+}
+
+impl Navigation {
+    /// Starts with the link to the newest page.
+    fn new(count: u64) -> Navigation {
+        Navigation { count, links: vec![("first", format!("head/backward/{count}"))] }
+    }
+
+    /// Links to the oldest page and to the next older page.
+    fn add_older(&mut self, oldest: impl Display, older: impl Display) {
+        let count = self.count;
+        self.links.push(("last", format!("{oldest}/forward/{count}")));
+        self.links.push(("next", format!("{older}/backward/{count}")));
+    }
+
+    /// Links to the next newer page.
+    fn add_newer(&mut self, newer: impl Display) {
+        let count = self.count;
+        self.links.push(("previous", format!("{newer}/forward/{count}")));
+    }
+
+    /// Returns all links of the feed at `stream_url`.
+    fn into_links(self, stream_url: &str) -> Vec<Link> {
+        let mut links = vec![Link::new("self", stream_url.to_owned())];
+        for (relation, path) in self.links {
+            links.push(Link::new(relation, format!("{stream_url}/{path}")));
+        }
+        links.push(Link::new("metadata", format!("{stream_url}/metadata")));
+        links
+    }
 }
 
 #[derive(Serialize)]
@@ -137,41 +186,47 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 impl Entry {
     /// Builds the entry for a record. If `resolves` is set, a link's entry describes its target.
     pub fn of(context: &RequestContext, record: &Record, resolves: bool, embed: Embed, alone: bool) -> Entry {
-        let link = (resolves && record.event_type == LINK).then_some(record);
-        let event = if link.is_some() { target(&context.node, record) } else { Some(record.clone()) };
-        let (number, stream) = match link {
-            Some(link) => linked(link).unwrap_or((link.revision, &link.stream)),
-            None => (record.revision, record.stream.as_str()),
+        let is_resolved_link = resolves && record.event_type == LINK;
+        let event = if is_resolved_link { target(&context.node, record) } else { Some(record.clone()) };
+        let link_target = if is_resolved_link { linked(record) } else { None };
+        let (number, stream) = link_target.unwrap_or((record.revision, &record.stream));
+        let url = format!("{}/{number}", context.stream_url(stream));
+
+        let rich = match &event {
+            Some(event) if embed > Embed::Content => Some(Rich::of(event, record, embed)),
+            _ => None,
         };
-        let at = format!("{}/{number}", context.stream_url(stream));
-        let rich = event.as_ref().filter(|_| embed > Embed::Content).map(|event| Rich::of(event, record, embed));
-        let content = event.as_ref().filter(|e| link.is_none() && (alone || embed == Embed::Content) && e.is_json);
+        let embeds_content = !is_resolved_link && (alone || embed == Embed::Content);
+        let content = match &event {
+            Some(event) if embeds_content && event.is_json => Some(Content::of(event)),
+            _ => None,
+        };
+
         Entry {
             rich,
             title: format!("{number}@{stream}"),
-            id: at.clone(),
+            id: url.clone(),
             updated: timestamp(record.created_ticks),
             author: Author::of(&context.node),
             summary: record.event_type.clone(),
             retry_count: None,
-            content: content.map(Content::of),
-            links: vec![Link::new("edit", at.clone()), Link::new("alternate", at)],
+            content,
+            links: vec![Link::new("edit", url.clone()), Link::new("alternate", url)],
         }
     }
 }
 
 impl Rich {
     fn of(event: &Record, original: &Record, embed: Embed) -> Rich {
-        let with_body = embed >= Embed::Body;
-        let pretty = |text: String| {
-            let object = embed >= Embed::Pretty && serde_json::from_str::<serde_json::Map<_, _>>(&text).is_ok();
-            if object { json::indented(&text) } else { text }
-        };
-        let data = (with_body && (event.is_json || embed == Embed::TryHarder)).then(|| pretty(utf8(&event.data)));
-        let text = |bytes: &[u8]| (with_body && !bytes.is_empty()).then(|| pretty(utf8(bytes)));
-        let meta_data = text(&event.metadata);
-        let link_meta_data =
-            if std::ptr::eq(event, original) || event.id == original.id { None } else { text(&original.metadata) };
+        let embeds_body = embed >= Embed::Body;
+        let embeds_data = embeds_body && (event.is_json || embed == Embed::TryHarder);
+        let data = embeds_data.then(|| embed.payload(&event.data));
+
+        let metadata_of =
+            |record: &Record| (embeds_body && !record.metadata.is_empty()).then(|| embed.payload(&record.metadata));
+        let meta_data = metadata_of(event);
+        let link_meta_data = if event.id == original.id { None } else { metadata_of(original) };
+
         Rich {
             event_id: event.id,
             event_type: event.event_type.clone(),
@@ -191,7 +246,7 @@ impl Rich {
 }
 
 /// The starting point of a page.
-enum From {
+enum Start {
     Head,
     At(String),
 }
@@ -205,7 +260,7 @@ pub(super) async fn head(
 ) -> Response {
     let methods = if stream == ALL { ALL_PAGE } else { STREAM };
     let mut context = RequestContext { node, headers, uri, methods };
-    let outcome = page(&mut context, &stream, From::Head, None, Direction::Backwards, &query).await;
+    let outcome = page(&mut context, &stream, Start::Head, None, Direction::Backwards, &query).await;
     context.respond(outcome)
 }
 
@@ -217,7 +272,7 @@ pub(super) async fn backward(
     headers: HeaderMap,
 ) -> Response {
     let mut context = RequestContext { node, headers, uri, methods: PAGE };
-    let from = if from == "head" { From::Head } else { From::At(from) };
+    let from = if from == "head" { Start::Head } else { Start::At(from) };
     let outcome = page(&mut context, &stream, from, Some(count), Direction::Backwards, &query).await;
     context.respond(outcome)
 }
@@ -230,62 +285,73 @@ pub(super) async fn forward(
     headers: HeaderMap,
 ) -> Response {
     let mut context = RequestContext { node, headers, uri, methods: PAGE };
-    let outcome = page(&mut context, &stream, From::At(from), Some(count), Direction::Forwards, &query).await;
+    let outcome = page(&mut context, &stream, Start::At(from), Some(count), Direction::Forwards, &query).await;
     context.respond(outcome)
 }
 
 async fn page(
     context: &mut RequestContext,
     stream: &str,
-    from: From,
+    from: Start,
     count: Option<String>,
     direction: Direction,
     query: &EmbedQuery,
 ) -> Result<Response, Rejection> {
     let format = Format::of(&context.headers)?;
     if format == Format::Description {
-        return Ok(described(context, stream));
+        return Ok(description(context, stream));
     }
-    let all = stream == ALL;
+
+    let is_all = stream == ALL;
     let count = match count {
+        Some(text) => page_size(&text, is_all)?,
         None => COUNT,
-        Some(text) => text.parse::<u32>().ok().filter(|n| *n > 0).map(u64::from).ok_or_else(|| {
-            Rejection::Bad(if all {
-                format!("Invalid count argument: {text}")
-            } else {
-                format!("'{text}' is not valid count. Should be positive integer")
-            })
-        })?,
     };
-    if all && context.methods == PAGE {
+    if is_all && context.methods == PAGE {
         context.methods = ALL_PAGE;
     }
-    let resolves = context.flag("ResolveLinkTos", !all)?;
+    let resolves = context.flag("ResolveLinkTos", !is_all)?;
     let requires_leader = context.requires_leader()?;
+
     let reader = Reader { context, format, count, direction, requires_leader };
-    let mut found = reader.read(stream, &from)?;
-    if direction == Direction::Forwards && found.records.is_empty() {
-        found = reader.poll(stream, &from, found).await?;
+    let mut page = reader.read(stream, &from)?;
+    if direction == Direction::Forwards && page.records.is_empty() {
+        page = reader.poll(stream, &from, page).await?;
     }
-    let (own, id) = (found.own_tag.take(), context.stream_url(stream));
-    let mut links = vec![Link::new("self", id.clone())];
-    links.extend(found.links.into_iter().map(|(relation, path)| Link::new(relation, format!("{id}/{path}"))));
-    links.push(Link::new("metadata", format!("{id}/metadata")));
+
+    let url = context.stream_url(stream);
     let embed = Embed::of(query);
     let feed = Feed {
-        title: if all { "All events".to_owned() } else { format!("Event stream '{stream}'") },
-        updated: found.updated.map_or_else(|| NEVER.to_owned(), timestamp),
-        stream_id: (!all).then_some(stream),
+        title: if is_all { "All events".to_owned() } else { format!("Event stream '{stream}'") },
+        id: url.clone(),
+        updated: page.updated.map_or_else(|| NEVER.to_owned(), timestamp),
+        stream_id: (!is_all).then_some(stream),
         author: Author::of(&context.node),
-        head_of_stream: found.head,
-        self_url: (!all && direction == Direction::Backwards).then(|| id.clone()),
-        e_tag: own,
-        id,
-        links,
-        entries: found.records.iter().map(|r| Entry::of(context, r, resolves, embed, false)).collect(),
+        head_of_stream: page.head,
+        self_url: (!is_all && direction == Direction::Backwards).then(|| url.clone()),
+        e_tag: page.feed_tag,
+        links: page.navigation.into_links(&url),
+        entries: page.records.iter().map(|record| Entry::of(context, record, resolves, embed, false)).collect(),
     };
-    let cache = if found.tag.is_some() { NO_CACHE } else { IMMUTABLE };
-    Ok(context.found(format.content_type(), found.tag, cache, text(&feed)?))
+    let body = text(&feed)?;
+    let cache = if page.tag.is_some() { NO_CACHE } else { IMMUTABLE };
+    Ok(context.found(format.content_type(), page.tag, cache, body))
+}
+
+fn page_size(text: &str, is_all: bool) -> Result<u64, Rejection> {
+    match text.parse::<u32>() {
+        Ok(count) if count > 0 => Ok(u64::from(count)),
+        _ if is_all => Err(Rejection::Bad(format!("Invalid count argument: {text}"))),
+        _ => Err(Rejection::Bad(format!("'{text}' is not valid count. Should be positive integer"))),
+    }
+}
+
+/// Parses an event number, which must fit in an `i64`.
+pub(super) fn event_number(text: &str) -> Result<u64, Rejection> {
+    match text.parse::<u64>() {
+        Ok(number) if i64::try_from(number).is_ok() => Ok(number),
+        _ => Err(Rejection::Bad(format!("'{text}' is not valid event number"))),
+    }
 }
 
 /// Serializes JSON with the server's formatting.
@@ -304,32 +370,36 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn read(&self, stream: &str, from: &From) -> Result<Page, Rejection> {
+    fn read(&self, stream: &str, from: &Start) -> Result<Page, Rejection> {
         if stream == ALL { self.read_all(from) } else { self.read_stream(stream, from) }
     }
 
     /// Waits for events for the number of seconds given in `ES-LongPoll`.
-    async fn poll(&self, stream: &str, from: &From, mut found: Page) -> Result<Page, Rejection> {
-        let Some(given) = self.context.header("longpoll") else { return Ok(found) };
-        let seconds = given.parse::<u32>().ok().filter(|s| *s > 0).ok_or_else(|| self.context.malformed("LongPoll"))?;
+    async fn poll(&self, stream: &str, from: &Start, mut page: Page) -> Result<Page, Rejection> {
+        let Some(header) = self.context.header("longpoll") else { return Ok(page) };
+        let timeout = match header.parse::<u32>() {
+            Ok(seconds) if seconds > 0 => Duration::from_secs(seconds.into()),
+            _ => return Err(self.context.malformed("LongPoll")),
+        };
+
         let world = &self.context.node.world;
         let wait = async {
-            while found.records.is_empty() {
+            while page.records.is_empty() {
                 let seen = world.with(|w| w.version());
-                found = self.read(stream, from)?;
-                if found.records.is_empty() {
+                page = self.read(stream, from)?;
+                if page.records.is_empty() {
                     world.changed(seen).await;
                 }
             }
             Ok(())
         };
-        match tokio::time::timeout(Duration::from_secs(seconds.into()), wait).await {
+        match tokio::time::timeout(timeout, wait).await {
             Ok(Err(rejection)) => Err(rejection),
-            Ok(Ok(())) | Err(_) => Ok(found),
+            Ok(Ok(())) | Err(_) => Ok(page),
         }
     }
 
-    fn gone<T>(&self, outcome: ReadOutcome<T>) -> Result<T, Rejection> {
+    fn page_or_rejection<T>(&self, outcome: ReadOutcome<T>) -> Result<T, Rejection> {
         match outcome {
             ReadOutcome::Found(page) => Ok(page),
             ReadOutcome::NoStream => Err(Rejection::Plain(StatusCode::NOT_FOUND)),
@@ -338,133 +408,149 @@ impl Reader<'_> {
         }
     }
 
-    fn read_stream(&self, stream: &str, from: &From) -> Result<Page, Rejection> {
+    fn read_stream(&self, stream: &str, from: &Start) -> Result<Page, Rejection> {
         let start = match from {
-            From::Head => None,
-            From::At(text) => Some(
-                text.parse::<u64>()
-                    .ok()
-                    .filter(|n| i64::try_from(*n).is_ok())
-                    .ok_or_else(|| Rejection::Bad(format!("'{text}' is not valid event number")))?,
-            ),
+            Start::Head => None,
+            Start::At(text) => Some(event_number(text)?),
         };
+
+        let node = &self.context.node;
         let at = start.map_or(StreamStart::End, StreamStart::Revision);
-        let want = usize::try_from(self.count).unwrap_or(usize::MAX);
-        let (node, direction) = (&self.context.node, self.direction);
-        let read = node.world.with(|w| w.read_stream(node.n, self.requires_leader, stream, at, direction, want));
-        let page = self.gone(read)?;
-        let tag = || self.format.tag(page.last);
-        let count = self.count;
-        let mut links = vec![("first", format!("head/backward/{count}"))];
-        let older = |links: &mut Vec<_>, next: u64| {
-            links.push(("last", format!("0/forward/{count}")));
-            links.push(("next", format!("{next}/backward/{count}")));
-        };
-        let mut records = page.records;
-        let updated;
-        let (ends, full);
-        match direction {
-            Direction::Forwards => {
-                let start = start.unwrap_or_default();
-                // A page covers a fixed range of revisions. If some of them are truncated, the page is not filled up
-                // with later events.
-                records.retain(|r| r.revision < start.saturating_add(count));
-                ends = start.saturating_add(count) > page.last;
-                full = !ends || start + count == page.last + 1;
-                if let Some(next) = start.checked_sub(1) {
-                    older(&mut links, next);
-                }
-                if !ends || !records.is_empty() {
-                    let newer = (start + count - 1).min(page.last) + 1;
-                    links.push(("previous", format!("{newer}/forward/{count}")));
-                }
-                updated = records.first().map(|r| r.created_ticks);
-                records.reverse();
-            }
-            Direction::Backwards => {
-                let from = start.unwrap_or(page.last);
-                ends = start.is_none();
-                full = start.is_some_and(|n| n <= page.last);
-                if let Some(next) = from.checked_sub(count).filter(|next| *next >= page.first) {
-                    older(&mut links, next);
-                }
-                links.push(("previous", format!("{}/forward/{count}", from.min(page.last) + 1)));
-                updated = records.first().map(|r| r.created_ticks);
-            }
-        }
-        let own_tag = (direction == Direction::Backwards && ends).then(|| tag().replace('"', ""));
-        Ok(Page { records, updated, head: ends, links, tag: (!full).then(tag), own_tag })
+        let limit = usize::try_from(self.count).unwrap_or(usize::MAX);
+        let read = node.world.with(|w| w.read_stream(node.n, self.requires_leader, stream, at, self.direction, limit));
+        let page = self.page_or_rejection(read)?;
+
+        Ok(match self.direction {
+            Direction::Forwards => self.forward_page(page, start.unwrap_or_default()),
+            Direction::Backwards => self.backward_page(page, start),
+        })
     }
 
-    fn read_all(&self, from: &From) -> Result<Page, Rejection> {
+    /// Builds the page of a stream that was read forwards from the revision `start`.
+    fn forward_page(&self, page: StreamPage, start: u64) -> Page {
+        // A page covers a fixed range of revisions. If some of them are truncated, the page is not filled up with later
+        // events.
+        let end = start.saturating_add(self.count);
+        let mut records = page.records;
+        records.retain(|record| record.revision < end);
+        let updated = records.first().map(|record| record.created_ticks);
+        records.reverse();
+
+        let is_head = end > page.last;
+        let is_full = !is_head || end == page.last + 1;
+
+        let mut navigation = Navigation::new(self.count);
+        if let Some(older) = start.checked_sub(1) {
+            navigation.add_older(0, older);
+        }
+        if !is_head || !records.is_empty() {
+            navigation.add_newer((end - 1).min(page.last) + 1);
+        }
+
+        let tag = if is_full { None } else { Some(self.format.tag(page.last)) };
+        Page { records, updated, head: is_head, navigation, tag, feed_tag: None }
+    }
+
+    /// Builds the page of a stream that was read backwards from the revision `start`, or from its head.
+    fn backward_page(&self, page: StreamPage, start: Option<u64>) -> Page {
+        let is_head = start.is_none();
+        let is_full = start.is_some_and(|start| start <= page.last);
+
+        let from = start.unwrap_or(page.last);
+        let mut navigation = Navigation::new(self.count);
+        if let Some(older) = from.checked_sub(self.count).filter(|older| *older >= page.first) {
+            navigation.add_older(0, older);
+        }
+        navigation.add_newer(from.min(page.last) + 1);
+
+        Page {
+            updated: page.records.first().map(|record| record.created_ticks),
+            records: page.records,
+            head: is_head,
+            navigation,
+            tag: if is_full { None } else { Some(self.format.tag(page.last)) },
+            feed_tag: is_head.then(|| self.format.tag(page.last).replace('"', "")),
+        }
+    }
+
+    fn read_all(&self, from: &Start) -> Result<Page, Rejection> {
         let start = match from {
-            From::Head => None,
-            From::At(text) => {
-                Some(position(text).ok_or_else(|| Rejection::Bad(format!("Invalid position argument: {text}")))?)
+            Start::Head => None,
+            Start::At(text) => {
+                let invalid = || Rejection::Bad(format!("Invalid position argument: {text}"));
+                Some(parse_position(text).ok_or_else(invalid)?)
             }
         };
+
+        let node = &self.context.node;
         let at = start.map_or(AllStart::End, AllStart::Position);
-        let want = usize::try_from(self.count).unwrap_or(usize::MAX);
-        let (node, direction, leader) = (&self.context.node, self.direction, self.requires_leader);
-        let (end, read) = node.world.with(|w| {
-            let end = w.read_all(node.n, leader, AllStart::End, Direction::Forwards, None, 0, None);
-            (end, w.read_all(node.n, leader, at, direction, None, want, None))
+        let limit = usize::try_from(self.count).unwrap_or(usize::MAX);
+        let (read_at_end, read) = node.world.with(|w| {
+            let at_end = w.read_all(node.n, self.requires_leader, AllStart::End, Direction::Forwards, None, 0, None);
+            (at_end, w.read_all(node.n, self.requires_leader, at, self.direction, None, limit, None))
         });
-        let (end, page) = (self.gone(end)?.next, self.gone(read)?);
-        let start_at = start.unwrap_or(end);
-        let full = match direction {
-            Direction::Forwards => page.records.len() == want,
-            Direction::Backwards => start.is_some_and(|p| p <= end),
-        };
-        let count = self.count;
-        let mut links = vec![("first", format!("head/backward/{count}"))];
-        let older = |links: &mut Vec<_>, next: u64| {
-            links.push(("last", format!("{}/forward/{count}", shown(0))));
-            links.push(("next", format!("{}/backward/{count}", shown(next))));
-        };
+        let end_of_log = self.page_or_rejection(read_at_end)?.next;
+        let page = self.page_or_rejection(read)?;
+
+        let start_position = start.unwrap_or(end_of_log);
         let mut records = page.records;
-        let updated = match direction {
+        let mut navigation = Navigation::new(self.count);
+        match self.direction {
             Direction::Forwards => {
-                if start_at != 0 {
-                    older(&mut links, start_at);
+                if start_position != 0 {
+                    navigation.add_older(format_position(0), format_position(start_position));
                 }
                 if !page.end || !records.is_empty() {
-                    links.push(("previous", format!("{}/forward/{count}", shown(page.next))));
+                    navigation.add_newer(format_position(page.next));
                 }
                 records.reverse();
-                records.first().map(|r| r.created_ticks)
             }
             Direction::Backwards => {
                 if !page.end {
-                    older(&mut links, page.next);
+                    navigation.add_older(format_position(0), format_position(page.next));
                 }
-                links.push(("previous", format!("{}/forward/{count}", shown(start_at))));
-                records.first().map(|r| r.created_ticks)
+                navigation.add_newer(format_position(start_position));
             }
+        }
+
+        let is_full = match self.direction {
+            Direction::Forwards => records.len() == limit,
+            Direction::Backwards => start.is_some_and(|start| start <= end_of_log),
         };
-        // The server never sets `headOfStream` for `$all`.
-        Ok(Page { records, updated, head: false, links, tag: (!full).then(|| self.format.tag(end)), own_tag: None })
+        Ok(Page {
+            updated: records.first().map(|record| record.created_ticks),
+            records,
+            // The server never sets `headOfStream` for `$all`.
+            head: false,
+            navigation,
+            tag: if is_full { None } else { Some(self.format.tag(end_of_log)) },
+            feed_tag: None,
+        })
     }
 }
 
 /// Formats a position for a URL: the commit and prepare positions, as 16 hexadecimal digits each.
-fn shown(position: u64) -> String {
+fn format_position(position: u64) -> String {
     format!("{position:016X}{position:016X}")
 }
 
-fn position(text: &str) -> Option<u64> {
-    let (commit, prepare) = text.split_at_checked(16).filter(|(_, p)| p.len() == 16)?;
-    let commit = u64::from_str_radix(commit, 16).ok()?;
-    u64::from_str_radix(prepare, 16).ok()?;
-    Some(commit)
+/// Parses a position in a URL, and returns its commit position.
+fn parse_position(text: &str) -> Option<u64> {
+    let (commit, prepare) = text.split_at_checked(16)?;
+    if prepare.len() != 16 || u64::from_str_radix(prepare, 16).is_err() {
+        return None;
+    }
+    u64::from_str_radix(commit, 16).ok()
 }
 
 /// Returns the description document, which lists the formats for a client that requested none.
-fn described(context: &RequestContext, stream: &str) -> Response {
-    let named = context
+fn description(context: &RequestContext, stream: &str) -> Response {
+    let is_requested = context
         .headers
         .get("accept")
-        .is_some_and(|a| a.as_bytes().starts_with(b"application/vnd.eventstore.streamdesc"));
+        .is_some_and(|accept| accept.as_bytes().starts_with(b"application/vnd.eventstore.streamdesc"));
+    let status = if is_requested { StatusCode::OK } else { StatusCode::NOT_ACCEPTABLE };
+
     let path = format!("/streams/{}", percent_encoding::utf8_percent_encode(stream, super::NAME));
     let kind = |format: Format| format.content_type().split(';').next().unwrap_or_default();
     let body = serde_json::json!({
@@ -475,22 +561,23 @@ fn described(context: &RequestContext, stream: &str) -> Response {
             "stream": {"href": path, "supportedContentTypes": [kind(Format::Atom), kind(Format::Json)]},
         },
     });
-    let status = if named { StatusCode::OK } else { StatusCode::NOT_ACCEPTABLE };
     let body = json::indented(&body.to_string());
     build_response(&context.node.version, status, Some(context.methods), Some(Format::Description.content_type()), body)
 }
 
 /// Reads the event with this number, or the last event.
-pub(super) fn one(context: &RequestContext, stream: &str, number: Option<u64>) -> Result<Record, Rejection> {
+pub(super) fn read_event(context: &RequestContext, stream: &str, number: Option<u64>) -> Result<Record, Rejection> {
     let node = &context.node;
     let at = number.map_or(StreamStart::End, StreamStart::Revision);
-    let leader = context.requires_leader()?;
-    let read = node.world.with(|w| w.read_stream(node.n, leader, stream, at, Direction::Backwards, 1));
+    let requires_leader = context.requires_leader()?;
+    let read = node.world.with(|w| w.read_stream(node.n, requires_leader, stream, at, Direction::Backwards, 1));
+
     let missing = || Rejection::Plain(StatusCode::NOT_FOUND);
     match read {
-        ReadOutcome::Found(page) => {
-            page.records.into_iter().next().filter(|r| number.is_none_or(|n| n == r.revision)).ok_or_else(missing)
-        }
+        ReadOutcome::Found(page) => match page.records.into_iter().next() {
+            Some(record) if number.is_none_or(|number| number == record.revision) => Ok(record),
+            _ => Err(missing()),
+        },
         ReadOutcome::NoStream => Err(missing()),
         ReadOutcome::StreamDeleted => Err(Rejection::Plain(StatusCode::GONE)),
         ReadOutcome::NotHandled(why @ (NotHandled::NotReady | NotHandled::NotLeader(_) | NotHandled::NoLeaderInfo)) => {

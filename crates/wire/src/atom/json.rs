@@ -19,62 +19,90 @@ struct Incoming<'a> {
     metadata: Option<&'a RawValue>,
 }
 
+impl Incoming<'_> {
+    fn into_event(self) -> Result<ProposedEvent, &'static str> {
+        let id = self.event_id.filter(|id| !id.is_nil()).ok_or("Empty eventId provided.")?;
+        let event_type = self.event_type.filter(|name| !name.is_empty()).ok_or("Empty eventType provided.")?;
+        let data = self.data.map(Payload::of).unwrap_or_default();
+        let metadata = self.metadata.map(Payload::of).unwrap_or_default();
+        Ok(ProposedEvent { id, event_type, is_json: data.is_json, data: data.bytes, metadata: metadata.bytes })
+    }
+}
+
 /// Parses the events in a request body.
 pub(super) fn events(body: &Bytes) -> Result<Vec<ProposedEvent>, String> {
     let incoming: Vec<Incoming<'_>> =
         serde_json::from_slice(body).map_err(|_| "Write request body invalid.".to_owned())?;
-    let event = |given: Incoming<'_>| {
-        let id = given.event_id.filter(|id| !id.is_nil()).ok_or("Empty eventId provided.")?;
-        let event_type = given.event_type.filter(|t| !t.is_empty()).ok_or("Empty eventType provided.")?;
-        let (data, is_json) = given.data.map_or((Vec::new(), false), |raw| bytes(raw.get()));
-        let (metadata, _) = given.metadata.map_or((Vec::new(), false), |raw| bytes(raw.get()));
-        Ok(ProposedEvent { id, event_type, is_json, data, metadata })
-    };
-    incoming.into_iter().map(event).collect::<Result<_, &str>>().map_err(str::to_owned)
+    incoming.into_iter().map(|event| event.into_event().map_err(str::to_owned)).collect()
 }
 
-/// Returns the bytes to store and whether they are JSON. Objects and arrays are indented; strings are stored unquoted.
-fn bytes(raw: &str) -> (Vec<u8>, bool) {
-    match serde_json::from_str::<String>(raw) {
-        Ok(text) => (text.into_bytes(), false),
-        Err(_) if raw == "null" => (Vec::new(), false),
-        Err(_) => (indented(raw).into_bytes(), true),
+/// An event's data or metadata, as it is stored.
+#[derive(Default)]
+struct Payload {
+    bytes: Vec<u8>,
+    is_json: bool,
+}
+
+impl Payload {
+    /// Objects and arrays are indented; strings are stored unquoted.
+    fn of(raw: &RawValue) -> Payload {
+        let json = raw.get();
+        match serde_json::from_str::<String>(json) {
+            Ok(text) => Payload { bytes: text.into_bytes(), is_json: false },
+            Err(_) if json == "null" => Payload::default(),
+            Err(_) => Payload { bytes: indented(json).into_bytes(), is_json: true },
+        }
     }
 }
 
 /// Reformats valid JSON with one value per line and two spaces per level.
 pub(super) fn indented(json: &str) -> String {
     let mut out = String::with_capacity(json.len() * 2);
-    let (mut depth, mut in_text, mut escaped, mut opened) = (0_usize, false, false, false);
-    let line = |out: &mut String, depth: usize| {
-        out.push('\n');
-        out.extend(std::iter::repeat_n("  ", depth));
-    };
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
+    let mut follows_opening = false;
+
     for c in json.chars() {
-        if in_text {
+        if in_string {
             out.push(c);
-            (in_text, escaped) = (escaped || c != '"', !escaped && c == '\\');
+            match c {
+                _ if escaped => escaped = false,
+                '\\' => escaped = true,
+                '"' => in_string = false,
+                _ => {}
+            }
             continue;
         }
         if c.is_ascii_whitespace() {
             continue;
         }
+
         let closes = matches!(c, '}' | ']');
-        depth -= usize::from(closes);
-        if opened != closes && (opened || closes) {
-            line(&mut out, depth);
+        if closes {
+            depth -= 1;
         }
-        opened = matches!(c, '{' | '[');
-        depth += usize::from(opened);
+        let is_empty_container = follows_opening && closes;
+        if (follows_opening || closes) && !is_empty_container {
+            start_line(&mut out, depth);
+        }
+
         out.push(c);
+        follows_opening = matches!(c, '{' | '[');
         match c {
-            '"' => in_text = true,
+            '{' | '[' => depth += 1,
+            '"' => in_string = true,
             ':' => out.push(' '),
-            ',' => line(&mut out, depth),
+            ',' => start_line(&mut out, depth),
             _ => {}
         }
     }
     out
+}
+
+fn start_line(out: &mut String, depth: usize) {
+    out.push('\n');
+    out.extend(std::iter::repeat_n("  ", depth));
 }
 
 /// An event's data as part of an entry.
@@ -105,8 +133,10 @@ impl Content {
 /// Returns a payload as raw JSON, or as a JSON string if it is invalid. Payloads are not validated on append.
 pub(super) fn value(bytes: &[u8]) -> Box<RawValue> {
     let text = utf8(bytes);
-    let quoted = || serde_json::value::to_raw_value(&text);
-    RawValue::from_string(text.clone()).or_else(|_| quoted()).unwrap_or_else(|_| RawValue::NULL.to_owned())
+    if let Ok(json) = RawValue::from_string(text.clone()) {
+        return json;
+    }
+    serde_json::value::to_raw_value(&text).unwrap_or_else(|_| RawValue::NULL.to_owned())
 }
 
 pub(super) fn utf8(bytes: &[u8]) -> String {
