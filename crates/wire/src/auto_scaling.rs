@@ -7,6 +7,7 @@ use esdb_rollout_sim::model::{Ec2Fault, fault};
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
+use super::ec2_facts::optional;
 use super::ec2_query::{Parameters, element, text};
 
 const AUTO_SCALING: &str = "2011-01-01";
@@ -22,17 +23,18 @@ pub(super) fn respond(world: &mut World, parameters: &Parameters, request: Uuid)
     };
     let namespace = format!("xmlns=\"http://{service}.amazonaws.com/doc/{version}/\"");
     let action = parameters.get("Action").unwrap_or_default();
-    let request = text("RequestId", &request.to_string());
+    let request_id = text("RequestId", &request.to_string());
+
     Some(match perform(world, version, action, parameters) {
         Ok(result) => {
-            let inside = element(&format!("{action}Result"), &result) + &element("ResponseMetadata", &request);
+            let inside = element(&format!("{action}Result"), &result) + &element("ResponseMetadata", &request_id);
             (StatusCode::OK, element(&format!("{action}Response {namespace}"), &inside))
         }
         Err(fault) => {
             let status = status_of(&fault.code);
             let party = if status.is_server_error() { "Receiver" } else { "Sender" };
             let error = text("Type", party) + &text("Code", &fault.code) + &text("Message", &fault.message);
-            (status, element(&format!("ErrorResponse {namespace}"), &(element("Error", &error) + &request)))
+            (status, element(&format!("ErrorResponse {namespace}"), &(element("Error", &error) + &request_id)))
         }
     })
 }
@@ -56,52 +58,75 @@ fn members(tag: &str, items: impl IntoIterator<Item = String>) -> String {
 }
 
 fn perform(world: &mut World, version: &str, action: &str, parameters: &Parameters) -> Result<String, Ec2Fault> {
-    let name = || required(parameters, "AutoScalingGroupName");
     let processes = parameters.list("ScalingProcesses.member");
     match (version, action) {
-        (AUTO_SCALING, "DescribeAutoScalingGroups") => {
-            let mut names = parameters.list("AutoScalingGroupNames.member");
-            if names.is_empty() {
-                names = world.groups().keys().cloned().collect();
-            }
-            let groups = names.iter().map(|name| world.describe_group(name)).collect::<Result<Vec<_>, _>>()?;
-            Ok(members("AutoScalingGroups", groups.iter().flatten().map(group)))
+        (AUTO_SCALING, "DescribeAutoScalingGroups") => describe_groups(world, parameters),
+        (AUTO_SCALING, "SuspendProcesses") => {
+            world.suspend_processes(group_name(parameters)?, &processes)?;
+            Ok(String::new())
         }
-        (AUTO_SCALING, "SuspendProcesses") => world.suspend_processes(name()?, &processes).map(|()| String::new()),
-        (AUTO_SCALING, "ResumeProcesses") => world.resume_processes(name()?, &processes).map(|()| String::new()),
-        (AUTO_SCALING, "SetInstanceHealth") => {
-            let is_healthy = match required(parameters, "HealthStatus")? {
-                "Healthy" => true,
-                "Unhealthy" => false,
-                _ => return Err(fault("ValidationError", "HealthStatus must be Healthy or Unhealthy")),
-            };
-            world.set_instance_health(&required(parameters, "InstanceId")?.into(), is_healthy).map(|()| String::new())
+        (AUTO_SCALING, "ResumeProcesses") => {
+            world.resume_processes(group_name(parameters)?, &processes)?;
+            Ok(String::new())
         }
-        (AUTO_SCALING, "DescribeInstanceRefreshes") => {
-            let refreshes = world.instance_refreshes(name()?)?.into_iter();
-            let refreshes = refreshes.map(|r| text("InstanceRefreshId", &r.id) + &text("Status", &r.status));
-            Ok(members("InstanceRefreshes", refreshes))
-        }
-        (AUTO_SCALING, "DescribeScheduledActions") => {
-            let actions = world.scheduled_actions(name()?)?.into_iter().map(|action| {
-                let start = action.next_run.map(|at| text("StartTime", &at.to_string()));
-                text("ScheduledActionName", &action.name) + &start.unwrap_or_default()
-            });
-            Ok(members("ScheduledUpdateGroupActions", actions))
-        }
-        (LOAD_BALANCING, "DescribeTargetHealth") => {
-            let target_group = LoadBalancer::TargetGroup(required(parameters, "TargetGroupArn")?.to_owned());
-            let targets = world.target_states(&target_group)?.into_iter().map(|(instance, state)| {
-                let health = match state.as_str() {
-                    TARGET_NOT_IN_USE => text("State", "unused") + &text("Reason", &state),
-                    _ => text("State", &state),
-                };
-                element("Target", &text("Id", instance.as_str())) + &element("TargetHealth", &health)
-            });
-            Ok(members("TargetHealthDescriptions", targets))
-        }
+        (AUTO_SCALING, "SetInstanceHealth") => set_instance_health(world, parameters),
+        (AUTO_SCALING, "DescribeInstanceRefreshes") => describe_instance_refreshes(world, parameters),
+        (AUTO_SCALING, "DescribeScheduledActions") => describe_scheduled_actions(world, parameters),
+        (LOAD_BALANCING, "DescribeTargetHealth") => describe_target_health(world, parameters),
         _ => Err(fault("InvalidAction", format!("Could not find operation {action} for version {version}"))),
     }
+}
+
+fn group_name(parameters: &Parameters) -> Result<&str, Ec2Fault> {
+    required(parameters, "AutoScalingGroupName")
+}
+
+fn describe_groups(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
+    let mut names = parameters.list("AutoScalingGroupNames.member");
+    if names.is_empty() {
+        names = world.groups().keys().cloned().collect();
+    }
+    let groups = names.iter().map(|name| world.describe_group(name)).collect::<Result<Vec<_>, _>>()?;
+    Ok(members("AutoScalingGroups", groups.iter().flatten().map(group)))
+}
+
+fn set_instance_health(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
+    let is_healthy = match required(parameters, "HealthStatus")? {
+        "Healthy" => true,
+        "Unhealthy" => false,
+        _ => return Err(fault("ValidationError", "HealthStatus must be Healthy or Unhealthy")),
+    };
+    let instance = required(parameters, "InstanceId")?;
+    world.set_instance_health(&instance.into(), is_healthy)?;
+    Ok(String::new())
+}
+
+fn describe_instance_refreshes(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
+    let refreshes = world.instance_refreshes(group_name(parameters)?)?;
+    let items =
+        refreshes.into_iter().map(|refresh| text("InstanceRefreshId", &refresh.id) + &text("Status", &refresh.status));
+    Ok(members("InstanceRefreshes", items))
+}
+
+fn describe_scheduled_actions(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
+    let actions = world.scheduled_actions(group_name(parameters)?)?;
+    let items = actions
+        .into_iter()
+        .map(|action| text("ScheduledActionName", &action.name) + &optional("StartTime", action.next_run));
+    Ok(members("ScheduledUpdateGroupActions", items))
+}
+
+fn describe_target_health(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
+    let arn = required(parameters, "TargetGroupArn")?;
+    let targets = world.target_states(&LoadBalancer::TargetGroup(arn.to_owned()))?;
+    let items = targets.into_iter().map(|(instance, state)| {
+        let health = match state.as_str() {
+            TARGET_NOT_IN_USE => text("State", "unused") + &text("Reason", &state),
+            _ => text("State", &state),
+        };
+        element("Target", &text("Id", instance.as_str())) + &element("TargetHealth", &health)
+    });
+    Ok(members("TargetHealthDescriptions", items))
 }
 
 fn group(group: &Group) -> String {
@@ -120,8 +145,8 @@ fn group(group: &Group) -> String {
         }
         _ => String::new(),
     };
-    let lifetime = group.max_lifetime.map(|lifetime| text("MaxInstanceLifetime", &lifetime.as_secs().to_string()));
     let sizes = ["MinSize", "MaxSize", "DesiredCapacity"].map(|size| text(size, &group.members.len().to_string()));
+
     text("AutoScalingGroupName", &group.name)
         + &sizes.concat()
         + &text("HealthCheckType", &group.health_checks.iter().cloned().collect::<Vec<_>>().join(","))
@@ -129,7 +154,7 @@ fn group(group: &Group) -> String {
         + &members("Instances", instances)
         + &element("TargetGroupARNs", &target_groups.collect::<String>())
         + &launch
-        + &lifetime.unwrap_or_default()
+        + &optional("MaxInstanceLifetime", group.max_lifetime.map(|lifetime| lifetime.as_secs()))
 }
 
 /// EC2's `DescribeLaunchTemplateVersions`, for one version of a group's launch template.

@@ -1,6 +1,7 @@
 //! The EC2 Query API, version 2016-11-15: form-encoded requests and XML responses. Signatures are not verified.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use axum::extract::{RawForm, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -9,7 +10,8 @@ use axum::response::{IntoResponse, Response};
 use axum::{Router, routing};
 use uuid::Uuid;
 
-use super::ec2_query::{OWNER, Parameters, element, paged, state, text};
+use super::ec2_facts::optional;
+use super::ec2_query::{OWNER, Parameters, element, invalid_filter, paged, state, text};
 use super::{auto_scaling, ec2_capacity, ec2_facts};
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
 use esdb_rollout_core::domain::instance::Instance;
@@ -32,8 +34,9 @@ async fn query(State(world): State<SimWorld>, headers: HeaderMap, RawForm(form):
         auto_scaling::respond(w, &parameters, request)
             .unwrap_or_else(|| respond(w, &parameters, request, signed_region(&headers)))
     });
-    (status, [(CONTENT_TYPE, "text/xml;charset=UTF-8")], format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{body}"))
-        .into_response()
+
+    let document = format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{body}");
+    (status, [(CONTENT_TYPE, "text/xml;charset=UTF-8")], document).into_response()
 }
 
 fn respond(world: &mut World, parameters: &Parameters, request: Uuid, region: Option<&str>) -> (StatusCode, String) {
@@ -47,12 +50,9 @@ fn respond(world: &mut World, parameters: &Parameters, request: Uuid, region: Op
             (StatusCode::OK, body)
         }
         Err(fault) => {
-            let what = text("Code", &fault.code) + &text("Message", &fault.message);
-            let body = element(
-                "Response",
-                &(element("Errors", &element("Error", &what)) + &element("RequestID", &request.to_string())),
-            );
-            (status_of(&fault.code), body)
+            let error = element("Error", &(text("Code", &fault.code) + &text("Message", &fault.message)));
+            let inside = element("Errors", &error) + &element("RequestID", &request.to_string());
+            (status_of(&fault.code), element("Response", &inside))
         }
     }
 }
@@ -80,12 +80,13 @@ fn status_of(code: &str) -> StatusCode {
 
 /// Returns the region for which a request is signed, from `Credential=KEY/DATE/REGION/ec2/aws4_request`.
 fn signed_region(headers: &HeaderMap) -> Option<&str> {
-    let (scope, _) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once("/ec2/aws4_request")?;
+    let authorization = headers.get(AUTHORIZATION)?.to_str().ok()?;
+    let (scope, _) = authorization.split_once("/ec2/aws4_request")?;
     scope.rsplit('/').next()
 }
 
 fn perform(world: &mut World, action: &str, parameters: &Parameters, region: Option<&str>) -> Result<String, Ec2Fault> {
-    let dry = match action {
+    let is_dry_run = match action {
         "DescribeInstances"
         | "StopInstances"
         | "StartInstances"
@@ -105,25 +106,20 @@ fn perform(world: &mut World, action: &str, parameters: &Parameters, region: Opt
         "" => return Err(fault("MissingAction", "The request must contain the parameter Action")),
         _ => return Err(fault("InvalidAction", format!("The action {action} is not valid for this web service."))),
     };
-    if dry {
-        let types: Vec<InstanceType> = match action {
-            "ModifyInstanceAttribute" => vec![wanted_type(parameters)?],
-            _ => Vec::new(),
-        };
-        let named = parameters.get("InstanceId").map(str::to_owned);
-        let ids: Vec<InstanceId> = match action {
-            "CreateTags" | "DeleteTags" => parameters.list("ResourceId"),
-            _ => named.into_iter().chain(parameters.list("InstanceId")).collect(),
-        }
-        .into_iter()
-        .map(InstanceId)
-        .collect();
-        return world.dry_run(action, &ids, &types.iter().collect::<Vec<_>>()).map(|()| String::new());
+    if is_dry_run {
+        return dry_run(world, action, parameters);
     }
+
     match action {
         "DescribeInstances" => describe_instances(world, parameters, region),
-        "StopInstances" => Ok(state_changes(&world.stop_instances(&parameters.instances()?)?)),
-        "StartInstances" => Ok(state_changes(&world.start_instances(&parameters.instances()?)?)),
+        "StopInstances" => {
+            let changes = world.stop_instances(&parameters.instances()?)?;
+            Ok(state_changes(&changes))
+        }
+        "StartInstances" => {
+            let changes = world.start_instances(&parameters.instances()?)?;
+            Ok(state_changes(&changes))
+        }
         "RebootInstances" => {
             for id in parameters.instances()? {
                 world.reboot_instance(&id)?;
@@ -145,6 +141,30 @@ fn perform(world: &mut World, action: &str, parameters: &Parameters, region: Opt
     }
 }
 
+/// Checks the permission for an action on the instances and the instance type that the request names.
+fn dry_run(world: &mut World, action: &str, parameters: &Parameters) -> Result<String, Ec2Fault> {
+    let types = match action {
+        "ModifyInstanceAttribute" => vec![wanted_type(parameters)?],
+        _ => Vec::new(),
+    };
+    let types: Vec<&InstanceType> = types.iter().collect();
+
+    let ids = match action {
+        "CreateTags" | "DeleteTags" => parameters.list("ResourceId"),
+        _ => {
+            let mut ids = parameters.list("InstanceId");
+            if let Some(id) = parameters.get("InstanceId") {
+                ids.insert(0, id.to_owned());
+            }
+            ids
+        }
+    };
+    let ids: Vec<InstanceId> = ids.into_iter().map(InstanceId).collect();
+
+    world.dry_run(action, &ids, &types)?;
+    Ok(String::new())
+}
+
 /// Lists the matching instances. One endpoint serves every region, so instances outside the request's `region` are
 /// omitted.
 fn describe_instances(world: &mut World, parameters: &Parameters, region: Option<&str>) -> Result<String, Ec2Fault> {
@@ -155,26 +175,32 @@ fn describe_instances(world: &mut World, parameters: &Parameters, region: Option
             "The parameter instancesSet cannot be used with the parameter maxResults",
         ));
     }
+
     let filters = parameters.filters();
-    let mut found = Vec::new();
+    let mut matching = Vec::new();
     for instance in world.describe_instances(&ids)? {
-        let is_in_region = region.zip(instance.zone.as_ref()).is_none_or(|(region, zone)| is_zone_of(zone, region));
+        let is_in_region = match (region, &instance.zone) {
+            (Some(region), Some(zone)) => is_zone_of(zone, region),
+            _ => true,
+        };
         if matches_all(&instance, &filters)? && is_in_region {
-            found.push(instance);
+            matching.push(instance);
         }
     }
-    let (page, next) = paged(&found, parameters)?;
-    let mut set = String::new();
-    for i in page {
-        let reservation =
-            text("reservationId", &i.id.0.replacen("i-", "r-", 1)) + &text("ownerId", OWNER) + "<groupSet/>";
-        let token = world.client_token(&i.id).map(|token| text("clientToken", token)).unwrap_or_default();
-        set += &element(
-            "item",
-            &(reservation + &element("instancesSet", &element("item", &(instance(world, i) + &token)))),
-        );
-    }
+
+    let (page, next) = paged(&matching, parameters)?;
+    let set: String = page.iter().map(|instance| element("item", &reservation_xml(world, instance))).collect();
     Ok(element("reservationSet", &set) + &next)
+}
+
+/// Renders a reservation that contains only this instance.
+fn reservation_xml(world: &World, instance: &Instance) -> String {
+    let token = optional("clientToken", world.client_token(&instance.id));
+    let item = element("item", &(instance_xml(world, instance) + &token));
+    text("reservationId", &instance.id.0.replacen("i-", "r-", 1))
+        + &text("ownerId", OWNER)
+        + "<groupSet/>"
+        + &element("instancesSet", &item)
 }
 
 /// Whether a zone, such as `eu-west-1a` or the Local Zone `us-west-2-lax-1a`, belongs to exactly this region.
@@ -184,43 +210,49 @@ fn is_zone_of(zone: &str, region: &str) -> bool {
 }
 
 fn matches_all(instance: &Instance, filters: &[(String, Vec<String>)]) -> Result<bool, Ec2Fault> {
-    for (name, wanted) in filters {
-        let ip = || instance.private_ip.map(|ip| ip.to_string());
-        let actual = match name.as_str() {
-            "instance-id" => Some(instance.id.0.clone()),
-            "instance-type" => Some(instance.instance_type.0.clone()),
-            "instance-state-name" => Some(instance.state.to_string()),
-            "private-ip-address" => ip(),
-            "network-interface.addresses.private-ip-address" | "network-interface.ipv6-addresses.ipv6-address" => {
-                let v6 = name.contains("ipv6");
-                let mut own = instance.addresses().filter(|ip| ip.is_ipv6() == v6).map(|ip| ip.to_string());
-                if !own.any(|ip| wanted.iter().any(|w| like(w, &ip))) {
-                    return Ok(false);
-                }
-                continue;
-            }
-            "private-dns-name" | "network-interface.private-dns-name" => instance.private_dns.clone(),
-            "ip-address" => instance.details.public_ip.map(|ip| ip.to_string()),
-            "network-interface.association.public-ip" => {
-                instance.details.public_ip.filter(|_| instance.details.elastic_ip).map(|ip| ip.to_string())
-            }
-            "availability-zone" => instance.zone.clone(),
-            "tag-key" => {
-                if !tags(instance).iter().any(|(key, _)| wanted.iter().any(|w| like(w, key))) {
-                    return Ok(false);
-                }
-                continue;
-            }
-            _ => match name.strip_prefix("tag:") {
-                Some(key) => tags(instance).into_iter().find(|(k, _)| *k == key).map(|(_, value)| value),
-                None => return Err(fault("InvalidParameterValue", format!("The filter '{name}' is invalid"))),
-            },
-        };
-        if !actual.is_some_and(|actual| wanted.iter().any(|w| like(w, &actual))) {
+    for (name, patterns) in filters {
+        let values = filter_values(instance, name)?;
+        if !values.iter().any(|value| like_any(patterns, value)) {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// Returns the values of an instance that the filter `name` is compared with. There may be none, or several.
+fn filter_values(instance: &Instance, name: &str) -> Result<Vec<String>, Ec2Fault> {
+    fn strings(values: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+        values.into_iter().map(|value| value.to_string()).collect()
+    }
+
+    Ok(match name {
+        "instance-id" => vec![instance.id.0.clone()],
+        "instance-type" => vec![instance.instance_type.0.clone()],
+        "instance-state-name" => vec![instance.state.to_string()],
+        "private-ip-address" => strings(instance.private_ip),
+        "network-interface.addresses.private-ip-address" => strings(instance.addresses().filter(IpAddr::is_ipv4)),
+        "network-interface.ipv6-addresses.ipv6-address" => strings(instance.addresses().filter(IpAddr::is_ipv6)),
+        "private-dns-name" | "network-interface.private-dns-name" => strings(&instance.private_dns),
+        "ip-address" => strings(instance.details.public_ip),
+        "network-interface.association.public-ip" => {
+            if instance.details.elastic_ip {
+                strings(instance.details.public_ip)
+            } else {
+                Vec::new()
+            }
+        }
+        "availability-zone" => strings(&instance.zone),
+        "tag-key" => strings(tags(instance).into_iter().map(|(key, _)| key)),
+        _ => {
+            let Some(wanted_key) = name.strip_prefix("tag:") else { return Err(invalid_filter(name)) };
+            let tag = tags(instance).into_iter().find(|(key, _)| *key == wanted_key);
+            strings(tag.map(|(_, value)| value))
+        }
+    })
+}
+
+fn like_any(patterns: &[String], text: &str) -> bool {
+    patterns.iter().any(|pattern| like(pattern, text))
 }
 
 /// Matches text against a filter value, in which `*` matches any text and `?` matches any character.
@@ -238,51 +270,56 @@ fn like(pattern: &str, text: &str) -> bool {
 }
 
 fn tags(instance: &Instance) -> Vec<(&str, String)> {
-    let name = instance.name_tag.clone().map(|name| ("Name", name));
-    let group = instance.auto_scaling_group.clone().map(|group| ("aws:autoscaling:groupName", group));
-    let others = instance.details.tags.iter().map(|(key, value)| (key.as_str(), value.clone()));
-    name.into_iter().chain(group).chain(others).collect()
+    let mut tags = Vec::new();
+    if let Some(name) = &instance.name_tag {
+        tags.push(("Name", name.clone()));
+    }
+    if let Some(group) = &instance.auto_scaling_group {
+        tags.push(("aws:autoscaling:groupName", group.clone()));
+    }
+    tags.extend(instance.details.tags.iter().map(|(key, value)| (key.as_str(), value.clone())));
+    tags
 }
 
-fn instance(world: &World, i: &Instance) -> String {
-    let mut xml = text("instanceId", &i.id.0)
+fn instance_xml(world: &World, instance: &Instance) -> String {
+    let mut xml = text("instanceId", &instance.id.0)
         + &text("imageId", "ami-00000000000000001")
-        + &element("instanceState", &state(i.state));
-    let mut put = |name: &str, value: Option<String>| {
-        if let Some(value) = value {
-            xml += &text(name, &value);
-        }
-    };
-    put("privateDnsName", i.private_dns.clone());
-    put("reason", i.transition_reason.clone());
-    put("instanceType", Some(i.instance_type.0.clone()));
-    put("launchTime", Some(LAUNCHED.to_owned()));
-    put("privateIpAddress", i.private_ip.map(|ip| ip.to_string()));
-    put("architecture", i.architecture.clone());
-    put("rootDeviceType", i.root_device.clone());
-    put("rootDeviceName", Some("/dev/xvda".to_owned()));
-    put("hypervisor", Some("xen".to_owned()));
-    put("instanceLifecycle", i.lifecycle.clone());
-    xml += &ec2_capacity::instance_settings(world, i);
-    xml += &ec2_facts::placement(i);
-    xml += &ec2_facts::instance_details(i);
-    if let Some(reason) = &i.state_reason {
+        + &element("instanceState", &state(instance.state))
+        + &optional("privateDnsName", instance.private_dns.as_ref())
+        + &optional("reason", instance.transition_reason.as_ref())
+        + &text("instanceType", &instance.instance_type.0)
+        + &text("launchTime", LAUNCHED)
+        + &optional("privateIpAddress", instance.private_ip)
+        + &optional("architecture", instance.architecture.as_ref())
+        + &optional("rootDeviceType", instance.root_device.as_ref())
+        + &text("rootDeviceName", "/dev/xvda")
+        + &text("hypervisor", "xen")
+        + &optional("instanceLifecycle", instance.lifecycle.as_ref())
+        + &ec2_capacity::instance_settings(world, instance)
+        + &ec2_facts::placement(instance)
+        + &ec2_facts::instance_details(instance);
+
+    if let Some(reason) = &instance.state_reason {
         let message = format!("{reason}: State change");
         xml += &element("stateReason", &(text("code", reason) + &text("message", &message)));
     }
-    let tags: String = tags(i).iter().map(|(k, v)| element("item", &(text("key", k) + &text("value", v)))).collect();
-    xml += &element("tagSet", &tags);
-    xml += &element("hibernationOptions", &text("configured", &i.hibernation.to_string()));
-    xml
+
+    let mut tag_set = String::new();
+    for (key, value) in tags(instance) {
+        tag_set += &element("item", &(text("key", key) + &text("value", &value)));
+    }
+    xml += &element("tagSet", &tag_set);
+
+    xml + &element("hibernationOptions", &text("configured", &instance.hibernation.to_string()))
 }
 
 fn state_changes(changes: &[StateChange]) -> String {
     let mut set = String::new();
     for (id, previous, current) in changes {
-        let what = text("instanceId", &id.0)
+        let item = text("instanceId", &id.0)
             + &element("currentState", &state(*current))
             + &element("previousState", &state(*previous));
-        set += &element("item", &what);
+        set += &element("item", &item);
     }
     element("instancesSet", &set)
 }
@@ -291,13 +328,17 @@ fn modify_instance_attribute(world: &mut World, parameters: &Parameters) -> Resu
     let id = parameters
         .get("InstanceId")
         .ok_or_else(|| fault("MissingParameter", "The request must contain the parameter instanceId"))?;
-    world.modify_instance_type(&InstanceId::from(id), &wanted_type(parameters)?)?;
+    let instance_type = wanted_type(parameters)?;
+    world.modify_instance_type(&InstanceId::from(id), &instance_type)?;
     Ok(text("return", "true"))
 }
 
 fn wanted_type(parameters: &Parameters) -> Result<InstanceType, Ec2Fault> {
-    let by_name = || parameters.get("Value").filter(|_| parameters.get("Attribute") == Some("instanceType"));
-    let wanted = parameters.get("InstanceType.Value").or_else(by_name);
+    let wanted = match parameters.get("InstanceType.Value") {
+        Some(wanted) => Some(wanted),
+        None if parameters.get("Attribute") == Some("instanceType") => parameters.get("Value"),
+        None => None,
+    };
     wanted.map(InstanceType::from).ok_or_else(|| fault("InvalidParameterCombination", "No attributes specified."))
 }
 
@@ -323,72 +364,86 @@ fn delete_tags(world: &mut World, parameters: &Parameters) -> Result<String, Ec2
 fn describe_instance_types(world: &World, parameters: &Parameters) -> Result<String, Ec2Fault> {
     let offered = &world.config().offered_types;
     let wanted = parameters.list("InstanceType");
-    let unknown: Vec<_> = wanted.iter().filter(|w| !offered.iter().any(|(name, _)| name == *w)).cloned().collect();
+    let is_offered = |wanted: &str| offered.iter().any(|(name, _)| name == wanted);
+    let unknown: Vec<_> = wanted.iter().filter(|name| !is_offered(name)).cloned().collect();
     if !unknown.is_empty() {
         return Err(fault(
             "InvalidInstanceType",
             format!("The following supplied instance types do not exist: [{}]", unknown.join(", ")),
         ));
     }
+
     let filters = parameters.filters();
-    let shown: Vec<_> = offered
-        .iter()
-        .filter(|(name, architecture)| {
-            (wanted.is_empty() || wanted.contains(name))
-                && filters.iter().all(|(filter, values)| {
-                    let actual = if filter == "instance-type" { name } else { architecture };
-                    values.iter().any(|v| like(v, actual))
-                })
-        })
-        .collect();
-    if let Some((name, _)) =
-        filters.iter().find(|(name, _)| name != "instance-type" && name != "processor-info.supported-architecture")
-    {
-        return Err(fault("InvalidParameterValue", format!("The filter '{name}' is invalid")));
+    for (filter, _) in &filters {
+        if filter != "instance-type" && filter != "processor-info.supported-architecture" {
+            return Err(invalid_filter(filter));
+        }
     }
-    let (page, next) = paged(&shown, parameters)?;
+
+    let mut matching = Vec::new();
+    for (name, architecture) in offered {
+        let is_wanted = wanted.is_empty() || wanted.contains(name);
+        if is_wanted && type_matches_all(&filters, name, architecture) {
+            matching.push((name, architecture));
+        }
+    }
+
+    let (page, next) = paged(&matching, parameters)?;
     let mut set = String::new();
     for (name, architecture) in page {
-        let mut what = text("instanceType", name) + &text("currentGeneration", "true");
-        what += &ec2_facts::type_details(&world.facts().type_details(name, architecture));
-        what += &element("supportedRootDeviceTypes", &text("item", "ebs"));
-        what += &element("supportedUsageClasses", &text("item", "on-demand"));
-        what += &element("processorInfo", &element("supportedArchitectures", &text("item", architecture)));
-        set += &element("item", &what);
+        let item = text("instanceType", name)
+            + &text("currentGeneration", "true")
+            + &ec2_facts::type_details(&world.facts().type_details(name, architecture))
+            + &element("supportedRootDeviceTypes", &text("item", "ebs"))
+            + &element("supportedUsageClasses", &text("item", "on-demand"))
+            + &element("processorInfo", &element("supportedArchitectures", &text("item", architecture)));
+        set += &element("item", &item);
     }
     Ok(element("instanceTypeSet", &set) + &next)
 }
 
+/// Applies the filters of an action that has only `instance-type` and one other filter, whose subject is `other`.
+fn type_matches_all(filters: &[(String, Vec<String>)], instance_type: &str, other: &str) -> bool {
+    filters.iter().all(|(filter, patterns)| {
+        let value = if filter == "instance-type" { instance_type } else { other };
+        like_any(patterns, value)
+    })
+}
+
 fn describe_instance_type_offerings(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
-    let zones: BTreeSet<String> = world.describe_instances(&[])?.into_iter().filter_map(|i| i.zone).collect();
-    let (kind, places) = match parameters.get("LocationType") {
-        Some("availability-zone") => ("availability-zone", zones.into_iter().collect()),
+    let instances = world.describe_instances(&[])?;
+    let zones: BTreeSet<String> = instances.into_iter().filter_map(|instance| instance.zone).collect();
+    let (location_type, locations) = match parameters.get("LocationType") {
+        Some("availability-zone") => ("availability-zone", zones),
         None | Some("region") => {
-            let regions: BTreeSet<String> =
-                zones.iter().map(|z| z.trim_end_matches(|c: char| c.is_ascii_lowercase()).to_owned()).collect();
-            ("region", regions.into_iter().collect::<Vec<_>>())
+            let regions = zones.iter().map(|zone| zone.trim_end_matches(|c: char| c.is_ascii_lowercase()).to_owned());
+            ("region", regions.collect())
         }
         Some(other) => return Err(fault("InvalidParameterValue", format!("The location type '{other}' is invalid"))),
     };
+
     let filters = parameters.filters();
-    if let Some((name, _)) = filters.iter().find(|(name, _)| name != "instance-type" && name != "location") {
-        return Err(fault("InvalidParameterValue", format!("The filter '{name}' is invalid")));
+    for (filter, _) in &filters {
+        if filter != "instance-type" && filter != "location" {
+            return Err(invalid_filter(filter));
+        }
     }
-    let mut offers = Vec::new();
+
+    let mut offerings = Vec::new();
     for (name, _) in &world.config().offered_types {
-        for place in &places {
-            let holds = |(filter, values): &(String, Vec<String>)| {
-                values.iter().any(|v| like(v, if filter == "instance-type" { name } else { place }))
-            };
-            if filters.iter().all(holds) && !world.facts().not_offered.contains(&(name.clone(), place.clone())) {
-                offers.push((name.clone(), place.clone()));
+        for location in &locations {
+            let offering = (name.clone(), location.clone());
+            if type_matches_all(&filters, name, location) && !world.facts().not_offered.contains(&offering) {
+                offerings.push(offering);
             }
         }
     }
-    let (page, next) = paged(&offers, parameters)?;
+
+    let (page, next) = paged(&offerings, parameters)?;
     let mut set = String::new();
-    for (name, place) in page {
-        set += &element("item", &(text("instanceType", name) + &text("locationType", kind) + &text("location", place)));
+    for (name, location) in page {
+        let item = text("instanceType", name) + &text("locationType", location_type) + &text("location", location);
+        set += &element("item", &item);
     }
     Ok(element("instanceTypeOfferingSet", &set) + &next)
 }

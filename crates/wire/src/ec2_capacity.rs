@@ -1,6 +1,7 @@
 //! The EC2 capacity reservation actions. Only `open` reservations for a single instance are supported.
 
-use super::ec2_query::{OWNER, Parameters, element, paged, text};
+use super::ec2_facts::optional;
+use super::ec2_query::{OWNER, Parameters, element, invalid_filter, paged, text};
 use esdb_rollout_core::domain::capacity::{Reservation, ReservationState};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, RESERVED_ONLY};
 use esdb_rollout_sim::model::{Ec2Fault, fault};
@@ -42,7 +43,6 @@ fn reservation(r: &Reservation) -> String {
 /// Renders an instance's platform, and its reservation preference or target, for `DescribeInstances`.
 pub(super) fn instance_settings(world: &World, instance: &Instance) -> String {
     let settings = world.reservation_settings(&instance.id);
-    let optional = |name, value: Option<String>| value.map(|value| text(name, &value)).unwrap_or_default();
     let specification = match instance.details.capacity_reservation.as_deref() {
         Some(RESERVED_ONLY) => text("capacityReservationPreference", RESERVED_ONLY),
         Some(target) => element("capacityReservationTarget", &text("capacityReservationId", target)),
@@ -52,12 +52,6 @@ pub(super) fn instance_settings(world: &World, instance: &Instance) -> String {
 }
 
 pub(super) fn create(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
-    let require_value = |name: &str, only: &str| match parameters.get(name) {
-        Some(value) if value != only => {
-            Err(fault("InvalidParameterValue", format!("the simulated EC2 supports only {only} for {name}")))
-        }
-        Some(_) | None => Ok(()),
-    };
     for (name, only) in [
         ("InstanceCount", "1"),
         ("Tenancy", "default"),
@@ -66,37 +60,42 @@ pub(super) fn create(world: &mut World, parameters: &Parameters) -> Result<Strin
         ("TagSpecifications.1.ResourceType", "capacity-reservation"),
         ("TagSpecifications.1.Tag.1.Key", FENCE_TAG),
     ] {
-        require_value(name, only)?;
+        if parameters.get(name).is_some_and(|value| value != only) {
+            return Err(fault("InvalidParameterValue", format!("the simulated EC2 supports only {only} for {name}")));
+        }
     }
+
     let platform = required(parameters, "InstancePlatform")?;
     if !PLATFORMS.contains(&platform) {
         return Err(fault("InvalidParameterValue", format!("Invalid value '{platform}' for InstancePlatform.")));
     }
     let until = required(parameters, "EndDate")?;
     let until = until.parse().map_err(|e| fault("InvalidParameterValue", format!("EndDate {until}: {e}")))?;
-    let id = world.reserve(
-        &required(parameters, "InstanceType")?.into(),
-        required(parameters, "AvailabilityZone")?,
-        until,
-        required(parameters, "ClientToken")?,
-        required(parameters, "TagSpecifications.1.Tag.1.Value")?,
-    )?;
-    let made = world
-        .reservations()
-        .iter()
-        .find(|r| r.id == id)
-        .map_or_else(|| text("capacityReservationId", &id), reservation);
-    Ok(element("capacityReservation", &made))
+    let instance_type = required(parameters, "InstanceType")?;
+    let zone = required(parameters, "AvailabilityZone")?;
+    let client_token = required(parameters, "ClientToken")?;
+    let tag = required(parameters, "TagSpecifications.1.Tag.1.Value")?;
+
+    let id = world.reserve(&instance_type.into(), zone, until, client_token, tag)?;
+    let inside = match world.reservations().iter().find(|reservation| reservation.id == id) {
+        Some(created) => reservation(created),
+        None => text("capacityReservationId", &id),
+    };
+    Ok(element("capacityReservation", &inside))
 }
 
 pub(super) fn describe(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
     let filters = parameters.filters();
     if let Some((name, _)) = filters.iter().find(|(name, _)| name != "state") {
-        return Err(fault("InvalidParameterValue", format!("The filter '{name}' is invalid")));
+        return Err(invalid_filter(name));
     }
-    let mut found = world.describe_reservations()?;
-    found.retain(|r| filters.iter().all(|(_, states)| states.iter().any(|wanted| wanted == state(r))));
-    let (page, next) = paged(&found, parameters)?;
+
+    let mut reservations = world.describe_reservations()?;
+    for (_, wanted_states) in &filters {
+        reservations.retain(|reservation| wanted_states.iter().any(|wanted| wanted == state(reservation)));
+    }
+
+    let (page, next) = paged(&reservations, parameters)?;
     let set: String = page.iter().map(|r| element("item", &reservation(r))).collect();
     Ok(element("capacityReservationSet", &set) + &next)
 }

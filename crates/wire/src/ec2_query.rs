@@ -16,36 +16,15 @@ pub(super) struct Parameters(Vec<(String, String)>);
 
 impl Parameters {
     pub(super) fn parse(form: &[u8]) -> Parameters {
-        let decoded = |part: &[u8]| {
-            let mut bytes = Vec::with_capacity(part.len());
-            let mut rest = part;
-            while let Some((&first, tail)) = rest.split_first() {
-                let hex = tail
-                    .get(..2)
-                    .and_then(|h| std::str::from_utf8(h).ok())
-                    .and_then(|h| u8::from_str_radix(h, 16).ok());
-                match (first, hex) {
-                    (b'%', Some(byte)) => {
-                        bytes.push(byte);
-                        rest = &tail[2..];
-                        continue;
-                    }
-                    (b'+', _) => bytes.push(b' '),
-                    (other, _) => bytes.push(other),
-                }
-                rest = tail;
-            }
-            String::from_utf8_lossy(&bytes).into_owned()
-        };
-        let pairs = form.split(|&b| b == b'&').filter(|pair| !pair.is_empty());
-        Parameters(
-            pairs
-                .map(|pair| {
-                    let at = pair.iter().position(|&b| b == b'=').unwrap_or(pair.len());
-                    (decoded(&pair[..at]), decoded(pair.get(at + 1..).unwrap_or_default()))
-                })
-                .collect(),
-        )
+        let mut fields = Vec::new();
+        for field in form.split(|&byte| byte == b'&').filter(|field| !field.is_empty()) {
+            let (name, value) = match field.iter().position(|&byte| byte == b'=') {
+                Some(at) => (decode(&field[..at]), decode(&field[at + 1..])),
+                None => (decode(field), String::new()),
+            };
+            fields.push((name, value));
+        }
+        Parameters(fields)
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
@@ -67,9 +46,11 @@ impl Parameters {
         if ids.is_empty() {
             return Err(fault("MissingParameter", "The request must contain the parameter resourceIdSet"));
         }
+
         let tag = |i: usize| {
-            let key = self.get(&format!("Tag.{i}.Key"))?.to_owned();
-            Some((key, self.get(&format!("Tag.{i}.Value")).map(str::to_owned)))
+            let key = self.get(&format!("Tag.{i}.Key"))?;
+            let value = self.get(&format!("Tag.{i}.Value"));
+            Some((key.to_owned(), value.map(str::to_owned)))
         };
         let tags: Tags = (1..).map_while(tag).collect();
         if let Some((key, _)) = tags.iter().find(|(key, _)| key.starts_with("aws:")) {
@@ -91,25 +72,60 @@ impl Parameters {
 
     /// Returns each filter's name and values. A filter matches if any of its values does.
     pub(super) fn filters(&self) -> Vec<(String, Vec<String>)> {
-        (1..)
-            .map_while(|i| {
-                Some((self.get(&format!("Filter.{i}.Name"))?.to_owned(), self.list(&format!("Filter.{i}.Value"))))
-            })
-            .collect()
+        let filter = |i: usize| {
+            let name = self.get(&format!("Filter.{i}.Name"))?;
+            Some((name.to_owned(), self.list(&format!("Filter.{i}.Value"))))
+        };
+        (1..).map_while(filter).collect()
     }
+
+    /// Returns an optional number, and fails if the parameter is something else.
+    fn number(&self, name: &str) -> Result<Option<usize>, Ec2Fault> {
+        let Some(value) = self.get(name) else { return Ok(None) };
+        value.parse().map(Some).map_err(|_| fault("InvalidParameterValue", format!("Invalid value for {name}.")))
+    }
+}
+
+/// Decodes a name or value of a form. A `%` that starts no valid escape is kept.
+fn decode(encoded: &[u8]) -> String {
+    let mut bytes = Vec::with_capacity(encoded.len());
+    let mut rest = encoded;
+    while let Some((&first, tail)) = rest.split_first() {
+        rest = tail;
+        match (first, leading_hex_byte(tail)) {
+            (b'%', Some(byte)) => {
+                bytes.push(byte);
+                rest = &tail[2..];
+            }
+            (b'+', _) => bytes.push(b' '),
+            (other, _) => bytes.push(other),
+        }
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Parses the first two bytes as hexadecimal digits.
+fn leading_hex_byte(bytes: &[u8]) -> Option<u8> {
+    let digits = bytes.get(..2)?;
+    let digits = std::str::from_utf8(digits).ok()?;
+    u8::from_str_radix(digits, 16).ok()
+}
+
+/// Returns the error for a filter that an action does not support.
+pub(super) fn invalid_filter(name: &str) -> Ec2Fault {
+    fault("InvalidParameterValue", format!("The filter '{name}' is invalid"))
 }
 
 /// Returns the requested page of a list, and the `nextToken` element if more items follow.
 pub(super) fn paged<'a, T>(all: &'a [T], parameters: &Parameters) -> Result<(&'a [T], String), Ec2Fault> {
-    let number = |name: &str| {
-        parameters
-            .get(name)
-            .map(str::parse::<usize>)
-            .transpose()
-            .map_err(|_| fault("InvalidParameterValue", format!("Invalid value for {name}.")))
+    let next_token = parameters.number("NextToken")?;
+    let max_results = parameters.number("MaxResults")?;
+
+    let start = next_token.unwrap_or(0).min(all.len());
+    let end = match max_results {
+        Some(max_results) => (start + max_results.max(1)).min(all.len()),
+        None => all.len(),
     };
-    let start = number("NextToken")?.unwrap_or(0).min(all.len());
-    let end = number("MaxResults")?.map_or(all.len(), |most| (start + most.max(1)).min(all.len()));
     let next = if end < all.len() { text("nextToken", &end.to_string()) } else { String::new() };
     Ok((&all[start..end], next))
 }

@@ -55,10 +55,12 @@ struct Command {
 
 impl Command {
     fn status(&self, world: &World) -> &'static str {
-        match (self.is_cancelled, world.now() < self.ends_at) {
-            (true, _) => "Cancelled",
-            (false, true) => "InProgress",
-            (false, false) => "Success",
+        if self.is_cancelled {
+            "Cancelled"
+        } else if world.now() < self.ends_at {
+            "InProgress"
+        } else {
+            "Success"
         }
     }
 
@@ -87,26 +89,37 @@ struct SystemsManager {
 
 impl SystemsManager {
     fn perform(&mut self, world: &mut World, action: &str, request: Parameters) -> Result<Value, Ec2Fault> {
-        let is_selected = |command: &Command| {
-            request.command_id.as_ref().is_none_or(|id| *id == command.id)
-                && request.instance_id.as_ref().is_none_or(|id| id == world.instance_of(command.node).as_str())
-        };
-        let newest_first = self.commands.iter().rev().filter(|command| is_selected(command));
         match action {
             "DescribeInstanceInformation" => instance_information(world, &request.filters),
-            "ListCommands" => Ok(json!({ "Commands": Value::from_iter(newest_first.map(|c| c.as_command(world))) })),
+            "ListCommands" => {
+                let commands = self.selected(world, &request).map(|command| command.as_command(world));
+                Ok(json!({ "Commands": Value::from_iter(commands) }))
+            }
             "ListCommandInvocations" => {
-                Ok(json!({ "CommandInvocations": Value::from_iter(newest_first.map(|c| c.as_invocation(world))) }))
+                let invocations = self.selected(world, &request).map(|command| command.as_invocation(world));
+                Ok(json!({ "CommandInvocations": Value::from_iter(invocations) }))
             }
-            "CancelCommand" => {
-                let command = self.commands.iter_mut().find(|c| request.command_id.as_ref() == Some(&c.id));
-                let command = command.ok_or_else(|| fault("InvalidCommandId", "no command has this ID"))?;
-                command.is_cancelled |= world.now() < command.ends_at;
-                Ok(json!({}))
-            }
+            "CancelCommand" => self.cancel(world, &request),
             "SendCommand" => self.send(world, request),
             _ => Err(unsupported(format!("does not support {action}"))),
         }
+    }
+
+    /// Returns the commands that match the request's command ID and instance ID, newest first.
+    fn selected(&self, world: &World, request: &Parameters) -> impl Iterator<Item = &Command> {
+        self.commands.iter().rev().filter(|command| {
+            request.command_id.as_ref().is_none_or(|id| *id == command.id)
+                && request.instance_id.as_ref().is_none_or(|id| id == world.instance_of(command.node).as_str())
+        })
+    }
+
+    fn cancel(&mut self, world: &World, request: &Parameters) -> Result<Value, Ec2Fault> {
+        let command = self.commands.iter_mut().find(|command| request.command_id.as_ref() == Some(&command.id));
+        let command = command.ok_or_else(|| fault("InvalidCommandId", "no command has this ID"))?;
+        if world.now() < command.ends_at {
+            command.is_cancelled = true;
+        }
+        Ok(json!({}))
     }
 
     fn send(&mut self, world: &mut World, request: Parameters) -> Result<Value, Ec2Fault> {
@@ -117,20 +130,29 @@ impl SystemsManager {
         {
             return Err(unsupported(format!("runs only {PATCH_DOCUMENT}, with Install and RebootIfNeeded")));
         }
+
         let [instance] = &request.instance_ids[..] else {
             return Err(unsupported("sends a command to exactly one instance ID".to_owned()));
         };
         let node = (0..world.node_count()).find(|n| world.instance_of(*n).as_str() == instance && is_online(world, *n));
         let node = node.ok_or_else(|| fault("InvalidInstanceId", format!("{instance} is not a running instance")))?;
-        let (output, takes) = if self.commands.iter().all(|command| command.node != node) {
+
+        let is_patched = self.commands.iter().any(|command| command.node == node);
+        let (output, duration) = if is_patched {
+            ("no simulated patch is missing", Duration::ZERO)
+        } else {
             world.restart_from_inside(node, world.config().boot);
             ("installed the simulated patches and rebooted", world.config().boot)
-        } else {
-            ("no simulated patch is missing", Duration::ZERO)
         };
-        let id = Uuid::from_u128(self.commands.len() as u128 + 1).to_string();
-        let ends_at = world.now() + takes;
-        let command = Command { id, node, comment: request.comment, output, ends_at, is_cancelled: false };
+
+        let command = Command {
+            id: Uuid::from_u128(self.commands.len() as u128 + 1).to_string(),
+            node,
+            comment: request.comment,
+            output,
+            ends_at: world.now() + duration,
+            is_cancelled: false,
+        };
         let response = json!({ "Command": command.as_command(world) });
         self.commands.push(command);
         Ok(response)
@@ -145,6 +167,7 @@ fn instance_information(world: &World, filters: &[Filter]) -> Result<Value, Ec2F
     if filters.iter().any(|filter| filter.key != "InstanceIds") {
         return Err(unsupported("filters only by InstanceIds".to_owned()));
     }
+
     let is_selected = |n: &usize| filters.iter().all(|filter| filter.values.contains(&world.instance_of(*n).0));
     let instances = (0..world.node_count()).filter(is_selected).map(|n| {
         let ping = if is_online(world, n) { "Online" } else { "ConnectionLost" };
@@ -171,13 +194,18 @@ async fn respond(
     let Some(action) = target.and_then(|target| target.strip_prefix("AmazonSSM.")).map(str::to_owned) else {
         return next.run(request).await;
     };
-    let body = Bytes::from_request(request, &()).await.map_err(|error| error.to_string());
-    let result = body
-        .and_then(|body| serde_json::from_slice(&body).map_err(|error| error.to_string()))
-        .map_err(|error| fault("SerializationException", error))
-        .and_then(|parameters| {
+
+    let parameters = match Bytes::from_request(request, &()).await {
+        Ok(body) => serde_json::from_slice(&body).map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
+    };
+    let result = match parameters {
+        Ok(parameters) => {
             world.with(|w| service.lock().unwrap_or_else(PoisonError::into_inner).perform(w, &action, parameters))
-        });
+        }
+        Err(error) => Err(fault("SerializationException", error)),
+    };
+
     let (status, body) = match result {
         Ok(body) => (StatusCode::OK, body),
         Err(fault) => (StatusCode::BAD_REQUEST, json!({ "__type": fault.code, "message": fault.message })),
