@@ -303,9 +303,9 @@ fn is_printable_ascii(text: &str) -> bool {
     text.bytes().all(|b| (0x20..0x7f).contains(&b))
 }
 
-/// Whether the first `?` of a connection string precedes its first `@`.
+/// Whether a connection string has a `?` before its last `@`.
 fn may_have_question_mark_in_password(text: &str) -> bool {
-    text.split_once('?').is_some_and(|(before, after)| after.contains('@') && !before.contains('@'))
+    text.split_once('?').is_some_and(|(_, after)| after.contains('@'))
 }
 
 /// Whether the first host of a connection string may be a user and a password.
@@ -479,6 +479,7 @@ mod tests {
             ("esdb://secret@a", "no password", "user:password"),
             ("esdb://u:%zz@a", "%-code", "%25"),
             ("esdb://u:secret?x@a", "a ? before an @", "%3F"),
+            ("esdb://u:p@ss?secret@a", "a ? before an @", "%3F"),
         ];
         for (text, found, remedy) in table {
             let error = Target::parse(text).expect_err(text);
