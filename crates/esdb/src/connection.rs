@@ -386,9 +386,9 @@ fn decode(text: &str) -> Option<String> {
     let mut rest = text.bytes();
     while let Some(b) = rest.next() {
         if b == b'%' {
-            let hex = [rest.next()?, rest.next()?];
-            let hex = std::str::from_utf8(&hex).ok()?;
-            bytes.push(u8::from_str_radix(hex, 16).ok()?);
+            let high = char::from(rest.next()?).to_digit(16)?;
+            let low = char::from(rest.next()?).to_digit(16)?;
+            bytes.push(u8::try_from(high * 16 + low).ok()?);
         } else {
             bytes.push(b);
         }
@@ -478,6 +478,7 @@ mod tests {
             ("esdb://a?userCertFile=x", "X.509", "credentials"),
             ("esdb://secret@a", "no password", "user:password"),
             ("esdb://u:%zz@a", "%-code", "%25"),
+            ("esdb://u:%+5@a", "%-code", "%25"),
             ("esdb://u:secret?x@a", "a ? before an @", "%3F"),
             ("esdb://u:p@ss?secret@a", "a ? before an @", "%3F"),
         ];
