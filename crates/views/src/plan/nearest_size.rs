@@ -38,29 +38,13 @@ fn correction(instance_type: &str) -> Option<String> {
     }
 
     // An abbreviation such as `2xl` is nearer than any other mistake.
-    let distance = |size: &str| if size.starts_with(typed) { 0 } else { edits(typed, size) };
+    let distance = |size: &str| if size.starts_with(typed) { 0 } else { strsim::levenshtein(typed, size) };
     let least = sizes.iter().map(|size| distance(size)).min()?;
     let nearest = Vec::from_iter(sizes.iter().filter(|size| distance(size) == least));
     match nearest.as_slice() {
         [size] if least <= MAX_EDITS => Some(format!("{family}.{size}")),
         _ => None,
     }
-}
-
-/// The Levenshtein distance.
-fn edits(from: &str, to: &str) -> usize {
-    let mut row = Vec::from_iter(0..=to.len());
-    for (done, letter) in from.bytes().enumerate() {
-        let mut next = vec![done + 1];
-        for (at, other) in to.bytes().enumerate() {
-            let replaced = row[at] + usize::from(letter != other);
-            let deleted = row[at + 1] + 1;
-            let inserted = next[at] + 1;
-            next.push(replaced.min(deleted).min(inserted));
-        }
-        row = next;
-    }
-    row[to.len()]
 }
 
 #[cfg(test)]
