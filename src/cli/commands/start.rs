@@ -21,7 +21,7 @@ use crate::cli::args::output::JSON_HELP;
 use crate::cli::args::request::{FROM_HELP, RequestArgs};
 pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::follow::response::{announce_after_response, refusal, report_response_with};
+use crate::cli::follow::response::{announce_after_response, refusal, report_response};
 use crate::cli::follow::{Follow, follow_with, show_account};
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
@@ -163,7 +163,7 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     }
 
     let response = if initialized {
-        report_response_with(&delays, log, clock, config, update).await
+        report_response(&delays, log, clock, config, update).await
     } else {
         for delay in &delays {
             note(delay);

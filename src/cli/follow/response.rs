@@ -31,21 +31,12 @@ const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The released target, which JSON logs show and `RUST_LOG` filters on.
 const LOG_TARGET: &str = "esdb_rollout::cli::commands::start";
 
-/// Waits for the worker's response to a request, and prints it with the command to run next.
+/// Waits for the worker's response to a request, and prints it with the command to run next. Unless the request was
+/// rejected, it first prints the `delays` of its start.
 ///
 /// # Errors
 /// The request was rejected.
 pub(crate) async fn report_response(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    config: &Config,
-    update: UpdateId,
-) -> Result<(), Failure> {
-    report_response_with(&[], log, clock, config, update).await
-}
-
-/// Like [`report_response`]. Unless the request was rejected, it first prints the `delays` of its start.
-pub(crate) async fn report_response_with(
     delays: &[String],
     log: &dyn EventLog,
     clock: &dyn Clock,

@@ -267,7 +267,7 @@ pub(crate) async fn report_follow_up(
     if subject.end.is_some() && has_only_apply(log, clock, subject).await {
         note(&format!("to run it: esdb-rollout apply --update {update}"));
     } else {
-        report_response(log, clock, &Config::default(), update).await?;
+        report_response(&[], log, clock, &Config::default(), update).await?;
     }
 
     note_what_is_kept(resolved);
