@@ -403,9 +403,11 @@ pub(crate) fn recent_external_restart(track: &NodeTrack, now: Moment) -> Option<
 
 /// S3: finds the voters whose recent restart blocks the stop or resignation of `node`, even if they are up and have
 /// caught up. Finds none if `node` is already down, or if stopping `node` loses the quorum anyway.
-pub(crate) fn restarted_voters(cluster: &Scene<'_>, node: &NodeName) -> impl Iterator<Item = Restarted> {
-    let applies = cluster.plan.voters.0 >= 3 && cluster.is_voter(node) && !cluster.is_out_already(node);
-    cluster.other_voters(node).filter_map(move |voter| if applies { cluster.restarted(voter) } else { None })
+pub(crate) fn restarted_voters(cluster: &Scene<'_>, node: &NodeName) -> Vec<Restarted> {
+    if cluster.plan.voters.0 < 3 || !cluster.is_voter(node) || cluster.is_out_already(node) {
+        return vec![];
+    }
+    cluster.other_voters(node).filter_map(|voter| cluster.restarted(voter)).collect()
 }
 
 /// Whether every doubt about the leader is caused by a voter that is not ready. If so, the blockers for those voters

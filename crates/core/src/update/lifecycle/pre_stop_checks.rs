@@ -189,8 +189,9 @@ impl<'a> UpdateContext<'a> {
 
     /// Delays the stop or resignation of `node` while another voter has recently restarted outside this update.
     pub(super) fn blocked_by_voter_restart(&self, node: &NodeName, step: &str) -> Option<Proposal> {
-        let restarts = safety::restarted_voters(&self.cluster, node).filter(|restart| !self.is_waived(restart));
-        let latest = restarts.min_by_key(|restart| restart.runs_for)?;
+        let restarts = safety::restarted_voters(&self.cluster, node);
+        let unwaived = restarts.into_iter().filter(|restart| !self.is_waived(restart));
+        let latest = unwaived.min_by_key(|restart| restart.runs_for)?;
 
         let minutes = RESTART_REST.as_secs() / 60;
         let mut detail = format!("{latest}; waiting until it has been up for {minutes} min before {step} {node}");

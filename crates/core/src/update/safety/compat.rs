@@ -7,7 +7,7 @@ use crate::domain::ids::NodeName;
 /// caught up. If there are several, returns the one that restarted last. Returns `None` if `node` is already down, or
 /// if stopping `node` loses the quorum anyway.
 pub fn restarted_beside(cluster: &Scene<'_>, node: &NodeName) -> Option<Restarted> {
-    restarted_voters(cluster, node).min_by_key(|found| found.runs_for)
+    restarted_voters(cluster, node).into_iter().min_by_key(|found| found.runs_for)
 }
 
 impl Scene<'_> {
