@@ -408,7 +408,7 @@ fn the_parsers_handle_known_input() {
     assert_eq!(blocks(page, "json"), ["{}"]);
     assert_eq!(table(page, "| k | v |"), [["`a`", ""], ["`b`", "2"]]);
     let source = "// client().stop_instances()\nlet x = self\n    .client()\n    .describe_spot_requests()\n    .send();\n\
-                  ec2.create_tags().x(); client.get(\"y\"); let e = failed(\n    \"DescribeSpotRequests\", e);";
+                  ec2.create_tags().x(); client.get(\"y\"); let e = from_sdk_error(\n    \"DescribeSpotRequests\", e);";
     assert_eq!(Vec::from_iter(calls(source)), ["CreateTags", "DescribeSpotRequests"]);
     assert_eq!(Vec::from_iter(named_in_errors(source)), ["DescribeSpotRequests"]);
     let source = "#[arg(long, env = \"ONE\")] std::env::var(\"TWO\") std::env::var_os(\"THREE\") env!(\"FOUR\")";
