@@ -6,6 +6,7 @@ use esdb_rollout_core::domain::auto_scaling::{Group, GroupMember, ProcessNames, 
 use super::auto_scaling::{about_to_resume, about_to_stop, resume_intent};
 use super::canary::{resignation_intent, with_baseline};
 use super::case::{Case, GROUP, hook_intent, outline};
+use super::steps::step_outline;
 use super::*;
 
 /// A description of a change, and the change.
@@ -98,4 +99,18 @@ fn only_processes_that_the_update_suspended_may_be_resumed() {
         resume.effect = SideEffect::ResumeGroup { group: group.into(), processes: names };
         assert_eq!(violated_rules(&mut case, &Decision::Execute(resume.clone())), ["S6"], "{processes:?} of {group}");
     }
+}
+
+/// Most violations clear with the next observation.
+#[test]
+fn a_blocked_call_is_recorded_as_a_delay_only_once_it_has_lasted() {
+    let step_after = |seconds| {
+        let mut case = about_to_stop();
+        case.scenario.intent.as_mut().unwrap().first_sent = ago(seconds);
+        let decision = case.with_inputs(|update, inputs| update.after_failed_audit("stop", "S1", inputs, NOW));
+        step_outline(&decision)
+    };
+
+    assert_eq!(step_after(2), "wait lastLookObjects");
+    assert_eq!(step_after(3), "StepDelayed lastLookObjects");
 }

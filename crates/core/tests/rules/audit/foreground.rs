@@ -84,3 +84,14 @@ fn a_pending_pause_delays_the_exit_from_a_parked_update_except_for_watch() {
     let finish = directive(&case, Goal::Finish, |_| {});
     assert_eq!((finish.decision, finish.waits), (Decision::Wait, vec![Wait::Cleanup]));
 }
+
+/// Another start lifts the park, but the node needs an operator until it has rejoined.
+#[test]
+fn watch_exits_despite_a_pending_pause_while_a_parked_node_is_started_again() {
+    let mut case = Case::planned();
+    case.stop_the_node();
+    case.record(&[park(), ("InstanceStartRequested", json!({})), ("PauseRequested", json!({}))]);
+    assert_eq!(case.fold().state().parked, None);
+
+    assert_eq!(directive(&case, Goal::Watch, |_| {}).decision, Decision::Exit(Ending::NeedsOperator));
+}
