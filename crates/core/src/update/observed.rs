@@ -185,7 +185,7 @@ pub struct Observed<'a> {
     pub ticket_spent: bool,
     /// Always `false`: failed recovery starts are not counted.
     pub ticket_in_vain: bool,
-    /// The wall clock, for `notBefore`, maintenance windows and reported durations.
+    /// The wall clock, for dates, and for the age of stored events. A [`Moment`] has no meaning in another process.
     pub wall: jiff::Timestamp,
 }
 

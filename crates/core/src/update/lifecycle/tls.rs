@@ -27,8 +27,7 @@ impl NodeContext<'_> {
     pub(super) fn tls_failed(&self, seen: &InstanceSeen) -> Option<Proposal> {
         let node = &self.current.node;
         let error = self.tls_error(node)?;
-        // After a cancellation or rollback, the error does not prevent the node from being restored to its original
-        // type.
+        // After a cancellation or rollback, the caller decides whether to restore the node's original type.
         if self.needs_rollback_restart(seen) {
             return None;
         }
