@@ -12,6 +12,9 @@ use super::state::{Readable, World};
 use super::types::WriteStart;
 use crate::model::{ExpectedRevision, NodeIx, Write, WriteOutcome};
 
+/// How long the driver sleeps if no event is scheduled, as when every instance is stopped.
+const IDLE_WAIT: Duration = Duration::from_secs(1);
+
 /// A world driven by tokio's clock. Clones share the same world.
 #[derive(Clone, Debug)]
 pub struct SimWorld {
@@ -144,7 +147,13 @@ impl SimWorld {
     fn due(&self, versions: &mut watch::Receiver<u64>) -> Option<Instant> {
         self.with(|_| ());
         versions.mark_unchanged();
-        self.with_inner(|inner| (!inner.stopped).then(|| inner.zero + inner.world.next_due()))
+        self.with_inner(|inner| {
+            if inner.stopped {
+                return None;
+            }
+            let next_due = inner.zero.checked_add(inner.world.next_due());
+            Some(next_due.unwrap_or_else(|| Instant::now() + IDLE_WAIT))
+        })
     }
 
     /// Sends one write request to node `n` and waits for the outcome. There is no timeout, so the call waits as long as

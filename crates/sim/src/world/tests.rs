@@ -708,3 +708,22 @@ fn node_mirrors_an_instance_in_an_external_ec2() {
     w.follow_instance(1, &seen);
     assert_eq!((w.instance_state(1), w.reachability(1)), (InstanceState::Running, Reachability::Answers));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_world_without_scheduled_events_wakes_up_for_a_start() {
+    let mut world = World::new(config(1));
+    let instances = Vec::from_iter((0..4).map(|n| world.instance_of(n).clone()));
+    world.stop_instances(&instances).unwrap();
+    world.pass(600.0);
+    assert_eq!(world.next_due(), Duration::MAX);
+
+    let world = SimWorld::new(world);
+    let start_later = async {
+        tokio::time::sleep(seconds(60.0)).await;
+        world.with(|world| world.start_instances(&instances)).unwrap();
+    };
+    let elected = tokio::time::timeout(seconds(600.0), world.until(|world| world.leader()));
+
+    let (leader, ()) = tokio::join!(elected, start_later);
+    assert!(leader.is_ok(), "no leader was elected");
+}
