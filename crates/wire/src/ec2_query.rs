@@ -88,27 +88,8 @@ impl Parameters {
 
 /// Decodes a name or value of a form. A `%` that starts no valid escape is kept.
 fn decode(encoded: &[u8]) -> String {
-    let mut bytes = Vec::with_capacity(encoded.len());
-    let mut rest = encoded;
-    while let Some((&first, tail)) = rest.split_first() {
-        rest = tail;
-        match (first, leading_hex_byte(tail)) {
-            (b'%', Some(byte)) => {
-                bytes.push(byte);
-                rest = &tail[2..];
-            }
-            (b'+', _) => bytes.push(b' '),
-            (other, _) => bytes.push(other),
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-/// Parses the first two bytes as hexadecimal digits.
-fn leading_hex_byte(bytes: &[u8]) -> Option<u8> {
-    let digits = bytes.get(..2)?;
-    let digits = std::str::from_utf8(digits).ok()?;
-    u8::from_str_radix(digits, 16).ok()
+    let with_spaces = Vec::from_iter(encoded.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }));
+    percent_encoding::percent_decode(&with_spaces).decode_utf8_lossy().into_owned()
 }
 
 /// Returns the error for a filter that an action does not support.
@@ -123,7 +104,7 @@ pub(super) fn paged<'a, T>(all: &'a [T], parameters: &Parameters) -> Result<(&'a
 
     let start = next_token.unwrap_or(0).min(all.len());
     let end = match max_results {
-        Some(max_results) => (start + max_results.max(1)).min(all.len()),
+        Some(max_results) => start.saturating_add(max_results.max(1)).min(all.len()),
         None => all.len(),
     };
     let next = if end < all.len() { text("nextToken", &end.to_string()) } else { String::new() };
@@ -177,6 +158,18 @@ mod tests {
         assert_eq!(p.list("InstanceId"), ["i-1", "i-2"]);
         assert_eq!(p.filters(), [("tag:Name".to_owned(), vec!["a b".to_owned()])]);
         assert_eq!(p.get("X"), Some("%zz"));
+    }
+
+    #[test]
+    fn a_sign_is_no_digit_of_an_escape() {
+        assert_eq!(Parameters::parse(b"X=%+5%2B").get("X"), Some("% 5+"));
+    }
+
+    #[test]
+    fn the_largest_page_size_returns_the_rest() {
+        let parameters = Parameters::parse(format!("NextToken=1&MaxResults={}", usize::MAX).as_bytes());
+        let (page, next) = paged(&[1, 2, 3], &parameters).unwrap();
+        assert_eq!((page, next.as_str()), (&[2, 3][..], ""));
     }
 
     #[test]
