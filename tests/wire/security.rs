@@ -386,6 +386,21 @@ async fn http_authorization_matches_the_recording() {
     cluster.wire.shutdown().await;
 }
 
+#[tokio::test]
+async fn a_grpc_content_type_does_not_change_the_permissions_of_an_http_route() {
+    let (cluster, ca) = secure().await;
+    let response = client(&ca)
+        .post(cluster.https(cluster.follower(), "/admin/node/priority/1"))
+        .header("authorization", authorization("worker").expect("credentials"))
+        .header("content-type", "application/grpc")
+        .send()
+        .await
+        .expect("a response");
+
+    assert_eq!(response.status().as_u16(), 401);
+    cluster.wire.shutdown().await;
+}
+
 /// Checks each user's permissions on each kind of node, with default and with hardened server options.
 #[tokio::test]
 async fn permissions_match_the_recording_on_default_and_hardened_servers() {

@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tonic::{Code, Status};
 
-use super::headers::{is_grpc, not_found};
+use super::headers::not_found;
 use super::node::{self, Node, Version};
 use super::security::{Hardening, User};
 use super::status;
@@ -118,7 +118,8 @@ pub(super) async fn guard(State(node): State<Node>, mut request: Request, next: 
         return next.run(request).await;
     };
 
-    let is_grpc = is_grpc(request.headers());
+    // The router goes by the path, whatever the content type is.
+    let is_grpc = request.uri().path().starts_with("/event_store.");
     if !is_grpc && is_disabled(security.hardening, request.uri().path()) {
         return not_found(&node.version);
     }
