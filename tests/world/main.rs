@@ -24,7 +24,3 @@ mod supersede;
 mod terraform_policy;
 mod troubleshooting;
 mod undo;
-
-/// An update in virtual time spends much of its CPU time on small allocations.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -29,6 +29,10 @@ use serde_json::json;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+/// Small allocations take much of a test's time. The allocator is declared here, because test binaries are unoptimised.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Returns a configuration with realistic EC2 timing.
 pub fn world(seed: u64) -> WorldConfig {
     WorldConfig {

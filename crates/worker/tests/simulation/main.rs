@@ -35,7 +35,3 @@ mod status;
 mod sweep;
 mod undo;
 mod workloads;
-
-/// Small allocations take much of the time, and this allocator makes the search about a seventh faster.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -35,7 +35,3 @@ mod volume;
 mod voter_restart;
 mod workers;
 mod write_probe;
-
-/// Small allocations account for much of the run time of an update in virtual time.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
