@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 use std::rc::Rc;
+use std::thread;
 
 use esdb_rollout_core::update::action::{Again, CallOutcome};
 use esdb_rollout_core::update::event::{StepDelayed, UpdateParked};
@@ -138,7 +139,11 @@ impl Situation {
         let unmoved =
             (self.unmoved && NOW.since(since).as_secs() > 16).then(|| self.scenario.observations(Some(since)));
         let watched = since.after(Duration::from_secs(self.unwatched)).min(NOW);
-        let watch = self.scenario.watch(unmoved.as_ref().unwrap_or(observations), watched);
+        let observations = unmoved.as_ref().unwrap_or(observations);
+        // Copying the observations takes longer than the decision.
+        let watch =
+            if self.scenario.silent.is_empty() { observations } else { &self.scenario.watch(observations, watched) };
+
         let intent = |acknowledged, called| IntentInHand { revision, first_sent: since, acknowledged, called };
         let intent = match &self.call_status {
             CallStatus::ReadBack => None,
@@ -147,7 +152,7 @@ impl Situation {
             CallStatus::Made(outcome) => Some(intent(Some(since), Some((since, outcome.clone())))),
         };
         let trouble = FleetTrouble { why: "throttled".into(), since };
-        self.scenario.evaluate_with(state, &watch, |state, observed| {
+        self.scenario.evaluate_with(state, watch, |state, observed| {
             let current = self.scenario.current_node();
             let described = |n: usize| {
                 let mut seen = if n == current {
@@ -1040,8 +1045,15 @@ fn differs<'a>(row: &'a Row, like: Option<&Row>, usual: &BTreeMap<&str, &str>) -
     by_outcome(row.outcomes.iter().skip(1).filter(is_told).map(|c| (&*c.change, then(c))))
 }
 
+/// Computes the rows in parallel, because the tables take longer than all other tests of this binary.
+fn rows(situations: Vec<(String, Situation)>) -> Vec<Row> {
+    let spawn = |(step, healthy)| thread::spawn(move || Row::of(step, &healthy));
+    let threads: Vec<_> = situations.into_iter().map(spawn).collect();
+    threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+}
+
 fn table(situations: Vec<(String, Situation)>) -> String {
-    let rows: Vec<Row> = situations.into_iter().map(|(step, healthy)| Row::of(step, &healthy)).collect();
+    let rows = rows(situations);
     let usual = usual(&rows);
     let mut text = format!("{HOW_TO_READ}\nat every step, unless listed there\n");
     write_lines(&mut text, &by_outcome(usual.iter().copied()));
