@@ -18,7 +18,9 @@ use esdb_rollout::domain::quorum::Voters;
 use esdb_rollout::ec2::{AwsConfig, Ec2Fleet};
 use esdb_rollout::esdb::{AdminConfig, Credentials, EventStoreLog, HttpAdmin, StoreConfig};
 use esdb_rollout::exit::Exit;
-use esdb_rollout::ports::{AppendError, ClusterAdmin, EventLog, Expected, Fleet, NewEvent, NodeError, ReadError};
+use esdb_rollout::ports::{
+    AppendError, ClusterAdmin, EventLog, Expected, Feed, Fleet, NewEvent, NodeError, ReadError, StartFrom,
+};
 use esdb_rollout::rehearsal::{Folder, Options, RehearsalProgress, RehearsalVerdict, Secrets, VERSION, Wishes, run};
 use esdb_rollout::sim::model::WorldConfig;
 use esdb_rollout::sim::wire::Hardening;
@@ -483,5 +485,28 @@ async fn authentication_and_permission_errors_state_their_cause() {
 
     assert_no_secret("an error", &errors, &known);
     assert_no_secret("the log", &lines.text(), &known);
+    secure.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn denied_subscriptions_are_retried_and_logged_once() {
+    let lines = CapturedLog::capture();
+    let secure = Secure::start(&["127.0.0.1"]).await;
+    let outdated = Credentials { user: "worker".into(), password: "outdated-password".into() };
+    let store = secure.store(secure.ca(), Some(outdated));
+
+    for _subscription in 0..2 {
+        let mut feed = store.subscribe(StartFrom::Beginning, &[]).await;
+        let mut denials = 0;
+        while denials < 3 {
+            let next = tokio::time::timeout(Duration::from_secs(60), feed.recv()).await.expect("a retry");
+            denials += usize::from(matches!(next, Some(Feed::Reconnecting(why)) if why.contains("denied")));
+        }
+    }
+
+    let log = lines.text();
+    let warnings = Vec::from_iter(log.lines().filter(|line| line.contains("denied the subscription")));
+    assert_eq!(warnings.len(), 1, "{warnings:#?}");
+    assert!(warnings[0].contains("check the user's password"), "{warnings:#?}");
     secure.end().await;
 }

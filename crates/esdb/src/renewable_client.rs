@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::error::Fault;
 use super::runtime::SideRuntime;
 use super::seeds::{CONNECT_TIMEOUT_MAX, Seeds};
+use super::subscription::Denials;
 
 /// The initial backoff before a client is replaced. It equals the duration of the fastest election.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
@@ -93,6 +94,7 @@ pub(super) struct RenewableClient {
     failures: AtomicU32,
     /// The total number of retired clients.
     retired: watch::Sender<u64>,
+    denials: Arc<Denials>,
 }
 
 impl RenewableClient {
@@ -102,11 +104,16 @@ impl RenewableClient {
             current: Mutex::new(CurrentGeneration { connection: None, number: 1, not_before: None }),
             failures: AtomicU32::new(0),
             retired: watch::Sender::new(0),
+            denials: Arc::default(),
         }
     }
 
     pub(super) fn seeds(&self) -> &Seeds {
         &self.seeds
+    }
+
+    pub(super) fn denials(&self) -> Arc<Denials> {
+        self.denials.clone()
     }
 
     /// Returns a receiver that changes whenever a client is retired.

@@ -8,7 +8,7 @@
 use std::any::Any;
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use eventstore::{
@@ -39,6 +39,7 @@ const QUEUE: usize = 64;
 /// The number of events that the server scans between checkpoints. A reconnect scans up to this many again, which
 /// takes milliseconds.
 const WINDOW: u32 = 500;
+const DENIAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A message from one subscription attempt.
 enum Item {
@@ -48,6 +49,28 @@ enum Item {
     Checkpoint(Position),
     CaughtUp,
     Ended(String),
+}
+
+/// Limits the warnings about denials, for all subscriptions of one client. Each of them retries within seconds.
+#[derive(Default)]
+pub(super) struct Denials {
+    logged_at: Mutex<Option<Instant>>,
+}
+
+impl Denials {
+    fn log(&self, text: &str) {
+        let mut logged_at = self.logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged_at.is_some_and(|at| at.elapsed() < DENIAL_LOG_INTERVAL) {
+            return;
+        }
+
+        *logged_at = Some(Instant::now());
+        tracing::warn!(
+            text,
+            "the event store denied the subscription to $all, so new requests are not seen: check the user's \
+             password, or else an admin must grant it read permission (`esdb-rollout init --worker-user`)"
+        );
+    }
 }
 
 /// Starts a subscription; it ends when the receiver is dropped.
@@ -113,8 +136,9 @@ async fn attempt(
         },
     };
 
+    let denials = clients.denials();
     let pump = std::thread::Builder::new().name("esdb-subscription".to_owned());
-    if let Err(error) = pump.spawn(move || run_pump(settings, options, sender)) {
+    if let Err(error) = pump.spawn(move || run_pump(settings, options, &denials, sender)) {
         return format!("cannot start the subscription's thread: {error}");
     }
 
@@ -189,13 +213,15 @@ fn options(
 }
 
 /// The body of one attempt's thread.
-fn run_pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: mpsc::Sender<Item>) {
+fn run_pump(settings: ClientSettings, options: SubscribeToAllOptions, denials: &Denials, sender: mpsc::Sender<Item>) {
     let ended = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Err(error) => format!("cannot start the subscription's runtime: {error}"),
         Ok(runtime) => {
             let guard = Dispatch::new(SpinGuard { inner: tracing::dispatcher::get_default(Clone::clone) });
             let pumped = catch_unwind(AssertUnwindSafe(|| {
-                tracing::dispatcher::with_default(&guard, || runtime.block_on(pump(settings, options, &sender)))
+                tracing::dispatcher::with_default(&guard, || {
+                    runtime.block_on(pump(settings, options, denials, &sender))
+                })
             }));
             runtime.shutdown_background();
             pumped.unwrap_or_else(|payload| why_unwound(payload.as_ref()))
@@ -207,7 +233,12 @@ fn run_pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: mp
     }
 }
 
-async fn pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: &mpsc::Sender<Item>) -> String {
+async fn pump(
+    settings: ClientSettings,
+    options: SubscribeToAllOptions,
+    denials: &Denials,
+    sender: &mpsc::Sender<Item>,
+) -> String {
     let client = match Client::with_runtime_handle(tokio::runtime::Handle::current(), settings) {
         Ok(client) => client,
         Err(error) => return error.to_string(),
@@ -234,11 +265,7 @@ async fn pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: 
             Err(error) => {
                 let verdict = super::error::Fault::Client(error).verdict();
                 if verdict.effect == Effect::Denied {
-                    tracing::warn!(
-                        text = verdict.text,
-                        "the event store denied the subscription to $all, so new requests are not seen: an admin must \
-                         grant this user read permission (`esdb-rollout init --worker-user`)"
-                    );
+                    denials.log(&verdict.text);
                 }
                 return verdict.text;
             }
