@@ -12,6 +12,7 @@ use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
 use esdb_rollout::report::html_of;
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::update::event::{CancelRequested, CheckOutcome, Event, RollbackRequested, UpdateRequested};
+use esdb_rollout::views::plan::passed_parts;
 use esdb_rollout::views::timeline::Line;
 use esdb_rollout::views::trouble::{Account, Heard};
 use esdb_rollout::worker::{preview, read_all};
@@ -192,6 +193,7 @@ async fn the_plan_warns_of_a_client_token_without_changing_its_digest() {
         };
         let (before, check) = plan("3f1c-by-hand").await;
         assert_eq!(check.outcome == Some(CheckOutcome::Failed), is_tagged, "{check:?}");
+        assert_eq!(passed_parts(&check).0, "no infrastructure as code recognised");
         let (after, check) = plan("terraform-1").await;
         let found = if is_tagged { "esdb-4 managed by Pulumi; esdb-1" } else { "esdb-1, esdb-4" };
         assert_eq!(check.found, format!("{found} managed by Terraform"));

@@ -540,7 +540,7 @@ pub const CATALOGUE: &[Check] = &[
         "check the quota for running On-Demand Instances in Service Quotas"]).only(Stops),
     // Risks during and after the update.
     check(Theme::Outlook, Code::INFRASTRUCTURE_AS_CODE, Warn, W | D, Cluster(automation::infrastructure_as_code), [
-        "not managed by infrastructure as code",
+        "no infrastructure as code recognised",
         "instances whose type no other tool reverts",
         "set the target type in your infrastructure code before the next apply, which would otherwise stop several \
          nodes at once"]).only(Stops),
