@@ -137,13 +137,17 @@ fn a_plan_warns_that_the_packaged_scripts_get_no_container_token() {
     let script = format!("{REPOSITORY}/packaging/upkeep/ssm-patch.sh");
     fixture.extend_config(&format!("\n[commands.patch]\ncommand = ['{script}']\nrestarts = 'machine'\n"));
     for (file, warns) in [("", true), ("token", false)] {
-        let plan =
-            fixture.command(&["plan", "--run", "patch"]).env("AWS_CONTAINER_CREDENTIALS_FULL_URI", &fixture.ec2());
+        let plan = fixture
+            .command(&["plan", "--run", "patch", "--strict"])
+            .env("AWS_CONTAINER_CREDENTIALS_FULL_URI", &fixture.ec2());
         let plan =
             plan.env("AWS_CONTAINER_AUTHORIZATION_TOKEN", "t").env("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file);
         let (code, output) = plan.outcome();
         assert_eq!((code, output.contains("AUTHORIZATION_TOKEN is not passed on")), (0, warns), "{output}");
     }
+
+    let help = Vec::from_iter(fixture.run_ok(&["plan", "--help"]).split_whitespace()).join(" ");
+    assert!(help.contains("this machine's commands, do not count"), "{help}");
 }
 
 #[test]

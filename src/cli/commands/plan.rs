@@ -69,7 +69,7 @@ Exit codes:
   0  ready, with or without warnings
   1  other error
   2  invalid usage or configuration
-  3  refused, or warnings with --strict
+  3  refused, or a check warns with --strict
 
 Examples:
   esdb-rollout plan --cluster prod --target-type m6i.xlarge
@@ -81,7 +81,8 @@ pub struct PlanArgs {
     /// The request to plan.
     #[command(flatten)]
     pub request: RequestArgs,
-    /// Exit with code 3 if any warning is not waived
+    /// Exit with code 3 if a check warns and is not waived. Warnings on stderr, such as those about this machine's
+    /// commands, do not count
     #[arg(long)]
     pub strict: bool,
     /// Output format
