@@ -198,7 +198,7 @@ impl QueuedUpdate<'_> {
 fn waits_for_room(first: &Tracked, count: usize, cause: &str, clock: &dyn Clock) -> Why {
     let overview = first.account(&Heard::default(), clock).progress;
     let what = match &overview.cluster {
-        Some(cluster) => format!(" of {cluster} ({}, {})", overview.what(), overview.state_word()),
+        Some(cluster) => format!(" of {cluster} ({}, {})", overview.what(), overview.state_with_rollback()),
         None => String::new(),
     };
     let more = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };

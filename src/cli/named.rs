@@ -347,7 +347,7 @@ async fn read_each(
 fn line(tracked: &Tracked, clock: &dyn Clock) -> String {
     let progress = tracked.account(&Heard::default(), clock).progress;
     let cluster = progress.cluster.as_ref().map(ToString::to_string).unwrap_or_default();
-    format!("  {}  {cluster}  {}  {}", tracked.update, progress.state_word(), progress.what())
+    format!("  {}  {cluster}  {}  {}", tracked.update, progress.state_with_rollback(), progress.what())
 }
 
 #[cfg(test)]

@@ -465,6 +465,6 @@ fn end(progress: &Overview, at: Timestamp) -> Note {
     let how = capitalize(progress.state().word());
     let is_trouble = !down.is_empty();
     let description =
-        html! { (how) @if is_trouble { ". Not running: " (list(&down)) } @else { ". All nodes are running" } };
+        html! { (how) @if is_trouble { ". Left down: " (list(&down)) } @else { ", with all nodes running" } };
     Note { at, description, is_trouble }
 }

@@ -38,7 +38,8 @@ impl NodeStatus {
             return Self::new(&node.phase, state);
         }
         if progress.not_running.contains(&node.name) {
-            return Self::new("not running", UpdateState::Failed);
+            let label = if history.state().end.is_some() { "left down" } else { "not running" };
+            return Self::new(label, UpdateState::Failed);
         }
 
         let outcome = result(node, false, history);

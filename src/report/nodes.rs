@@ -12,6 +12,7 @@ use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::update::event::{NodeResult, Role};
 use crate::update::state::{CANCELLED, ROLLED_BACK, State};
+use crate::views::node_condition;
 use crate::views::overview::Overview;
 use crate::views::progress::{CHANGED_EXTERNALLY, NodeProgress, Progress};
 use crate::views::short_seconds;
@@ -40,17 +41,6 @@ pub fn result(node: &NodeProgress, is_current: bool, history: &History) -> &'sta
         (NodeResult::RolledBack, None) => "rolled back",
         (NodeResult::Failed, None) => "failed",
     }
-}
-
-/// The condition in which a node was left, apart from its instance type.
-pub fn left_in(node: &NodeProgress, history: &History) -> Option<String> {
-    node.left_in.as_ref()?;
-    if node.result == NodeResult::Failed {
-        let recorded = history.state().results.get(&node.name)?;
-        return recorded.left_in.clone();
-    }
-    let effects = history.side_effects(&node.name).join(", ");
-    (!effects.is_empty()).then_some(effects)
 }
 
 /// The phases with their durations, and any time without a worker. Those under half a second are omitted.
@@ -118,7 +108,7 @@ fn node_update(node_update: &NodeUpdate, context: &NodesContext<'_>) -> Markup {
 fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContext<'_>) -> Markup {
     let NodesContext { progress, state, .. } = context;
     let became = match (progress.not_running.contains(&node.name), &state.end) {
-        (true, Some(_)) => "not running",
+        (true, Some(_)) => "left down",
         (true, None) => "out of service",
         (false, _) => result(node, progress.in_hand.as_ref() == Some(&node.name), context.history),
     };
@@ -142,7 +132,7 @@ fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContex
             div.became {
                 strong { (became) }
                 p { (node.from_type) @if node.instance_type != node.from_type { " → " (node.instance_type) } }
-                @if let Some(left) = left_in(node, context.history) { p { (left) } }
+                @if let Some(left) = node_condition::of(node, context.history) { p { (left) } }
             }
         }
     }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use maud::{Markup, html};
 
-use super::nodes::{left_in, result};
+use super::nodes::result;
 use super::text::{capitalize, list, moment, quotation, remedy, span, who};
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
@@ -14,6 +14,7 @@ use crate::domain::reason;
 use crate::domain::words::count;
 use crate::update::event::{Event, NodeResult};
 use crate::update::state::{Body, End, Recorded, State};
+use crate::views::node_condition;
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::{noun, options, with_arguments};
 use crate::views::overview::Overview;
@@ -49,10 +50,10 @@ pub fn title(account: &Account, state: &State, at: Timestamp) -> String {
 
     let word = progress.state_word();
     let down: Vec<&str> = progress.not_running.iter().map(NodeName::as_str).collect();
-    let running = match down.len() {
-        0 => "All nodes are running.".to_owned(),
-        1 => format!("{} is not running.", list(&down)),
-        _ => format!("{} are not running.", list(&down)),
+    let running = if down.is_empty() {
+        "It left all nodes running.".to_owned()
+    } else {
+        format!("It left {} down.", list(&down))
     };
 
     match &state.end {
@@ -148,7 +149,7 @@ fn follow_up_actions(account: &Account, state: &State, history: &History) -> Vec
 
     for absence in &account.absences {
         actions.push(html! {
-            bdi { (absence.node) } " is not running" @if let Some(what) = &absence.remedy { ". " (remedy(what)) }
+            bdi { (absence.node) } " was left down" @if let Some(what) = &absence.remedy { ". " (remedy(what)) }
         });
     }
     if let Some(text) = &progress.remedy {
@@ -195,7 +196,7 @@ fn nodes_to_check(progress: &Overview, history: &History) -> Vec<Markup> {
                 "Check that this is intended: " bdi { (node.name) } " was left as " (node.instance_type) " instead of " (expected)
             });
         }
-        if let Some(how) = left_in(node, history) {
+        if let Some(how) = node_condition::of(node, history) {
             actions.push(html! { "Check " bdi { (node.name) } ": " (how) });
         }
     }
@@ -216,12 +217,12 @@ fn next_commands(end: &End, progress: &Overview, state: &State) -> Vec<Markup> {
         }
         // A retry would try the same type again.
         End::Failed(e) if e.code == reason::CANARY_FAILED && changed > 0 => vec![html! {
-            "The new instance type is still on " (count(changed, "node")) ". To roll back" (state.rollback_target()) ": "
+            "The update left the new instance type on " (count(changed, "node")) ". To roll back" (state.rollback_target()) ": "
             code { "esdb-rollout rollback " (update) }
         }],
         End::Cancelled(_) | End::Failed(_) if is_half_done => vec![
             html! {
-                "The new instance type is on " (changed) " of " (count(progress.nodes.len(), "node")) ". To update the rest: "
+                "The update left the new instance type on " (changed) " of " (count(progress.nodes.len(), "node")) ". To update the rest: "
                 code { "esdb-rollout retry " (update) }
             },
             html! { "Or, to roll back" (state.rollback_target()) ": " code { "esdb-rollout rollback " (update) } },

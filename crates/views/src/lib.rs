@@ -42,7 +42,7 @@ pub use self::status::nodes::{absence, inventory, members};
 pub use self::status::notices::{notice, update_notices};
 pub use self::status::outcome::{drift, task_failure, unfinished};
 #[doc(hidden)]
-pub use self::status::outcome::{final_alerts, final_incident};
+pub use self::status::outcome::{final_alerts, final_incident, node_condition};
 pub use self::status::{hearing, overview, progress, trouble, why};
 #[doc(hidden)]
 pub use self::status::{operator_actions, steps, update_state};

@@ -292,8 +292,9 @@ fn insert(update: Account, accounts: &mut Vec<Account>) {
     }
 }
 
-/// Formats the state column, which also shows an unfinished rollback or cancellation, and the number of warnings.
-fn state(update: &Overview) -> String {
+/// Formats the state column, which also shows an unfinished rollback or cancellation, and the number of warnings. A
+/// terminal also gets the use of a fallback type.
+fn state(update: &Overview, form: Form) -> String {
     let mut parts = vec![update.state_word().to_owned()];
     if update.state() != UpdateState::Cancelled && update.waiting.is_some() {
         if update.cancelling {
@@ -301,6 +302,9 @@ fn state(update: &Overview) -> String {
         } else if update.rollback.is_some() {
             parts.push("rolling back".to_owned());
         }
+    }
+    if form == Form::Short && update.has_used_a_fallback() {
+        parts.push("fallback used".to_owned());
     }
     if !update.warnings.is_empty() {
         parts.push(count(update.warnings.len(), "warning"));
@@ -356,7 +360,7 @@ fn full_row(update: &Overview) -> Vec<Text> {
     vec![
         Text::id(update.update),
         update.cluster.as_ref().map_or("", ClusterName::as_str).into(),
-        state(update).into(),
+        state(update, Form::Full).into(),
         update.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default().into(),
         short_seconds(update.seconds).into(),
         Text::quoted(update.by.as_deref().unwrap_or_default()),
@@ -370,7 +374,7 @@ fn short_row(update: &Overview, now: Timestamp) -> Vec<Text> {
         Text::id(update.update),
         update.cluster.as_ref().map_or("", ClusterName::as_str).into(),
         update.what().into(),
-        state(update).into(),
+        state(update, Form::Short).into(),
         update.requested_at.map(|at| ago(at, now)).unwrap_or_default().into(),
         Text::quoted(update.by.as_deref().unwrap_or_default()),
     ]

@@ -45,11 +45,11 @@ fn state(other: &Tracked, progress: &Overview) -> String {
         return "is being cancelled".to_owned();
     }
 
-    match progress.state() {
+    let state = match progress.state() {
         UpdateState::Waiting if other.state().requested_approval().is_some() => "awaits approval".to_owned(),
-        UpdateState::Running if progress.rollback.is_some() => "is being rolled back".to_owned(),
         // The stream alone does not show whether a process is running it.
         UpdateState::Running => "is unfinished".to_owned(),
         state => format!("is {}", state.word()),
-    }
+    };
+    if progress.is_rolling_back() { format!("is being rolled back, and that rollback {state}") } else { state }
 }

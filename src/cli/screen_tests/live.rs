@@ -57,8 +57,8 @@ async fn the_table_of_a_healthy_resize_keeps_its_height_and_columns() {
 
     // A row's mark is followed by the node, its role and its types.
     let columns = |frame: &Frame| {
-        let rows = frame.text.lines().skip(2).take(4);
-        Vec::from_iter(rows.map(|row| String::from_iter(row.chars().skip(4).take(41))))
+        let rows = frame.text.lines().skip(2).take(4).map(|row| row.replace("ex-leader", "leader   "));
+        Vec::from_iter(rows.map(|row| String::from_iter(row.chars().skip(4).take(42))))
     };
     let mut phase_columns = Vec::new();
     let mut leaders = Vec::new();

@@ -112,7 +112,7 @@ fn an_interrupted_resize_shows_no_internals_and_ends_with_the_planned_roles() {
     assert_no_internals(&shown);
     assert!(shown.contains("Resize of prod to m6i.xlarge: continues in "), "{shown}");
 
-    let moved = format!("the leader moved from {former} to {}", leader(&terminal));
-    insta::assert_snapshot!("result", screen(&shown, "Completed:").replace(&moved, "the leader moved from OLD to NEW"));
-    assert!(terminal.runs("watch").exits(0).contains(&moved));
+    let successor = leader(&terminal);
+    insta::assert_snapshot!("result", screen(&shown, "Completed:").replace(&successor, "SUCCESSOR"));
+    assert!(terminal.runs("watch").exits(0).contains(&format!("last recorded leader: {successor}")));
 }

@@ -2,6 +2,7 @@
 
 mod full;
 mod live;
+mod present;
 mod short;
 mod without_remedies;
 

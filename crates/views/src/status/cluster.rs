@@ -43,6 +43,9 @@ pub struct Status {
     /// The cluster's state in one line. `None` if its nodes were not polled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headline: Option<String>,
+    /// The same for a screen that also shows an update's record.
+    #[serde(skip)]
+    pub(crate) present_line: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<NodeName>,
     /// Empty if the nodes were not polled.
@@ -69,9 +72,11 @@ impl Status {
         let members = members::of(poll, history);
         let facts = Facts { members: &members, poll, history, now };
         let leader = members.iter().find(|member| member.state == Some(NodeState::Leader));
+        let summary = poll.map(|_| facts.summary(leader));
 
         let mut status = Self {
-            headline: poll.map(|_| plain(&format!("{cluster}: {}", facts.summary(leader)))),
+            headline: summary.as_ref().map(|summary| plain(&format!("{cluster}: {summary}"))),
+            present_line: summary.map(|summary| format!("{cluster} now: {summary}")),
             leader: leader.map(|leader| leader.name.clone()),
             down: facts.unexpectedly_down().cloned().collect(),
             in_service: facts.has_a_response().then(|| facts.in_service()),
@@ -385,12 +390,13 @@ impl Facts<'_> {
             (false, false) => (Severity::Warning, Code::REPLICA_DOWN),
         };
         let cause = if is_down { why_down(member) } else { "it has been down several times within minutes".to_owned() };
-        let attribution = self.attribution(node);
+        let source = if self.poll.is_none() { "as last recorded, " } else { "" };
+        let message = format!("{source}{cause}{}", self.attribution(node));
         let since = flapping.map(|outage| outage.since).or(member.since);
         let notice = Notice {
             title: Some(format!("{node} {}", if is_down { "is DOWN" } else { "keeps going DOWN" })),
             or_earlier: member.or_earlier,
-            ..Notice::new(severity, code, Some(node), format!("{cause}{attribution}")).since(since, self.now)
+            ..Notice::new(severity, code, Some(node), message).since(since, self.now)
         };
 
         // The update is the repair, and a start from outside would interfere with it.

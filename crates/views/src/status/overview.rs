@@ -1,7 +1,7 @@
 //! Extends [`Progress`] with the operation, rollback progress, warnings, write availability and the estimated time
 //! left.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -19,8 +19,8 @@ use crate::status::nodes::other_type::OtherType;
 use crate::status::notices::problem::ongoing_park;
 use crate::status::notices::update_notices;
 use crate::status::outcome::drift::Drift;
-use crate::status::outcome::reclaimed;
 use crate::status::outcome::task_failure::TaskFailure;
+use crate::status::outcome::{node_condition, reclaimed};
 use crate::status::progress::{NodeProgress, Progress};
 use crate::status::trouble::WORKER_KEEPS_ENDING;
 use crate::status::update_state::UpdateState;
@@ -143,6 +143,11 @@ pub struct Overview {
     is_node_under_way: bool,
     #[serde(skip)]
     pub(crate) other_type: Option<OtherType>,
+    /// The conditions in which nodes were left, as people read them.
+    #[serde(skip)]
+    conditions: BTreeMap<NodeName, String>,
+    #[serde(skip)]
+    has_used_a_fallback: bool,
 }
 
 /// Serializes the derived fields and overwrites `strategy`, because [`Progress`] has no value for a reboot, command or
@@ -212,6 +217,20 @@ fn seconds_left(
     (rounded > 0.0).then_some(rounded)
 }
 
+fn conditions(progress: &Progress, describe: impl Fn(&NodeProgress) -> Option<String>) -> BTreeMap<NodeName, String> {
+    progress.nodes.iter().filter_map(|node| Some((node.name.clone(), describe(node)?))).collect()
+}
+
+fn has_used_a_fallback(progress: &Progress, state: &State) -> bool {
+    let fallback_types = state.request.as_ref().and_then(|request| request.fallback_types.as_deref());
+    let has_fallen_back = |node: &NodeProgress| {
+        node.result == NodeResult::Updated
+            && node.instance_type != node.to_type
+            && fallback_types.unwrap_or_default().contains(&node.instance_type)
+    };
+    progress.nodes.iter().any(has_fallen_back)
+}
+
 impl Overview {
     pub(crate) fn with_spec(progress: Progress, state: &State, spec: Option<Spec>, estimate: Option<f64>) -> Self {
         let operation = spec.as_ref().map(|spec| &spec.operation);
@@ -242,6 +261,8 @@ impl Overview {
             rollback_cancels: !is_reversible && state.rollback.is_some() && state.end.is_none(),
             is_node_under_way: under_way(state).is_some(),
             other_type: OtherType::of(state),
+            conditions: conditions(&progress, |node| node.left_in.clone()),
+            has_used_a_fallback: has_used_a_fallback(&progress, state),
             spec,
             progress,
         }
@@ -278,6 +299,7 @@ impl Overview {
         }
 
         overview.server_versions = ServerVersions::of(state.plan.as_ref(), |node| update.changed_version(node));
+        overview.conditions = conditions(&overview.progress, |node| node_condition::of(node, history));
         overview.drift = Drift::of(update);
         overview.task_failure = TaskFailure::of(update);
         overview.suspended_groups = update.suspended_groups().map(str::to_owned).collect();
@@ -394,6 +416,25 @@ impl Overview {
         }
     }
 
+    /// The state for a line that otherwise has only the request, which a rollback reverses.
+    #[doc(hidden)]
+    pub fn state_with_rollback(&self) -> String {
+        let rollback = if self.is_rolling_back() { ", rolling back" } else { "" };
+        format!("{}{rollback}", self.state_word())
+    }
+
+    /// Whether it has a rollback that has not ended, even if that is paused.
+    #[doc(hidden)]
+    pub fn is_rolling_back(&self) -> bool {
+        self.is_unfinished() && self.rollback.is_some()
+    }
+
+    /// Whether an updated node has got a fallback type.
+    #[doc(hidden)]
+    pub fn has_used_a_fallback(&self) -> bool {
+        self.has_used_a_fallback
+    }
+
     /// The nodes as people read them: each phase is in words, and a rollback's types are in its own direction.
     #[doc(hidden)]
     pub fn shown_nodes(&self) -> Vec<NodeProgress> {
@@ -414,7 +455,14 @@ impl Overview {
         let awaits_rollback = self.rollback.is_some() && node.result == NodeResult::Updated && from != to;
         let (result, phase) =
             if awaits_rollback { (NodeResult::Pending, "to roll back") } else { (node.result, node.standing()) };
-        NodeProgress { from_type: from.clone(), to_type: to.clone(), result, phase: phase.into(), ..node.clone() }
+        NodeProgress {
+            from_type: from.clone(),
+            to_type: to.clone(),
+            result,
+            phase: phase.into(),
+            left_in: self.conditions.get(&node.name).cloned(),
+            ..node.clone()
+        }
     }
 
     /// The type that a node is expected to end with, unless the update is rolled back.
@@ -453,7 +501,7 @@ impl Overview {
         let took = short_seconds(self.seconds);
         let types: Vec<&str> = rollback.to.iter().map(InstanceType::as_str).collect();
         let to = if types.is_empty() { String::new() } else { format!(" to {}", types.join(" and ")) };
-        let all_running = if self.all_running { ", all nodes running" } else { "" };
+        let all_running = if self.all_running { ", with all nodes running" } else { "" };
 
         match self.verdict {
             "running" | "parked" => format!("{state} after {took}, rolling back{to}: {done} of {of} done"),
@@ -490,7 +538,7 @@ impl Overview {
         if !options.is_empty() {
             head.push(format!("options: {}", options.join(", ")));
         }
-        if let Some(versions) = self.server_versions.line() {
+        if let Some(versions) = self.versions_line() {
             head.push(versions);
         }
 
@@ -512,7 +560,12 @@ impl Overview {
     /// The server versions, if they differ or a command may have changed them.
     pub(crate) fn versions_of_note(&self) -> Option<String> {
         let is_of_note = self.server_versions.differ() || matches!(self.operation(), Some(Operation::Run(_)));
-        if is_of_note { self.server_versions.line() } else { None }
+        if is_of_note { self.versions_line() } else { None }
+    }
+
+    fn versions_line(&self) -> Option<String> {
+        let when = if self.is_unfinished() { "as last recorded" } else { "when the update ended" };
+        Some(format!("{}, {when}", self.server_versions.line()?))
     }
 
     /// The number of nodes that the update has yet to change.
@@ -655,7 +708,8 @@ mod tests {
         let (by, why) = (None, None);
         builder.push(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] });
         let ended = overview(&builder);
-        let expected_line = "\nResize of prod to m6i.xlarge: rolled back to m6i.large after 8s, all nodes running\n";
+        let expected_line =
+            "\nResize of prod to m6i.xlarge: rolled back to m6i.large after 8s, with all nodes running\n";
         assert!(ended.to_string().contains(expected_line), "{ended}");
         assert_eq!((ended.standing(), ended.verdict), ("rolled back", "cancelled"));
     }

@@ -700,7 +700,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         assert!(progress.headline().ends_with("0 of 4 nodes updated"), "{}", progress.headline());
         assert!(!progress.to_string().contains("NOT RUNNING"), "{progress}");
         builder.push(UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() });
-        assert!(of(&builder).to_string().contains("NOT RUNNING: esdb-2\n"), "{}", of(&builder));
+        assert!(of(&builder).to_string().contains("NOT RUNNING: esdb-2, as last recorded\n"), "{}", of(&builder));
     }
 
     #[test]

@@ -47,7 +47,7 @@ async fn a_finished_node_with_another_type_pauses_once_and_is_named_in_the_resul
         sleep(LIMIT).await;
         let (text, apply) = (status(&rig).await, "esdb-rollout apply --cluster prod --target-type m6i.xlarge");
         assert!(fold(&rig.history().await).needs_a_person(), "{text}");
-        assert!(text.contains(&format!("`{apply} --supersede {}`", rig.update)) && text.contains("CURRENT"), "{text}");
+        assert!(text.contains(&format!("`{apply} --supersede {}`", rig.update)) && text.contains("RECORDED"), "{text}");
 
         if is_repaired {
             set_replica_to(&rig, TARGET).await;
@@ -60,7 +60,7 @@ async fn a_finished_node_with_another_type_pauses_once_and_is_named_in_the_resul
         assert_eq!(["UpdatePaused", "NodeSelected"].map(|kind| events.matches(kind).count()), [1, 4], "{events}");
         assert_eq!(text.contains("esdb-4 was changed to m6i.large"), !is_repaired, "{text}");
         assert_eq!(text.contains(&format!("`{apply}`")), !is_repaired, "{text}");
-        assert!(text.contains("LEFT AS") && !text.contains("CURRENT"), "{text}");
+        assert!(text.contains("LEFT AS") && !text.contains("RECORDED"), "{text}");
     }
 }
 

@@ -154,12 +154,13 @@ async fn plan_and_status_show_the_server_versions_during_an_upgrade() {
     let _worker = rig.spawn(0);
     rig.until("NodeUpdated", 1).await;
     let mixed = status(&rig).await;
-    let line = "\nserver versions: 24.10.14 on esdb-1, esdb-2, esdb-3; 26.0.3 on esdb-4\n";
+    let line = "\nserver versions: 24.10.14 on esdb-1, esdb-2, esdb-3; 26.0.3 on esdb-4, as last recorded\n";
     assert!(mixed.to_string().contains(line), "{mixed}");
     let versions = json!({ "esdb-1": "24.10.14", "esdb-2": "24.10.14", "esdb-3": "24.10.14", "esdb-4": "26.0.3" });
     assert_eq!(json!(mixed)["serverVersions"], versions);
     rig.ended(LIMIT).await;
-    assert!(status(&rig).await.to_string().contains("\nserver version: 26.0.3\n"), "{}", status(&rig).await);
+    let ended = status(&rig).await.to_string();
+    assert!(ended.contains("\nserver version: 26.0.3, when the update ended\n"), "{ended}");
 }
 
 /// The simulated nodes catch up before they have validated their license.

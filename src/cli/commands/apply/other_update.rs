@@ -18,6 +18,7 @@ use crate::update::event::UpdateRequested;
 use crate::views::current_node::last_known;
 use crate::views::screen::{Form, Screen};
 use crate::views::steps::apply_command;
+use crate::views::trouble::Heard;
 
 impl Apply<'_> {
     /// Finishes the cancellation of `old` after confirmation, and then plans the request. Returns `None` if it has done
@@ -58,7 +59,7 @@ impl Apply<'_> {
         }
 
         // Its warnings matter for the next update, such as a node that stays drained.
-        let account = attendance.tracked().account(&Default::default(), self.foreground.clock());
+        let account = attendance.tracked().account(&Heard::default(), self.foreground.clock());
         match form() {
             Form::Full => self.show(&account.full_screen())?,
             Form::Short => {
@@ -79,8 +80,12 @@ impl Apply<'_> {
         let stored = unfinished.state().request.as_ref();
         let is_same_change = unfinished.history.update().spec().operation.name() == spec.operation.name()
             && stored.is_some_and(|stored| stored.target_instance_type == request.target_instance_type);
+        let progress = unfinished.account(&Heard::default(), self.foreground.clock()).progress;
         let mut details = Vec::new();
-        if is_same_change && unfinished.state().cancelled.is_none() {
+        if progress.is_rolling_back() {
+            let target = unfinished.state().rollback_target();
+            details.push(format!("To continue the rollback{target}: {}", apply_command(unfinished.update)));
+        } else if is_same_change && unfinished.state().cancelled.is_none() {
             details.extend(differences(unfinished, request, spec).iter().map(|line| format!("  {line}")));
             details.push(format!("To continue it with its own options: {}", apply_command(unfinished.update)));
         }

@@ -54,14 +54,13 @@ impl ClusterRow<'_> {
 
 fn update_cell(account: &Account) -> Text {
     let overview = &account.progress;
-    let state = overview.state_word();
     let problem = match account.own_problem() {
         Some(_) if form() == Form::Short && account.requested_gate().is_some() => ", needs approval".into(),
-        Some(problem) if problem.code != state => format!(" [{}]", problem.code),
+        Some(problem) if problem.code != overview.state_word() => format!(" [{}]", problem.code),
         _ => String::new(),
     };
 
-    let summary = Text::from(format!("{}: {state}{problem}", overview.what()));
+    let summary = Text::from(format!("{}: {}{problem}", overview.what(), overview.state_with_rollback()));
     match form() {
         Form::Full => summary.then(", update ").then(Text::id(overview.update)),
         Form::Short => summary,

@@ -28,7 +28,7 @@ static MARKED: LazyLock<[(Regex, Style); 3]> = LazyLock::new(|| {
     [
         (
             "DOWN|FAILED|REFUSED|NO QUORUM|NO HEARTBEAT|NOT RUNNING|NOT READY",
-            "error|[Ff]ailed|[Ff]ailing|[Rr]ejected|down|✗",
+            "error|[Ff]ailed|[Ff]ailing|[Rr]ejected|[Nn]eeds attention|down|✗",
             BAD,
         ),
         ("WARNING|BLOCKED|WAIVED", "warning|[Ww]aiting|[Qq]ueued|[Ss]cheduled|[Pp]aused|[Pp]arked|▶", WAITING),

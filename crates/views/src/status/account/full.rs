@@ -4,7 +4,6 @@ use std::fmt;
 
 use super::Account;
 use crate::status::cluster::is_of_the_cluster;
-use crate::status::nodes::members::Member;
 use crate::status::notices::notice::{Notice, Severity};
 use crate::status::notices::update_notices::REQUEST_QUEUED;
 use crate::status::overview::Overview;
@@ -22,8 +21,7 @@ impl Account {
         if status.headline.is_none() {
             screen.append(self.task_failure());
         }
-        screen.push_all(status.headline.clone());
-        screen.push_all(status.problem_lines(self.leading_problem()));
+        screen.append(self.present());
         screen.push_all(steps::lines(&status.steps));
         screen.push_all(self.if_killed.clone());
         if status.headline.is_some() || !status.steps.is_empty() {
@@ -33,8 +31,12 @@ impl Account {
         if status.headline.is_some() {
             screen.append(self.task_failure());
         }
-        screen.push_all(self.other_problems());
-        screen.append(self.remainder().screen(self.polled_members(), status.at, self.other_notices()));
+        screen.push_all(self.other_problem());
+
+        // The present roles matter only while the update can still act on them.
+        let members = if self.progress.is_unfinished() { self.polled_members() } else { &[] };
+        screen.append(self.remainder().screen(members, status.at, self.other_notices()));
+        screen.push_all(self.remedies_for_nodes_left_down());
         screen.push_all(self.upcoming_approval());
 
         if !self.operator_actions.is_empty() {
@@ -53,33 +55,21 @@ impl Account {
         if self.progress.waiting.is_some() { self.own_problem() } else { None }
     }
 
-    /// The problem if it does not lead, and the remedies for the nodes that were left down.
-    pub(super) fn other_problems(&self) -> Vec<String> {
-        let status = &self.status;
-        let mut lines = Vec::new();
-        if let Some(problem) = self.own_problem()
-            && self.leading_problem().is_none()
-            && !status.has_title_of(problem)
-        {
-            lines.push(problem.headline(status.at));
+    /// The problem if it does not lead. That of an ended update is a node that it left down, which its record shows.
+    pub(super) fn other_problem(&self) -> Option<String> {
+        let problem = self.own_problem()?;
+        if !self.progress.is_unfinished() || self.leading_problem().is_some() || self.status.has_title_of(problem) {
+            return None;
         }
-
-        for absence in &self.absences {
-            if let Some(remedy) = &absence.remedy
-                && !absence.serves
-                && status.outage_of(&absence.node).is_none()
-            {
-                lines.push(format!("{}: {remedy}", absence.node));
-            }
-        }
-        lines
+        Some(problem.headline(self.status.at))
     }
 
     /// The progress, without what the problems and the steps already say.
     pub(super) fn remainder(&self) -> Overview {
         let mut progress = self.progress.clone();
         progress.worker_silent_seconds = None;
-        if self.problem.is_some() || self.status.headline.is_some() {
+        let has_newer_source = self.problem.is_some() || self.status.headline.is_some();
+        if progress.is_unfinished() && has_newer_source {
             progress.not_running.clear();
         }
 
@@ -103,12 +93,6 @@ impl Account {
 
         let others = self.status.notices.iter().filter(|notice| !is_shown(notice));
         others.map(|notice| notice.line(self.status.at)).collect()
-    }
-
-    /// The members as they are now. Empty unless one has responded to a poll.
-    pub(super) fn polled_members(&self) -> &[Member] {
-        let members = &self.status.members;
-        if members.iter().any(|member| member.state.is_some()) { members } else { &[] }
     }
 }
 

@@ -53,11 +53,11 @@ impl Account {
         {
             format!("continues in {} s", left.as_secs_f64().ceil())
         } else {
-            progress.state_word().to_owned()
+            self.heading_word().to_owned()
         };
 
         let headline = progress.headline_with(progress.spec.as_ref(), state);
-        if progress.is_unfinished() && progress.rollback.is_some() {
+        if progress.is_rolling_back() {
             headline + ", rolling back"
         } else if progress.is_being_cancelled() && !progress.cancelling {
             headline + ", cancelling"
@@ -93,16 +93,17 @@ impl Account {
         Some(format!("{done} after {}{}", short_seconds(progress.seconds), progress.time_left()))
     }
 
-    /// Who leads now. `None` before the plan.
+    /// Who leads, according to the poll or else the stream. `None` before the plan.
     pub(super) fn leader_line(&self) -> Option<String> {
         if self.progress.nodes.is_empty() {
             return None;
         }
 
-        let leader = if self.polled_members().is_empty() { &self.short.leader } else { &self.status.leader };
-        Some(match leader {
-            Some(leader) => format!("{leader} leads now"),
-            None => "the leader is not known yet".to_owned(),
-        })
+        let line = if self.polled_members().is_empty() {
+            self.short.leaders.last.as_ref().map(|leader| format!("last recorded leader: {leader}"))
+        } else {
+            self.status.leader.as_ref().map(|leader| format!("{leader} leads now"))
+        };
+        Some(line.unwrap_or_else(|| "the leader is not known yet".to_owned()))
     }
 }

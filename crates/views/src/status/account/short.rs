@@ -3,11 +3,9 @@
 use super::Account;
 use crate::aggregate::{History, Operation};
 use crate::domain::ec2::lacks_capacity;
-use crate::domain::ids::NodeName;
 use crate::domain::reason;
-use crate::domain::words::count;
 use crate::foreground::BY_APPLY;
-use crate::status::nodes::leader;
+use crate::status::nodes::leader::RecordedLeaders;
 use crate::status::nodes::members::{Member, role_word};
 use crate::status::operator_actions::gates_line;
 use crate::status::progress::NodeProgress;
@@ -20,12 +18,15 @@ use crate::{events, short_seconds};
 /// The width of a node's time in the live display, which fits `59m59s`.
 const TIME_WIDTH: usize = 6;
 
+/// The longest role.
+const EX_LEADER: &str = "ex-leader";
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Columns {
     PlannedRoles,
     /// The roles of the latest poll.
     PresentRoles,
-    /// The plan's roles, and a fixed width for the time, so that a redraw moves nothing.
+    /// The plan's roles, and fixed widths for the role and the time, so that a redraw moves nothing.
     Steady,
 }
 
@@ -35,11 +36,9 @@ pub(super) struct ShortFacts {
     /// The requested gates that the update has not passed.
     gates: Vec<Gate>,
     sold_out: Option<SoldOut>,
-    /// The leader after the last resignation. A canary's elections may have replaced it.
-    new_leader: Option<NodeName>,
     /// Whether it waits for an approval that `approve` can ask for.
     awaits_a_requested_approval: bool,
-    pub(super) leader: Option<NodeName>,
+    pub(super) leaders: RecordedLeaders,
     is_paused_by_apply: bool,
     /// Whether this process has already said why it pauses the update.
     is_pause_announced: bool,
@@ -56,17 +55,11 @@ struct SoldOut {
 impl ShortFacts {
     pub(super) fn of(history: &History) -> Self {
         let state = history.state();
-        let new_leader = events(history.recorded()).rev().find_map(|(_, event)| match event {
-            Event::LeadershipTransferred(transfer) => Some(transfer.new_leader.clone()),
-            _ => None,
-        });
-
         Self {
             gates: upcoming_gates(history),
             sold_out: SoldOut::of(history),
-            new_leader,
             awaits_a_requested_approval: state.requested_approval().is_some(),
-            leader: leader::last_recorded(history).cloned(),
+            leaders: RecordedLeaders::of(history),
             is_paused_by_apply: state.paused.as_ref().is_some_and(|pause| pause.by.as_deref() == Some(BY_APPLY)),
             is_pause_announced: false,
         }
@@ -139,9 +132,12 @@ impl Account {
         let mut screen = self.short_heading();
         screen.append(self.task_failure());
         screen.push_all(self.sold_out().map(|sold_out| sold_out.cause.clone()));
-        screen.push_all(self.status.problem_lines(problem));
+        if progress.is_unfinished() {
+            screen.push_all(self.status.problem_lines(problem));
+        }
         screen.push_all(gate);
-        screen.push_all(self.other_problems());
+        screen.push_all(self.other_problem());
+        screen.push_all(self.instance_lines());
         screen.push_all(progress.waiting_lines(progress.state_word(), form));
 
         screen.push_all(self.node_lines());
@@ -153,7 +149,51 @@ impl Account {
         screen.append(progress.afterword(self.other_notices()));
         screen.push_all(self.upcoming_approval());
         screen.push_all(self.action_lines());
+        screen.append(self.after_the_record());
         screen
+    }
+
+    /// What is true now, apart from the record of an update that has ended.
+    fn after_the_record(&self) -> Screen {
+        if self.progress.is_unfinished() {
+            return Screen::default();
+        }
+
+        let mut present = self.present();
+        present.push_all(self.remedies_for_nodes_left_down());
+        if present.blocks().is_empty() {
+            return present;
+        }
+
+        let mut screen = Screen::of_lines([""]);
+        screen.append(present);
+        screen
+    }
+
+    /// The nodes that are down while an unfinished update has a problem.
+    fn stranded_nodes(&self) -> Vec<&NodeProgress> {
+        if !self.progress.is_unfinished() || self.problem.is_none() {
+            return Vec::new();
+        }
+
+        let is_down = |node: &&NodeProgress| {
+            self.absences.iter().any(|absence| absence.node == node.name && absence.is_down && !absence.serves)
+        };
+        self.progress.nodes.iter().filter(is_down).collect()
+    }
+
+    /// What an operator needs to start those nodes without this program.
+    fn instance_lines(&self) -> Vec<String> {
+        let known = self.stranded_nodes().into_iter().filter(|node| node.instance.is_known());
+        known.map(|node| format!("instance of {}: {}", node.name, node.instance)).collect()
+    }
+
+    /// The state, unless it suggests that the update continues by itself although a node is stranded.
+    pub(super) fn heading_word(&self) -> &'static str {
+        let progress = &self.progress;
+        let seems_harmless =
+            matches!(progress.state(), UpdateState::Running | UpdateState::Waiting) || progress.is_pausing();
+        if seems_harmless && !self.stranded_nodes().is_empty() { "needs attention" } else { progress.state_word() }
     }
 
     /// The nodes and the cluster's health, for a question about an update that no process may be running.
@@ -165,16 +205,14 @@ impl Account {
         screen
     }
 
-    /// The cluster's health and its leader, as far as they are known.
+    /// The line below the nodes: the cluster's health while the update can still act on it, or else the recorded leader.
     fn cluster_line(&self) -> Option<String> {
-        if let Some(line) = self.leader_change() {
-            Some(line)
-        } else if let Some(headline) = &self.status.headline {
-            Some(headline.clone())
-        } else if self.progress.is_unfinished() {
-            self.leader_line()
-        } else {
-            None
+        let progress = &self.progress;
+        let has_recorded_a_successor = progress.elections > 0 && self.short.leaders.last.is_some();
+        match &self.status.present_line {
+            Some(line) if progress.is_unfinished() => Some(line.clone()),
+            None if progress.is_unfinished() || has_recorded_a_successor => self.leader_line(),
+            Some(_) | None => None,
         }
     }
 
@@ -279,7 +317,6 @@ impl Account {
         };
 
         let time = if node.seconds.total > 0.0 { short_seconds(node.seconds.total) } else { String::new() };
-        let time = if columns == Columns::Steady { format!("{time:>TIME_WIDTH$}") } else { time };
 
         let mut phase = match &node.left_in {
             Some(left) => format!("{}: {left}", node.phase),
@@ -291,6 +328,10 @@ impl Account {
             phase = if phase.is_empty() { condition } else { format!("{phase}, {condition}") };
         }
 
+        let (role, time) = match columns {
+            Columns::Steady => (format!("{role:width$}", width = EX_LEADER.len()), format!("{time:>TIME_WIDTH$}")),
+            Columns::PlannedRoles | Columns::PresentRoles => (role, time),
+        };
         vec![format!("{mark} {}", node.name), role, self.types_cell(node), time, phase]
     }
 
@@ -322,49 +363,27 @@ impl Account {
     /// The node's role, and what is wrong with it unless that replaces the role.
     fn role_and_condition(&self, node: &NodeProgress, columns: Columns) -> (String, Option<String>) {
         let members = self.polled_members();
-        let member = members.iter().find(|member| member.address == node.address);
         let is_down = self.absences.iter().any(|of| of.node == node.name && of.is_down && !of.is_out_of_service);
-        let condition = match member {
-            Some(member) if member.role_word().is_some() => None,
-            Some(member) => Some(member.summary(self.status.at)),
-            None if members.is_empty() => is_down.then(|| "DOWN".to_owned()),
-            None => Some("no member".to_owned()),
+        let condition = if !self.progress.is_unfinished() {
+            None
+        } else if members.is_empty() && is_down {
+            Some("DOWN".to_owned())
+        } else {
+            self.polled_condition(node)
         };
 
         if columns == Columns::PresentRoles {
+            let member = members.iter().find(|member| member.address == node.address);
             let role = member.and_then(Member::role_word).map(str::to_owned);
             (role.or(condition).unwrap_or_default(), None)
         } else {
-            (role_word(node.planned_role).to_owned(), condition)
+            (self.recorded_role(node).to_owned(), condition)
         }
     }
 
-    fn has_canary(&self) -> bool {
-        self.progress.spec.as_ref().is_some_and(|spec| spec.canary.is_some())
-    }
-
-    /// The cluster's line after the end, if the plan's leader no longer leads.
-    fn leader_change(&self) -> Option<String> {
-        if self.progress.is_unfinished() {
-            return None;
-        }
-
-        let former = self.progress.nodes.iter().find(|node| node.planned_role == Role::Leader)?;
-        let cluster = self.progress.cluster.as_ref()?;
-        let moved = |leader: &NodeName| format!("the leader moved from {} to {leader}", former.name);
-
-        if self.status.headline.is_none() && !self.has_canary() {
-            let leader = self.short.new_leader.as_ref().filter(|leader| **leader != former.name)?;
-            return Some(format!("{cluster}: {}", moved(leader)));
-        }
-
-        let (serving, all) = self.status.in_service?;
-        let leader = self.status.members.iter().find(|member| self.status.leader.as_ref() == Some(&member.name))?;
-        let is_same_leader = leader.address == former.address || leader.name == former.name;
-        if is_same_leader {
-            return None;
-        }
-        Some(format!("{cluster}: {serving} of {} in service; {}", count(all, "node"), moved(&leader.name)))
+    fn recorded_role(&self, node: &NodeProgress) -> &'static str {
+        let was_leader = node.planned_role == Role::Leader || node.role_at_selection == Some(Role::Leader);
+        if was_leader && self.short.leaders.is_former(&node.name) { EX_LEADER } else { role_word(node.planned_role) }
     }
 
     /// The state and the request, and who made that request.
@@ -383,12 +402,12 @@ impl Account {
 
     fn short_headline(&self) -> Text {
         let progress = &self.progress;
-        let mut line = format!("{}: {}", progress.state_word(), progress.subject(progress.spec.as_ref()));
+        let mut line = format!("{}: {}", self.heading_word(), progress.subject(progress.spec.as_ref()));
         line[..1].make_ascii_uppercase();
 
         if !progress.is_unfinished() && progress.seconds > 0.0 {
             line.push_str(&format!(", after {}", short_seconds(progress.seconds)));
-        } else if progress.is_unfinished() && progress.rollback.is_some() {
+        } else if progress.is_rolling_back() {
             line.push_str(", rolling back");
         } else if progress.is_being_cancelled() && progress.state() != UpdateState::Cancelled {
             line.push_str(", cancelling");

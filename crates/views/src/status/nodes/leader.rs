@@ -1,36 +1,78 @@
-//! Who leads during an update, according to its stream. A poll of the nodes takes precedence.
+//! Who has led during an update, according to its stream. Only a poll shows who leads now.
+
+use std::collections::BTreeSet;
 
 use crate::aggregate::{Extension, History, Outcome};
 use crate::domain::ids::NodeName;
 use crate::update::event::{Event, Role};
 use crate::update::state::Body;
 
-/// The last recorded leader. `None` from its resignation or its failure until a successor is recorded.
-pub(crate) fn last_recorded(history: &History) -> Option<&NodeName> {
-    let plan = history.state().plan.as_ref()?;
-    let planned = plan.members.iter().find(|member| member.role == Role::Leader);
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct RecordedLeaders {
+    /// The last recorded leader. `None` from its resignation or its failure until a successor is recorded.
+    pub last: Option<NodeName>,
+    /// The same, but also while no successor is recorded.
+    last_known: Option<NodeName>,
+    /// The nodes that have led, and have a recorded successor.
+    former: BTreeSet<NodeName>,
+}
 
-    let mut leader = planned.map(|member| &member.node);
-    for recorded in history.recorded() {
-        if let Body::Event(event) = &recorded.body {
-            match &**event {
-                Event::LeadershipTransferred(transfer) => leader = Some(&transfer.new_leader),
-                Event::NodeSelected(selected) if selected.role == Role::Leader => leader = Some(&selected.node),
-                Event::NodeSelected(selected) if leader == Some(&selected.node) => leader = None,
-                Event::InstanceStopRequested(stop) if leader == Some(&stop.node) => leader = None,
-                Event::ResignationRequested(_) => leader = None,
-                _ => {}
-            }
+impl RecordedLeaders {
+    pub fn of(history: &History) -> Self {
+        let mut leaders = Self::default();
+        let Some(plan) = &history.state().plan else { return leaders };
+        if let Some(planned) = plan.members.iter().find(|member| member.role == Role::Leader) {
+            leaders.elect(&planned.node);
         }
 
-        match history.extension(recorded.revision) {
-            Some(Extension::ElectionEnded(end)) if end.outcome == Outcome::Succeeded => leader = Some(&end.node),
-            Some(Extension::CanaryStarted(canary)) => leader = Some(&canary.node),
-            Some(Extension::CanaryReplaced(successor)) => leader = Some(&successor.node),
-            Some(Extension::MemberDown(down)) if leader == Some(&down.node) => leader = None,
-            Some(Extension::ElectionRequested(_) | Extension::QuorumLost(_)) => leader = None,
+        for recorded in history.recorded() {
+            if let Body::Event(event) = &recorded.body {
+                leaders.evolve(event);
+            }
+            if let Some(extension) = history.extension(recorded.revision) {
+                leaders.evolve_by_extension(extension);
+            }
+        }
+        leaders
+    }
+
+    pub fn is_former(&self, node: &NodeName) -> bool {
+        self.former.contains(node)
+    }
+
+    fn evolve(&mut self, event: &Event) {
+        match event {
+            Event::LeadershipTransferred(transfer) => {
+                self.former.insert(transfer.node.clone());
+                self.elect(&transfer.new_leader);
+            }
+            Event::NodeSelected(selected) if selected.role == Role::Leader => self.elect(&selected.node),
+            Event::NodeSelected(selected) if self.last_known.as_ref() == Some(&selected.node) => {
+                self.former.insert(selected.node.clone());
+                self.last = None;
+            }
+            Event::InstanceStopRequested(stop) if self.last.as_ref() == Some(&stop.node) => self.last = None,
+            Event::ResignationRequested(_) => self.last = None,
             _ => {}
         }
     }
-    leader
+
+    fn evolve_by_extension(&mut self, extension: &Extension) {
+        match extension {
+            Extension::ElectionEnded(end) if end.outcome == Outcome::Succeeded => self.elect(&end.node),
+            Extension::CanaryStarted(canary) => self.elect(&canary.node),
+            Extension::CanaryReplaced(successor) => self.elect(&successor.node),
+            Extension::MemberDown(down) if self.last.as_ref() == Some(&down.node) => self.last = None,
+            Extension::ElectionRequested(_) | Extension::QuorumLost(_) => self.last = None,
+            _ => {}
+        }
+    }
+
+    fn elect(&mut self, leader: &NodeName) {
+        if let Some(previous) = self.last_known.replace(leader.clone()) {
+            self.former.insert(previous);
+        }
+        self.former.remove(leader);
+        self.last = Some(leader.clone());
+    }
 }

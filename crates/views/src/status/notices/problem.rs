@@ -45,7 +45,7 @@ pub(crate) fn of(
     let mut down: Vec<&Absence> = absences.iter().filter(|absence| absence.is_down && !absence.serves).collect();
 
     let Cause { mut why, lasted } = cause(progress, situation, &down)?;
-    add_context(&mut why, situation, status);
+    add_context(&mut why, situation, status, &down);
     let node = affected_node(progress, situation, status, &down, &why);
     let is_observed = lasted.is_some();
 
@@ -115,8 +115,13 @@ fn cause(progress: &Progress, situation: Situation<'_>, down: &[&Absence]) -> Op
     update_problem(progress, state).map(Cause::recorded)
 }
 
-/// Completes the description with a failed hook, or with the present state of an instance that was stopped from outside.
-fn add_context(why: &mut Why, situation: Situation<'_>, status: &Status) {
+/// Completes the description with the source of an outage, a failed hook, or the present state of an instance that was
+/// stopped from outside.
+fn add_context(why: &mut Why, situation: Situation<'_>, status: &Status, down: &[&Absence]) {
+    // Without a worker, the stream does not record a node's return.
+    if why.code == NO_WORKER && situation.heard.poll.is_none() && !down.is_empty() {
+        why.detail += "; the outage is as last recorded";
+    }
     if why.code == NO_WORKER
         && let Some(node) = situation.history.update().hook_node()
     {

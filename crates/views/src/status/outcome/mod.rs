@@ -5,6 +5,8 @@ pub mod drift;
 pub mod final_alerts;
 #[doc(hidden)]
 pub mod final_incident;
+#[doc(hidden)]
+pub mod node_condition;
 pub(crate) mod reclaimed;
 pub(crate) mod start_error;
 pub mod task_failure;

@@ -35,7 +35,7 @@ impl Progress {
 
         if !self.nodes.is_empty() {
             let role = if members.is_empty() { "ROLE BEFORE" } else { "NOW" };
-            let recorded_type = if self.is_unfinished() { "CURRENT" } else { "LEFT AS" };
+            let recorded_type = if self.is_unfinished() { "RECORDED" } else { "LEFT AS" };
             let rows = self.nodes.iter().map(|node| node.cells(members, now));
             screen.append(Screen::of_table(&["NODE", role, "TYPE", recorded_type, "PHASE", "TIME"], rows));
         }
@@ -91,8 +91,12 @@ impl Progress {
 
     /// The warning about a missing heartbeat already lists these nodes.
     pub(crate) fn not_running_line(&self) -> Option<String> {
-        let is_due = self.worker_silent_seconds.is_none() && self.warns_of_down_nodes();
-        is_due.then(|| format!("NOT RUNNING: {}", self.down_names()))
+        if self.worker_silent_seconds.is_some() || !self.warns_of_down_nodes() {
+            return None;
+        }
+
+        let when = if self.is_unfinished() { "as last recorded" } else { "when the update ended" };
+        Some(format!("NOT RUNNING: {}, {when}", self.down_names()))
     }
 }
 
