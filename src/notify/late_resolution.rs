@@ -18,6 +18,7 @@ use crate::app::tracked::Tracked;
 use crate::domain::ids::ClusterName;
 use crate::lease::HEARTBEAT_EVERY;
 use crate::ports::{Clock, EventLog};
+use crate::views::members::Member;
 use crate::views::status::Status;
 use crate::views::trouble::Heard;
 use crate::worker::ClusterPoller;
@@ -84,11 +85,13 @@ impl LateResolution {
     async fn observe(&mut self, tracked: &Tracked, evidence: &mut Evidence) -> Snapshot {
         let history = &tracked.history;
         let mut heard = Heard::default();
+        let mut polled_down = Vec::new();
         match &mut self.poller {
             Some(poller) => {
                 let poll = poller.poll(tracked.members(), &*self.clock).await;
                 let members = Status::of(&self.cluster, Some(poll), history, self.clock.wall()).members;
                 evidence.note_poll(&members, history, self.clock.now());
+                polled_down.extend(members.into_iter().filter(Member::is_down).map(|member| member.name));
                 heard = heard.with_later_poll(history.state(), Some(poll));
             }
             None => evidence.note_records(history, self.clock.now()),
@@ -98,6 +101,7 @@ impl LateResolution {
         // The stream of an ended update never records a node's return, and a later update may outdate its steps.
         snapshot.down.retain(|down| !evidence.is_healthy(&Subject::Member(down.node.clone())));
         snapshot.steps.clear();
+        snapshot.polled_down = polled_down;
         snapshot.evidence = evidence.clone();
         snapshot
     }

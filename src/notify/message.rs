@@ -470,6 +470,7 @@ fn recovered(snapshot: &Snapshot, checkpoint: &Checkpoint) -> Wording {
 fn recovered_subject(snapshot: &Snapshot, checkpoint: &Checkpoint) -> String {
     let Snapshot { cluster, what, progress, .. } = snapshot;
     let resolved = Vec::from_iter(checkpoint.resolved(snapshot).map(Subject::of));
+    let but = still_down(snapshot).map(|clause| format!(", but {clause}")).unwrap_or_default();
     if !resolved.contains(&Subject::Update) {
         let mut back = Vec::from_iter(resolved.iter().filter_map(Subject::name));
         for repaired in checkpoint.repaired(snapshot).flat_map(FinalIncident::subjects) {
@@ -477,11 +478,11 @@ fn recovered_subject(snapshot: &Snapshot, checkpoint: &Checkpoint) -> String {
                 back.push(repaired);
             }
         }
-        return format!("{cluster}: {} {} back", back.join(" and "), if back.len() == 1 { "is" } else { "are" });
+        return format!("{cluster}: {} {} back{but}", back.join(" and "), if back.len() == 1 { "is" } else { "are" });
     }
 
     if snapshot.ended.is_some() {
-        format!("{cluster}: the problem is over, and {what} has ended ({})", progress.state().word())
+        format!("{cluster}: the event store is available again{but}")
     } else if snapshot.problem.is_some() {
         format!("{cluster}: the event store is available again, and {what} still needs attention")
     } else if progress.state() != UpdateState::Running {
@@ -491,13 +492,26 @@ fn recovered_subject(snapshot: &Snapshot, checkpoint: &Checkpoint) -> String {
     }
 }
 
+/// The nodes that are down after an update's end. An unfinished update has an alert for each.
+fn still_down(snapshot: &Snapshot) -> Option<String> {
+    snapshot.ended?;
+
+    let polled = snapshot.polled_down.iter().map(|node| format!("{node} is DOWN"));
+    let unconfirmed = snapshot.down.iter().filter(|down| !snapshot.polled_down.contains(&down.node));
+    let recorded = unconfirmed.map(|down| format!("{} was DOWN as last recorded", down.node));
+    let clauses = Vec::from_iter(polled.chain(recorded));
+    (!clauses.is_empty()).then(|| clauses.join(" and "))
+}
+
 /// What is left to do after a recovery. `None` if the snapshot's steps say that.
 fn what_remains(snapshot: &Snapshot, checkpoint: &Checkpoint) -> Option<String> {
     if let Some(problem) = &snapshot.problem {
         return Some(format!("The update still needs attention: {}: {}", problem.code, problem.message));
     }
     if snapshot.ended.is_some() {
-        return Some("The update has ended, so check the status for anything that is left to do.".to_owned());
+        let down = still_down(snapshot).map(|clause| format!("{clause}. ")).unwrap_or_default();
+        let state = snapshot.progress.state().word();
+        return Some(format!("{down}The update has ended ({state}), so check the status for what is left to do."));
     }
     if !snapshot.steps.is_empty() {
         return None;
@@ -591,7 +605,7 @@ fn ended_subject(snapshot: &Snapshot) -> String {
 
     let subject = match progress.state().word() {
         state if !harm.is_empty() => format!("{cluster}: {}: {what} has ended ({state})", harm.join(" and ")),
-        "failed" => format!("{cluster}: {what} FAILED; all nodes are running"),
+        "failed" => format!("{cluster}: {what} FAILED, with all nodes running"),
         "completed" => format!("{cluster}: {what} has completed"),
         state => format!("{cluster}: {what} was {state}"),
     };

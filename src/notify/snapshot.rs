@@ -73,6 +73,8 @@ pub(super) struct Snapshot {
     /// The keys of the incidents that a former lease holder may have opened, and been unable to store.
     pub former_holder_keys: Vec<String>,
     pub down: Vec<Down>,
+    /// The members that a poll has found down after the update's end, whatever stopped them.
+    pub polled_down: Vec<NodeName>,
     /// When the update ended.
     pub ended: Option<jiff::Timestamp>,
     /// The nodes that lost their data in this update, unless an operator has continued it since.
@@ -119,6 +121,7 @@ impl Snapshot {
             took_over: took_over(history.recorded()),
             former_holder_keys: former_holder_keys(history),
             down: down.collect(),
+            polled_down: Vec::new(),
             ended: if state.end.is_some() { state.last_at } else { None },
             lost_data: losses.into_iter().filter(|loss| loss.update == update).map(|loss| loss.node).collect(),
             findings,
@@ -147,6 +150,9 @@ impl Snapshot {
 
 fn operation_phrase(progress: &Overview) -> String {
     match (progress.operation(), &progress.target_instance_type) {
+        (Some(Operation::Resize), Some(_)) if progress.is_rolling_back() => {
+            format!("the rollback of the {}", progress.what())
+        }
         (Some(Operation::Resize), Some(_)) => format!("the {}", progress.what()),
         (Some(Operation::Resize) | None, _) => "the update".to_owned(),
         (Some(operation), _) => format!("the {}", with_arguments(operation)),

@@ -68,8 +68,38 @@ async fn a_standby_resolves_its_own_incident_after_the_update_has_ended() {
         assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
         let resolutions = Vec::from_iter(mailbox.messages().into_iter().filter(|m| m.closes.contains(&incident)));
         let subjects = Vec::from_iter(resolutions.iter().map(|message| (message.moment, &*message.subject)));
-        let subject = "prod: the problem is over, and the resize to m6i.xlarge has ended (cancelled)";
+        let subject = "prod: the event store is available again";
         assert_eq!(subjects, [("goesOn", subject)]);
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_late_resolution_names_the_node_that_is_down() {
+    for is_left_down in [true, false] {
+        let mailbox = Mailbox::default();
+        let (rig, _holder) = dwelling(&Link::default(), &mailbox).await;
+        let link = Link::default();
+        let _standby = healthy(&link.to(&rig), "w2", 1, &mailbox);
+        sleep(2 * AT_ONCE).await;
+        link.set(LinkFaults::NO_ROUTE);
+        let incident = mailbox.until("needsPerson").await.opens.unwrap();
+
+        let follower = rig.world.with(|w| (w.leader().unwrap() + 1) % 3);
+        let stop = || rig.world.with(|w| w.stop_instances(&[w.instance_of(follower).clone()]).unwrap());
+        if is_left_down {
+            stop();
+            sleep(QUIET).await;
+        }
+        rig.append(CancelRequested::default().into(), 2).await;
+        assert_eq!(mailbox.until("ended").await.down.len(), usize::from(is_left_down), "{}", mailbox.shown());
+        stop();
+        link.repair();
+        sleep(QUIET).await;
+
+        let resolution = mailbox.messages().pop().unwrap();
+        assert!(resolution.closes.contains(&incident), "{}", mailbox.shown());
+        let subject = format!("prod: the event store is available again, but esdb-{} is DOWN", follower + 1);
+        assert_eq!(resolution.subject, subject, "{}", mailbox.shown());
     }
 }
 
