@@ -18,7 +18,7 @@ use crate::views::quoted;
 pub(crate) enum Outlook {
     /// During a freeze, the update then waits.
     Accepted,
-    /// The request must not be stored.
+    /// The request must not be stored. The refusals include this machine's, which its `apply` would get too.
     Rejected(Vec<Reason>),
     /// A worker may judge the request differently.
     RefusedHere(Vec<Reason>),
@@ -60,7 +60,7 @@ impl PlannedFollowUp<'_> {
         }
 
         if !binding.is_empty() {
-            Outlook::Rejected(binding)
+            Outlook::Rejected([binding, of_this_machine].concat())
         } else if !of_this_machine.is_empty() {
             Outlook::RefusedHere(of_this_machine)
         } else if !temporary.is_empty() {

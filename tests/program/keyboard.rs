@@ -2,6 +2,7 @@
 
 mod follow_up_rules;
 mod healthy;
+mod record;
 mod rehearse;
 mod screens;
 mod sim_shell;
@@ -12,6 +13,7 @@ mod undo;
 use std::io::Write;
 use std::process::Stdio;
 
+use esdb_rollout::sim::model::Fault;
 use serde_json::Value;
 
 use crate::fixture::process::{Process, send_signal};
@@ -44,7 +46,12 @@ struct Terminal {
 
 impl Terminal {
     fn open() -> Self {
+        Self::with_faults(Vec::new())
+    }
+
+    fn with_faults(faults: Vec<Fault>) -> Self {
         let mut world = config(VERSION);
+        world.faults = faults;
         world.offered_types.push(("r6i.xlarge".into(), "x86_64".into()));
         let fixture = Fixture::with_cluster(world);
         fixture.write(FILE, format!("standing_worker = false\n{}", fixture.read(FILE)));

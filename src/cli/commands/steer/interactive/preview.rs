@@ -98,9 +98,10 @@ async fn of_new_update(
             match planned.judge(is_alone, clock) {
                 Outlook::Accepted => Planned::Accepted(Box::new(plan)),
                 Outlook::Rejected(reasons) => {
-                    screen.append(rejected_plan(&plan, headline));
+                    let alternative = planned.alternative(&reasons, &resolved.subject);
+                    screen.append(rejected_plan(&plan, headline, alternative.is_some()));
                     note_screen(&screen);
-                    return Err(rejection(resolved, follow_up, planned.alternative(&reasons, &resolved.subject)));
+                    return Err(rejection(resolved, follow_up, alternative));
                 }
                 Outlook::RefusedHere(reasons) => refused_here(&plan, &planned, &reasons, resolved),
                 Outlook::NotYet(reasons) => {
@@ -156,9 +157,9 @@ fn refused_here(
     Planned::RefusedHere(screen)
 }
 
-fn rejected_plan(plan: &OperationPlan, headline: Text) -> Screen {
+fn rejected_plan(plan: &OperationPlan, headline: Text, has_alternative: bool) -> Screen {
     let mut screen = plan.short_screen_under(headline, &Usage::default());
-    if plan.view().reasons.iter().any(|refusal| refusal.code == reason::CLUSTER_BUSY) {
+    if has_alternative && plan.view().reasons.iter().any(|refusal| refusal.code == reason::CLUSTER_BUSY) {
         screen.push("With `apply`, --supersede cancels that update. If it is still needed, request it again later.");
     }
     screen
@@ -192,7 +193,7 @@ pub(super) fn mention(tracked: &Tracked, clock: &dyn Clock) -> Text {
         Some(at) if tracked.state().end.is_some() => format!(" {}", ago(at, clock.wall())),
         _ => String::new(),
     };
-    let what = format!(" {}, {}{when} (", subject(tracked, clock), progress.state_word());
+    let what = format!(" {}, {}{when} (", subject(tracked, clock), progress.state_with_rollback());
     owner.then(what).then(Text::id(tracked.update)).then(")")
 }
 
