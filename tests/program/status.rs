@@ -1,5 +1,10 @@
 //! The live part of `status`, and the requests that wait for a worker.
 
+use std::process::Stdio;
+use std::thread::sleep;
+use std::time::Duration;
+
+use esdb_rollout::domain::inspection::ScheduledEvent;
 use esdb_rollout::sim::world::Shape;
 use serde_json::Value;
 
@@ -277,4 +282,36 @@ fn a_pause_after_a_kill_at_a_gate_is_in_all_advice() {
     let early = [given("pause"), given("status").min(2)];
     wait_until("a dead worker", 60, || fixture.outcome(&["status"]).1.contains("noWorker"));
     assert_eq!((early, given("watch")), ([3, 2], 3));
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_retirement_is_shown_before_the_first_update() {
+    let fixture = configured();
+    assert_outcome(fixture.outcome(&["init"]), 0, &[]);
+    let retirement =
+        ScheduledEvent { code: "instance-retirement".into(), description: String::new(), not_before: None };
+    fixture.world().with(|world| world.facts_mut().instances[1].events = vec![retirement]);
+    let _worker = fixture.worker();
+
+    // The worker first polls the scheduled events after a minute.
+    sleep(Duration::from_secs(60));
+    wait_until("the retirement in the list", 120, || fixture.outcome(&["list"]).1.contains("AWS will retire"));
+    assert_outcome(fixture.outcome(&["status"]), 1, &["AWS will retire the instance of node-2", "has no updates"]);
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_pipe_is_told_on_stderr_what_a_long_wait_is_for() {
+    let fixture = configured();
+    let apply = fixture.command(&["apply", "--strategy", "restart", "--dwell", "1h", "--yes"]).spawn("apply");
+    apply.wait_for_log("NodeUpdated", 120);
+    let watch = fixture.command(&["watch"]).stdout(Stdio::null()).spawn("watch");
+
+    for process in [apply, watch] {
+        process.wait_for_log("still waiting: ", 180);
+        let log = process.log();
+        let reminders = Vec::from_iter(log.lines().filter(|line| line.starts_with("still waiting: ")));
+        assert!(reminders.len() == 1 && reminders[0].contains("requested delay"), "{log}");
+    }
 }

@@ -279,7 +279,14 @@ impl Sources<'_> {
         if let Some(message) = unknown_cluster(self.log, self.clock, self.config, cluster).await? {
             return Err(Failure::other(anyhow::anyhow!(message)));
         }
-        if !self.show_cluster(Some(cluster), true).await? {
+        let is_polled = self.show_cluster(Some(cluster), true).await?;
+        if self.output == StatusOutput::Table {
+            for line in scheduled_events(self.log, self.clock, [cluster]).await {
+                note(&line);
+            }
+        }
+
+        if !is_polled {
             return Err(Failure::other(anyhow::anyhow!(
                 "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
                  start an update with {START}"

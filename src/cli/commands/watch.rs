@@ -19,8 +19,9 @@ use crate::ports::{Clock, EventLog};
 /// Options of `watch`.
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
-On a terminal, shows a live status line for each node. Otherwise, prints one line per event. Exits when the update ends.
-Without --stay, it also exits at an approval gate, or when the update needs attention.
+On a terminal, shows a live status line for each node. Otherwise, prints one line per event, and after two minutes
+without one, says on stderr what it waits for.
+Exits when the update ends. Without --stay, it also exits at an approval gate, or when the update needs attention.
 Ctrl-C stops watching, but does not stop the update.
 
 {JSON_HELP}

@@ -2,6 +2,7 @@
 //!
 //! The session only publishes a `View`. The live lines are redrawn from it every second, even while a read hangs.
 
+mod reminder;
 pub(super) mod response;
 
 use std::sync::OnceLock;
@@ -17,10 +18,11 @@ use crate::app::queue::QueueMonitor;
 use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::show;
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::follow::reminder::Reminder;
 use crate::cli::follow::response::without_a_worker;
 use crate::cli::output::display::{UpdateDisplay, silence_line};
 use crate::cli::output::format::Output;
-use crate::cli::output::print::note;
+use crate::cli::output::print::{note, note_screen};
 use crate::cli::output::status::{show_next_steps, show_summary};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::kept_nodes::note_kept_nodes;
@@ -36,6 +38,7 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::state::Holder;
 use crate::views::plain;
+use crate::views::screen::Screen;
 use crate::views::timeline::log_line;
 use crate::views::trouble::{Account, Heard, STORE_AWAY, is_observed};
 use crate::views::why::{NO_WORKER, Why};
@@ -164,6 +167,8 @@ struct LiveStatus {
     heard: Heard,
     /// Whether this process is ready to run the update. A missing worker then needs no operator.
     is_standby: bool,
+    /// `None` with the live display, also while a question replaces it.
+    reminder: Option<Reminder>,
 }
 
 impl LiveStatus {
@@ -188,11 +193,16 @@ impl LiveStatus {
         }
 
         let outage_line = silence.map(|silence| silence_line(tracked, silence, clock.wall()));
+        if let Some(reminder) = &mut self.reminder
+            && reminder.is_due(tracked.history.next_revision(), clock.now())
+        {
+            note_screen(&Screen::of_lines([reminder::line(&account, outage_line.as_deref())]));
+        }
         display.draw_status(&account, outage_line, clock.wall());
         account
     }
 
-    /// Awaits `work`, and keeps the display's clocks running meanwhile.
+    /// Awaits `work`, and keeps the display's clocks or the reminders running meanwhile.
     async fn redrawing<T>(
         &mut self,
         display: UpdateDisplay,
@@ -201,13 +211,11 @@ impl LiveStatus {
         clock: &dyn Clock,
         work: impl Future<Output = T>,
     ) -> T {
-        if !matches!(display, UpdateDisplay::Live) {
-            return work.await;
-        }
-
         let mut work = std::pin::pin!(work);
         loop {
-            if let Ok(result) = tokio::time::timeout(REDRAW_INTERVAL, &mut work).await {
+            let until_reminder = self.reminder.as_ref().map(|reminder| reminder.time_left(clock.now()));
+            let interval = until_reminder.unwrap_or_default().max(REDRAW_INTERVAL);
+            if let Ok(result) = tokio::time::timeout(interval, &mut work).await {
                 return result;
             }
             if !tracked.is_empty() {
@@ -220,9 +228,11 @@ impl LiveStatus {
 
 impl Follower {
     pub fn new(how: Follow, tracked: Tracked) -> Self {
+        let display = UpdateDisplay::new(how.output, how.events_are_data);
+        let reminder = matches!(display, UpdateDisplay::Lines { .. }).then(Reminder::default);
         Self {
             tracked,
-            display: UpdateDisplay::new(how.output, how.events_are_data),
+            display,
             is_pause_announced: false,
             output: how.output,
             shown: 0,
@@ -231,7 +241,7 @@ impl Follower {
             queue: None,
             monitor: HolderMonitor::default(),
             problems: HolderProblems::default(),
-            live: LiveStatus::default(),
+            live: LiveStatus { reminder, ..LiveStatus::default() },
         }
     }
 
