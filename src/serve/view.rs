@@ -27,6 +27,7 @@ use crate::views::status::{Status, is_of_the_cluster};
 use crate::views::steps::{Action, Step};
 use crate::views::timeline::Line;
 use crate::views::trouble::Account;
+use crate::views::verdict::Verdict;
 use crate::views::why::numbers;
 use crate::worker::Freeze;
 
@@ -155,7 +156,7 @@ fn recommended(commands: &[SteeringCommand], account: &Account, skipped: Option<
     let first = *commands.first()?;
     match first {
         SteeringCommand::Approve | SteeringCommand::Resume => Some(first),
-        SteeringCommand::Retry if skipped.is_none() && account.progress.verdict != "cancelled" => Some(first),
+        SteeringCommand::Retry if skipped.is_none() && account.progress.verdict() != Verdict::Cancelled => Some(first),
         _ => None,
     }
 }

@@ -29,6 +29,8 @@ pub mod status;
 mod test_history;
 mod text;
 pub mod timeline;
+#[doc(hidden)]
+pub mod verdict;
 
 use std::collections::BTreeMap;
 

@@ -30,6 +30,7 @@ use crate::update::limits::SURVEY_TIMEOUT;
 use crate::views::plan::{OperationPlan, Usage};
 use crate::views::quoted;
 use crate::views::screen::{Form, Screen};
+use crate::views::verdict::PlanVerdict;
 
 /// Interval between progress messages. Observing a responsive cluster takes less time than this.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -147,13 +148,17 @@ pub(crate) async fn show(
     plan.is_strict = args.strict;
     let view = plan.view();
     if let Some(text) = first_write
-        && view.verdict != "refused"
+        && !view.is_refused()
     {
         let gap = if form() == Form::Short { "\n" } else { "" };
         note(&format!("note: {text}{gap}"));
     }
 
-    let is_ready = view.verdict == "ready" || (view.verdict == "readyWithWarnings" && !args.strict);
+    let is_ready = match view.verdict() {
+        PlanVerdict::Ready => true,
+        PlanVerdict::ReadyWithWarnings => !args.strict,
+        PlanVerdict::Refused | PlanVerdict::Other => false,
+    };
     let printed = match args.output {
         Output::Table => {
             let mut screen = screen(&plan, &sizes, verbose);
@@ -190,7 +195,7 @@ pub(crate) async fn note_ahead(cluster: &ClusterName, config: &Config, log: &dyn
 /// Formats a plan with the nodes' sizes.
 pub(crate) fn screen(plan: &OperationPlan, sizes: &[sizes::Size], verbose: bool) -> Screen {
     let view = plan.view();
-    let is_viable = view.verdict != "refused" || view.only_lacks_a_worker();
+    let is_viable = !view.is_refused() || view.only_lacks_a_worker();
     let compares_sizes = is_viable && sizes::scales_down(sizes);
     if form() == Form::Short && !verbose {
         let usage = if compares_sizes { sizes::usage(sizes) } else { Usage::default() };

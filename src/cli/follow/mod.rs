@@ -41,6 +41,7 @@ use crate::views::plain;
 use crate::views::screen::Screen;
 use crate::views::timeline::log_line;
 use crate::views::trouble::{Account, Heard, STORE_AWAY, is_observed};
+use crate::views::verdict::Verdict;
 use crate::views::why::{NO_WORKER, Why};
 use crate::worker::read_without_leader;
 use crate::worker::session::{Heartbeats, Options, Session, View};
@@ -439,7 +440,7 @@ impl HolderProblems {
         }
 
         let resolved = previous?;
-        if resolved.code == STORE_AWAY || account.progress.verdict != "running" {
+        if resolved.code == STORE_AWAY || account.progress.verdict() != Verdict::Running {
             return None;
         }
         match holder {

@@ -24,6 +24,7 @@ use crate::update::event::Event;
 use crate::update::state::{Recorded, State};
 use crate::update::strategy::Strategy;
 use crate::update::task::Run;
+use crate::verdict::Verdict;
 
 impl Account {
     /// Builds the account of an update from its history and the `state` that the history folds to.
@@ -87,7 +88,7 @@ impl Progress {
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
         let spec = self.strategy.map(Spec::from);
-        let state = if self.paused && self.verdict == "running" { "paused" } else { self.standing() };
+        let state = if self.paused && self.verdict() == Verdict::Running { "paused" } else { self.standing() };
         self.headline_with(spec.as_ref(), self.status_text(state, true))
     }
 }

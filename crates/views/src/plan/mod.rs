@@ -28,6 +28,7 @@ use crate::update::plan::{Assessment, Check, NO_HISTORY, find as catalogued};
 use crate::update::state::{ACCOUNT_DIFFERS, FROZEN};
 use crate::update::strategy::Strategy;
 use crate::update::window;
+use crate::verdict::PlanVerdict;
 use crate::{plain, short_seconds};
 
 /// Describes when the update will start, if its maintenance window or `notBefore` delays it.
@@ -127,11 +128,11 @@ impl PlanView {
         }
 
         let verdict = if !reasons.is_empty() {
-            "refused"
+            PlanVerdict::REFUSED
         } else if found.warnings().next().is_some() {
-            "readyWithWarnings"
+            PlanVerdict::READY_WITH_WARNINGS
         } else {
-            "ready"
+            PlanVerdict::READY
         };
 
         let complete_plan = if found.missing.is_empty() { found.plan.as_ref() } else { None };
@@ -424,7 +425,7 @@ impl PlanView {
         }
         if self.has_work() {
             facts.extend(wording.details.clone());
-            if self.verdict != "refused" {
+            if !self.is_refused() {
                 facts.extend(self.impact(wording, false));
             }
         }
@@ -438,7 +439,7 @@ impl PlanView {
 
     /// Whether the plan is refused, unless its only obstacle is a change freeze or the lack of a worker.
     fn needs_a_fix(&self) -> bool {
-        self.verdict == "refused" && !self.only_frozen() && !self.only_lacks_a_worker()
+        self.is_refused() && !self.only_frozen() && !self.only_lacks_a_worker()
     }
 
     fn aws_account_fact(&self) -> Option<Fact> {
@@ -473,10 +474,12 @@ impl PlanView {
             "can start".to_owned()
         };
 
-        plain(&match self.verdict {
-            "refused" if self.only_frozen() => format!("NOT READY: {update} would wait, because the cluster is frozen"),
-            "refused" => format!("NOT READY: {update} would be rejected"),
-            "ready" => format!("READY: {update} {outlook}"),
+        plain(&match self.verdict() {
+            PlanVerdict::Refused if self.only_frozen() => {
+                format!("NOT READY: {update} would wait, because the cluster is frozen")
+            }
+            PlanVerdict::Refused => format!("NOT READY: {update} would be rejected"),
+            PlanVerdict::Ready => format!("READY: {update} {outlook}"),
             _ if *is_strict => format!("NOT READY: {update} has warnings, and --strict accepts none"),
             _ => format!("READY, with warnings: {update} {outlook}"),
         })

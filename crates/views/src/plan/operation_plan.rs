@@ -214,7 +214,7 @@ impl OperationPlan {
             screen.push_all(RESERVED_CAPACITY.lines());
         }
 
-        let has_valid_steps = self.view.verdict != "refused" || self.view.only_lacks_a_worker();
+        let has_valid_steps = !self.view.is_refused() || self.view.only_lacks_a_worker();
         if has_valid_steps && let Some(cut_off) = &self.erases {
             screen.push_all(format!("\nThe scavenge erases {cut_off}.\n").lines());
         }

@@ -30,6 +30,7 @@ use crate::text::screen::Screen;
 use crate::text::server_versions::ServerVersions;
 use crate::update::event::{Event, NodeResult, WritesProbed};
 use crate::update::state::{End, Recorded, State};
+use crate::verdict::Verdict;
 use crate::{events, plain, short_seconds};
 
 /// The progress of a rollback.
@@ -193,7 +194,7 @@ fn seconds_left(
         || state.awaited.is_some();
     let reason = progress.waiting.as_ref().map(|why| why.code.as_str());
     let lacks_a_worker = matches!(reason, Some(NO_WORKER | WORKER_KEEPS_ENDING));
-    if progress.verdict != "running" || is_blocked || lacks_a_worker || state.goes_back() {
+    if progress.verdict() != Verdict::Running || is_blocked || lacks_a_worker || state.goes_back() {
         return None;
     }
 
@@ -477,9 +478,9 @@ impl Overview {
     /// The verdict for display. During and after a rollback, `running` and `cancelled` become `rolling back` and
     /// `rolled back`.
     pub fn standing(&self) -> &'static str {
-        match (&self.rollback, self.verdict) {
-            (Some(_), "running") => "rolling back",
-            (Some(_), "cancelled") => "rolled back",
+        match (&self.rollback, self.verdict()) {
+            (Some(_), Verdict::Running) => "rolling back",
+            (Some(_), Verdict::Cancelled) => "rolled back",
             _ => self.progress.standing(),
         }
     }
@@ -503,11 +504,13 @@ impl Overview {
         let to = if types.is_empty() { String::new() } else { format!(" to {}", types.join(" and ")) };
         let all_running = if self.all_running { ", with all nodes running" } else { "" };
 
-        match self.verdict {
-            "running" | "parked" => format!("{state} after {took}, rolling back{to}: {done} of {of} done"),
-            "failed" if *of == 0 => format!("{state} after {took}{all_running}"),
-            "failed" if *of == 1 => format!("{state} after {took} and rolled one node back{to}{all_running}"),
-            "failed" => format!("{state} after {took} and rolled back{to}{all_running}"),
+        match self.verdict() {
+            Verdict::Running | Verdict::Parked => {
+                format!("{state} after {took}, rolling back{to}: {done} of {of} done")
+            }
+            Verdict::Failed if *of == 0 => format!("{state} after {took}{all_running}"),
+            Verdict::Failed if *of == 1 => format!("{state} after {took} and rolled one node back{to}{all_running}"),
+            Verdict::Failed => format!("{state} after {took} and rolled back{to}{all_running}"),
             _ => format!("{state}{to} after {took}{all_running}"),
         }
     }

@@ -21,6 +21,7 @@ use crate::update::event::{NodeResult, PhaseSeconds, PlannedMember, Reason, Role
 use crate::update::react::verdict_word;
 use crate::update::state::{End, InHand, State, Step};
 use crate::update::strategy::Strategy;
+use crate::verdict::Verdict;
 use crate::{Span, members, names, plain, seconds_between, short_seconds, spans};
 
 #[doc(hidden)]
@@ -230,7 +231,7 @@ impl Progress {
     }
 
     pub(crate) fn is_unfinished(&self) -> bool {
-        matches!(self.verdict, "running" | "parked")
+        matches!(self.verdict(), Verdict::Running | Verdict::Parked)
     }
 
     /// The state, duration and node counts. Unless `reversible`, a `rolledBack` node is shown as not completed.
@@ -277,7 +278,7 @@ impl Progress {
     }
 
     fn has_started(&self) -> bool {
-        self.verdict != "running" || self.worker.is_some()
+        self.verdict() != Verdict::Running || self.worker.is_some()
     }
 
     /// The verdict for display. An update that no worker has picked up is `not started` rather than `running`.
@@ -318,7 +319,7 @@ impl Progress {
     /// Whether to warn about nodes that are not running. The current node is expected to be down during normal
     /// progress.
     pub(crate) fn warns_of_down_nodes(&self) -> bool {
-        !self.not_running.is_empty() && (self.waiting.is_none() || self.verdict == "parked" || self.stuck)
+        !self.not_running.is_empty() && (self.waiting.is_none() || self.verdict() == Verdict::Parked || self.stuck)
     }
 
     pub(crate) fn down_names(&self) -> String {

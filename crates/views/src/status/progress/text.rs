@@ -7,6 +7,7 @@ use crate::short_seconds;
 use crate::status::nodes::members::Member;
 use crate::text::screen::{Form, Screen, Text};
 use crate::update::strategy::wanted_types;
+use crate::verdict::Verdict;
 
 /// The delays that a healthy run records.
 const ROUTINE_DELAYS: [&str; 7] = [
@@ -64,7 +65,7 @@ impl Progress {
         let Some(waiting) = &self.waiting else { return Vec::new() };
         let reason = if waiting.code == state || waiting.quotes_a_pause() {
             waiting.text()
-        } else if waiting.remedy.is_some() || self.verdict == "parked" {
+        } else if waiting.remedy.is_some() || self.verdict() == Verdict::Parked {
             format!("{state}: {}", waiting.what()).into()
         } else if form == Form::Short {
             format!("{state}: {}", waiting.sentence()).into()

@@ -1,0 +1,101 @@
+//! The verdicts of a plan and of an update, as types. Their released fields are strings, in which a typo would compile.
+
+use crate::plan::PlanView;
+use crate::status::progress::Progress;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlanVerdict {
+    Ready,
+    ReadyWithWarnings,
+    Refused,
+    /// Another program has set the field to a value of its own.
+    Other,
+}
+
+impl PlanVerdict {
+    pub(crate) const READY: &str = "ready";
+    pub(crate) const READY_WITH_WARNINGS: &str = "readyWithWarnings";
+    pub(crate) const REFUSED: &str = "refused";
+}
+
+impl PlanView {
+    #[doc(hidden)]
+    pub fn verdict(&self) -> PlanVerdict {
+        match self.verdict {
+            PlanVerdict::READY => PlanVerdict::Ready,
+            PlanVerdict::READY_WITH_WARNINGS => PlanVerdict::ReadyWithWarnings,
+            PlanVerdict::REFUSED => PlanVerdict::Refused,
+            _ => PlanVerdict::Other,
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn is_refused(&self) -> bool {
+        self.verdict() == PlanVerdict::Refused
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Running,
+    Parked,
+    Completed,
+    Failed,
+    Cancelled,
+    Rejected,
+    /// Another program has set the field to a value of its own.
+    Other,
+}
+
+impl Progress {
+    #[doc(hidden)]
+    pub fn verdict(&self) -> Verdict {
+        match self.verdict {
+            "running" => Verdict::Running,
+            "parked" => Verdict::Parked,
+            "completed" => Verdict::Completed,
+            "failed" => Verdict::Failed,
+            "cancelled" => Verdict::Cancelled,
+            "rejected" => Verdict::Rejected,
+            _ => Verdict::Other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_history::{HistoryBuilder, UPDATE};
+    use crate::update::event::{CancelRequested, Event, UpdateCancelled, UpdateFailed, UpdateParked, UpdateRejected};
+    use crate::update::state::fold;
+
+    #[test]
+    fn each_verdict_of_an_update_has_its_variant() {
+        let after = |mut builder: HistoryBuilder, events: Vec<Event>| {
+            for event in events {
+                builder.push(event);
+            }
+            Progress::of(UPDATE, &fold(&builder.history), &builder.history, builder.now()).verdict()
+        };
+        let planned = HistoryBuilder::planned;
+        let parked = UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() };
+        let failed = UpdateFailed {
+            code: "x".into(),
+            remedy: "z".into(),
+            seconds: 1.0,
+            nodes: vec![],
+            elections: 0,
+            not_running: vec![],
+        };
+        let cancelled =
+            UpdateCancelled { by: None, why: None, seconds: 1.0, nodes: vec![], elections: 0, not_running: vec![] };
+        let rejected = UpdateRejected { reasons: vec![] };
+
+        assert_eq!(after(planned(), vec![]), Verdict::Running);
+        assert_eq!(after(planned(), vec![parked.into()]), Verdict::Parked);
+        assert_eq!(after(HistoryBuilder::completed(), vec![]), Verdict::Completed);
+        assert_eq!(after(planned(), vec![failed.into()]), Verdict::Failed);
+        assert_eq!(after(planned(), vec![CancelRequested::default().into(), cancelled.into()]), Verdict::Cancelled);
+        assert_eq!(after(HistoryBuilder::requested(), vec![rejected.into()]), Verdict::Rejected);
+    }
+}
