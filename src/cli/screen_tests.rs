@@ -183,6 +183,18 @@ fn the_plan_says_that_a_canary_of_low_priority_stays_the_leader() {
 }
 
 #[test]
+fn the_plan_shows_every_option() {
+    let text = |spec: &Value| plan(serde_json::from_value(spec.clone()).unwrap(), |_| ()).text(false);
+    let spec = json!(Spec::with_every_option());
+    // The command `rollback` gives its plan a headline of its own.
+    for name in spec.as_object().unwrap().keys().filter(|name| !["operation", "rollbackOf"].contains(&name.as_str())) {
+        let mut without = spec.clone();
+        without.as_object_mut().unwrap().remove(name);
+        assert_ne!(text(&without), text(&spec), "`details` omits {name}");
+    }
+}
+
+#[test]
 fn the_status() {
     insta::assert_snapshot!("completed", status(&completed()));
     insta::assert_snapshot!("interrupted", status(&interrupted()));

@@ -484,6 +484,19 @@ fn no_audit_of_a_feature_uses_the_code_of_a_decision() {
 /// The image build sees only what `Dockerfile` copies and `.dockerignore` allows. An `include_str!` of any other file
 /// would break only that build, which runs rarely.
 #[test]
+fn no_verdict_is_compared_with_a_string() {
+    let mut violations = Vec::new();
+    for (file, path) in sources().into_iter().filter(|(file, _)| !file.contains("tests")) {
+        let source = fs::read_to_string(path).expect("a source");
+        let product = source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+        let compares =
+            |line: &&str| [".verdict == \"", ".verdict != \"", ".verdict, \""].iter().any(|x| line.contains(x));
+        violations.extend(product.lines().filter(compares).map(|line| format!("{file}: {}", line.trim())));
+    }
+    assert!(violations.is_empty(), "a typo would compile, so use the method `verdict`: {violations:#?}");
+}
+
+#[test]
 fn the_docker_context_has_every_included_file() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |name: &str| fs::read_to_string(top.join(name)).unwrap_or_else(|e| panic!("{name}: {e}"));

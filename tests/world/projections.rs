@@ -304,6 +304,37 @@ fn released_streams_agree_with_the_fold_and_name_their_phases() {
 }
 
 #[test]
+fn every_option_is_accepted_and_validated() {
+    let spec = Spec::with_every_option();
+    let mut request = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });
+    spec.put(&mut request);
+    let accepted = json!({ "clusterId": "", "request": request, "spec": spec });
+    let state_with = |request: &Value, accepted: &Value| {
+        let assigned = json!({ "worker": "w1", "incarnation": Uuid::nil(), "reason": "admitted" });
+        let events = [("UpdateRequested", request), ("WorkerAssigned", &assigned), ("UpdateAccepted", accepted)];
+        state_after(&records(&events.map(|(name, data)| Line::new(name, data))))
+    };
+
+    let requested = state_after(&records(&[Line::new("UpdateRequested", &request)]));
+    for state in [requested, state_with(&request, &accepted)] {
+        assert_eq!(state["odd"], Value::Null);
+        assert_eq!(serde_json::from_value::<Spec>(state["spec"].clone()).unwrap(), spec, "see `specOf`");
+    }
+
+    // No option is a list.
+    for name in request.as_object().unwrap().keys() {
+        let mut invalid = request.clone();
+        invalid[name] = json!([0]);
+        assert_eq!(state_with(&invalid, &accepted)["status"], "odd", "`request` lacks {name}");
+    }
+    for name in accepted["spec"].as_object().unwrap().keys() {
+        let mut invalid = accepted.clone();
+        invalid["spec"][name] = json!([0]);
+        assert_eq!(state_with(&request, &invalid)["status"], "odd", "`spec` lacks {name}");
+    }
+}
+
+#[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn added_types_and_fields_are_trusted_only_if_they_decode() {
     let (command, restart) = (released_stream("command"), released_stream("restart-with-hooks"));

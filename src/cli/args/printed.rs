@@ -98,6 +98,15 @@ proptest! {
 }
 
 #[test]
+fn every_option_has_a_flag() {
+    let request = serde_json::from_value(json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" })).unwrap();
+    let mut spec = Spec::with_every_option();
+    // Only `rollback` sets it.
+    spec.rolls_back = None;
+    assert_eq!(parse(&spec.apply_command(&request)).1, spec, "see `Spec::apply_command` and `TaskArgs::spec`");
+}
+
+#[test]
 fn an_argument_has_one_value() {
     let read =
         |second| CommandLine::read_from(["x", "start", "--run", "set", "--argument", "a=1", "--argument", second]);

@@ -245,7 +245,7 @@ fn stream_fixtures_match_the_schema() {
 #[test]
 fn a_request_for_each_operation_and_option_is_valid_and_a_wrong_one_is_not() {
     let definitions = definitions();
-    for spec in added::specs() {
+    for spec in added::specs().into_iter().chain([Spec::with_every_option()]) {
         let mut request = json!({ "cluster": "prod" });
         spec.put(&mut request);
         assert_valid(&definitions, "UpdateRequested", &request, "a spec");

@@ -198,6 +198,18 @@ impl Spec {
         Self { operation, ..Self::default() }
     }
 
+    /// A sample for tests, in which every option is set. It names each field, so that a new one must be added here.
+    #[doc(hidden)]
+    pub fn with_every_option() -> Self {
+        Self {
+            operation: Operation::Resize,
+            hold_capacity: true,
+            probe: Some(ProbeSpec { max_write_gap_seconds: Some(2.5) }),
+            canary: Some(CanarySpec { seconds: 90.0 }),
+            rolls_back: Some(UpdateId(uuid::Uuid::from_u128(7))),
+        }
+    }
+
     /// Converts from the released types.
     pub fn of(strategy: Strategy, task: Option<Task>) -> Self {
         let (probing, task) = task.map(Task::parted).unwrap_or_default();
@@ -252,15 +264,18 @@ impl Spec {
     /// Writes the spec into a request's JSON. Each option changes the strategy name, so that a worker too old to
     /// support it rejects the request.
     pub fn put(&self, data: &mut Value) {
+        // The task has the capacity and the probe.
+        let Self { operation, hold_capacity: _, probe: _, canary, rolls_back } = self;
         let Some(fields) = data.as_object_mut() else { return };
-        fields.insert("strategy".into(), json!(self.operation.lifecycle_strategy()));
-        if let Some(undone) = self.rolls_back {
+
+        fields.insert("strategy".into(), json!(operation.lifecycle_strategy()));
+        if let Some(undone) = rolls_back {
             fields.insert(ROLLBACK_OF.into(), json!(undone));
         }
         if let Some(task) = self.task() {
             task.put(data);
         }
-        if let Some(canary) = self.canary {
+        if let Some(canary) = canary {
             canary.put(data);
         }
     }
@@ -314,12 +329,12 @@ mod tests {
         let run = Run { arguments: [("version".into(), "24.10.14".into())].into(), ..Run::of("upgrade") };
         let tasks = [Operation::Reboot, Operation::Run(run), Operation::Scavenge(scavenge)];
         for operation in [Operation::Resize, Operation::Restart].into_iter().chain(tasks) {
+            let sample = Spec::with_every_option();
             let all = Spec {
                 hold_capacity: operation.stops_the_instance(),
-                probe: Some(ProbeSpec::new(Some(Duration::from_millis(2500)))),
-                canary: CanarySpec::new(Duration::from_secs(90)).ok().filter(|_| operation == Operation::Resize),
-                rolls_back: Some(UpdateId(uuid::Uuid::from_u128(7))),
+                canary: if operation == Operation::Resize { sample.canary } else { None },
                 operation: operation.clone(),
+                ..sample
             };
             for spec in [Spec::new(operation), all] {
                 let mut data = json!({ "cluster": "prod" });

@@ -1,0 +1,105 @@
+//! Every option and every added event type is in each list and conversion that needs it. The compiler cannot check these.
+
+use esdb_rollout::cli::request::FROM_HELP;
+use esdb_rollout::domain::ids::{Revision, UpdateId};
+use esdb_rollout::domain::time::Moment;
+use esdb_rollout::ports::StoredEvent;
+use esdb_rollout::update::fields::{ARTICLE_NAMES, FIELDS};
+use esdb_rollout::views::article::{status_document, take_spec};
+use esdb_rollout::views::operation::options;
+use esdb_rollout::views::timeline::Line;
+use esdb_rollout_core::aggregate::{Entry, Extension, History, Spec};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+fn history_of(event_type: &str, data: Value) -> History {
+    let stored = StoredEvent {
+        stream: UpdateId(Uuid::max()).stream(),
+        revision: Revision(0),
+        position: None,
+        id: Uuid::nil(),
+        event_type: event_type.into(),
+        data,
+        metadata: json!({ "worker": "w1", "incarnation": Uuid::nil() }),
+        is_json: true,
+        created: Timestamp::UNIX_EPOCH,
+    };
+    History::from_iter([Entry::decode(&stored, Moment::default())])
+}
+
+fn request_with(spec: &Spec) -> Value {
+    let mut request = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });
+    spec.put(&mut request);
+    request
+}
+
+/// Only a rollback sets `rollbackOf`, so no document may have it.
+fn sample_for_a_document() -> Spec {
+    let mut spec = Spec::with_every_option();
+    spec.rolls_back = None;
+    spec
+}
+
+fn names(object: &Value) -> impl Iterator<Item = &str> {
+    object.as_object().unwrap().keys().map(String::as_str)
+}
+
+#[test]
+fn every_option_survives_a_stored_request() {
+    let spec = Spec::with_every_option();
+    let history = history_of("UpdateRequested", request_with(&spec));
+    assert_eq!(history.update().spec(), &spec, "see `Spec::put` and `Spec::take`");
+}
+
+#[test]
+fn every_field_of_a_request_is_offered() {
+    for name in names(&request_with(&sample_for_a_document())) {
+        assert!(FIELDS.contains(&name), "`FIELDS` lacks {name}");
+    }
+}
+
+#[test]
+fn the_help_names_every_field_that_is_offered() {
+    let words = Vec::from_iter(FROM_HELP.split(|c: char| !c.is_ascii_alphanumeric()));
+    for name in FIELDS {
+        assert!(words.contains(name), "`FROM_HELP` lacks {name}");
+    }
+}
+
+#[test]
+fn every_option_survives_the_status_document() {
+    let spec = sample_for_a_document();
+    let history = history_of("UpdateRequested", request_with(&spec));
+    let mut document = json!(status_document(&history, Timestamp::UNIX_EPOCH));
+
+    // These two have no field in a request.
+    for name in names(&document).filter(|name| !["ClusterUpdateStatus", "HoldCapacity"].contains(name)) {
+        assert!(ARTICLE_NAMES.iter().any(|(article, _)| *article == name), "`ARTICLE_NAMES` lacks {name}");
+    }
+    assert_eq!(take_spec(&mut document), Ok(spec), "see `FullDocument` and `take_spec` in article.rs");
+}
+
+#[test]
+fn the_status_describes_every_option() {
+    let spec = Spec::with_every_option();
+    let fields = json!(spec);
+    for name in names(&fields).filter(|name| *name != "operation") {
+        let mut without = fields.clone();
+        without.as_object_mut().unwrap().remove(name);
+        assert_ne!(options(&serde_json::from_value(without).unwrap()), options(&spec), "`options` omits {name}");
+    }
+}
+
+#[test]
+fn the_timeline_has_details_for_every_added_event_type() {
+    for name in Extension::TYPES {
+        let path = format!("{}/tests/fixtures/events/added/{name}.json", env!("CARGO_MANIFEST_DIR"));
+        let example = std::fs::read(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+        let history = history_of(name, serde_json::from_slice(&example).unwrap());
+
+        assert!(history.extension(Revision(0)).is_some(), "{path} is not read as {name}");
+        let details = Line::in_history(&history.recorded()[0], &history).essence;
+        assert!(!details.is_empty(), "`essence` in timeline/added.rs lacks {name}");
+    }
+}
