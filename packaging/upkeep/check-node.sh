@@ -224,16 +224,10 @@ storage_of() {
     fi
 }
 
-# is_named_array SOURCE: whether mdadm's configuration names this array. For mdadm, /dev/md0 is also /dev/md/0 and 0.
-is_named_array() {
-    contents "$root"/etc/{mdadm/,}mdadm.conf{,.d/*.conf} | awk 'toupper($1) ~ /^ARR/ { print $2 }' |
-        sed -E 's,^/dev/md/?,,' | grep -qxF -- "$(echo "$1" | sed -E 's,^/dev/md/?,,; s/([0-9])p[0-9]+$/\1/')"
-}
-
-# require_stable_name FILE SOURCE TARGET FIX: reports a source that can change its name, and then fails.
+# require_stable_name FILE SOURCE TARGET FIX: reports a source that can change its name, and then fails. An ARRAY line
+# in mdadm.conf does not prevent that, because the initramfs may assemble the array from an older copy of that file.
 require_stable_name() {
     [[ $2 =~ ^/dev/(nvme[0-9][^/]*|xvd[^/]+|disk/by-path/.*|md[0-9/].*)$ ]] || return 0
-    [[ $2 != /dev/md* ]] || ! is_named_array "$2" || return 0
     report warning "$1 mounts $3 as $2, a name that can change at any start" "$4"
     return 1
 }
@@ -315,9 +309,78 @@ line_for_mount() {
     fstab_line "$source" "${mount[target]}" "$type" "${1:-$options,nofail}"
 }
 
-# Prints a file that may create `mount` at boot, itself or through a script that it names.
-find_mounting_script() {
-    local file text name required=()
+# names_mount SOURCE OPTIONS: whether a source in fstab or a mount unit names `mount` now. A network source may.
+names_mount() {
+    if has_option "$2" 'r?bind'; then
+        [ "$(realpath --canonicalize-missing "$root$1")" -ef "$root${mount[target]}" ]
+    elif [ -n "${mount[device]}" ]; then
+        devices_of "$1" | grep -qxF "${mount[device]}"
+    fi
+}
+
+# Whether `entry` has another type of file system than `mount`.
+has_other_type() {
+    [[ ${entry[type]} =~ ^(ext.|xfs|btrfs)$ && ${entry[type]} != "${mount[type]}" ]] &&
+        ! has_option "${entry[options]}" 'r?bind'
+}
+
+# fstab_can_mount all|one: whether `mount -a` would create `mount`, or else a command such as `mount /data`.
+fstab_can_mount() {
+    local -A entry
+    while read_entry; do
+        [ "${entry[target]}" = "${mount[target]}" ] || continue
+        if [ "$1" = all ] && has_option "${entry[options]}" noauto; then continue; fi
+        if [ -z "${entry[fault]}" ] && ! has_other_type && names_mount "${entry[source]}" "${entry[options]}"; then
+            return 0
+        fi
+        # Only `mount -a` tries a second line for the same directory.
+        [ "$1" = all ] || return 1
+    done < <(fstab)
+    return 1
+}
+
+# Reads a script, and prints each of its `mount` commands on a line, without quotes and redirections.
+mount_commands() {
+    # Join continued lines, drop the text of messages, and start a line at each command.
+    # shellcheck disable=SC2016 # `$output` stands for a command substitution, as one word.
+    sed -z 's/\\\n/ /g' | tr \' \" |
+        sed -E 's/\b(echo|printf|logger) [^;&|"]*"[^"]*"/echo/g; s/[^.[:alnum:]](mount[ ,])/\n\1/g' |
+        sed -E '
+            /^mount[ ,]/!d
+            # A list in cloud-config.
+            /^mount,/ s/,|\]\s*$/ /g
+            s/\$\([^)]*\)|`[^`]*`/$output/g
+            s/( [0-9]*[<>]| #|[;&|<>)`]).*//
+            s/"//g
+        '
+}
+
+# mount_methods SCRIPT_TEXT: prints how a script may create `mount`. With `all` (mount -a) and `one` (mount /data), it
+# relies on fstab. With `direct`, it names both the source and the directory, or its commands are not understood.
+mount_methods() {
+    echo "${1//"${mount[target]}"/TARGET}" | mount_commands | awk '
+        {
+            operands = 0
+            for (i = 2; i <= NF; i++) {
+                if ($i ~ /^(-[anrvw]*[toO]|--types|--options)$/) i++
+                else if ($i !~ /^-/ || $i ~ /^--(source|target|label|uuid)=/) { operands++; last = $i }
+            }
+            may_be_target = last ~ /(^|=)TARGET\/?$|[$%]/
+            if (operands == 0) { if (/ (-[nrvw]*a|--all)/) all = 1 }
+            else if (operands > 1) { if (may_be_target) direct = 1 }
+            else if (last ~ /[@*]/) direct = 1
+            else if (may_be_target || last ~ /^\/dev\/|=/ || / -[LU] /) one = 1
+        }
+        END {
+            if (direct || !(all || one)) print "direct"
+            if (all && !direct) print "all"
+            if (one && !direct) print "one"
+        }'
+}
+
+# Prints METHOD FILE for the files that may create `mount` at boot, themselves or through a script that they name.
+mounting_scripts() {
+    local file text name method required=()
     for name in ${unit:+$(property Requires,BindsTo,Wants)}; do
         [[ $name != *.service ]] || required+=("$root"/{usr/local/,usr/,}lib/systemd/system/"$name")
     done
@@ -329,52 +392,55 @@ find_mounting_script() {
         [[ $file != */user-data.txt ]] || grep -qsE 'bootcmd|cloud-boothook|scripts.user, *always' "$file" || continue
         text=$(contents_with_scripts "$file")
         if [[ $text =~ (^|[^.[:alnum:]])mount[\ ,] && " $text " == *[![:alnum:]]"${mount[target]}"[![:alnum:]_.-]* ]]; then
-            echo "${file#"$root"}"
-            return
+            for method in $(mount_methods "$text"); do echo "$method ${file#"$root"}"; done
         fi
     done
-    return 1
 }
 
 # report_unmounted CAUSE FIX: sets the caller's `script` if one may create the mount. Such a script can fail if the
 # volume is already mounted. It does not help if the caller's `entry` keeps the machine from booting.
 report_unmounted() {
-    if { [ -z "${entry[target]}" ] || ! is_required; } && script=$(find_mounting_script); then
+    local method file remark=''
+    if [ -z "${entry[target]}" ] || ! is_required; then
+        while read -r method file; do
+            if [ "$method" = direct ] || fstab_can_mount "$method"; then
+                script=${script:-$file}
+            else
+                remark="; $file relies on /etc/fstab"
+            fi
+        done < <(mounting_scripts)
+    fi
+
+    if [ -n "$script" ]; then
         report unknown "${mount[target]} is mounted at boot only if $script does that: $1" \
             "check that it does so at every boot, and that the server starts only once it has succeeded; if it does\
  not mount ${mount[target]} at all: $2"
     else
-        report FAILED "${mount[target]} would not be mounted at boot: $1" "$2"
+        report FAILED "${mount[target]} would not be mounted at boot: $1$remark" "$2"
     fi
 }
 
 # check_source FILE SOURCE OPTIONS FIX: checks that the source in fstab or a mount unit always names `mount`.
 check_source() {
     local target=${mount[target]} devices origin
-    if has_option "$3" 'r?bind'; then
+    if ! names_mount "$2" "$3"; then
+        report_unmounted "$1 names $2, which is not what is mounted now" "$4"
+    elif has_option "$3" 'r?bind'; then
         origin=$(realpath --canonicalize-missing "$root$2")
-        if [ "$origin" -ef "$root$target" ]; then
-            report passed "$target is bound to $2 at boot, by $1"
-            is_within "${origin#"$root"}" "$target" || check_mount "${origin#"$root"}"
-            return
-        fi
+        report passed "$target is bound to $2 at boot, by $1"
+        is_within "${origin#"$root"}" "$target" || check_mount "${origin#"$root"}"
     elif [ -n "${mount[device]}" ]; then
+        require_stable_name "$1" "$2" "$target" "$4" || return
         devices=$(devices_of "$2")
-        if echo "$devices" | grep -qxF "${mount[device]}"; then
-            require_stable_name "$1" "$2" "$target" "$4" || return
-            if [[ $devices != "${mount[device]}" && ${mount[type]} != btrfs ]]; then
-                report warning "$1 mounts $target as $2, which matches several devices: ${devices//$'\n'/, }" \
-                    "detach or relabel all but /dev/${mount[device]}"
-            else
-                report passed "$target is mounted at boot, by $1"
-            fi
-            return
+        if [[ $devices != "${mount[device]}" && ${mount[type]} != btrfs ]]; then
+            report warning "$1 mounts $target as $2, which matches several devices: ${devices//$'\n'/, }" \
+                "detach or relabel all but /dev/${mount[device]}"
+        else
+            report passed "$target is mounted at boot, by $1"
         fi
     else
         report unknown "$1 mounts $target from $2, which is not a block device" 'check that it is available at boot'
-        return
     fi
-    report_unmounted "$1 names $2, which is not what is mounted now" "$4"
 }
 
 # check_mount_unit MOUNT_UNIT STATE
@@ -399,7 +465,7 @@ check_mount_unit() {
 # check_mount_in_fstab MOUNT_UNIT: succeeds if the entry itself keeps the server from starting without the mount.
 check_mount_in_fstab() {
     local -A entry
-    local fix options
+    local fix options is_skipped=no is_for_script=no change='change its line in /etc/fstab to:'
     # Of two entries for one directory, systemd uses the first.
     while read_entry; do
         [ "${entry[target]}" = "${mount[target]}" ] || continue
@@ -407,16 +473,21 @@ check_mount_in_fstab() {
         options=${entry[options]}
         if has_option "$options" noauto && ! has_option "$options" x-systemd.automount &&
             ! depends_on "$1" Requires,BindsTo,Wants; then
+            is_skipped=yes
             options=$(replace_option "$options" noauto nofail)
+            [[ $(mounting_scripts | grep -c '^one ') == 0 ]] || is_for_script=yes
         fi
-        fix="change its line in /etc/fstab to: $(line_for_mount "$options")"
+        fix="$change $(line_for_mount "$options")"
+        # A script's `mount /data` would fail if systemd had already mounted it, so that line keeps its noauto.
+        [ $is_for_script = no ] || fix="$change $(line_for_mount "${entry[options]}")"
+
         if [ -n "${entry[fault]}" ]; then
             report_unmounted "mount rejects its line in /etc/fstab, which has ${entry[fault]}" "$fix"
-        elif [ "$options" != "${entry[options]}" ]; then
-            report_unmounted '/etc/fstab has noauto for it' "$fix"
-        elif [[ ${entry[type]} =~ ^(ext.|xfs|btrfs)$ && ${entry[type]} != "${mount[type]}" ]] &&
-            ! has_option "${entry[options]}" 'r?bind'; then
+        elif has_other_type; then
             report_unmounted "it is ${mount[type]}, but /etc/fstab says ${entry[type]}" "$fix"
+        elif [ $is_skipped = yes ] && names_mount "${entry[source]}" "${entry[options]}"; then
+            report_unmounted '/etc/fstab has noauto for it' "$change $(line_for_mount "$options")"
+            [ $is_for_script = no ] || require_stable_name /etc/fstab "${entry[source]}" "${mount[target]}" "$fix"
         else
             check_source /etc/fstab "${entry[source]}" "${entry[options]}" "$fix"
         fi

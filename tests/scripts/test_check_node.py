@@ -189,16 +189,18 @@ class CheckNode(unittest.TestCase):
         node.write("dev/nvme2n1", "TYPE=xfs")
         self.assert_finds(node)
 
-    def test_array_should_be_mounted_by_a_name_that_it_keeps(self) -> None:
+    def test_array_should_be_mounted_by_its_uuid(self) -> None:
         node = self.machine()
         node.disk("md0", members=("nvme1n1",))
         node.mount("/data", "md0")
-        node.fstab("/dev/md0 /data xfs defaults")
-        node.write("etc/mdadm/mdadm.conf", "# ARRAY /dev/md0 UUID=1\nARRAY /dev/md01 UUID=2")
-        self.assert_finds(node, "warning .*/dev/md0, a name that can change.*UUID=of-md0 /data xfs defaults")
-        for name in ["/dev/md0", "/dev/md/0"]:
-            node.write("etc/mdadm.conf", f"ARRAY {name} metadata=1.2 UUID=1")
-            self.assert_finds(node)
+        node.link("dev/md/data", node.root / "dev/md0")
+        for name in ["/dev/md0", "/dev/md/data"]:
+            node.fstab(f"{name} /data xfs defaults")
+            # The initramfs has its own copy of this file, which may lack the line.
+            node.write("etc/mdadm/mdadm.conf", f"ARRAY {name} metadata=1.2 UUID=1")
+            self.assert_finds(node, f"warning .*{name}, a name that can change.*UUID=of-md0 /data xfs defaults")
+        node.fstab("UUID=of-md0 /data xfs defaults")
+        self.assert_finds(node)
 
     def test_index_on_its_own_volume_is_checked(self) -> None:
         node = self.machine()
@@ -247,6 +249,67 @@ class CheckNode(unittest.TestCase):
         # Without nofail, the boot fails whatever the script does.
         node.fstab("/dev/sdf /data xfs defaults")
         self.assert_finds(node, "FAILED +/data .*UUID=of-nvme1n1")
+
+    def test_script_does_not_help_if_it_relies_on_a_line_that_cannot_mount_the_volume(self) -> None:
+        node = self.machine()
+        stale = "/dev/sdf /data xfs defaults,nofail"
+        for line, script, cause in [
+            (stale, "mount -a\nchown kurrent /data", "names /dev/sdf"),
+            (stale, "mount -av 2>/dev/null || echo 'cannot mount /dev/sdf /data'", "names /dev/sdf"),
+            (stale, "mount -at xfs; mount /dev/sdg /logs; mount --bind /data /srv", "names /dev/sdf"),
+            (stale, "/bin/mount -o noatime /data/ >>/var/log/boot 2>&1 # the database", "names /dev/sdf"),
+            (stale, 'directory=/data\nmountpoint "$directory" || mount "$directory"', "names /dev/sdf"),
+            (stale, "mount /dev/sdf && ls /data", "names /dev/sdf"),
+            (DATA.replace("nofail", "nofail,nobootwait"), "mount /data", "nobootwait"),
+            (DATA.replace("xfs", "ext4"), "mount /data", "says ext4"),
+            ("", "mount /data", "not in /etc/fstab"),
+        ]:
+            with self.subTest(line=line, script=script):
+                node.fstab(line)
+                node.write("etc/rc.local", script)
+                self.assert_finds(node, f"FAILED +/data .*{cause}.*rc.local relies on /etc/fstab.*{DATA}")
+        # Another file, which names the device, may still mount it.
+        node.write("etc/cron.d/data", "@reboot root mount /dev/nvme1n1 /data")
+        self.assert_finds(node, "unknown .*cron.d/data")
+
+    def test_script_that_names_the_device_does_not_rely_on_fstab(self) -> None:
+        node = self.machine()
+        node.fstab("/dev/sdf /data xfs nofail")
+        for command in [
+            "mount /data || mount -t xfs -o noatime,nouuid /dev/nvme1n1 /data",
+            "mount -L data \\\n  /data",
+            'mount "$(blkid -L data | head -n 1)" /data',
+            'directory=/data; mount $options "$device" "$directory"',
+            'retry() { mount "$@"; }; retry /dev/nvme1n1 /data',
+            "- [mount, /dev/nvme1n1, /data]",
+        ]:
+            with self.subTest(command):
+                node.write("etc/rc.local", f"mount -a\n{command}")
+                self.assert_finds(node, "unknown .*rc.local")
+
+    def test_line_with_noauto_serves_only_a_script_that_names_it(self) -> None:
+        node = self.machine()
+        node.unit(UNIT, Requires="")
+        without = "warning .*can start without"
+        node.fstab("UUID=of-nvme1n1 /data xfs noauto")
+        node.write("etc/rc.local", "mount -a; ls /data")
+        self.assert_finds(node, "FAILED .*has noauto.*/data xfs nofail 0 0$", without)
+        node.write("etc/rc.local", "mount /data")
+        self.assert_finds(node, "unknown .*rc.local.*/data xfs nofail 0 0$")
+        # These fixes keep noauto, because the script would fail on a volume that is already mounted.
+        fix = "UUID=of-nvme1n1 /data xfs noauto 0 0$"
+        node.fstab("/dev/sdf /data xfs noauto")
+        self.assert_finds(node, f"FAILED .*names /dev/sdf.*{fix}", without)
+        node.fstab("/dev/nvme1n1 /data xfs noauto")
+        self.assert_finds(node, "unknown .*rc.local", f"warning .*can change.*{fix}")
+
+    def test_mount_all_also_uses_a_second_line_for_the_directory(self) -> None:
+        node = self.machine()
+        node.fstab("/dev/sdf /data xfs nofail", DATA)
+        node.write("etc/rc.local", "mount -a; ls /data")
+        self.assert_finds(node, "unknown .*rc.local")
+        node.write("etc/rc.local", "mount /data")
+        self.assert_finds(node, "FAILED .*names /dev/sdf")
 
     def test_data_must_not_be_on_an_instance_store_beneath_lvm_and_raid(self) -> None:
         node = self.machine()
