@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Upgrades the server within its release line, or from 23.10 to 24.10, on Debian and Ubuntu: --argument version=24.10.14
+# Upgrades the server, on Debian and Ubuntu: --argument version=24.10.14
 #
+# It installs a patch release, or goes from 23.10 to 24.10, from 25.x to 26.0, or from 26.x to 26.1 or 26.2.
 # The vendor's package repository must be configured on the node.
 # The upgrade cannot be rolled back once the new server has started. Try it on a staging cluster first.
 # Never purge the package that 24.10 replaces: that can delete files that the new server needs.
@@ -12,7 +13,7 @@ source "$(dirname "$0")/ssm.sh"
 
 # shellcheck disable=SC2034 # `job_on_node` reads the variables by name.
 version=${ESDB_ROLLOUT_ARGUMENT_VERSION:-} migrates=no discard_unit_edits=${DISCARD_UNIT_EDITS:-no}
-[[ $version =~ ^(23\.10|24\.10|26\.0)\.[0-9]+$ ]] ||
-    refuse "expected a version of 23.10, 24.10 or 26.0, such as --argument version=24.10.14, found '$version'"
+[[ $version =~ ^(23\.10|24\.10|26\.[012])\.[0-9]+$ ]] ||
+    refuse "expected a version of 23.10, 24.10, 26.0, 26.1 or 26.2, such as --argument version=24.10.14, found '$version'"
 
 job_on_node upgrade.sh version migrates discard_unit_edits

@@ -76,7 +76,7 @@ def set_up() -> None:
         "eventstore-oss": ["20.10.4", "23.10.5", "23.10.8"],
         "eventstore-commercial": ["23.10.5"],
         "eventstoredb-ee": ["24.10.13", "24.10.14"],
-        "kurrentdb": ["26.0.2", "26.0.3"],
+        "kurrentdb": ["25.1.4", "26.0.2", "26.0.3", "26.1.0", "26.1.1", "26.2.0", "26.2.1"],
     }.items():
         for version in versions:
             build_package(name, version)

@@ -43,6 +43,15 @@ class Upgrade(unittest.TestCase):
         node.call("dpkg", "--install", f"{BASE}/{EE}.deb")
         self.assertEqual(node.serving(), "26.0.3")
 
+    def test_releases_after_26_0_are_reached_through_it(self) -> None:
+        node = Node.running("kurrentdb_25.1.4")
+        for version in ["26.1.0", "26.2.0"]:
+            self.assert_refused(node, node.run(UPGRADE, version=version), "upgrade it to 26.0 first")
+        for version in ["26.0.3", "26.1.0", "26.1.1", "26.2.0", "26.2.1"]:
+            self.assert_upgrades(node, UPGRADE, "kurrentdb", version, HEALTHY_SECONDS="5")
+        self.assertIn("an older server must not open", node.run(UPGRADE, version="26.1.1").last_line)
+        self.assert_upgrades(Node.running("kurrentdb_26.0.3"), UPGRADE, "kurrentdb", "26.2.0", HEALTHY_SECONDS="5")
+
     def test_old_package_that_replaces_kurrentdb_is_not_started(self) -> None:
         node = Node.running(EE)
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
@@ -162,6 +171,9 @@ class Upgrade(unittest.TestCase):
             ("eventstore-oss_20.10.4", UPGRADE, "24.10.14", "", "needs 21.10 or later"),
             (EE, MOVE, "26.0.3", "ExtIp: 10.0.1.11\n", "The option ExtIp is not a known option"),
             (EE, UPGRADE, "26.0.3", "", "use upgrade-to-kurrentdb.sh"),
+            (EE, UPGRADE, "26.1.0", "", "upgrade it to 26.0 first"),
+            (EE, MOVE, "26.1.0", "", "expected a version of 26.0"),
+            ("kurrentdb_26.0.3", UPGRADE, "26.3.0", "", "expected a version"),
             (EE, UPGRADE, "23.10.8", "", "an older server must not open"),
             (EE, UPGRADE, "24.10.9", "", "an older server must not open"),
         ]:

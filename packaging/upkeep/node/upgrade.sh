@@ -22,6 +22,9 @@ choose_package() {
         fail "$old_version is installed, and an older server must not open its database; choose a newer version"
     ! is_older "$old_version" 21.10 ||
         fail "$old_version is installed, and a rolling upgrade needs 21.10 or later; first follow the vendor's guide"
+    if is_older "$old_version" 26 && ! is_older "$version" 26.1; then
+        fail "$old_version is installed; upgrade it to 26.0 first, as docs/how-to/upgrade-the-server.md describes"
+    fi
     [ "$new_unit" != "$old_unit" ] || return 0
     [ "$migrates" = yes ] || fail "$old_version is installed; use upgrade-to-kurrentdb.sh to upgrade it to $version"
     [[ $old_version == 24.10.* ]] || fail "$old_version is installed; upgrade it to 24.10 with upgrade-server.sh first"
