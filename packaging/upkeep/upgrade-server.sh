@@ -14,6 +14,6 @@ source "$(dirname "$0")/ssm.sh"
 # shellcheck disable=SC2034 # `job_on_node` reads the variables by name.
 version=${ESDB_ROLLOUT_ARGUMENT_VERSION:-} migrates=no discard_unit_edits=${DISCARD_UNIT_EDITS:-no}
 [[ $version =~ ^(23\.10|24\.10|26\.[012])\.[0-9]+$ ]] ||
-    refuse "expected a version of 23.10, 24.10, 26.0, 26.1 or 26.2, such as --argument version=24.10.14, found '$version'"
+    refuse "expected a version of 23.10, 24.10 or 26.0 to 26.2, such as --argument version=24.10.14, found '$version'"
 
 job_on_node upgrade.sh version migrates discard_unit_edits

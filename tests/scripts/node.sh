@@ -15,6 +15,7 @@
 #   listening  "IP PORT" of the server's replication socket
 #   initializes  for how many seconds a server stays in that state after its start
 #   enabled/   a file for each enabled unit
+#   mounted    the mount point of the data volume, while it is mounted
 set -eu
 : "${SANDBOX:?}" "${DPKG_ROOT:?}"
 program=${0##*/} units=$DPKG_ROOT/etc/systemd/system job_unit=esdb-rollout-maintenance
@@ -99,7 +100,7 @@ properties() {
 }
 
 systemctl() {
-    [ "$1" != --quiet ] || shift
+    [ "$1" != --quiet ] || { shift && exec >/dev/null; }
     for unit; do :; done
     unit=${unit%.service}
     case $1 in show | cat | is-* | reset-failed) ;; *) step systemctl "$@" ;; esac
@@ -107,7 +108,8 @@ systemctl() {
     daemon-reload) reload ;;
     start) start ;;
     stop)
-        [ -s "$SANDBOX/loaded/$unit" ] || [ -e "$SANDBOX/running/$unit" ] || exit 5
+        [ -s "$SANDBOX/loaded/$unit" ] || [ -e "$SANDBOX/running/$unit" ] ||
+            { echo "Unit $unit.service not loaded." >&2 && exit 5; }
         rm -f "$SANDBOX/running/$unit"
         ;;
     restart) rm -f "$SANDBOX/running/$unit" && start ;;
@@ -116,7 +118,7 @@ systemctl() {
     unmask) [ ! -L "$units/$unit.service" ] || rm "$units/$unit.service" ;;
     cat) cat "$SANDBOX/loaded/$unit" ;;
     is-enabled) if [ -e "$SANDBOX/enabled/$unit" ]; then echo enabled; else echo disabled && exit 1; fi ;;
-    is-active) properties && [ $ActiveState = active ] ;;
+    is-active) properties && echo $ActiveState && [ $ActiveState = active ] ;;
     reset-failed) ;;
     show)
         properties
@@ -264,6 +266,10 @@ boot)
     done
     ;;
 journalctl) cat "$SANDBOX/journal" ;;
+findmnt)
+    [ "$*" = "--noheadings --output TARGET --target $5" ] && [ -e "$5" ] || exit 1
+    cat "$SANDBOX/mounted" 2>/dev/null || echo /
+    ;;
 curl) http_get "$@" ;;
 apt-get) apt_get "$@" ;;
 apt-mark) echo "$2 $1" | real_dpkg --set-selections ;;

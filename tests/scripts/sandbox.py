@@ -22,8 +22,8 @@ SCRIPTS = HERE.parents[1] / "packaging/upkeep"
 UPDATE = "0198c0de-0000-7000-8000-000000000001"
 CONFIG = "# production\nDb: /data/db\nCertificatePrivateKeyFile: /etc/eventstore/node.key\nClusterSize: 3\n"
 
-STAND_INS = """apt-get apt-mark boot chown curl date dpkg dpkg-query id journalctl maintainer-script mv run-job-unit
-    runuser shutdown sleep sync systemctl timeout usermod""".split()
+STAND_INS = """apt-get apt-mark boot chown curl date dpkg dpkg-query findmnt id journalctl maintainer-script mv
+    run-job-unit runuser shutdown sleep sync systemctl timeout usermod""".split()
 UTILITIES = """awk bash cat chmod cmp cp diff dirname dpkg-deb dpkg-split env find flock grep ln mkdir mktemp openssl
     perl readlink realpath rm sed seq setsid sh sort stat tail tar tee touch tr wc""".split()
 
@@ -114,8 +114,11 @@ class Node:
     @staticmethod
     def running(package: str = "eventstoredb-ee_24.10.13") -> "Node":
         """Returns a healthy node with this package."""
+        return template(package).copy()
+
+    def copy(self) -> "Node":
         node = Node()
-        shutil.copytree(template(package).sandbox, node.sandbox, symlinks=True, dirs_exist_ok=True)
+        shutil.copytree(self.sandbox, node.sandbox, symlinks=True, dirs_exist_ok=True)
         return node
 
     def call(self, *line: str) -> str:

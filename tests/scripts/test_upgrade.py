@@ -1,5 +1,6 @@
 """Tests of `upgrade-server.sh` and `upgrade-to-kurrentdb.sh`, and of the manual's steps for undoing them."""
 
+import functools
 import json
 import re
 import shutil
@@ -336,76 +337,153 @@ class Upgrade(unittest.TestCase):
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
 
 
-def blocks(page: str, heading: str) -> list[str]:
-    """The shell commands in a section of the manual."""
-    text = (SCRIPTS.parents[1] / "docs/how-to" / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+UNDO_PAGE = (SCRIPTS.parents[1] / "docs/how-to/undo-an-upgrade.md").read_text()
+EXAMPLE, DEFINITIONS, STOP, EXCHANGE, CHOWN, START = re.findall(r"```sh\n(.*?)```", UNDO_PAGE, re.DOTALL)
+FROM_KURRENTDB, WITHIN_KURRENTDB = re.findall(r"\| `(old=.*)` \|", UNDO_PAGE)
+KURRENTDB = "kurrentdb_26.0.3"
+# For each old package: the script and the version of its upgrade, and the names of step 2.
+UPGRADES = {
+    OSS: (UPGRADE, "24.10.14", EXAMPLE),
+    EE: (MOVE, "26.0.3", f"{EXAMPLE}{FROM_KURRENTDB} old_version=24.10.13\n"),
+    KURRENTDB: (UPGRADE, "26.1.0", f"{EXAMPLE}{WITHIN_KURRENTDB} old_version=26.0.3\n"),
+}
+KEPT = "root/var/lib/esdb-rollout-maintenance/old.deb"
+
+
+@functools.cache
+def upgraded(package: str) -> Node:
+    script, version, _ = UPGRADES[package]
+    node = Node.running(package)
+    assert node.run(script, version=version).succeeded
+    return node
 
 
 class Undo(unittest.TestCase):
-    def setUp(self) -> None:
-        self.names, *self.steps = blocks("upgrade-the-server.md", "Undo an upgrade")
+    def begin(self, package: str, is_upgraded: bool = True) -> Node:
+        """Returns the node that the other methods use. Its database is a mount point, and it has no repository."""
+        self.node = upgraded(package).copy() if is_upgraded else Node.running(package)
+        self.package, self.old = package, package.split("_")[1]
+        self.step_2 = UPGRADES[package][2] + DEFINITIONS
+        write(self.node.sandbox / "mounted", "/data/db\n")
+        self.node.fail("^apt-get download")
+        return self.node
 
-    def upgraded(self, package: str, script: str, version: str) -> Node:
-        node = Node.running(package)
-        shutil.copytree(node.root / "data", node.sandbox / "backup")
-        self.assertTrue(node.run(script, version=version).succeeded)
-        return node
-
-    def paste(self, node: Node, block: str) -> bool:
+    def paste(self, block: str) -> bool:
         """Runs a block with its absolute paths inside the node. Returns whether it printed OK."""
-        commands = re.sub(r"""(?<=[\s=("'])/(?=\w)""", f"{node.root}/", self.names + block)
-        return node.call("bash", "-c", commands + "\ntrue").endswith("OK\n")
+        commands = re.sub(r"""(?<=[\s=("'])/(?=\w)""", f"{self.node.root}/", self.step_2 + block)
+        return self.node.call("bash", "-c", f"({commands})\ntrue").endswith("OK\n")
 
-    def restore_backup(self, node: Node) -> None:
+    def restore_backup(self) -> None:
+        shutil.rmtree(self.node.root / "data/db")
+        write(self.node.root / "data/db/writer.chk", "")
+        write(self.node.sandbox / "opened", "")
+
+    def reboot(self) -> None:
+        self.node.call("boot")
+        after_the_new_server = self.node.read("opened").partition(UPGRADES[self.package][1])[2].split()
+        self.assertNotIn(self.old, after_the_new_server, "the old server opened the upgraded database")
+
+    def assert_undoes(self) -> None:
+        node, name = self.node, self.package.split("_")[0]
+        unit = "kurrentdb" if name == "kurrentdb" else "eventstore"
+        opened = node.opened()
+        self.assertTrue(self.paste(STOP))
         self.assertEqual(list((node.sandbox / "running").iterdir()), [], "a server has the volume open")
-        self.assertEqual(len(node.opened()), 2, f"a server opened the upgraded database: {node.opened()}")
-        shutil.rmtree(node.root / "data")
-        shutil.copytree(node.sandbox / "backup", node.root / "data")
-        write(node.sandbox / "opened", "")
+        loaded = node.read("loaded/eventstore") + node.read("loaded/kurrentdb")
+        self.assertIn("[Unit]\nConditionPathExists=!/\n", loaded)
+        self.assertEqual(node.opened(), opened)
+        self.restore_backup()
+        for step in [EXCHANGE, CHOWN, START] if self.package == EE else [EXCHANGE, START]:
+            node.call("boot")
+            self.assertEqual(node.opened(), [])
+            self.assertTrue(self.paste(step), step)
+        self.assertEqual((node.opened(), node.serving()), ([self.old], self.old), node.read("journal"))
+        self.assertEqual(node.packages(), [f"{name} {self.old} hold ok installed"])
+        self.assertEqual(node.config(unit).read_text(), CONFIG)
+        enabled = {file.name for file in node.sandbox.glob("enabled/*")}
+        self.assertEqual(enabled & {"eventstore", "kurrentdb"}, {unit})
 
     def test_old_server_opens_only_the_restored_database(self) -> None:
-        patch = "old=kurrentdb old_unit=kurrentdb old_version=26.0.2 new=kurrentdb new_unit=kurrentdb db=/data/db\n"
-        for names, package, script, version in [
-            (self.names, OSS, UPGRADE, "24.10.14"),
-            (blocks("upgrade-to-kurrentdb.md", "If it fails")[0], EE, MOVE, "26.0.3"),
-            (patch, "kurrentdb_26.0.2", UPGRADE, "26.0.3"),
-        ]:
+        for package, (script, version, _) in UPGRADES.items():
             with self.subTest(package):
-                self.names, node = names, self.upgraded(package, script, version)
-                name, old = package.split("_")
-                unit = "kurrentdb" if name == "kurrentdb" else "eventstore"
-                stop, *others = [step for step in self.steps if script == MOVE or "chown" not in step]
-                self.assertTrue(self.paste(node, stop))
-                loaded = node.read("loaded/eventstore") + node.read("loaded/kurrentdb")
-                self.assertIn("[Unit]\nConditionPathExists=!/\n", loaded)
-                self.restore_backup(node)
-                for step in others:
-                    node.call("boot")
-                    self.assertEqual(node.opened(), [])
-                    self.assertTrue(self.paste(node, step), step)
-                self.assertEqual((node.opened(), node.serving()), ([old], old), node.read("journal"))
-                self.assertEqual(node.packages(), [f"{name} {old} hold ok installed"])
-                self.assertEqual(node.config(unit).read_text(), CONFIG)
-                enabled = {file.name for file in node.sandbox.glob("enabled/*")}
-                self.assertEqual(enabled & {"eventstore", "kurrentdb"}, {unit})
+                node = self.begin(package)
+                self.assert_undoes()
                 # Nothing is left that would keep the next upgrade from starting its server.
+                node.fail()
                 self.assertTrue(node.run(script, version=version).succeeded, node.read("journal"))
+                # Nor does anything let the next undo skip a step.
+                self.assertFalse(self.paste(CHOWN))
 
-    def test_later_steps_do_nothing_after_one_that_failed_or_was_skipped(self) -> None:
-        def paste_all() -> list[bool]:
-            printed = [self.paste(node, step) for step in self.steps if "chown" not in step]
-            node.call("boot")
-            self.assertEqual(node.opened().count("23.10.5"), 1, "the old server opened the upgraded database")
-            return printed
+    def test_node_that_was_not_upgraded_is_stopped_and_restored_too(self) -> None:
+        for package in [EE, KURRENTDB]:
+            with self.subTest(package):
+                self.begin(package, is_upgraded=False)
+                self.assert_undoes()
 
-        node = self.upgraded(OSS, UPGRADE, "24.10.14")
-        node.fail("^apt-get download")
-        self.assertEqual((paste_all(), node.serving()), ([False, False, False], "24.10.14"))
+    def test_old_package_is_kept_by_later_scripts(self) -> None:
+        node = self.begin(OSS)
+        self.assertTrue(node.run(UPGRADE, version="24.10.14", env={"HEALTHY_SECONDS": "5"}).succeeded)
+        self.assertEqual((node.sandbox / KEPT).stat().st_mode & 0o777, 0o600)
+        self.assert_undoes()
+
+    def test_upgrade_succeeds_even_if_the_old_package_cannot_be_kept(self) -> None:
+        node = Node.running(EE)
+        node.fail("^mv old.deb")
+        self.assertTrue(node.run(UPGRADE, version="24.10.14", env={"HEALTHY_SECONDS": "5"}).succeeded)
+        self.assertIn("mv old.deb", node.steps())
+
+    def test_old_package_comes_from_the_directory_or_the_repository_if_another_was_kept(self) -> None:
+        for source in ["directory", "repository"]:
+            with self.subTest(source):
+                node = self.begin(OSS)
+                shutil.copy(BASE / "eventstore-oss_23.10.8.deb", node.sandbox / KEPT)
+                self.assertEqual((self.paste(STOP), node.serving()), (False, "24.10.14"))
+                if source == "directory":
+                    shutil.copy(BASE / f"{OSS}.deb", node.sandbox)
+                else:
+                    node.fail()
+                self.assert_undoes()
+
+    def test_nothing_is_stopped_while_the_upgrade_script_runs(self) -> None:
+        node = self.begin(OSS)
         node.fail()
-        job = node.root / "var/lib/esdb-rollout-maintenance/job/run"
-        write(job, "")
-        self.assertEqual((paste_all(), node.serving()), ([False, False, False], "24.10.14"))
-        job.unlink()
-        # The database is not replaced.
-        self.assertEqual((paste_all(), node.serving()), ([True, False, False], None))
+        write(node.root / "var/lib/esdb-rollout-maintenance/job/run", "")
+        printed = [self.paste(step) for step in [STOP, EXCHANGE, CHOWN, START]]
+        self.assertEqual((printed, node.serving()), ([False] * 4, "24.10.14"))
+
+    def test_unmounted_database_does_not_count_as_replaced(self) -> None:
+        for done, blocks in [([], [EXCHANGE, START]), ([EXCHANGE], [START])]:
+            with self.subTest(len(done)):
+                node = self.begin(OSS)
+                node.fail()
+                database, volume = node.root / "data/db", node.sandbox / "volume"
+                self.assertTrue(self.paste(STOP))
+                database.rename(volume)
+                write(database / "writer.chk", "")
+                self.assertTrue(all(self.paste(step) for step in done))
+                # The mount point is empty, and the next boot mounts the upgraded volume again.
+                (database / "writer.chk").unlink()
+                (node.sandbox / "mounted").unlink()
+                printed = [self.paste(step) for step in blocks]
+                volume.rename(database)
+                self.reboot()
+                self.assertEqual((any(printed), node.serving()), (False, None))
+
+    def test_no_skipped_step_lets_the_old_server_open_the_upgraded_database(self) -> None:
+        for package, (_, version, names) in UPGRADES.items():
+            # Only the way back from KurrentDB has a step 6.
+            steps = {3: STOP, 4: "", 5: EXCHANGE, **({6: CHOWN} if package == EE else {}), 7: START}
+            for skipped in ["names", "definitions", *steps]:
+                with self.subTest(package=package, skipped=skipped):
+                    node = self.begin(package)
+                    self.step_2 = {"names": DEFINITIONS, "definitions": names}.get(skipped, self.step_2)
+                    for number, block in steps.items():
+                        if number == skipped:
+                            continue
+                        if number == 4:
+                            self.restore_backup()
+                        else:
+                            self.paste(block)
+                        self.reboot()
+                    # Without step 3, the new server is left alone. After it, no server runs until all steps are done.
+                    self.assertEqual(node.serving(), version if skipped in ("names", "definitions", 3) else None)

@@ -224,6 +224,8 @@ prepare() {
     [ "$new_unit" = "$old_unit" ] || prepare_migration
     download_package "$new_package" "$version" "$job/new.deb"
     save_package "$old_package" "$job/old.deb"
+    # It outlives the job's private directory, and an edited file in it may hold secrets.
+    chmod 0600 "$job/old.deb"
     validate_with_download
 }
 
@@ -398,6 +400,9 @@ apply() {
         fi
     done
     [ "$(phase)" != restoring ] || restore
+
+    # docs/how-to/undo-an-upgrade.md installs this package. The next job would delete it here.
+    [ ! -e "$job/old.deb" ] || mv "$job/old.deb" "$state/old.deb" || echo 'warning: the old package was not kept'
 
     # After a move to KurrentDB, the old unit stays blocked in case its package is installed again.
     use_layout "$new_unit"
