@@ -25,11 +25,20 @@ REGION = "eu-west-1"
 DEVICE = "/dev/sdf"
 
 
+def blocks(page: str) -> list[str]:
+    found = re.findall(r"```sh\n(.*?) *```", (PAGES / page).read_text(), re.DOTALL)
+    return [textwrap.dedent(script) for script in found]
+
+
 def block(page: str, text: str) -> str:
     """The page's only shell block that contains the text."""
-    blocks = re.findall(r"```sh\n(.*?) *```", (PAGES / page).read_text(), re.DOTALL)
-    [found] = [candidate for candidate in blocks if text in candidate]
-    return textwrap.dedent(found)
+    [found] = [candidate for candidate in blocks(page) if text in candidate]
+    return found
+
+
+def variables(page: str) -> set[str]:
+    """The shell variables that the page's blocks assign."""
+    return set(re.findall(r"(?:^|\s)([a-z_]+)=", "".join(blocks(page))))
 
 
 def with_values(script: str, **values: str) -> str:
@@ -41,6 +50,20 @@ def with_values(script: str, **values: str) -> str:
 
 def rows(table: str) -> list[list[str]]:
     return [line.replace("|", " ").split() for line in table.splitlines() if "vol-" in line]
+
+
+class RestorePage(unittest.TestCase):
+    def test_it_keeps_the_variables_of_the_undo_which_continues_in_the_same_shell(self) -> None:
+        undo_pages = [page.name for page in PAGES.glob("*.md") if "old_version" in variables(page.name)]
+        self.assertNotEqual(undo_pages, [])
+        for page in undo_pages:
+            self.assertEqual(variables("restore.md") & variables(page), set(), page)
+
+    def test_each_step_with_a_block_names_its_machine(self) -> None:
+        steps = re.split(r"\n\d+\. ", (PAGES / "restore.md").read_text())
+        for step in steps:
+            if "```sh" in step:
+                self.assertRegex(step, "^On your machine" if "aws ec2" in step else "^On (your machine|the node)")
 
 
 class BackupAndRestore(unittest.TestCase):
