@@ -1,9 +1,11 @@
 """Pastes the blocks of docs/how-to/back-up.md and restore.md into Bash, with the AWS CLI and moto as EC2.
 
-A snapshot of moto has no contents, so a restored volume is recognised by the ID of its snapshot.
+A snapshot of moto has no contents, so a restored volume is recognised by the ID of its snapshot. The blocks for the
+node run on temporary directories, with substitutes for the commands that need a device.
 """
 
 import logging
+import os
 import re
 import subprocess
 import sys
@@ -118,8 +120,8 @@ class BackupAndRestore(unittest.TestCase):
         return [snapshot["SnapshotId"] for snapshot in found["Snapshots"]]
 
     def restore_script(self, instance: str, snapshot: str, device: str = DEVICE) -> str:
-        values = with_values(block("restore.md", "snapshot=snap-"), instance=instance, device=device, snapshot=snapshot)
-        return values + block("restore.md", "create-volume")
+        values = with_values(block("restore.md", "\ndevice="), instance=instance, device=device, snapshot=snapshot)
+        return values + block("restore.md", "--cli-input-json")
 
     def test_the_chosen_backup_is_restored_with_the_settings_of_the_replaced_volume(self) -> None:
         tags = [{"Key": "Name", "Value": "esdb-1, \"data\" $HOME's"}, {"Key": "Cluster", "Value": "prod"}]
@@ -193,6 +195,107 @@ class BackupAndRestore(unittest.TestCase):
             assert_stops("Waiter VolumeAvailable failed")
 
         assert_stops("no volume", device="/dev/sdz")
+
+    def test_the_copy_of_a_root_volume_is_attached_beside_the_others_and_then_deleted(self) -> None:
+        def attached() -> dict[str, str]:
+            found = self.ec2.describe_volumes(Filters=[{"Name": "attachment.instance-id", "Values": [instance]}])
+            return {volume["Attachments"][0]["Device"]: volume["VolumeId"] for volume in found["Volumes"]}
+
+        instance = self.node("b", Size=1)
+        before = attached()
+        snapshot = self.ec2.create_snapshot(VolumeId=before["/dev/sda1"])["SnapshotId"]
+        values = with_values(block("restore.md", "free_device="), instance=instance, snapshot=snapshot)
+
+        printed = self.output(values + block("restore.md", "--availability-zone"))
+        copy = attached()["/dev/sdp"]
+        self.assertTrue(printed.endswith(f"Attached {copy}\n"), printed)
+        [volume] = self.ec2.describe_volumes(VolumeIds=[copy])["Volumes"]
+        self.assertEqual((volume["SnapshotId"], volume["AvailabilityZone"]), (snapshot, REGION + "b"))
+
+        self.output(f"{values}copy_volume={copy}\n" + block("restore.md", "delete-volume"))
+        self.assertEqual(attached(), before)
+        self.assertNotIn(copy, [volume["VolumeId"] for volume in self.ec2.describe_volumes()["Volumes"]])
+
+
+def write_files(root: Path, files: dict[str, str]) -> None:
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+
+
+class DatabaseOnTheRootVolume(unittest.TestCase):
+    CURRENT = {"db/writer.chk": "9", "db/chunk-1": "new", "db/.hidden": "new", "index/table": "new", "key": "own"}
+    SAVED = {"db/writer.chk": "5", "db/chaser.chk": "4", "db/truncate.chk": "-1", "index/indexmap": "old"}
+
+    def setUp(self) -> None:
+        temporary = tempfile.TemporaryDirectory()
+        self.addCleanup(temporary.cleanup)
+        self.home = Path(temporary.name).resolve()
+        self.node = self.home / "node"
+        self.backup_root = self.home / "mounted"
+        self.saved = Path(f"{self.backup_root}{self.node}")
+        write_files(self.node, self.CURRENT)
+        write_files(self.saved, {**self.SAVED, "key": "another node's"})
+
+    def paste(self, script: str, directories: str = "db index") -> subprocess.CompletedProcess[str]:
+        paths = " ".join(f"{self.node}/{name}" for name in directories.split())
+        values = block("restore.md", "partition=")
+        values = with_values(values, backup_root=str(self.backup_root), directories=f"({paths})")
+        command = ["bash", "-c", values + script]
+        return subprocess.run(command, cwd=self.node, env={"PATH": os.defpath}, capture_output=True, text=True)
+
+    def copy(self, directories: str = "db index", available_mib: int = 2048) -> subprocess.CompletedProcess[str]:
+        df = f'df() {{ command df "$@" | sed "s/[0-9][0-9]*/{available_mib * 1024}/"; }}\n'
+        return self.paste(df + block("restore.md", "-delete"), directories)
+
+    def files(self) -> dict[str, str]:
+        return {str(file.relative_to(self.node)): file.read_text() for file in self.node.rglob("*") if file.is_file()}
+
+    def assert_refused(self, pasted: subprocess.CompletedProcess[str], reason: str) -> None:
+        self.assertEqual((pasted.stdout, self.files()), ("", self.CURRENT))
+        self.assertIn(reason, pasted.stderr)
+
+    def test_the_copy_is_mounted_read_only_by_its_device(self) -> None:
+        for file_system, options in [("ext4", "ro"), ("xfs", "ro,nouuid")]:
+            substitutes = f'blkid() {{ echo {file_system}; }}; mount() {{ echo "$*"; }}; umount() {{ echo "$*"; }}\n'
+            pasted = self.paste(substitutes + block("restore.md", "blkid") + block("restore.md", "umount"))
+            expected = f"-o {options} /dev/nvme1n1p1 {self.backup_root}\nOK\n{self.backup_root}\nOK\n"
+            self.assertEqual((pasted.stdout, pasted.stderr), (expected, ""))
+
+    def test_only_the_database_and_the_index_are_replaced(self) -> None:
+        # The server's user can have another ID on the node of the backup. Only root can arrange that.
+        if os.geteuid() == 0:
+            for path in self.saved.rglob("*"):
+                os.chown(path, 990, 990)
+
+        pasted = self.copy()
+        self.assertEqual((pasted.stdout, pasted.stderr), ("OK\n", ""))
+        self.assertEqual(self.files(), {**self.SAVED, "db/truncate.chk": "4", "key": "own"})
+        self.assertEqual({path.stat().st_uid for path in self.node.rglob("*")}, {os.geteuid()})
+
+    def test_the_space_of_the_current_database_counts_as_free(self) -> None:
+        (self.saved / "db/chunk-0").write_text(os.urandom(2**20).hex())
+        self.assert_refused(self.copy(available_mib=1024), "less than 1 GiB")
+
+        (self.node / "db/chunk-1").write_text(os.urandom(2**21).hex())
+        self.assertEqual(self.copy(available_mib=1024).stdout, "OK\n")
+
+    def test_nothing_is_deleted_unless_every_directory_can_be_restored(self) -> None:
+        self.assert_refused(self.copy(""), "directories")
+        with open(self.node / "db/writer.chk"):
+            self.assert_refused(self.copy(), "is in use")
+
+        # `find` would not empty the target of a link.
+        (self.home / "link").symlink_to(self.node / "db")
+        self.assert_refused(self.copy("../link"), f"name {self.node}/db instead")
+
+        (self.saved / "index/indexmap").unlink()
+        self.assert_refused(self.copy(), "has no database or index")
+
+        # An absolute link in the backup leads to the node's own files.
+        (self.saved / "db").rename(self.saved / "moved")
+        (self.saved / "db").symlink_to(self.node / "db")
+        self.assert_refused(self.copy("db"), "the node's own directory")
 
 
 if __name__ == "__main__":
