@@ -727,6 +727,14 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
     }
 }
 
+/// Attaching a policy replaces the earlier one, so an omitted option loses its permissions.
+#[test]
+fn a_remedy_that_prints_the_policy_keeps_its_earlier_options() {
+    let mut remedies = CATALOGUE.iter().map(|check| check.remedy).filter(|remedy| remedy.contains("rollout policy"));
+    assert!(remedies.clone().count() >= 3);
+    assert_eq!(remedies.find(|remedy| !remedy.contains("with any options that you used before")), None);
+}
+
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_remedy_for_a_retirement_names_the_node() {
     let mut scenario = Scenario::healthy();

@@ -206,7 +206,8 @@ impl NodeContext<'_> {
         let starts = track.starts_after(self.current.step_seen);
         if starts > SUPERVISED_STARTS {
             let found = format!("{node} rejoined, but its process has restarted {starts} times since");
-            let remedy = "check the node's log for the cause; the update continues once the node has caught up";
+            let remedy = "check the node's log for the cause; the update continues once the node has caught up; \
+                 if the log has \"Data sizes violation\", see docs/reference/servers.md#data-sizes-violation";
             return Some(CatchUpProblem { code: Code::NODE_KEEPS_ENDING, found, remedy });
         }
         if *why == NotCaughtUp::Silent {

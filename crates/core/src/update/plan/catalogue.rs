@@ -60,7 +60,8 @@ const REVIEW_DATA: &str = "check that every node has its volume mounted (findmnt
      otherwise the update parks before it stops another voter or elects a canary, until you retry it";
 const REPLACE: &str = "replace the instance instead";
 const ANOTHER_TYPE: &str = "choose another instance type";
-const RESERVATION_POLICY: &str = "give the worker's role the policy that `esdb-rollout policy --hold-capacity` prints";
+const RESERVATION_POLICY: &str =
+    "attach the policy that `esdb-rollout policy --hold-capacity` prints, with any options that you used before";
 const IAM: &str = "allow the action on these instances in the IAM policy of the worker's role";
 
 /// All preflight checks, grouped by [`Theme`].
@@ -316,8 +317,8 @@ pub const CATALOGUE: &[Check] = &[
         "no Auto Scaling group, or the configuration allows it",
         "an instance that is not replaced automatically when it stops",
         "set auto_scaling_groups = \"suspend\" for the cluster in the worker's configuration, so that the worker \
-         suspends the group during the update, and attach the policy that `esdb-rollout policy` then prints (see \
-         docs/how-to/auto-scaling.md)"]).only(Restarts),
+         suspends the group during the update, and attach the policy that `esdb-rollout policy` then prints, with any \
+         options that you used before (see docs/how-to/auto-scaling.md)"]).only(Restarts),
     check(Theme::Instance, Code::AUTO_SCALING_UNREADABLE, Refuse, 0, Cluster(auto_scaling::unreadable), [
         "Auto Scaling groups can be read",
         "a description of each Auto Scaling group, to verify its suspension",
