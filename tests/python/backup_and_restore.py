@@ -273,6 +273,16 @@ class DatabaseOnTheRootVolume(unittest.TestCase):
         self.assertEqual(self.files(), {**self.SAVED, "db/truncate.chk": "4", "key": "own"})
         self.assertEqual({path.stat().st_uid for path in self.node.rglob("*")}, {os.geteuid()})
 
+    def test_the_mark_of_an_undo_stays_until_an_unmarked_backup_is_complete(self) -> None:
+        mark = self.node / "db/UPGRADED"
+        mark.touch()
+        failed = self.paste("df() { echo 9999999; }; chown() { false; }\n" + block("restore.md", "-delete"))
+        self.assertEqual((failed.stdout, self.files()["db/writer.chk"], mark.exists()), ("", "5", True))
+        self.assertEqual((self.copy().stdout, mark.exists()), ("OK\n", False))
+
+        (self.saved / "db/UPGRADED").touch()
+        self.assertEqual((self.copy().stdout, mark.exists()), ("OK\n", True))
+
     def test_the_space_of_the_current_database_counts_as_free(self) -> None:
         (self.saved / "db/chunk-0").write_text(os.urandom(2**20).hex())
         self.assert_refused(self.copy(available_mib=1024), "less than 1 GiB")
