@@ -7,8 +7,10 @@
 //! include a heartbeat of one. Of two equal commands at once, the second is rejected, or follows the first and takes
 //! over if that dies.
 
+mod announcements;
 mod args;
 mod attendance;
+mod confirmation;
 mod foreground;
 mod gates;
 pub(crate) mod interrupts;
@@ -20,51 +22,46 @@ mod task;
 mod waits;
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use futures::FutureExt;
 
 pub use self::args::ApplyArgs;
 use self::attendance::Attendance;
+use self::confirmation::Confirmation;
 pub use self::foreground::Foreground;
 pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
 pub(crate) use self::task::Task;
 use crate::aggregate::{Operation, Spec};
 use crate::app::failure::Failure;
-use crate::app::first_write::{CONSEQUENCES, Candidate, untouched_cluster};
-use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{abandoned_request, is_same_request, latest_planned_update, unfinished_update};
 use crate::cli::commands::init::initialise;
+use crate::cli::commands::plan;
 use crate::cli::commands::status::ClusterOnly;
-use crate::cli::commands::{plan, start};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::show_account;
-use crate::cli::output::advice::init_command;
 use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
-use crate::cli::output::print::{form, note, note_screen, print, print_screen};
+use crate::cli::output::print::{note, note_screen, print, print_screen};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
-use crate::ports::ReadError;
-use crate::update::event::UpdateRequested;
 use crate::update::state::State;
-use crate::views::operation::erasure_cut_off;
 use crate::views::plain;
 use crate::views::plan::PlanView;
-use crate::views::screen::{Form, Screen};
+use crate::views::screen::Screen;
 use crate::views::status::Status;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
-use crate::worker::session::{Heartbeats, MemberCheck, POLL_INTERVAL};
-use crate::worker::{ClusterHandle, ClusterPoller, checkpoint, neighbours};
+use crate::worker::session::{Heartbeats, MemberCheck};
+use crate::worker::{ClusterHandle, ClusterPoller, checkpoint};
 
 const NOTHING_STARTED: &str = "nothing was started";
 const CHECKING_MEMBERS: &str = "checking for up to 10 s whether every member is running";
@@ -260,83 +257,6 @@ impl Apply<'_> {
         self.start(answer, submission, spec).await
     }
 
-    /// Shows the plan and the warnings, and asks for confirmation. Writes nothing.
-    async fn plan_and_confirm(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
-        tokio::select! {
-            biased;
-            () = self.interrupted() => Ok(Confirmation::Interrupted),
-            confirmed = Box::pin(self.ask_about_plan(submission, spec)) => confirmed,
-        }
-    }
-
-    async fn ask_about_plan(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
-        let Foreground { worker, known_commands, .. } = self.foreground;
-        let log = self.foreground.log();
-        let clock = self.foreground.clock();
-
-        start::refuse_if_invalid(submission, spec, known_commands, log, clock).await?;
-        // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
-        log.end_of_log().await.map_err(|error| self.cannot_read_all(error).during(NOTHING_STARTED))?;
-
-        let target = PlanTarget { cluster: self.handle, neighbours: &neighbours(&worker.clusters, &self.cluster) };
-        let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
-        let queued = futures::future::join(plan::note_queued(&self.cluster, log, clock), ahead).map(|_| None);
-        let planning = make_plan(submission, spec, known_commands, target, log, &worker.clock, queued);
-        // This loads the credentials, which may take longer than the plan's checks allow.
-        let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
-        let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
-
-        self.show(&plan::screen(&plan, &sizes, self.args.display.verbose))?;
-        let ends_with_a_label = plan.ends_with_a_label() && !self.args.display.verbose;
-        let plan = plan.view().clone();
-        let is_refused = plan.verdict == "refused";
-        if is_refused || !plan.has_work() {
-            if self.args.start.output == Output::Json {
-                ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
-            }
-            return Ok(if is_refused { Confirmation::Refused } else { Confirmation::NothingToDo });
-        }
-
-        if form() == Form::Short && !ends_with_a_label {
-            note("");
-        }
-        self.note_local_warnings(spec);
-        let steps_to_run = plan.steps.iter().filter(|step| step.already.is_none());
-        let node_seconds = steps_to_run.map(|step| step.out_of_service_seconds).collect();
-        self.announce_risks(&submission.request, spec, node_seconds, expiry);
-        let mut announcing = std::pin::pin!(self.announce_runner(spec));
-        let is_announced = announcing.as_mut().now_or_never().is_some();
-
-        let (_, checkpoint_position) = checkpoint(log).await?;
-        if checkpoint_position.is_none() {
-            let clusters: Vec<Candidate<'_>> =
-                worker.clusters.iter().map(|(name, handle)| (name, &*handle.seeds, handle.admin.clone())).collect();
-            if untouched_cluster(log, clusters.into_iter()).await.is_some() {
-                let label = if form() == Form::Short { "\nwarning" } else { "note" };
-                note(&format!("{label}: {CONSEQUENCES}"));
-            }
-        }
-
-        self.confirm("Apply this plan?", NOTHING_STARTED).await?;
-        // Until it is known who would run the update, an interrupt must leave no request behind.
-        if !is_announced {
-            note_if_slow(announcing, &waits::listening()).await;
-        }
-        Ok(Confirmation::Given(Box::new(plan)))
-    }
-
-    /// Prints the warnings about this machine's commands and its write probe.
-    fn note_local_warnings(&self, spec: &Spec) {
-        for warning in self.foreground.known_commands.local_warnings(spec, &self.cluster) {
-            note(&warning);
-        }
-        if spec.probe.is_some()
-            && let Some(warning) = self.foreground.probe_warnings.get(&self.cluster)
-        {
-            note(warning);
-        }
-    }
-
     async fn resume(&self, tracked: Tracked) -> Result<Exit, Failure> {
         let before = Box::new(tracked.state().clone());
         let (attendance, ending) = self.continue_update(tracked).await?;
@@ -417,24 +337,6 @@ impl Apply<'_> {
         Ok((attendance, ending))
     }
 
-    /// Says which update this command continues, and what that update erases.
-    fn announce_continuation(&self, tracked: &Tracked, request: &UpdateRequested, spec: &Spec) {
-        let update = tracked.update;
-        let state = tracked.state();
-        let Some(requested_at) = state.requested_at else { return };
-
-        if !self.args.is_offered {
-            if state.cancelled.is_some() {
-                note(&format!("finishing the cancellation of update {update}"));
-            } else {
-                note(&format!("continuing update {update}: {}", self.headline(tracked)));
-            }
-        }
-        if let Some(what) = erasure_cut_off(&spec.operation, request, requested_at) {
-            note(&format!("It erases {what}."));
-        }
-    }
-
     /// Shows what the user needs to know before continuing an update. Anything may have happened since it last ran.
     async fn show_nodes_and_health(&self, tracked: Tracked) {
         let clock = self.foreground.clock();
@@ -506,84 +408,14 @@ impl Apply<'_> {
         }
     }
 
-    /// States the risks of running the update in this process, unless a standing worker is known to run it.
-    /// `node_seconds` holds each node's predicted time out of service.
-    fn announce_risks(
-        &self,
-        request: &UpdateRequested,
-        spec: &Spec,
-        node_seconds: Vec<Option<f64>>,
-        expiry: Option<notice::Expiry>,
-    ) {
-        if self.heartbeats.standing_worker().is_some() {
-            return;
-        }
-
-        let clock = self.foreground.clock();
-        let is_certain = !self.foreground.expects_a_worker || !self.heartbeats.is_listening(clock.now());
-        if !self.args.is_offered {
-            note(&notice::risk(&spec.operation, is_certain, form()));
-        }
-
-        let end = notice::estimated_end(request, node_seconds.into_iter(), clock.wall());
-        if let Some(expiry) = expiry
-            && !spec.operation.leaves_the_node_serving()
-            && let Some(warning) = notice::credentials_warning(expiry, end, clock.wall())
-        {
-            note(&warning);
-        }
-    }
-
-    /// Waits until it is known which process runs the update, and says what Ctrl-C does.
-    async fn announce_runner(&self, spec: &Spec) {
-        while self.heartbeats.is_listening(self.foreground.clock().now()) {
-            tokio::time::sleep(POLL_INTERVAL / 5).await;
-        }
-
-        match self.heartbeats.standing_worker() {
-            Some((_, worker)) => note(&plain(&format!(
-                "Worker {worker} serves this cluster and runs the update. This command only follows it, so Ctrl-C does \
-                 not pause the update."
-            ))),
-            None => {
-                // Otherwise these warnings came with the plan.
-                if self.foreground.expects_a_worker {
-                    for warning in self.foreground.known_commands.missing_programs(spec, &self.cluster) {
-                        note(&warning);
-                    }
-                }
-                if !self.args.is_offered {
-                    note(&notice::if_interrupted(&spec.operation, form()));
-                }
-            }
-        }
-    }
-
     /// The keyboard, unless the options are those of a script.
     fn keyboard(&self) -> Option<&Keyboard> {
         let is_script = self.args.yes || self.args.start.output != Output::Table;
         if is_script { None } else { self.foreground.keyboard.as_ref() }
     }
 
-    async fn confirm(&self, question: &str, outcome: &str) -> Result<(), Failure> {
-        let is_idle = || self.keyboard().is_some_and(Keyboard::is_idle);
-        let was_idle = is_idle();
-        if !self.args.yes {
-            prompt::confirm(question, outcome, was_idle).await?;
-        }
-        self.is_at_keyboard.store(was_idle && is_idle(), Ordering::Relaxed);
-        Ok(())
-    }
-
     async fn interrupted(&self) {
         interrupts::wait_for(&self.foreground.interrupts, |interrupt| interrupt != Interrupt::None).await;
-    }
-
-    /// Other streams have been read by now, so a denial is not due to a wrong password.
-    fn cannot_read_all(&self, error: ReadError) -> Failure {
-        let ReadError::Denied { .. } = error else { return error.into() };
-        let command = init_command(self.foreground.store_user.as_deref().unwrap_or("USER"), self.config);
-        Failure::other(anyhow::anyhow!("the event store's user cannot read $all; an admin must run once: {command}"))
     }
 
     /// Summarises an update, without the time left, because its worker may be dead.
@@ -610,14 +442,6 @@ impl Apply<'_> {
             }
         }
     }
-}
-
-/// The result of showing a plan.
-enum Confirmation {
-    Given(Box<PlanView>),
-    Refused,
-    NothingToDo,
-    Interrupted,
 }
 
 /// Waits until the notifications are sent that are due at the exit, because no worker may follow.

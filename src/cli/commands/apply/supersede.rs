@@ -1,7 +1,8 @@
 //! `apply --supersede`: replaces an unfinished update, and never leaves that update's node down.
 
+use super::Apply;
 use super::attendance::Attendance;
-use super::{Apply, Confirmation};
+use super::confirmation::Confirmation;
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;

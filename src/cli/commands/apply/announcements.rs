@@ -1,0 +1,83 @@
+//! Says what `apply` is about to run, which process runs it, and with what risks.
+
+use super::{Apply, notice};
+use crate::aggregate::Spec;
+use crate::app::tracked::Tracked;
+use crate::cli::output::print::{form, note};
+use crate::update::event::UpdateRequested;
+use crate::views::operation::erasure_cut_off;
+use crate::views::plain;
+use crate::worker::session::POLL_INTERVAL;
+
+impl Apply<'_> {
+    /// Says which update this command continues, and what that update erases.
+    pub(super) fn announce_continuation(&self, tracked: &Tracked, request: &UpdateRequested, spec: &Spec) {
+        let update = tracked.update;
+        let state = tracked.state();
+        let Some(requested_at) = state.requested_at else { return };
+
+        if !self.args.is_offered {
+            if state.cancelled.is_some() {
+                note(&format!("finishing the cancellation of update {update}"));
+            } else {
+                note(&format!("continuing update {update}: {}", self.headline(tracked)));
+            }
+        }
+        if let Some(what) = erasure_cut_off(&spec.operation, request, requested_at) {
+            note(&format!("It erases {what}."));
+        }
+    }
+
+    /// States the risks of running the update in this process, unless a standing worker is known to run it.
+    /// `node_seconds` holds each node's predicted time out of service.
+    pub(super) fn announce_risks(
+        &self,
+        request: &UpdateRequested,
+        spec: &Spec,
+        node_seconds: Vec<Option<f64>>,
+        expiry: Option<notice::Expiry>,
+    ) {
+        if self.heartbeats.standing_worker().is_some() {
+            return;
+        }
+
+        let clock = self.foreground.clock();
+        let is_certain = !self.foreground.expects_a_worker || !self.heartbeats.is_listening(clock.now());
+        if !self.args.is_offered {
+            note(&notice::risk(&spec.operation, is_certain, form()));
+        }
+
+        let end = notice::estimated_end(request, node_seconds.into_iter(), clock.wall());
+        if let Some(expiry) = expiry
+            && !spec.operation.leaves_the_node_serving()
+            && let Some(warning) = notice::credentials_warning(expiry, end, clock.wall())
+        {
+            note(&warning);
+        }
+    }
+
+    /// Waits until it is known which process runs the update, and says what Ctrl-C does.
+    pub(super) async fn announce_runner(&self, spec: &Spec) {
+        while self.heartbeats.is_listening(self.foreground.clock().now()) {
+            tokio::time::sleep(POLL_INTERVAL / 5).await;
+        }
+
+        match self.heartbeats.standing_worker() {
+            Some((_, worker)) => note(&plain(&format!(
+                "Worker {worker} serves this cluster and runs the update. This command only follows it, so Ctrl-C does \
+                 not pause the update."
+            ))),
+            None => {
+                // Otherwise these warnings came with the plan.
+                if self.foreground.expects_a_worker {
+                    for warning in self.foreground.known_commands.missing_programs(spec, &self.cluster) {
+                        note(&warning);
+                    }
+                }
+                if !self.args.is_offered {
+                    note(&notice::if_interrupted(&spec.operation, form()));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Shows the plan of a new update with its warnings, and asks for confirmation.
+
+use std::sync::atomic::Ordering;
+
+use futures::FutureExt;
+
+use super::{Apply, Foreground, NOTHING_STARTED, note_if_slow, prompt, waits};
+use crate::aggregate::Spec;
+use crate::app::failure::Failure;
+use crate::app::first_write::{CONSEQUENCES, Candidate, untouched_cluster};
+use crate::app::plan::{PlanTarget, make_plan};
+use crate::app::request::Submission;
+use crate::cli::commands::{plan, start};
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::output::advice::init_command;
+use crate::cli::output::format::Output;
+use crate::cli::output::keyboard::Keyboard;
+use crate::cli::output::print::{form, note, print};
+use crate::ports::ReadError;
+use crate::views::plan::PlanView;
+use crate::views::screen::Form;
+use crate::worker::{checkpoint, neighbours};
+
+/// The result of showing a plan.
+pub(super) enum Confirmation {
+    Given(Box<PlanView>),
+    Refused,
+    NothingToDo,
+    Interrupted,
+}
+
+impl Apply<'_> {
+    /// Shows the plan and the warnings, and asks for confirmation. Writes nothing.
+    pub(super) async fn plan_and_confirm(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
+        tokio::select! {
+            biased;
+            () = self.interrupted() => Ok(Confirmation::Interrupted),
+            confirmed = Box::pin(self.ask_about_plan(submission, spec)) => confirmed,
+        }
+    }
+
+    async fn ask_about_plan(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
+        let Foreground { worker, known_commands, .. } = self.foreground;
+        let log = self.foreground.log();
+        let clock = self.foreground.clock();
+
+        start::refuse_if_invalid(submission, spec, known_commands, log, clock).await?;
+        // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
+        log.end_of_log().await.map_err(|error| self.cannot_read_all(error).during(NOTHING_STARTED))?;
+
+        let target = PlanTarget { cluster: self.handle, neighbours: &neighbours(&worker.clusters, &self.cluster) };
+        let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
+        let queued = futures::future::join(plan::note_queued(&self.cluster, log, clock), ahead).map(|_| None);
+        let planning = make_plan(submission, spec, known_commands, target, log, &worker.clock, queued);
+        // This loads the credentials, which may take longer than the plan's checks allow.
+        let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
+        let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
+
+        self.show(&plan::screen(&plan, &sizes, self.args.display.verbose))?;
+        let ends_with_a_label = plan.ends_with_a_label() && !self.args.display.verbose;
+        let plan = plan.view().clone();
+        let is_refused = plan.verdict == "refused";
+        if is_refused || !plan.has_work() {
+            if self.args.start.output == Output::Json {
+                ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
+            }
+            return Ok(if is_refused { Confirmation::Refused } else { Confirmation::NothingToDo });
+        }
+
+        if form() == Form::Short && !ends_with_a_label {
+            note("");
+        }
+        self.note_local_warnings(spec);
+        let steps_to_run = plan.steps.iter().filter(|step| step.already.is_none());
+        let node_seconds = steps_to_run.map(|step| step.out_of_service_seconds).collect();
+        self.announce_risks(&submission.request, spec, node_seconds, expiry);
+        let mut announcing = std::pin::pin!(self.announce_runner(spec));
+        let is_announced = announcing.as_mut().now_or_never().is_some();
+
+        let (_, checkpoint_position) = checkpoint(log).await?;
+        if checkpoint_position.is_none() {
+            let clusters: Vec<Candidate<'_>> =
+                worker.clusters.iter().map(|(name, handle)| (name, &*handle.seeds, handle.admin.clone())).collect();
+            if untouched_cluster(log, clusters.into_iter()).await.is_some() {
+                let label = if form() == Form::Short { "\nwarning" } else { "note" };
+                note(&format!("{label}: {CONSEQUENCES}"));
+            }
+        }
+
+        self.confirm("Apply this plan?", NOTHING_STARTED).await?;
+        // Until it is known who would run the update, an interrupt must leave no request behind.
+        if !is_announced {
+            note_if_slow(announcing, &waits::listening()).await;
+        }
+        Ok(Confirmation::Given(Box::new(plan)))
+    }
+
+    /// Prints the warnings about this machine's commands and its write probe.
+    fn note_local_warnings(&self, spec: &Spec) {
+        for warning in self.foreground.known_commands.local_warnings(spec, &self.cluster) {
+            note(&warning);
+        }
+        if spec.probe.is_some()
+            && let Some(warning) = self.foreground.probe_warnings.get(&self.cluster)
+        {
+            note(warning);
+        }
+    }
+
+    pub(super) async fn confirm(&self, question: &str, outcome: &str) -> Result<(), Failure> {
+        let is_idle = || self.keyboard().is_some_and(Keyboard::is_idle);
+        let was_idle = is_idle();
+        if !self.args.yes {
+            prompt::confirm(question, outcome, was_idle).await?;
+        }
+        self.is_at_keyboard.store(was_idle && is_idle(), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Other streams have been read by now, so a denial is not due to a wrong password.
+    fn cannot_read_all(&self, error: ReadError) -> Failure {
+        let ReadError::Denied { .. } = error else { return error.into() };
+        let command = init_command(self.foreground.store_user.as_deref().unwrap_or("USER"), self.config);
+        Failure::other(anyhow::anyhow!("the event store's user cannot read $all; an admin must run once: {command}"))
+    }
+}
