@@ -28,9 +28,9 @@ const LOOK_BACK: usize = 200;
 /// A configured cluster, its seeds, and the client for its nodes.
 pub(crate) type Candidate<'a> = (&'a ClusterName, &'a [Address], Arc<dyn ClusterAdmin>);
 
-/// What readers of `$all` will see, and how to avoid it. As a note, it takes two lines of 80 columns.
+/// What readers of `$all` will see, and how to avoid it.
 pub(crate) const CONSEQUENCES: &str = "applications that read $all will receive esdb-rollout's events, which cannot be \
-    undone; --store avoids it (docs/how-to/prepare-applications.md)";
+    undone; avoiding that takes a second database, given with --store (docs/how-to/prepare-applications.md)";
 
 /// The cluster that is the event store, if none of this program's events is found there. An initialised event store
 /// costs one read, and `clusters` is then not used.

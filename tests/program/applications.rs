@@ -41,7 +41,7 @@ fn streams(fixture: &Fixture) -> BTreeSet<String> {
 #[test]
 fn a_shared_store_is_announced_and_the_manuals_filter_hides_it() {
     let fixture = unconfigured("");
-    assert_outcome(setup(&fixture, &[]), 0, &[NOTE, "cannot be undone", "--store"]);
+    assert_outcome(setup(&fixture, &[]), 0, &[NOTE, "cannot be undone", "a second database", "--store"]);
     assert_outcome(fixture.outcome(&["doctor"]), 0, &[NOTE, "0 warnings"]);
     let (code, typo) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg"]);
     assert!(code == 3 && !typo.contains(NOTE) && typo.contains("fix: did you mean m6i.xlarge?"), "{typo}");

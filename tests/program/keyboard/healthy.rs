@@ -32,7 +32,7 @@ impl Terminal {
 }
 
 #[test]
-fn the_note_on_the_first_write_takes_two_lines() {
+fn the_note_on_the_first_write_says_what_avoiding_it_takes() {
     let mut terminal = Terminal::open();
     let plan = terminal.runs("plan --target-type m6i.xlarge").exits(0);
     let note = plan[plan.find("note: ").unwrap()..plan.find("READY").unwrap()].trim_end();
