@@ -157,7 +157,7 @@ fn one_command_resizes_with_an_approval_and_one_undoes_that() {
     let question = "Roll back, and run the update here?";
     terminal.abandons("rollback", question);
     let shown = terminal.runs("rollback").asks(question);
-    assert!(shown.contains("m6i.xlarge → m6i.large") && shown.contains("freezes"), "{shown}");
+    assert_shows(&shown, &["m6i.xlarge → m6i.large", "freezes", "Without an answer in 30 s, nothing is changed."]);
     assert!(terminal.types("y\n").asks(question).contains("only `yes` confirms"));
     terminal.types("no\n").exits(2);
     terminal.runs("rollback").confirms(question).asks("Approve?");

@@ -25,6 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest line that a terminal delivers.
 const MAX_LINE: usize = 4096;
 
+/// The result of most offers that get no answer.
+pub(crate) const NOTHING_IS_CHANGED: &str = "nothing is changed";
+
 pub(crate) const ONLY_YES: &str = "only `yes` confirms";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,18 +116,20 @@ impl Keyboard {
         rustix::termios::tcgetsid(&self.0).is_ok_and(is_this_process)
     }
 
-    /// Prints `context` and asks, with a time limit. Prints nothing if input is pending.
+    /// Prints `context` and the time limit, and asks. Prints nothing if input is pending.
     pub async fn offer(&self, context: &Screen, question: &str) -> bool {
-        self.answer_to_offer(context, question).await == Consent::Given
+        self.answer_to_offer(context, question, NOTHING_IS_CHANGED).await == Consent::Given
     }
 
-    /// Like [`Self::offer`]. Also distinguishes a declined offer from an unanswered one.
-    pub async fn answer_to_offer(&self, context: &Screen, question: &str) -> Consent {
+    /// Like [`Self::offer`]. Also distinguishes a declined offer from an unanswered one, whose result
+    /// `if_unanswered` announces.
+    pub async fn answer_to_offer(&self, context: &Screen, question: &str, if_unanswered: &str) -> Consent {
         if !self.is_idle() {
             return Consent::Unanswered;
         }
 
         note_screen(context);
+        note(&format!("Without an answer in {} s, {if_unanswered}.", OFFER_TIMEOUT.as_secs()));
         loop {
             match tokio::time::timeout(OFFER_TIMEOUT, self.ask_once(question)).await {
                 Ok(Answer::AlmostYes) => {}

@@ -3,7 +3,7 @@
 use esdb_rollout::ports::{Clock, SystemClock};
 use jiff::SignedDuration;
 
-use super::Terminal;
+use super::{Terminal, assert_shows};
 use crate::fixture::screen::{masked, of_command};
 use crate::fixture::wait_until;
 
@@ -37,7 +37,7 @@ fn only_a_person_is_asked_about_a_start_time_that_passed_over_a_day_ago() {
     let mistyped = start(25);
     let mut terminal = Terminal::open();
     terminal.fixture.run_retrying(&["init"]);
-    assert!(terminal.runs(&mistyped).asks(question).contains("That was 25h ago"));
+    assert_shows(&terminal.runs(&mistyped).asks(question), &["That was 25h ago", "Without an answer in 30 s"]);
     assert!(terminal.types("no\n").exits(3).contains("nothing was started"));
     assert!(!terminal.fixture.outcome(&["list"]).1.contains("m6i.xlarge"));
     terminal.runs(&mistyped).confirms(question).exits(TIMED_OUT);

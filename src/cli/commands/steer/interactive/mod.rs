@@ -18,7 +18,7 @@ use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::commands::steer;
 use crate::cli::commands::steer::advice::Advice;
 use crate::cli::output::display::approval_screen;
-use crate::cli::output::keyboard::{Consent, Keyboard};
+use crate::cli::output::keyboard::{Consent, Keyboard, NOTHING_IS_CHANGED};
 use crate::cli::output::print::{note, note_screen};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
@@ -80,7 +80,7 @@ impl Control<'_> {
 
         context
             .push_all(["No worker is running it. It can run here, or wait for `apply` or a worker.", risk(&tracked)]);
-        match self.keyboard.answer_to_offer(&context, "Run the update here?").await {
+        match self.keyboard.answer_to_offer(&context, "Run the update here?", "it is not run here").await {
             Consent::Given => return Some(Accepted { update, cluster, asked }),
             Consent::Declined => {}
             Consent::Unanswered => note("--yes accepts this offer without a question."),
@@ -158,10 +158,10 @@ impl Control<'_> {
     /// Asks whether to do `action`, and in the same question whether to run the update.
     async fn confirm(&self, action: &str, mut shown: Screen, tracked: &Tracked, runs_here: bool) -> Consent {
         if !runs_here {
-            return self.keyboard.answer_to_offer(&shown, &format!("{action}?")).await;
+            return self.keyboard.answer_to_offer(&shown, &format!("{action}?"), NOTHING_IS_CHANGED).await;
         }
         shown.push(risk(tracked));
-        self.keyboard.answer_to_offer(&shown, &format!("{action}, and run the update here?")).await
+        self.keyboard.answer_to_offer(&shown, &format!("{action}, and run the update here?"), NOTHING_IS_CHANGED).await
     }
 
     /// `approve` without `--answers`: shows the pending approval, and grants exactly that one.
