@@ -4,6 +4,7 @@ mod follow_up_rules;
 mod healthy;
 mod record;
 mod rehearse;
+mod resume;
 mod screens;
 mod sim_shell;
 mod start;
@@ -22,6 +23,7 @@ use crate::support::{VERSION, config};
 
 const RESIZE: &str = "apply --target-type m6i.xlarge --nodes esdb-1,esdb-4 --gates afterFirst";
 const RUN_HERE: &str = "Run the update here?";
+const RESUME_HERE: &str = "Resume, and run the update here?";
 const CONFIRM: &str = " Type `yes` to confirm: ";
 /// The end of the shell's prompt, which starts with the last exit code.
 const READY: &str = " ready>";

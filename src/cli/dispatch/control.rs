@@ -34,9 +34,7 @@ pub(super) async fn execute(
         CliCommand::Approve(ApproveArgs { id, answers, asked }) => {
             control.steer(id, SteeringCommand::Approve, answers, asked).await
         }
-        CliCommand::Resume(ResumeArgs { id: Some(id), asked, .. }) => {
-            control.steer(id, SteeringCommand::Resume, None, asked).await
-        }
+        CliCommand::Resume(ResumeArgs { id: Some(id), asked, .. }) => control.resume(id, asked).await,
         CliCommand::Cancel(CancelArgs { id, asked }) => control.steer(id, SteeringCommand::Cancel, None, asked).await,
         CliCommand::Retry { args } => control.follow_up(&args.retry(), selection).await,
         CliCommand::Rollback { args, when } => {

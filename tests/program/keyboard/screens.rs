@@ -1,15 +1,8 @@
 //! The length of the everyday screens, as a terminal of 80 columns shows them. `src/cli/screen_tests.rs` has their text.
 
-use super::{CONFIRM, RUN_HERE, Terminal};
+use super::{CONFIRM, RESUME_HERE, RUN_HERE, Terminal};
 
 const MAX_LINES: usize = 15;
-
-const RESUMED: &str = "\
-Resumed: resize of prod to m6i.xlarge, 1 of 4 nodes left (ID)
-No worker is running it. It can run here, or wait for `apply` or a worker.
-Keep this machine awake and online. Ctrl-C pauses safely.
-
-Run the update here? Type `yes` to confirm: ";
 
 /// Asserts that a command's output fits, and returns it. Blank lines and warnings, such as the one on `$all`,
 /// are not counted.
@@ -56,7 +49,7 @@ fn each_everyday_screen_fits_and_ends_with_its_next_step() {
         let shown = fits(&terminal.runs(command).exits(0));
         assert!(shown.lines().last().unwrap().contains("Next: esdb-rollout resume"), "{shown}");
     }
-    assert_eq!(fits(&terminal.runs("resume").asks(RUN_HERE)).replace(&id[..8], "ID"), RESUMED);
+    fits(&terminal.runs("resume").asks(RESUME_HERE));
     let run = terminal.types("yes\n").exits(0);
     assert!(!run.contains("Ctrl-C") && !run.contains("running update"), "{run}");
 

@@ -15,14 +15,16 @@ pub(crate) fn subject(tracked: &Tracked, clock: &dyn Clock) -> String {
 
 /// Prints what `command` does to the update, unless stdout is a pipe.
 pub(super) fn show(tracked: &Tracked, command: &Event, clock: &dyn Clock) {
-    if form() == Form::Full {
-        return;
+    if form() == Form::Short {
+        note_screen(&with_state(effect(tracked, command), tracked, clock));
     }
+}
 
-    let effect = effect(tracked, command);
+/// The headline that starts with `state`, such as `Paused`.
+pub(super) fn with_state(state: &str, tracked: &Tracked, clock: &dyn Clock) -> Screen {
     let remaining = remaining_work(tracked, clock);
-    let line = Text::from(format!("{effect}: {}{remaining} (", subject(tracked, clock)));
-    note_screen(&Screen::of_lines([line.then(Text::id(tracked.update)).then(")")]));
+    let line = Text::from(format!("{state}: {}{remaining} (", subject(tracked, clock)));
+    Screen::of_lines([line.then(Text::id(tracked.update)).then(")")])
 }
 
 fn effect(tracked: &Tracked, command: &Event) -> &'static str {

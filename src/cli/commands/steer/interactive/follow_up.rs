@@ -4,7 +4,7 @@
 //! The instruction is resolved again after the question, and nothing is stored if its meaning has changed.
 
 use super::preview::{self, Preview};
-use super::{Accepted, Control, risk};
+use super::{Accepted, Control, changed_during_the_question, risk};
 use crate::aggregate::follow_up::{Instruction, Meaning, Verb};
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
@@ -244,8 +244,7 @@ impl Control<'_> {
 
         let meaning = &current.resolution.meaning;
         if matches!(meaning, Meaning::Append(_) | Meaning::Submit(_)) && *meaning != shown.resolution.meaning {
-            return Err(Failure::usage("the update has changed during the question, so this command did nothing")
-                .with_remedy("repeat the command"));
+            return Err(changed_during_the_question());
         }
         Ok(current)
     }

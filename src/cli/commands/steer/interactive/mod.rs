@@ -1,5 +1,6 @@
 //! The control commands at a keyboard. Each stores its command as it does for a script, and offers to run the update if
-//! no other process would. None asks more than one question.
+//! no other process would. None asks more than one question. `approve`, `resume` of a paused update, and a `retry` or
+//! `rollback` that requests a new update ask before they store anything.
 //!
 //! If the user accepts, the dispatcher runs the session of `apply --update`.
 
@@ -7,6 +8,7 @@ mod follow_up;
 mod plan;
 mod preview;
 mod refusals;
+mod resume;
 
 use crate::app::admissions::recent_admissions;
 use crate::app::append::append_command;
@@ -33,6 +35,8 @@ use crate::worker::session::Heartbeats;
 
 /// The released target, which JSON logs show and `RUST_LOG` filters on.
 const LOG_TARGET: &str = "esdb_rollout::cli::commands::control";
+
+const YES_ACCEPTS: &str = "--yes accepts this offer without a question.";
 
 /// An update that the user has agreed to run in this process. The command for it is stored.
 pub(crate) struct Accepted {
@@ -83,9 +87,9 @@ impl Control<'_> {
         match self.keyboard.answer_to_offer(&context, "Run the update here?", "it is not run here").await {
             Consent::Given => return Some(Accepted { update, cluster, asked }),
             Consent::Declined => {}
-            Consent::Unanswered => note("--yes accepts this offer without a question."),
+            Consent::Unanswered => note(YES_ACCEPTS),
         }
-        note(&format!("To run it: esdb-rollout apply --update {update}"));
+        note_how_to_run(update);
         None
     }
 
@@ -97,7 +101,8 @@ impl Control<'_> {
         }
 
         let cluster = self.cluster_without_a_worker(&tracked).await?;
-        if !self.only_needs_to_run(&tracked, &cluster).await {
+        let heard = of_worker(self.log, self.clock, tracked.state()).await;
+        if !self.only_needs_to_run(&tracked, &cluster, &heard).await {
             return None;
         }
 
@@ -105,12 +110,11 @@ impl Control<'_> {
         can_confirm.then_some((tracked, cluster))
     }
 
-    /// Whether an unfinished update waits for nothing but a process to run it.
-    async fn only_needs_to_run(&self, tracked: &Tracked, cluster: &ClusterName) -> bool {
+    /// Whether an unfinished update waits for nothing but a process to run it. `heard` is about its lease holder.
+    async fn only_needs_to_run(&self, tracked: &Tracked, cluster: &ClusterName, heard: &Heard) -> bool {
         let state = tracked.state();
         if state.holder.is_some() {
-            let Some(heard) = self.holder_if_apply_is_gone(tracked).await else { return false };
-            return tracked.account(&heard, self.clock).only_needs_apply();
+            return is_apply_gone(heard) && tracked.account(heard, self.clock).only_needs_apply();
         }
         if state.cancelled.is_some() || is_paused_by_an_operator(state) {
             return false;
@@ -145,14 +149,8 @@ impl Control<'_> {
         has_no_worker.then(|| cluster.clone())
     }
 
-    /// The state of the lease holder, if it was an `apply` that has exited or is dead.
-    async fn holder_if_apply_is_gone(&self, tracked: &Tracked) -> Option<Heard> {
-        let heard = of_worker(self.log, self.clock, tracked.state()).await;
-        (heard.is_foreground() && heard.silent.is_some()).then_some(heard)
-    }
-
     async fn is_left_by_its_apply(&self, tracked: &Tracked) -> bool {
-        self.holder_if_apply_is_gone(tracked).await.is_some()
+        is_apply_gone(&of_worker(self.log, self.clock, tracked.state()).await)
     }
 
     /// Asks whether to do `action`, and in the same question whether to run the update.
@@ -209,6 +207,20 @@ impl Control<'_> {
         advice.show();
         Ok(None)
     }
+}
+
+/// Whether the lease holder was an `apply` that has exited or is dead.
+fn is_apply_gone(heard: &Heard) -> bool {
+    heard.is_foreground() && heard.silent.is_some()
+}
+
+fn note_how_to_run(update: UpdateId) {
+    note(&format!("To run it: esdb-rollout apply --update {update}"));
+}
+
+fn changed_during_the_question() -> Failure {
+    Failure::usage("the update has changed during the question, so this command did nothing")
+        .with_remedy("repeat the command")
 }
 
 /// A read that only an offer needs does not change the command's result.

@@ -1,0 +1,93 @@
+//! What `resume` asks and stores, for an update that no process runs. `INSTA_UPDATE=always` rewrites the snapshots.
+
+use super::{CONFIRM, CTRL_C, RESUME_HERE, RUN_HERE, Terminal, assert_shows};
+use crate::fixture::screen::{masked, of_command};
+use crate::fixture::wait_until;
+
+const TWO_NODES: [&str; 6] = ["apply", "--target-type", "m6i.xlarge", "--nodes", "esdb-1,esdb-4", "--yes"];
+
+impl Terminal {
+    /// Starts a resize of two nodes, and returns once the first is out of service.
+    fn stops_the_replica(&mut self) -> &mut Self {
+        self.runs(&TWO_NODES.join(" ")).until(&["stopping"]);
+        self
+    }
+
+    /// A resize that Ctrl-C has paused after the first of two nodes.
+    fn with_a_paused_resize() -> Self {
+        let mut terminal = Self::open();
+        terminal.stops_the_replica().types(CTRL_C).exits(130);
+        terminal
+    }
+
+    /// The screen of a `resume` whose question is answered with `no`.
+    #[track_caller]
+    fn declines_resume(&mut self, question: &str, code: i32) -> String {
+        let shown = self.runs("resume").asks(question) + &self.types("no\n").exits(code);
+        masked(&of_command(&shown))
+    }
+
+    fn resumptions(&self) -> usize {
+        self.events("ResumeRequested").len()
+    }
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn only_yes_resumes_and_only_the_update_that_was_shown() {
+    let mut terminal = Terminal::with_a_paused_resize();
+    insta::assert_snapshot!("declined", terminal.declines_resume(RESUME_HERE, 2));
+    terminal.abandons("resume", RESUME_HERE);
+    terminal.runs("resume").asks(RESUME_HERE);
+    terminal.types("y\n").asks(RESUME_HERE);
+    terminal.types("\x04").exits(2);
+
+    terminal.runs("resume").asks(RESUME_HERE);
+    terminal.fixture.run_ok(&["pause", "--why", "month-end run"]);
+    assert_shows(&terminal.types("yes\n").exits(2), &["changed during the question"]);
+    assert_eq!((terminal.resumptions(), terminal.resized()), (0, 1));
+
+    terminal.runs("resume --why 'all clear'").confirms(RESUME_HERE).exits(0);
+    let resumptions = terminal.events("ResumeRequested");
+    assert_eq!((resumptions.len(), terminal.resized()), (1, 2));
+    assert_eq!(resumptions[0]["data"], serde_json::json!({ "by": "ada", "why": "all clear" }));
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn silence_and_what_may_be_a_script_resume_without_running() {
+    let mut terminal = Terminal::with_a_paused_resize();
+    let unanswered = terminal.runs("resume").asks(RESUME_HERE) + &terminal.exits(0);
+    insta::assert_snapshot!("unanswered", masked(&of_command(&unanswered)));
+    assert_eq!(terminal.resumptions(), 1);
+
+    terminal.fixture.run_ok(&["pause"]);
+    terminal.types("esdb-rollout resume\n(exit 42)").exits(0);
+    terminal.types("\n").exits(42);
+    assert_eq!(terminal.resumptions(), 2);
+
+    // Like the command of `ssh -t`, it leads its session.
+    terminal.fixture.run_ok(&["pause"]);
+    let shown = terminal.types("script -qec 'exec esdb-rollout resume' /dev/null\n").until(&[CONFIRM]);
+    assert_shows(&shown, &["Resumed: ", RUN_HERE]);
+    terminal.types("no\n").exits(0);
+    assert_eq!((terminal.resumptions(), terminal.resized()), (3, 1));
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn after_a_kill_it_says_whether_the_update_is_paused() {
+    let mut terminal = Terminal::open();
+    terminal.stops_the_replica().kills();
+    wait_until("the lease to expire", 90, || terminal.fixture.outcome(&["status"]).1.contains("noWorker"));
+    let not_paused = terminal.declines_resume(RUN_HERE, 0);
+    // The kill may come before or after the stop is recorded.
+    let lines =
+        Vec::from_iter(not_paused.lines().filter(|line| !line.contains("NOT RUNNING") && !line.starts_with(' ')));
+    insta::assert_snapshot!("not_paused", lines.join("\n"));
+
+    terminal.fixture.run_ok(&["pause"]);
+    let declined = terminal.declines_resume(RESUME_HERE, 2);
+    assert_shows(&declined, &["Paused: ", "stays paused", "to bring esdb-4 back: esdb-rollout apply --recover"]);
+    assert_eq!(terminal.resumptions(), 1);
+}
