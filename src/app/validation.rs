@@ -57,9 +57,32 @@ impl KnownCommands {
     pub fn local_warnings(&self, spec: &Spec, cluster: &ClusterName) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.credentials_warning(spec, cluster));
         if !self.expects_a_worker {
+            warnings.extend(self.undefined_command(spec));
             warnings.extend(self.missing_programs(spec, cluster));
         }
         warnings
+    }
+
+    /// A warning if the spec has a command, and this configuration has no `[commands]`. With that section, validation
+    /// refuses an unknown command.
+    pub fn undefined_command(&self, spec: &Spec) -> Option<String> {
+        let Operation::Run(Run { command, .. }) = &spec.operation else { return None };
+        if !self.commands.commands.is_empty() {
+            return None;
+        }
+
+        // The manual uses these names for the packaged scripts.
+        let page = match command.as_str() {
+            "patch" => "docs/how-to/patch.md",
+            "set" | "unset" => "docs/how-to/change-a-setting.md",
+            "upgrade" => "docs/how-to/upgrade-the-server.md",
+            "kurrentdb" => "docs/how-to/upgrade-to-kurrentdb.md",
+            _ => "docs/how-to/run-a-command.md",
+        };
+        Some(format!(
+            "warning: this configuration has no [commands.{command}], so the request will be rejected, unless another \
+             worker defines it ({page})"
+        ))
     }
 
     /// A warning for the spec's command and for each hook, if this machine lacks a program that it needs.
@@ -173,6 +196,20 @@ mod tests {
             let mut spec = Spec::default();
             spec.operation = Operation::Run(Run::of("patch"));
             assert_eq!(commands.local_warnings(&spec, &"prod".into()).len(), usize::from(warns), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_undefined_command_is_reported_only_if_apply_would_reject_it() {
+        for (standing_worker, command, page) in
+            [(false, "patch", Some("patch.md")), (false, "tune", Some("run-a-command.md")), (true, "patch", None)]
+        {
+            let commands = KnownCommands::of_client(&Settings { standing_worker, ..Settings::default() });
+            let mut spec = Spec::default();
+            spec.operation = Operation::Run(Run::of(command));
+            let warnings = commands.local_warnings(&spec, &"prod".into());
+            assert_eq!(warnings.len(), usize::from(page.is_some()), "{warnings:?}");
+            assert!(page.is_none_or(|page| warnings[0].contains(page)), "{warnings:?}");
         }
     }
 

@@ -256,6 +256,15 @@ fn a_member_that_dies_during_the_question_is_reported() {
 }
 
 #[test]
+fn a_command_that_would_be_rejected_is_announced_before_the_question() {
+    let mut terminal = Terminal::open();
+    let warning = ["no [commands.patch]", "will be rejected, unless another worker defines it", "docs/how-to/patch.md"];
+    assert_shows(&terminal.runs("apply --run patch").asks("Apply this plan?"), &warning);
+    assert_shows(&terminal.types("yes\n").exits(3), &["commandUnknown"]);
+    assert_shows(&terminal.runs("retry").asks("Retry, and run the update here?"), &warning);
+}
+
+#[test]
 fn unverified_data_is_not_approved_at_a_prompt() {
     let mut terminal = Terminal::open();
     terminal.fixture.world().with(|world| world.shutdown(0));

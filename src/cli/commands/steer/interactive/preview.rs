@@ -7,6 +7,7 @@ use crate::app::follow_up::Resolved;
 use crate::app::follow_up_plan::{Alternative, Outlook, PlannedFollowUp, is_about_aws_access};
 use crate::app::kept_nodes::forecast;
 use crate::app::tracked::Tracked;
+use crate::app::validation::KnownCommands;
 use crate::app::waiting_requests::queued_notices;
 use crate::cli::commands::steer::follow_up::{RetryStage, describe, start_without_waiting};
 use crate::cli::commands::steer::headline::subject;
@@ -125,6 +126,9 @@ async fn of_new_update(
         screen.push_all(not_yet(request, clock.wall()).map(|when| format!("It waits: {when}")));
     }
 
+    if is_alone {
+        screen.push_all(KnownCommands::of_client(control.settings).undefined_command(&follow_up.spec));
+    }
     screen.push_all(resolved.kept_nodes().as_ref().map(forecast));
     screen.push_all(resolved.caveat(follow_up));
     screen.push_all(other_requests(resolved, follow_up, clock));
