@@ -1,5 +1,6 @@
 //! Everyday tasks in an interactive shell on a pseudo-terminal, without a standing worker.
 
+mod doctor;
 mod follow_up_rules;
 mod healthy;
 mod record;

@@ -14,6 +14,7 @@ use crate::cli::queries::certificate::{
 use crate::cli::queries::membership::CHECK_ROUTE;
 use crate::config::text;
 use crate::domain::ids::Address;
+use crate::domain::words::count;
 use crate::esdb::{StoreConfig, TransportProbe};
 
 /// How long before its expiry a certificate gets a warning. It has to be replaced on every node, which needs planning.
@@ -81,7 +82,9 @@ pub(super) async fn check_nodes(
         return Err(Reported);
     }
 
-    findings.ok("connection", format!("{} {} TLS", list(&usable), if tls.enabled { "with" } else { "without" }));
+    let security = if tls.enabled { "with TLS" } else { "without TLS" };
+    let summary = format!("{}, {security}", count(usable.len(), "node"));
+    findings.ok_with_summary("connection", format!("{} {security}", list(&usable)), summary);
     if !verified_by_name.is_empty() {
         let detail = format!("`cluster_dns` verifies {}; {PROBE_CANNOT_CONNECT}", list(verified_by_name));
         findings.ok("certificates", detail);
@@ -161,6 +164,7 @@ fn check_expiry(certificates: &[(String, Option<Certificate>)], now: Timestamp, 
 
 #[cfg(test)]
 mod tests {
+    use super::super::subject::Subject;
     use super::*;
 
     fn certificate(subject: &str, not_after: &str) -> Certificate {
@@ -176,7 +180,7 @@ mod tests {
             ("2025-12-31", "FAILED", "b expired on 2025-12-31"),
         ] {
             let all = [("a", "2030-01-01"), ("b", end)].map(|(name, end)| (name.into(), Some(certificate(name, end))));
-            let mut findings = Findings::of("store");
+            let mut findings = Findings::of(Subject::Store);
             check_expiry(&all, "2026-01-01T00:00:00Z".parse().unwrap(), &mut findings);
             let table = findings.table();
             assert!(table.lines().count() == 1 && table.starts_with(status) && table.contains(detail), "{table}");

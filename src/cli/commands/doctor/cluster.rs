@@ -10,6 +10,7 @@ use super::ec2;
 use super::file::without_remedy;
 use super::findings::{Findings, list};
 use super::machine::{Reported, load_credentials};
+use super::subject::Subject;
 use crate::cli::queries::membership::{Members, NodeAccess, access};
 use crate::config::{Cluster, Settings};
 use crate::domain::environment::{ClockOffset, SET_THE_CLOCK};
@@ -19,7 +20,7 @@ use crate::ports::{Clock, ClusterAdmin, Fleet, NodeError};
 
 /// Checks a configured cluster in the database and in AWS.
 pub(super) async fn check(name: &ClusterName, settings: &Settings, clock: &dyn Clock) -> Findings {
-    let mut findings = Findings::of(format!("clusters.{name}"));
+    let mut findings = Findings::of(Subject::Cluster(name.clone()));
     let cluster = &settings.config.clusters[name];
     let database = check_database(cluster, settings.cluster_dns(name), clock.wall(), &mut findings).await;
     let (nodes, admin) = database.ok().unzip();

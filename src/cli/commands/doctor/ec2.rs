@@ -13,6 +13,7 @@ use crate::domain::ids::{Address, ClusterName};
 use crate::domain::inspection::{IamAction, Inspection, Right, UPGRADE_THE_PLAN, Unanswered, is_free_plan_restriction};
 use crate::domain::instance::Instance;
 use crate::domain::membership::StaleEntry;
+use crate::domain::words::count;
 use crate::ec2::Ec2Fleet;
 use crate::ports::{CallClass, Fleet};
 use crate::update::observed::{Survey, SurveyedMember};
@@ -97,7 +98,7 @@ pub(super) async fn check(
         }
     }
     let matches = survey.members.iter().map(|(node, member)| format!("{node} on {}", member.instance.id));
-    findings.ok("instances", list(matches));
+    findings.ok_with_summary("instances", list(matches), format!("found for {}", count(instances.len(), "node")));
 
     check_zones(&voters, &survey, findings);
     check_groups(&instances, settings.group_access.get(name), findings);
@@ -196,10 +197,12 @@ async fn check_permissions(fleet: &dyn Fleet, instances: &[&Instance], fence: bo
 }
 
 fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findings) {
+    let is_needed = |action: &IamAction| fence || !matches!(action, IamAction::Tag | IamAction::Untag);
+    let needed = Vec::from_iter(inspection.rights.iter().filter(|(action, _)| is_needed(action)));
+
     let mut allowed = Vec::new();
-    for (action, right) in &inspection.rights {
+    for &(action, right) in &needed {
         match (action, right) {
-            (IamAction::Tag | IamAction::Untag, _) if !fence => {}
             (_, Right::Allowed) => allowed.push(action),
             (_, Right::Denied(why)) if is_free_plan_restriction(why) => findings.fail("iam", why, UPGRADE_THE_PLAN),
             (IamAction::Reboot, Right::Denied(_)) => {
@@ -222,13 +225,15 @@ fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findin
     }
 
     if !allowed.is_empty() {
-        findings.ok("iam", format!("allowed: {}", list(allowed)));
+        let summary = format!("{} of {} allowed", allowed.len(), count(needed.len(), "action"));
+        findings.ok_with_summary("iam", format!("allowed: {}", list(allowed)), summary);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::findings::FindingStatus;
+    use super::super::subject::Subject;
     use super::*;
 
     #[test]
@@ -241,7 +246,7 @@ mod tests {
             (IamAction::Tag, false, (0, 0)),
         ] {
             let rights = BTreeMap::from([(action, Right::Denied("no".into()))]);
-            let mut findings = Findings::of("clusters.prod");
+            let mut findings = Findings::of(Subject::Cluster("prod".into()));
             report_inspection(&Inspection { rights, ..Inspection::default() }, fence, &mut findings);
             assert_eq!(
                 (findings.count(FindingStatus::Failed), findings.count(FindingStatus::Warning)),

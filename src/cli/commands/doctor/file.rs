@@ -1,6 +1,7 @@
 //! The checks that need only the configuration file.
 
 use super::findings::{Findings, list};
+use super::subject::Subject;
 use crate::cli::args::global::{Global, overrides};
 use crate::config::{Cluster, Config, DEFAULT_FILE, Problem, Settings, Store};
 use crate::domain::ids::ClusterName;
@@ -13,7 +14,7 @@ const UNENCRYPTED: &str = "credentials are configured without TLS, so the passwo
 
 /// Loads and checks the configuration. Returns no settings if it is missing or invalid.
 pub(super) fn check(global: &Global) -> (Findings, Option<Settings>) {
-    let mut findings = Findings::of("file");
+    let mut findings = Findings::of(Subject::File);
     let settings = match Settings::load(&overrides(global)) {
         Ok(settings) => settings,
         Err(error) => {
@@ -32,7 +33,8 @@ pub(super) fn check(global: &Global) -> (Findings, Option<Settings>) {
             return (findings, None);
         }
         Some(file) if !clusters.is_empty() => {
-            findings.ok(CHECK, format!("{} is valid (clusters: {})", file.display(), list(clusters.keys())));
+            let valid = format!("{} is valid", file.display());
+            findings.ok_with_summary(CHECK, format!("{valid} (clusters: {})", list(clusters.keys())), valid);
         }
         _ => findings.warn(CHECK, "no cluster is configured, so this machine cannot plan or run updates", RUN_SETUP),
     }
@@ -45,7 +47,7 @@ pub(super) fn check(global: &Global) -> (Findings, Option<Settings>) {
 }
 
 fn check_store(store: Option<&Store>) -> Findings {
-    let mut findings = Findings::of("store");
+    let mut findings = Findings::of(Subject::Store);
     let Some(store) = store else {
         findings.fail(CHECK, "no event store is configured", "add [store] with `connection`");
         return findings;
@@ -74,7 +76,7 @@ fn check_store(store: Option<&Store>) -> Findings {
 }
 
 fn check_cluster(name: &ClusterName, cluster: &Cluster) -> Findings {
-    let mut findings = Findings::of(format!("clusters.{name}"));
+    let mut findings = Findings::of(Subject::Cluster(name.clone()));
     if !cluster.tls && cluster.login.is_some() {
         findings.warn(CHECK, UNENCRYPTED, "set tls = true, or remove `credentials_file`");
     }

@@ -5,6 +5,7 @@ use std::fmt::Display;
 
 use serde::Serialize;
 
+use super::subject::Subject;
 use crate::domain::ids::Address;
 use crate::views::columns;
 
@@ -21,14 +22,31 @@ pub(super) enum FindingStatus {
     Failed,
 }
 
+impl FindingStatus {
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Note => "note",
+            Self::Warning => "WARNING",
+            Self::Failed => "FAILED",
+        }
+    }
+}
+
 #[derive(Debug, Serialize)]
-struct DoctorFinding {
-    status: FindingStatus,
-    subject: String,
-    check: &'static str,
-    detail: String,
+pub(super) struct DoctorFinding {
+    pub status: FindingStatus,
+    pub subject: Subject,
+    pub check: &'static str,
+    pub detail: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    fix: Option<String>,
+    pub fix: Option<String>,
+    /// What a terminal shows in place of a long detail.
+    #[serde(skip)]
+    pub summary: Option<String>,
+    /// The other subject that has the same finding, once the two are merged.
+    #[serde(skip)]
+    pub repeated_by: Option<Subject>,
     /// The node, if the problem is that this node does not respond.
     #[serde(skip)]
     unresponsive: Option<Address>,
@@ -48,7 +66,7 @@ impl DoctorFinding {
 /// A list of results. New ones are recorded for the list's current subject.
 #[derive(Debug)]
 pub(super) struct Findings {
-    subject: String,
+    subject: Subject,
     all: Vec<DoctorFinding>,
     causes: Vec<KnownCause>,
 }
@@ -62,13 +80,20 @@ struct KnownCause {
 }
 
 impl Findings {
-    /// Starts a list for a subject, such as `store` or `clusters.prod`.
-    pub fn of(subject: impl Display) -> Self {
-        Self { subject: subject.to_string(), all: Vec::new(), causes: Vec::new() }
+    pub fn of(subject: Subject) -> Self {
+        Self { subject, all: Vec::new(), causes: Vec::new() }
     }
 
     pub fn ok(&mut self, check: &'static str, detail: impl Display) {
         self.push(FindingStatus::Ok, check, detail, None);
+    }
+
+    /// Like [`Self::ok`], with a `summary` that fits one line of a terminal.
+    pub fn ok_with_summary(&mut self, check: &'static str, detail: impl Display, summary: impl Display) {
+        self.ok(check, detail);
+        if let Some(finding) = self.all.last_mut() {
+            finding.summary = Some(summary.to_string());
+        }
     }
 
     pub fn note(&mut self, check: &'static str, detail: impl Display) {
@@ -90,6 +115,8 @@ impl Findings {
             check,
             detail: detail.to_string(),
             fix,
+            summary: None,
+            repeated_by: None,
             unresponsive: None,
         });
     }
@@ -148,16 +175,17 @@ impl Findings {
         }
     }
 
-    /// Merges each finding of `subject` with an identical later one, whose subject is added to its own.
-    pub fn merge_repetitions_of(&mut self, subject: &str) {
+    /// Merges each finding of `subject` with the first identical one that follows it.
+    pub fn merge_repetitions_of(&mut self, subject: &Subject) {
         let mut merged: Vec<DoctorFinding> = Vec::new();
         for new in std::mem::take(&mut self.all) {
-            if new.subject == subject {
+            if new.subject == *subject {
                 merged.push(new);
                 continue;
             }
-            match merged.iter_mut().find(|old| old.subject == subject && old.has_same_result(&new)) {
-                Some(old) => old.subject = format!("{subject}, {}", new.subject),
+            let is_unmerged = |old: &DoctorFinding| old.subject == *subject && old.repeated_by.is_none();
+            match merged.iter_mut().find(|old| is_unmerged(old) && old.has_same_result(&new)) {
+                Some(old) => old.repeated_by = Some(new.subject),
                 None => merged.push(new),
             }
         }
@@ -170,20 +198,19 @@ impl Findings {
         self.causes.extend(other.causes);
     }
 
+    pub fn all(&self) -> &[DoctorFinding] {
+        &self.all
+    }
+
     pub fn count(&self, status: FindingStatus) -> usize {
         self.all.iter().filter(|finding| finding.status == status).count()
     }
 
     pub fn table(&self) -> String {
-        let row = |DoctorFinding { status, subject, check, detail, fix, .. }: &DoctorFinding| {
-            let status = match status {
-                FindingStatus::Ok => "ok",
-                FindingStatus::Note => "note",
-                FindingStatus::Warning => "WARNING",
-                FindingStatus::Failed => "FAILED",
-            };
+        let row = |DoctorFinding { status, subject, check, detail, fix, repeated_by, .. }: &DoctorFinding| {
+            let subjects = list(std::iter::once(subject).chain(repeated_by));
             let fix = fix.as_ref().map(|fix| format!(". Fix: {fix}")).unwrap_or_default();
-            vec![status.to_owned(), subject.clone(), (*check).to_owned(), format!("{detail}{fix}")]
+            vec![status.word().to_owned(), subjects, (*check).to_owned(), format!("{detail}{fix}")]
         };
         columns(&self.all.iter().map(row).collect::<Vec<_>>())
     }

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::findings::Findings;
+use super::subject::Subject;
 use crate::config::notify::Way;
 use crate::config::{LoginSource, Settings, text};
 use crate::esdb::Credentials;
@@ -13,9 +14,9 @@ use crate::views::quoted;
 
 /// Checks the commands and notification channels.
 pub(super) fn check(settings: &Settings) -> Findings {
-    let mut all = Findings::of("machine");
+    let mut all = Findings::of(Subject::File);
     for (name, command) in &settings.commands {
-        let mut findings = Findings::of(format!("commands.{name}"));
+        let mut findings = Findings::of(Subject::Command(name.clone()));
         let path = command.environment.get("PATH").map(OsStr::new).unwrap_or_default();
         if let Some(program) = command.line.first() {
             check_program(program, path, &mut findings);
@@ -27,7 +28,7 @@ pub(super) fn check(settings: &Settings) -> Findings {
     }
 
     for channel in &settings.notify.receivers {
-        let mut findings = Findings::of(format!("notify.{}", channel.name));
+        let mut findings = Findings::of(Subject::Channel(channel.name.clone()));
         match &channel.way {
             Way::Command(line) => {
                 let path = std::env::var_os("PATH").unwrap_or_default();

@@ -7,20 +7,23 @@ mod ec2;
 mod file;
 mod findings;
 mod machine;
+mod screen;
 mod stopped;
 mod store;
+mod subject;
 mod zones;
 
 use clap::Args;
 use futures::{StreamExt, stream};
 
 use self::findings::{FindingStatus, Findings};
+use self::subject::Subject;
 use crate::app::failure::Failure;
 use crate::cli::args::global::Global;
 use crate::cli::args::output::OutputArgs;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{form, note, print};
+use crate::cli::output::print::{form, note, print, print_screen};
 use crate::config::Settings;
 use crate::domain::words::count;
 use crate::exit::Exit;
@@ -66,24 +69,29 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
         findings.extend(check_environment(settings, clock).await);
     }
 
+    // The event store is often one of the clusters. Scripts select by subject, so JSON keeps both findings.
+    if args.format.output == Output::Table {
+        findings.merge_repetitions_of(&Subject::Store);
+    }
     // In a terminal, the last column is too narrow for this note.
     let first_write = if form() == Form::Short { findings.take(store::FIRST_WRITE) } else { None };
-    let text = match args.format.output {
-        Output::Table => {
-            // The event store is often one of the clusters. Scripts select by subject, so JSON keeps both findings.
-            findings.merge_repetitions_of(store::SUBJECT);
-            findings.table()
-        }
-        Output::Json => findings.json_lines().map_err(Failure::other)?,
+    let printed = match (args.format.output, form()) {
+        (Output::Table, Form::Short) => print_screen(&screen::of(&findings)),
+        (Output::Table, Form::Full) => print(&findings.table()),
+        (Output::Json, _) => print(&findings.json_lines().map_err(Failure::other)?),
     };
-    ignore_broken_pipe(print(&text))?;
+    ignore_broken_pipe(printed)?;
     if let Some(text) = first_write {
-        note(&format!("note: {text}"));
+        note(&format!("\nnote: {text}"));
     }
 
     let failed = findings.count(FindingStatus::Failed);
     let warnings = findings.count(FindingStatus::Warning);
-    note(&format!("\n{} failed, {}.", count(failed, "check"), count(warnings, "warning")));
+    if failed == 0 && warnings == 0 && form() == Form::Short {
+        note("\nAll checks passed.");
+    } else {
+        note(&format!("\n{} failed, {}.", count(failed, "check"), count(warnings, "warning")));
+    }
     Ok(match settings {
         None => Exit::Usage,
         Some(_) if failed > 0 => Exit::Other,

@@ -3,6 +3,7 @@
 use super::certificates::{STORE_REMEDIES, TlsSettings, check_nodes, check_store_voters};
 use super::findings::Findings;
 use super::machine::{Reported, load_credentials};
+use super::subject::Subject;
 use crate::app::first_write::cluster_of;
 use crate::app::waiting_requests::queued_requests;
 use crate::cli::output::print::note;
@@ -14,14 +15,12 @@ use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::worker::checkpoint;
 
-pub(super) const SUBJECT: &str = "store";
-
 /// The check whose note precedes the first event.
 pub(super) const FIRST_WRITE: &str = "first write";
 
 /// Runs the checks in order, and stops at a failure that makes the later ones impossible.
 pub(super) async fn check(settings: &Settings, clock: &dyn Clock) -> Findings {
-    let mut findings = Findings::of(SUBJECT);
+    let mut findings = Findings::of(Subject::Store);
     let (Ok(()) | Err(Reported)) = run_checks(settings, clock, &mut findings).await;
     findings
 }
@@ -70,7 +69,11 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
     check_permissions(&settings.config, user, &log, findings).await;
     match (position, settings.standing_worker) {
         (Some(_), _) => findings.ok("initialisation", "the event store is initialised"),
-        (None, false) => findings.ok("initialisation", "not needed yet: the first `apply` initialises the event store"),
+        (None, false) => findings.ok_with_summary(
+            "initialisation",
+            "not needed yet: the first `apply` initialises the event store",
+            "left to the first `apply`",
+        ),
         (None, true) => findings.fail("initialisation", "the event store is not initialised", "esdb-rollout init"),
     }
 

@@ -1,0 +1,20 @@
+//! The screens of `doctor`, at 80 columns. `INSTA_UPDATE=always` rewrites the snapshots.
+
+use super::Terminal;
+use crate::fixture::FILE;
+use crate::fixture::screen::of_command;
+
+#[test]
+fn checks_are_grouped_and_only_a_problem_takes_several_lines() {
+    let mut terminal = Terminal::open();
+    let account = "voters = 3\naws_account = '123456789012'\n";
+    terminal.fixture.write(FILE, terminal.fixture.read(FILE).replace("voters = 3\n", account));
+    insta::assert_snapshot!("healthy", of_command(&terminal.runs("doctor").exits(0)));
+
+    terminal.fixture.write(FILE, terminal.fixture.read(FILE).replace("voters = 3\n", "voters = 5\n"));
+    terminal.fixture.extend_config(
+        "[commands.patch]\ncommand = ['/missing/patch.sh']\nrestarts = 'machine'\n\
+         [[notify]]\nname = 'pager'\ncommand = ['/bin/sh']\n",
+    );
+    insta::assert_snapshot!("problems", of_command(&terminal.runs("doctor").exits(1)));
+}
