@@ -59,7 +59,7 @@ impl Apply<'_> {
         self.show(&plan::screen(&plan, &sizes, self.args.display.verbose))?;
         let ends_with_a_label = plan.ends_with_a_label() && !self.args.display.verbose;
         let plan = plan.view().clone();
-        let is_refused = plan.verdict == "refused";
+        let is_refused = plan.is_refused();
         if is_refused || !plan.has_work() {
             if self.args.start.output == Output::Json {
                 ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
