@@ -12,10 +12,10 @@ use super::start::{StartBody, parse_body, require_configured};
 use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::queue::updates_ahead;
 use crate::app::sizes::Size;
-use crate::update::event::Window;
+use crate::update::event::{Reason, UpdateRequested, Window};
 use crate::update::window::{date, next_opening};
 use crate::views::notice::Notice;
-use crate::views::plan::{OperationPlan, not_yet};
+use crate::views::plan::{OperationPlan, not_yet, with_nearest_size};
 use crate::worker::neighbours;
 
 /// Number of upcoming maintenance windows in the response.
@@ -35,6 +35,16 @@ pub(super) struct Plan {
     /// Names another cluster's update, if this one would wait for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     queued: Option<Notice>,
+    /// The correction of a mistyped instance size. `reasons` has only the remedies that a worker would store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hint: Option<String>,
+}
+
+fn size_hint(reasons: &[Reason], request: &UpdateRequested) -> Option<String> {
+    reasons.iter().find_map(|reason| {
+        let shown = with_nearest_size(reason, request.types_to_try());
+        if shown.remedy == reason.remedy { None } else { Some(shown.remedy) }
+    })
 }
 
 fn openings(window: &Window, now: jiff::Timestamp) -> Vec<String> {
@@ -81,6 +91,7 @@ pub(super) async fn preview(
         queued: updates_ahead(&*server.log, &*server.clock, &server.config, cluster).await,
         begins: not_yet(request, now),
         opens: request.window.as_ref().map(|window| openings(window, now)).unwrap_or_default(),
+        hint: size_hint(&view.view().reasons, request),
         view,
     }))
 }

@@ -389,6 +389,15 @@ async fn the_api_plans_updates_and_freezes_clusters() {
     let exactly = |digest: Value| json!({ "targetInstanceType": "m6i.xlarge", "planDigest": digest });
     let refused = served.send(Method::POST, "/api/plan", &exactly(json!("0"))).await.1;
     assert_eq!(refused["verdict"], "refused", "{refused}");
+    assert!(plan.get("hint").is_none() && refused.get("hint").is_none(), "{refused}");
+    for request in [
+        json!({ "targetInstanceType": "m6i.xlarg" }),
+        json!({ "targetInstanceType": "m6i.2xlarge", "fallbackTypes": ["m6i.xl"] }),
+    ] {
+        let mistyped = served.send(Method::POST, "/api/plan", &request).await.1;
+        assert_eq!(mistyped["hint"], "did you mean m6i.xlarge?", "{mistyped}");
+        assert!(!mistyped["reasons"].to_string().contains("did you mean"), "{mistyped}");
+    }
 
     let frozen = |found: &Value| found["clusters"][0]["frozen"].clone();
     let freeze = |until: &str| json!({ "until": until, "why": "sales" });
