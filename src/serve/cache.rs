@@ -22,7 +22,8 @@ use crate::config::Config;
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision, UpdateId, WorkerName};
 use crate::domain::time::Moment;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::event::Reason;
+use crate::update::event::{NodeResult, Reason};
+use crate::views::overview::Overview;
 use crate::views::trouble::{Account, Heard};
 use crate::worker::{
     AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, is_deleted, read_all, read_entries, read_without_leader,
@@ -60,7 +61,7 @@ pub(super) struct Summary {
     pub state: &'static str,
     /// The released form of `state`, such as `rolled back` for a `cancelled` verdict after a rollback.
     pub standing: &'static str,
-    /// The request in words, such as `resize to m6i.xlarge`.
+    /// The request in words, such as `resize to m6i.xlarge`, and any fallback types that were used.
     pub what: String,
     pub strategy: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,7 +89,7 @@ impl Summary {
             verdict: overview.progress.verdict,
             state: overview.state().word(),
             standing: overview.standing(),
-            what: overview.what(),
+            what: overview.what() + &other_types(&overview),
             strategy: overview.strategy_name(),
             operation: overview.operation().cloned(),
             warnings: overview.warnings,
@@ -114,6 +115,25 @@ impl Summary {
         let empty = Self::of(cluster, Tracked::empty(update).account(&Heard::default(), clock));
         Self { verdict: UNREADABLE, state: UNREADABLE, standing: UNREADABLE, why: Some(why), ..empty }
     }
+}
+
+/// A clause such as `, but 2 nodes got m6a.xlarge`. It is empty if every updated node has its target type.
+fn other_types(overview: &Overview) -> String {
+    let mut counts: BTreeMap<&InstanceType, usize> = BTreeMap::new();
+    for node in &overview.progress.nodes {
+        if node.result == NodeResult::Updated && node.instance_type != node.to_type {
+            *counts.entry(&node.instance_type).or_default() += 1;
+        }
+    }
+    if counts.is_empty() {
+        return String::new();
+    }
+
+    let clauses = Vec::from_iter(counts.into_iter().map(|(instance_type, count)| {
+        let nodes = if count == 1 { "node" } else { "nodes" };
+        format!("{count} {nodes} got {instance_type}")
+    }));
+    format!(", but {}", clauses.join(" and "))
 }
 
 /// An update with its full history, and observations from other streams.

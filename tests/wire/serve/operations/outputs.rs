@@ -167,3 +167,15 @@ async fn a_rollback_lists_each_nodes_types_in_the_order_of_the_current_roles() {
         &[&format!("When its turn comes, {leader} will resign")],
     );
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_list_of_updates_names_a_fallback_type_that_was_used() {
+    let code = "InsufficientInstanceCapacity".into();
+    let faults = vec![Fault::StartFails { instance_type: "m6i.xlarge".into(), code, times: u32::MAX }];
+    let request = json!({ "targetInstanceType": "m6i.xlarge", "fallbackTypes": ["m6i.2xlarge"] });
+    let mut running = Running::start(Rig::new(WorldConfig { faults, ..quick_world(524) }), request, None).await;
+    running.status_at("completed").await;
+    running.open_page().await;
+    let listed = running.served.until("/api/updates", |found| found["complete"] == true).await;
+    assert_eq!(listed["updates"][0]["what"], "resize to m6i.xlarge, but 4 nodes got m6i.2xlarge");
+}
