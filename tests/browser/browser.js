@@ -9,6 +9,9 @@ import { TIMEOUT_MS } from './cluster.js';
 /** @typedef {import('playwright-core').Locator} Locator */
 /** @typedef {import('playwright-core').Page} Page */
 
+export const DESKTOP = { width: 1440, height: 800 };
+export const PHONE = { width: 390, height: 844 };
+
 /** @returns {Promise<Browser>} */
 export function launch() {
   const directories = (process.env.PATH ?? '').split(delimiter);
@@ -47,8 +50,8 @@ export async function startResize(page, type, reason) {
   const dialog = page.getByRole('dialog');
   await clickUntil(page.getByRole('button', { name: 'New update…' }), dialog);
   await dialog.getByLabel('Target instance type').fill(type);
-  await dialog.getByLabel('Reason').fill(reason);
   await dialog.getByRole('button', { name: 'Show plan' }).click();
+  await dialog.getByLabel('Reason').fill(reason);
   await submit(page, 'Start this plan');
 }
 

@@ -33,6 +33,8 @@ test('the page shows whether it is live', { timeout: 600_000 }, async (t) => {
     try {
       await banner.getByText(/not responded since \d\d:\d\d:\d\d .* esdb-4 may be down/).waitFor();
       assert.match(await page.title(), /not responding/);
+      assert.equal(await page.locator('#nodes li', { hasText: 'last seen: ' }).count(), 4);
+      assert.doesNotMatch(await page.locator('#nodes-section').innerText(), /now:/);
       const first = await banner.innerText();
       await banner.filter({ hasNotText: first }).waitFor();
     } finally {

@@ -7,15 +7,15 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { clickUntil, launch, newPage, perform, showAllEvents, startResize } from './browser.js';
+import { clickUntil, DESKTOP, launch, newPage, PHONE, perform, showAllEvents, startResize } from './browser.js';
+import { assertFinishedResize, assertRecordAndPresent } from './cards.js';
 import { Cluster } from './cluster.js';
+import { assertPlan, assertRefusedPlan } from './plan.js';
 import { takeScreenshots } from './screenshots.js';
 
 /** @typedef {import('playwright-core').Page} Page */
 
 const [OLD_TYPE, NEW_TYPE] = ['m6i.large', 'm6i.xlarge'];
-const DESKTOP = { width: 1440, height: 800 };
-const PHONE = { width: 390, height: 844 };
 
 /** @returns {string} A reason that creates an element if it is parsed as HTML. */
 const markup = (/** @type {string} */ word) => `"><b data-injected>${word}</b> &amp;`;
@@ -57,6 +57,7 @@ async function assertLoadingStates(/** @type {Page} */ page, /** @type {Cluster}
   isLoading = false;
   await page.getByRole('heading', { name: '3 of 3 nodes in service' }).waitFor();
   await page.getByRole('status').first().waitFor({ state: 'hidden' });
+  assert.ok(await page.getByRole('button', { name: 'Download report' }).isHidden(), 'there is no update yet');
 }
 
 /** Replaces the worker's findings about a paused update's cluster, and checks that the page adds none of its own. */
@@ -70,7 +71,7 @@ async function assertServerVerdict(/** @type {Page} */ page) {
     await route.fulfill({ json });
   });
   await page.locator('#about', { hasText: 'replaced-worker' }).waitFor();
-  assert.equal(await page.locator('#cluster').textContent(), headline);
+  assert.equal(await page.locator('#cluster').textContent(), 'sim now: this machine cannot reach any node');
   assert.equal(await page.locator('#alerts').getAttribute('data-state'), 'failed');
   await assertShownAsText(page, 'notice-text', ['alerts']);
   assert.equal(await page.locator('#commands .first, #next:not(:empty)').count(), 0, 'the page promises to continue');
@@ -87,8 +88,7 @@ async function assertFirstScreen(/** @type {Page} */ page) {
   }
   const colours = (/** @type {string} */ selector) =>
     page.evaluate((all) => [...document.querySelectorAll(all)].map((e) => getComputedStyle(e).color).sort(), selector);
-  const cards = await colours('#nodes .badge');
-  assert.deepEqual(await colours('#timeline .became strong'), cards);
+  const cards = await colours('#nodes :is(.badge, .done)');
   await page.locator('#past .badge', { hasText: 'waiting' }).waitFor();
   assert.equal(new Set([...cards, ...(await colours('#past .badge'))]).size, 3, 'updated, pending and waiting');
 }
@@ -134,17 +134,19 @@ async function assertResizeOptions(/** @type {Page} */ page) {
   assert.ok(await dialog.getByLabel('Fallback types').isHidden(), 'rare options are folded');
   await dialog.getByText('More options').click();
   await dialog.getByLabel('Fallback types').fill(' r6i.xlarge, m6i.2xlarge,');
-  await dialog.getByLabel('Reason').fill('options');
   await dialog.getByLabel('Canary').fill('0');
   await dialog.getByText('More options').click();
   await dialog.getByRole('button', { name: 'Show plan' }).click();
   assert.ok(await dialog.getByLabel('Canary').isVisible(), 'an invalid option is shown');
   await dialog.getByLabel('Canary').fill('10');
   assert.deepEqual(await plan(), [['r6i.xlarge', 'm6i.2xlarge'], 600]);
+  await dialog.getByText('tried as the leader for 10m').waitFor();
+  await dialog.getByRole('button', { name: 'Back' }).click();
   await dialog.getByLabel('Operation').selectOption('Ec2InstanceRestart');
   assert.deepEqual(await plan(), [undefined, undefined]);
   await dialog.getByText('waits for an approval before the leader').waitFor();
 
+  await dialog.getByRole('button', { name: 'Back' }).click();
   await dialog.getByLabel('Nodes').fill(' esdb-2,');
   await dialog.getByLabel('Maintenance window').selectOption('Saturday');
   const [sent] = await Promise.all([page.waitForRequest('**/api/plan'), plan()]);
@@ -302,6 +304,8 @@ test('an operator starts, pauses, resumes and rolls back an update', { timeout: 
     await cluster.start('--replicas', '0', '--speed', '30');
     const page = await newPage(browser, errors, { viewport: DESKTOP });
     await assertLoadingStates(page, cluster);
+    await assertPlan(page, errors);
+    await assertRefusedPlan(page);
     await assertResizeOptions(page);
     await assertApprovalHint(page);
     await assertActions(page, cluster);
@@ -313,6 +317,8 @@ test('an operator starts, pauses, resumes and rolls back an update', { timeout: 
     await assertShownAsText(page, 'cli-reason', ['about', 'past']);
     await page.reload();
     await assertPhone(page);
+    await assertFinishedResize(page, cluster);
+    await assertRecordAndPresent(page, cluster);
     await page.close();
   } catch (error) {
     t.diagnostic(`browser errors: ${JSON.stringify(errors)}\n${cluster.log}`);

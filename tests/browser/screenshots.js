@@ -35,8 +35,8 @@ export async function takeScreenshots(browser, errors, directory) {
     await phone.close();
 
     await perform(desktop, 'Approve', 'The followers are healthy');
-    // By its third step the leader's update has a visible bar in the timeline.
-    await desktop.locator('#timeline [open] .steps > .past + .past ~ .now').waitFor();
+    // By its fifth step the leader has resigned, and the cluster has another one.
+    await desktop.locator('#timeline [open] .steps > .past:nth-child(4) ~ .now').waitFor();
     const height = await desktop.locator('#timeline').evaluate((e) => e.getBoundingClientRect().bottom + scrollY + 16);
     const clip = { x: 0, y: 0, width: 1200, height };
     await desktop.screenshot({ path: join(directory, 'page.png'), fullPage: true, clip });

@@ -53,7 +53,7 @@ test('a sold-out type is shown at once, with what follows', { timeout: 300_000 }
 
   assert.equal(await fallback.locator('#title .badge').textContent(), 'running');
   assert.match(await fallback.locator('#lead').innerText(), /returns as m6i.2xlarge; .* the update continues/);
-  assert.doesNotMatch(await fallback.locator('#nodes li').first().innerText(), /m6i.xlarge/);
+  assert.equal(await fallback.locator('#nodes .change').first().innerText(), 'm6i.large → m6i.2xlarge');
   assert.match(await fallback.locator('#next').innerText(), /^Next node/);
   assert.deepEqual(errors, []);
 });

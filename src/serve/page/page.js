@@ -203,14 +203,22 @@ function stateWord(update) {
 }
 
 /**
- * A cluster in a few words: its most urgent alert, or else its update's state, or else its headline.
- * @param {{ name: string, notices: Notice[], headline?: string, attention?: string, isLoading: boolean, update?: { state: string } }} cluster
+ * A cluster's headline, without the name that starts it.
+ * @param {string} headline
  * @returns {string}
  */
-function shortStatus({ name, notices: [first], headline, attention, isLoading, update }) {
+const withoutName = headline => headline.slice(headline.indexOf(': ') + 2);
+
+/**
+ * A cluster in a few words: its most urgent alert, or else its update's state, or else its headline.
+ * @param {{ notices: Notice[], headline?: string, attention?: string, isLoading: boolean, update?: { state: string } }} cluster
+ * @returns {string}
+ */
+function shortStatus({ notices: [first], headline, attention, isLoading, update }) {
   if (isLoading) return 'loading…';
   if (first?.title) return first.title;
-  return update && !attention ? `update ${stateWord(update)}` : headline?.replace(`${name}: `, '') ?? 'loading…';
+  if (update && !attention) return `update ${stateWord(update)}`;
+  return headline ? withoutName(headline) : 'loading…';
 }
 
 /**
@@ -342,32 +350,95 @@ function refusal([last], current) {
   ];
 }
 
-const startUpdate = starter({ ask, post, el, remedy, sentence, showError, took, started: () => look().catch(wrong) });
+const startUpdate = starter({ ask, post, el, keepNamesWhole, remedy, sentence, showError, took, started: () => look().catch(wrong) });
 
 // The parts of the page -------------------------------------------------------------------------------------------------------------------
 
 /**
- * A node's instance type. Without one from EC2, it is the update's record, which may be out of date after its end.
- * @param {{ type?: string, fromType?: string, toType?: string, result?: string }} node
- * @param {string | undefined} current The type that EC2 reports.
- * @param {{ verdict: string, rollback?: object, cancelling: boolean }} [update]
+ * A node, as its update's stream has it.
+ * @typedef {{ name: string, type: string, fromType: string, toType: string, result: string, seconds: { total: number } }} RecordedNode
+ */
+
+/**
+ * A node, as the latest poll has it.
+ * @typedef {{ state: string | null, availability: string, needsAttention: boolean, version?: string, instanceType?: string, tlsError?: string }} PolledNode
+ */
+
+/**
+ * A node's recorded or planned change of type. It is empty if the update does not resize the node.
+ * @param {RecordedNode} node
+ * @param {{ verdict: string, rollback?: object, cancelling: boolean }} update
  * @returns {string}
  */
-function typeOf({ type, fromType, toType, result }, current, update) {
-  if (!type) return current ?? 'type unknown';
-  if (ended.includes(update.verdict)) return current ?? `this update left it as ${type}`;
-  const now = current ?? type;
-  return result === 'pending' && type === fromType && type !== toType && goesForward(update) ? `${now} → ${toType}` : now;
+function typeChange({ type, fromType, toType, result }, update) {
+  if (type === fromType && type === toType) return '';
+
+  if (result === 'pending' && !ended.includes(update.verdict)) {
+    if (goesForward(update)) return `${fromType} → ${type === fromType ? toType : type}`;
+    return update.rollback && type !== fromType ? `${type} → ${fromType}` : type;
+  }
+
+  if (type === fromType) return type;
+  return result === 'updated' && type !== toType ? `${fromType} → ${type}, not ${toType}` : `${fromType} → ${type}`;
 }
 
-function nodeTile({ name, live, status, type }) {
-  const state = live?.state;
-  const role = !live ? 'state unknown' : live.tlsError ? 'TLS error' : state === null ? live.availability : roles[state] ?? plain(state).toLowerCase();
-  const alarm = live?.needsAttention;
-  return el('li', { 'data-state': alarm ? 'failed' : status?.state },
-    el('div', { class: 'heading' }, el('strong', {}, name), status && badge(status.state, status.label)),
-    el('p', { class: alarm ? 'alarm' : state === 'Leader' && 'leads' }, live?.version ? `${role} · ${live.version}` : role),
-    el('p', {}, type));
+/**
+ * The nodes that gave up the leadership during an update, and did not get it back in a recorded election.
+ * @param {{ type: string, node: string | null, data?: { newLeader?: string } }[]} events
+ * @returns {Set<string>}
+ */
+function exLeaders(events) {
+  const names = new Set();
+  let resigning;
+  for (const { type, node, data } of events) {
+    if (type === 'ElectionRequested') resigning = node;
+    if (type === 'LeadershipTransferred') names.add(node).delete(data?.newLeader);
+    if (type === 'ElectionEnded') names.add(resigning).delete(node);
+  }
+  return names;
+}
+
+/**
+ * What a card says about a node's part in the update. `label` is absent if the change of type is the whole result.
+ * @param {RecordedNode} node
+ * @param {{ verdict: string, inHand?: string, notRunning: string[], nodeStatus: Record<string, { state: string, label: string }> }} update
+ * @param {boolean} isPolled
+ * @returns {{ state: string, label?: string, change: string, duration?: string }}
+ */
+function nodeRecord(node, update, isPolled) {
+  const { state, label } = update.nodeStatus[node.name];
+  const change = typeChange(node, update);
+  if (update.notRunning.includes(node.name)) {
+    if (ended.includes(update.verdict)) return { state, change, label: 'down at the update’s end' };
+    if (!isPolled && update.inHand !== node.name) return { state, change, label: 'last recorded as down' };
+  }
+  const isResized = state === 'completed' && node.result === 'updated' && node.type !== node.fromType;
+  return isResized ? { state, change: `✓ ${change}`, duration: took(node.seconds.total) } : { state, change, label };
+}
+
+/**
+ * What the latest poll says about a node. It omits a type that the card already shows.
+ * @param {PolledNode | undefined} polled
+ * @param {string} [shownType]
+ * @returns {{ text: string, style?: string }}
+ */
+function nodePoll(polled, shownType) {
+  if (!polled) return { text: 'unknown' };
+  const { state, availability, needsAttention, version, instanceType, tlsError } = polled;
+  const role = tlsError ? 'TLS error' : state === null ? availability : roles[state] ?? plain(state).toLowerCase();
+  const text = [role, version, instanceType !== shownType && instanceType].filter(Boolean).join(' · ');
+  if (needsAttention) return { text, style: 'alarm' };
+  return { text, style: state === 'Leader' ? 'leads' : undefined };
+}
+
+/** A node's card: first the update's record, and then the poll, which starts with `when`. */
+function nodeTile({ name, isExLeader, record, poll, when }) {
+  return el('li', { 'data-state': poll?.style === 'alarm' ? 'failed' : record?.state },
+    el('div', { class: 'heading' },
+      el('span', {}, el('strong', {}, name), isExLeader ? ' ex-leader' : ''),
+      record?.label ? badge(record.state, record.label) : record?.duration),
+    record?.change && el('p', { class: record.label ? 'change' : 'change done' }, record.change),
+    poll && el('p', { class: `poll ${poll.style ?? ''}` }, `${when}: ${poll.text}`));
 }
 
 function showNodes(cluster, update, isPast) {
@@ -375,14 +446,19 @@ function showNodes(cluster, update, isPast) {
   const live = isPast ? [] : cluster.nodes;
   const others = live.filter(node => !planned.some(known => known.name === node.name));
   const rows = [...planned, ...others.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))];
-  $('nodes-section').hidden = rows.length === 0 || isPast;
+  $('nodes-section').hidden = rows.length === 0;
+  const when = connection.isLost ? 'last seen' : 'now';
+  const resigned = exLeaders(facts.update === update?.update ? facts.all : []);
   const tile = node => {
     const polled = live.find(n => n.name === node.name);
-    return { name: node.name, live: polled, status: update?.nodeStatus[node.name], type: typeOf(node, polled?.instanceType, update) };
+    const record = planned.includes(node) ? nodeRecord(node, update, Boolean(polled)) : undefined;
+    const poll = isPast ? undefined : nodePoll(polled, record?.change ? node.type : undefined);
+    return { name: node.name, isExLeader: resigned.has(node.name), record, poll, when };
   };
   show('nodes', rows.map(tile), tiles => tiles.map(nodeTile));
-  show('cluster', update && cluster.headline || 'Nodes', text => [text]);
-  const next = (cluster.attention !== 'alert' && update && goesForward(update) ? update.next : []).map(name => planned.find(node => node.name === name) ?? { name });
+  const showsHeadline = update && !isPast && cluster.headline;
+  show('cluster', showsHeadline ? `${cluster.name} ${when}: ${withoutName(cluster.headline)}` : 'Nodes', text => [text]);
+  const next = (cluster.attention !== 'alert' && update && !isPast && goesForward(update) ? update.next : []).map(name => planned.find(node => node.name === name) ?? { name });
   const role = node => live.find(n => n.name === node.name)?.state ?? node.plannedRole;
   show('next', next.map(node => [node.name, role(node)]), names => {
     if (names.length === 0) return [];
@@ -645,13 +721,19 @@ function mayBeDown(cluster) {
  */
 const since = at => `${clock(new Date(at).toISOString()).textContent} (${took((now() - new Date(at)) / 1000)})`;
 
-/** The cluster that was shown last, and whether the worker has stopped responding. */
-const connection = { cluster: undefined, isLost: false };
+/** What was shown last, and whether the worker has stopped responding. */
+const connection = { cluster: undefined, update: undefined, isPast: false, isLost: false };
+
+/** Renders the nodes again, after the events have been read or the connection has been lost. */
+function refreshNodes() {
+  if (connection.cluster) showNodes(connection.cluster, connection.update, connection.isPast);
+}
 
 function showLostConnection() {
   if (!connection.isLost) return;
   stale(`The worker has not responded since ${since(heard + ahead)}, so this page is out of date.${mayBeDown(connection.cluster)} Check your network, and that the worker is running.`);
   document.title = `▲ ${connection.cluster?.name ?? 'esdb-rollout'}: the worker is not responding`;
+  refreshNodes();
 }
 
 function stale(text) {
@@ -682,14 +764,14 @@ async function look() {
   const isLoading = !seen.readAt && !seen.clusters.some(cluster => cluster.trouble || cluster.update);
   for (const cluster of seen.clusters) cluster.isLoading = isLoading;
   const { cluster, update: wanted } = chosen(seen.clusters);
-  connection.cluster = cluster;
   const foremost = cluster.update?.update;
   if (past.cluster !== cluster.name) past = { ...past, cluster: cluster.name, updates: [], isComplete: false, isLoading: true };
   if (wanted && wanted !== foremost && past.old?.update !== wanted) past.old = await read(`api/updates/${encodeURIComponent(wanted)}`);
   const isPast = Boolean(wanted) && wanted !== foremost;
   const update = isPast ? past.old : cluster.update;
+  Object.assign(connection, { cluster, update, isPast });
   render(seen, cluster, update, isPast);
-  await Promise.all([showTimeline(update), refreshList(cluster, update), refreshFacts(update)]);
+  await Promise.all([showTimeline(update), refreshList(cluster, update), refreshFacts(update).then(refreshNodes)]);
 }
 
 /** The update's state, request and progress. A cluster without an update shows its headline instead. */

@@ -4,7 +4,7 @@ const $ = id => document.getElementById(id);
 
 const gigabytes = bytes => `${Math.round(bytes / 2 ** 30 * 10) / 10} GB`;
 const known = (value, tell) => value === null || value === undefined ? 'unknown' : tell(value);
-const roles = { Leader: 'leader', Follower: 'follower', ReadOnlyReplica: 'read-only replica' };
+const roles = { Leader: 'leader', Follower: 'follower', ReadOnlyReplica: 'replica' };
 
 const isResize = () => $('start-what').value === 'Ec2InstanceTypeUpdate';
 
@@ -33,18 +33,53 @@ function request(cluster) {
     ...(nodes.length > 0 && { nodes }),
     ...($('start-when').value && { window: { cron: `${minute} ${hour} * * ${$('start-when').value}`, minutes: 60 * $('start-hours').value, timeZone } }),
     ...($('start-gate').checked && { gates: ['beforeLeader'] }),
-    why: $('start-why').value,
   };
+}
+
+const nouns = { Ec2InstanceTypeUpdate: 'Resize', Ec2InstanceReboot: 'Reboot', Ec2InstanceRestart: 'Restart', Scavenge: 'Scavenge' };
+
+/**
+ * A check's result, or a reason to refuse the request. `message` is `found`, after the node's name if `found` lacks it.
+ * @typedef {{ code: string, found: string, message?: string, node?: string, remedy?: string }} Finding
+ */
+
+/**
+ * Groups the findings that are the same problem on different nodes.
+ * @param {Finding[]} findings
+ * @returns {Finding[][]}
+ */
+function groupByProblem(findings) {
+  const groups = new Map();
+  for (const finding of findings) {
+    const key = `${finding.code} ${finding.remedy}`;
+    groups.set(key, [...groups.get(key) ?? [], finding]);
+  }
+  return [...groups.values()];
+}
+
+/**
+ * One line for each distinct text, after the nodes to which it applies.
+ * @param {Finding[]} group
+ * @returns {string[]}
+ */
+function findingLines(group) {
+  const lacksItsNode = ({ found, message = found }) => message !== found;
+  return [...new Set(group.map(finding => finding.found))].map(found => {
+    const nodes = group.filter(finding => finding.found === found && lacksItsNode(finding)).map(finding => finding.node);
+    return nodes.length > 0 ? `${nodes.join(', ')}: ${found}` : found;
+  });
 }
 
 function has({ type, vcpus, memoryBytes, burstable }) {
   return `${type}: ${known(vcpus, n => `${n} vCPUs`)}, ${known(memoryBytes, gigabytes)}${burstable ? ', burstable' : ''}`;
 }
 
-/** `ask`, `el`, `remedy`, `sentence`, `showError` and `took` are the page's; `started` is told when an update has been started. */
-export function starter({ ask, post, el, remedy, sentence, showError, took, started }) {
+/** `ask`, `el`, `keepNamesWhole`, `remedy`, `sentence`, `showError` and `took` are the page's; `started` is told when an update has been started. */
+export function starter({ ask, post, el, keepNamesWhole, remedy, sentence, showError, took, started }) {
   let cluster;
   let mayApprove = false;
+  /** The request whose plan is shown, with that plan's digest. */
+  let previewed;
 
   /** What speaks against it, or should be known, each with what to do. */
   function objections(plan) {
@@ -52,16 +87,17 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
     const told = plan.checks.filter(check => isOpen(check) && !plan.reasons.some(reason => reason.code === check.code));
     // Once something refuses, what could not be asked is of no use yet.
     const warnings = plan.verdict === 'refused' ? told.filter(check => check.outcome === 'failed') : told;
-    const labelled = ({ message, found }) => message ?? found;
-    const seen = new Set();
-    return [...plan.reasons, ...warnings].filter(one => !seen.has(labelled(one) + one.remedy) && seen.add(labelled(one) + one.remedy)).map(one =>
-      el('li', {}, el('p', {}, sentence(labelled(one))), one.remedy && remedy(one.remedy)));
+    return groupByProblem([...plan.reasons, ...warnings]).map(group => {
+      const fix = group[0].code === 'unknownInstanceType' && plan.hint || group[0].remedy;
+      const lines = findingLines(group).map((line, index) => index === 0 ? `${line} [${group[0].code}]` : line);
+      return el('li', {}, lines.map(line => el('p', {}, el('strong', {}, sentence(line)))), fix && remedy(fix));
+    });
   }
 
   function step({ node, role, fromType, toType, outOfServiceSeconds, already }) {
     const what = already ? 'no change' : fromType === toType ? fromType : `${fromType} → ${toType}`;
     const out = already || !outOfServiceSeconds ? '' : `, out of service for about ${took(outOfServiceSeconds)}`;
-    return el('li', {}, el('strong', {}, node), ` (${roles[role]}): ${what}${out}`);
+    return el('li', {}, el('strong', {}, node), ` (${roles[role]}): `, el('span', { class: 'whole' }, what), out);
   }
 
   function size({ node, load, memoryBytes, diskFreeBytes, diskBytes, now, then }) {
@@ -74,43 +110,50 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
     const isFrozen = plan.reasons.length === 1 && plan.reasons[0].code === 'frozen';
     const title = isFrozen ? 'The update cannot start because the cluster is frozen.' : plan.verdict === 'refused' ? 'The update would be rejected.' : plan.verdict === 'ready' ? 'Ready to start.' : 'Ready to start. Review the warnings first.';
     const hasWork = plan.steps.some(one => !one.already);
-    const start = el('button', { type: 'button', class: 'first' }, 'Start this plan');
-    start.addEventListener('click', async () => {
-      start.disabled = true;
-      try {
-        await ask('api/updates', post({ ...wanted, planDigest: plan.digest }));
-        $('start').close();
-        started();
-      } catch (error) {
-        showError('start-wrong', error);
-        start.disabled = false;
-      }
-    });
-    const sizes = plan.sizes.length > 0 && [
-      el('h3', {}, 'Current resource usage'),
-      el('table', {}, el('thead', {}, el('tr', {}, ['Node', 'Load, 15 min', 'Memory in use', 'Disk free', 'Current type', 'New type'].map(text => el('th', { scope: 'col' }, text)))), el('tbody', {}, plan.sizes.map(size))),
-    ];
+    const canStart = plan.verdict !== 'refused' && hasWork;
+    const heading = el('h3', { tabindex: -1 }, title);
+    const usage = plan.sizes.length > 0 && el('details', {},
+      el('summary', {}, 'Current resource usage'),
+      el('table', {}, el('thead', {}, el('tr', {}, ['Node', 'Load, 15 min', 'Memory in use', 'Disk free', 'Current type', 'New type'].map(text => el('th', { scope: 'col' }, text)))), el('tbody', {}, plan.sizes.map(size))));
     const elections = plan.elections === 1 ? 'One leader election interrupts' : `Each of ${plan.elections} leader elections interrupts`;
     $('plan').replaceChildren(...[
-      el('h3', {}, title),
+      heading,
       el('ul', { class: 'objections' }, objections(plan)),
       ...plan.verdict === 'refused' ? [] : [
         el('ol', { class: 'planned' }, plan.steps.map(step)),
         wanted.fallbackTypes && el('p', {}, `Fallback types, in order: ${wanted.fallbackTypes.join(', ')}.`),
+        wanted.canary && el('p', {}, `The first resized voter is tried as the leader for ${took(wanted.canary.seconds)}.`),
         wanted.gates && plan.elections > 0 && el('p', {}, `The update waits for ${mayApprove ? 'an' : 'someone else’s'} approval before the leader.`),
         plan.elections > 0 && el('p', {}, `${elections} writes for a few seconds.`),
         ...plan.notes.map(note => el('p', {}, note)),
         plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only during the maintenance window, which opens ${plan.opens.join('; ')}.`) : plan.begins && el('p', {}, sentence(plan.begins)),
         plan.queued && el('p', {}, sentence(plan.queued.message)),
-        ...sizes || [],
-        hasWork ? start : el('p', {}, 'No changes are needed.'),
+        usage,
+        !hasWork && el('p', {}, 'No changes are needed.'),
       ],
     ].filter(Boolean));
-    $('plan').scrollIntoView({ block: 'start' });
+    keepNamesWhole($('plan'));
+
+    previewed = { ...wanted, planDigest: plan.digest };
+    $('start-title').textContent = `${nouns[wanted.strategy]} of ${cluster}${wanted.targetInstanceType ? ` to ${wanted.targetInstanceType}` : ''}`;
+    $('plan-wrong').textContent = '';
+    $('plan-reason').hidden = !canStart;
+    $('plan-start').hidden = !canStart;
+    $('start-form').hidden = true;
+    $('plan-form').hidden = false;
+    heading.focus();
+    $('start').scrollTop = 0;
   }
 
-  const forget = () => {
-    $('plan').replaceChildren();
+  /** Replaces the plan with the form, which has kept its values. */
+  function showForm() {
+    previewed = undefined;
+    $('start-title').textContent = `Start an update of ${cluster}`;
+    $('plan-form').hidden = true;
+    $('start-form').hidden = false;
+  }
+
+  const refreshForm = () => {
     $('start-wrong').textContent = '';
     for (const fields of document.querySelectorAll('.resize-only')) {
       fields.hidden = !isResize();
@@ -123,19 +166,19 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
   let hasChosenGate = false;
   $('start-gate').addEventListener('input', () => { hasChosenGate = true; });
   $('start-when').addEventListener('input', () => { if (!hasChosenGate) $('start-gate').checked = !$('start-when').value; });
-  // A plan that was shown is not that of what is typed afterwards.
-  $('start-form').addEventListener('input', forget);
+  $('start-form').addEventListener('input', refreshForm);
   // A browser cannot show the error of a folded field.
   $('start-more').addEventListener('invalid', () => { $('start-more').open = true; }, { capture: true });
   $('start-leave').addEventListener('click', () => $('start').close());
   $('start-form').addEventListener('submit', async event => {
     event.preventDefault();
     const wanted = request(cluster);
-    forget();
+    refreshForm();
     $('start-look').disabled = true;
     $('start-look').textContent = 'Running preflight checks…';
     try {
       const plan = await (await ask('api/plan', post(wanted))).json();
+      // The form may have been edited while the checks ran.
       if (JSON.stringify(wanted) === JSON.stringify(request(cluster))) show(plan, wanted);
     } catch (error) {
       showError('start-wrong', error);
@@ -143,12 +186,32 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
     $('start-look').disabled = false;
     $('start-look').textContent = 'Show plan';
   });
+  $('plan-back').addEventListener('click', () => {
+    showForm();
+    $('start-look').focus();
+  });
+  $('plan-form').addEventListener('submit', async event => {
+    event.preventDefault();
+    // After "Back", nobody would see that the request has failed.
+    $('plan-back').disabled = true;
+    $('plan-start').disabled = true;
+    try {
+      await ask('api/updates', post({ ...previewed, why: $('start-why').value }));
+      $('start-why').value = '';
+      $('start').close();
+      started();
+    } catch (error) {
+      showError('plan-wrong', error);
+    }
+    $('plan-back').disabled = false;
+    $('plan-start').disabled = false;
+  });
   return (/** @type {string} */ name, /** @type {string[]} */ permissions) => {
     cluster = name;
     // `approve-others` does not cover the user's own update.
     mayApprove = permissions.includes('approve');
-    $('start-title').textContent = `Start an update of ${name}`;
-    forget();
+    refreshForm();
+    showForm();
     $('start').showModal();
   };
 }
