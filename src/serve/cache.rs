@@ -21,8 +21,9 @@ use crate::codec::{Admissions, written_at};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision, UpdateId, WorkerName};
 use crate::domain::time::Moment;
+use crate::domain::words::count;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::event::{NodeResult, Reason};
+use crate::update::event::Reason;
 use crate::views::overview::Overview;
 use crate::views::trouble::{Account, Heard};
 use crate::worker::{
@@ -119,21 +120,13 @@ impl Summary {
 
 /// A clause such as `, but 2 nodes got m6a.xlarge`. It is empty if every updated node has its target type.
 fn other_types(overview: &Overview) -> String {
-    let mut counts: BTreeMap<&InstanceType, usize> = BTreeMap::new();
-    for node in &overview.progress.nodes {
-        if node.result == NodeResult::Updated && node.instance_type != node.to_type {
-            *counts.entry(&node.instance_type).or_default() += 1;
-        }
-    }
+    let counts = overview.other_types();
     if counts.is_empty() {
         return String::new();
     }
 
-    let clauses = Vec::from_iter(counts.into_iter().map(|(instance_type, count)| {
-        let nodes = if count == 1 { "node" } else { "nodes" };
-        format!("{count} {nodes} got {instance_type}")
-    }));
-    format!(", but {}", clauses.join(" and "))
+    let clauses = counts.into_iter().map(|(other, nodes)| format!("{} got {other}", count(nodes, "node")));
+    format!(", but {}", Vec::from_iter(clauses).join(" and "))
 }
 
 /// An update with its full history, and observations from other streams.

@@ -308,7 +308,8 @@ impl Progress {
     }
 
     /// Counts the updated nodes by instance type, for types other than the planned one.
-    fn other_types(&self) -> BTreeMap<&InstanceType, usize> {
+    #[doc(hidden)]
+    pub fn other_types(&self) -> BTreeMap<&InstanceType, usize> {
         let mut counted = BTreeMap::new();
         for node in self.nodes.iter().filter(|n| n.result == NodeResult::Updated && n.instance_type != n.to_type) {
             *counted.entry(&node.instance_type).or_default() += 1;
