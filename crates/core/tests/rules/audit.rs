@@ -1,7 +1,11 @@
 //! Tests of the audit, and the fixture that the submodules share: one valid scenario, and mutations of it that a
 //! specific rule must reject.
 
+mod advice;
+mod after_the_start;
 mod auto_scaling;
+mod before_the_stop;
+mod between_nodes;
 mod canary;
 mod capacity;
 mod case;
@@ -10,15 +14,20 @@ mod effects;
 mod folding;
 mod foreground;
 mod hooks;
+mod later;
 mod node_lifecycle;
+mod observations;
 mod on_hold;
 mod outages;
+mod planning;
 mod pre_stop_checks;
 mod precedence;
 mod scavenge;
+mod single_violations;
 mod small_clusters;
 mod steps;
 mod tasks;
+mod while_stopped;
 mod workloads;
 mod wrong_account;
 

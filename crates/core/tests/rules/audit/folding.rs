@@ -75,6 +75,31 @@ fn a_final_event_acknowledges_only_the_commands_that_it_fulfils() {
     assert_eq!((unanswered, state.broken), (vec!["PauseRequested"], None));
 }
 
+#[test]
+fn only_a_cancellation_may_end_an_update_whose_priority_is_being_restored() {
+    let end =
+        json!({ "code": "nodeTimedOut", "remedy": "", "seconds": 1.0, "nodes": [], "elections": 0, "notRunning": [] });
+    let restoring = [
+        ("PriorityLoweringRequested", json!({ "original": 3, "priority": -1 })),
+        ("PriorityRestorationRequested", json!({ "priority": 3 })),
+    ];
+
+    let failed = after(&and(&restoring, &[("UpdateFailed", end.clone())]));
+    assert_eq!(failed.broken.as_deref(), Some("at revision 7: a final event while an intent is unresolved"));
+
+    let cancelled = after(&and(&restoring, &[("CancelRequested", json!({})), ("UpdateCancelled", end)]));
+    assert_eq!(cancelled.broken, None);
+}
+
+#[test]
+fn a_change_to_a_type_that_the_stop_intent_does_not_list_is_illegal() {
+    let state =
+        after(&and(&done_upto("InstanceStopped"), &[("TypeModificationRequested", json!({ "type": "a.huge" }))]));
+
+    let why = "at revision 9: TypeModificationRequested to a.huge, which the stop intent does not list";
+    assert_eq!(state.broken.as_deref(), Some(why));
+}
+
 /// After an illegal event, facts that recover a stopped node still apply, but none that would take a node out of
 /// service.
 #[test]

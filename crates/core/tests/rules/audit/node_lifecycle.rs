@@ -1,135 +1,15 @@
 //! Tests the node lifecycle's rare decisions, on both sides of the timeout or the cause that each depends on.
 
-use esdb_rollout_core::domain::cluster::ReplicaSubscription;
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::update::action::{Again, CallOutcome};
 use esdb_rollout_core::update::limits::{
     CAPACITY_COOLS, DELAY_CALLS_AFTER, LASTING, NODE_CALL_TIMEOUT, PERSON_AFTER, START_RETRY_MAX,
 };
 
-use super::case::Case;
 use super::decisions::{Fact, done_of, selected};
+use super::later::*;
 use super::steps::delayed;
 use super::*;
-
-const REPLICA: usize = 3;
-
-/// An update of node `n` that has recorded `facts`, and has no intent in progress.
-fn after(n: usize, facts: &[Fact]) -> Scenario {
-    let mut scenario = Scenario { polls: DOWN, ..Case::planned().scenario };
-    scenario.events[3].1["order"] = json!([name(n), name(2)]);
-    scenario.action.node = name(n);
-    append(&mut scenario, n, facts);
-    scenario
-}
-
-fn append(scenario: &mut Scenario, n: usize, facts: &[Fact]) {
-    scenario.events.extend(calling(stop(n), n, facts).events.into_iter().skip(5));
-}
-
-/// The events of node `n`'s update, up to and including `last`.
-fn until(n: usize, last: &str) -> Vec<Fact> {
-    let mut facts = done_of(n);
-    facts.truncate(facts.iter().position(|(fact, _)| *fact == last).unwrap() + 1);
-    facts
-}
-
-fn untagged(mut facts: Vec<Fact>) -> Vec<Fact> {
-    facts.retain(|(fact, _)| !["TagRequested", "Tagged", "Untagged"].contains(fact));
-    facts
-}
-
-fn data_of<'a>(events: &'a mut [Fact], event_type: &str) -> &'a mut Value {
-    &mut events.iter_mut().rfind(|(fact, _)| *fact == event_type).unwrap().1
-}
-
-fn set_in_request(scenario: &mut Scenario, field: &str, value: Value) {
-    scenario.events[2].1["request"][field] = value.clone();
-    scenario.events[0].1[field] = value;
-}
-
-fn cancel() -> Fact {
-    ("CancelRequested", json!({}))
-}
-
-fn stop_intent(attempt: u32, return_types: &[&str]) -> Fact {
-    let data = json!({ "attempt": attempt, "returnTypes": return_types, "baseline": null, "process": null });
-    ("InstanceStopRequested", data)
-}
-
-fn failed_start(instance_type: &str) -> [Fact; 2] {
-    let failure = json!({ "type": instance_type, "code": "InsufficientInstanceCapacity", "again": true });
-    [("InstanceStartRequested", json!({ "type": instance_type })), ("InstanceStartFailed", failure)]
-}
-
-/// esdb-1 has been started with its new type, and does not respond.
-fn unresponsive_after_its_start() -> Scenario {
-    Scenario { silent: vec![0], has: "a.new", ..after(0, &until(0, "InstanceStarted")) }
-}
-
-/// A decision's inputs, `seconds` after the last event. EC2's descriptions have not changed since that event.
-struct Later {
-    scenario: Scenario,
-    state: State,
-    watch: ClusterWatch,
-    instances: BTreeMap<InstanceId, InstanceSeen>,
-}
-
-impl Later {
-    fn new(scenario: &Scenario, seconds: u64) -> Self {
-        let since = ago(seconds);
-        let mut history = scenario.history();
-        history.iter_mut().for_each(|recorded| recorded.seen = since);
-        let state = fold(&history);
-        assert_eq!(state.broken, None);
-
-        let watch = scenario.watch(&scenario.observations(None), ago(scenario.polls - 1));
-        let of_its_node = scenario.evaluate_with(&state, &watch, |_, observed| observed.instances[&id(0)].clone());
-        let described = |n: usize| {
-            let instance = match name(n) == scenario.action.node {
-                true => Instance { id: id(n), ..of_its_node.instance.clone() },
-                false => instance::instance(id(n), "a.old".into(), InstanceState::Running),
-            };
-            (id(n), InstanceSeen { at: NOW, times: 2, fence_times: 2, ..InstanceSeen::first(instance, since) })
-        };
-        let instances = (0..scenario.nodes.len()).map(described).collect();
-
-        Self { scenario: scenario.clone(), state, watch, instances }
-    }
-
-    fn instance(&mut self, n: usize) -> &mut Instance {
-        &mut self.instances.get_mut(&id(n)).unwrap().instance
-    }
-
-    fn decision(&self) -> Next {
-        self.scenario.evaluate_with(&self.state, &self.watch, |state, observed| {
-            react(state, &Observed { instances: &self.instances, ..observed.clone() }, NOW)
-        })
-    }
-
-    /// The outline of the next step.
-    fn next(&self) -> String {
-        let next = self.decision();
-        match next {
-            Next::Record(facts) => facts.iter().map(outline).collect::<Vec<_>>().join(", "),
-            Next::Wait(waiting) if waiting.delay => format!("delay {}", waiting.code),
-            Next::Wait(waiting) => format!("wait {}", waiting.code),
-            Next::Act(_) | Next::Done(_) => format!("{next:?}"),
-        }
-    }
-}
-
-fn outline(event: &Event) -> String {
-    let data = serde_json::to_value(event).unwrap()["data"].take();
-    match data["code"].as_str().or(data["found"].as_str()) {
-        Some(code) => format!("{} {code}", event.type_name()),
-        None => event.type_name().to_owned(),
-    }
-}
-
-fn next_after(scenario: &Scenario, seconds: u64) -> String {
-    Later::new(scenario, seconds).next()
-}
 
 /// Only its disk may show that a node with a small database has lost its volume.
 #[test]
@@ -137,9 +17,7 @@ fn a_node_that_reported_its_disk_has_20_seconds_to_report_it_again() {
     let scenario = Scenario { has: "a.new", ..after(0, &until(0, "NodeRejoined")) };
     let disk = Disk::new("/data", 100, 50).unwrap();
     let rejoined = |seconds| {
-        let mut later = Later::new(&scenario, seconds);
-        let sent = ReplicaSubscription { subscription: Uuid::nil(), endpoint: address(1000), total_bytes_sent: 0 };
-        later.watch.absorb_replication(NOW, &[sent]);
+        let mut later = scenario.later(seconds).with_nothing_sent();
         later.watch.set_disk_before(&name(0), Some(disk.clone()));
         later
     };
@@ -373,6 +251,10 @@ fn a_node_without_a_fallback_type_is_not_selected_soon_after_a_lack_of_capacity(
     };
     assert_eq!(next(cools - 1), "delay capacityAwaited");
     assert_eq!(next(cools), "NodeSelected");
+
+    scenario.silent = vec![2];
+    let stopped = scenario.later(cools - 1).with_type(2, "a.spare").with_state(2, InstanceState::Stopped);
+    assert_eq!(stopped.next(), "NodeSelected", "waiting extends the downtime of a node that is already stopped");
 }
 
 #[test]
@@ -380,25 +262,8 @@ fn an_expired_stop_is_not_retried_while_most_voters_report_the_node_as_the_leade
     let mut scenario = after(0, &[selected(0), stop_intent(1, &["a.new", "a.old"])]);
     scenario.intent =
         Some(IntentInHand { revision: Revision(5), first_sent: ago(6), acknowledged: Some(ago(6)), called: None });
-    // This needs five voters, because the node and the leader report their own states correctly.
-    scenario.nodes.splice(3.., [(NodeState::Follower, 1, 500); 2]);
-    scenario.replicas = 0..0;
-    let plan = data_of(&mut scenario.events, "UpdatePlanned");
-    let follower = plan["members"][0].clone();
-    let voter = |n: usize| {
-        let mut voter = follower.clone();
-        voter["node"] = json!(name(n));
-        voter["instance"] = json!(id(n));
-        voter["address"]["port"] = json!(n);
-        voter
-    };
-    plan["members"].as_array_mut().unwrap().splice(3.., [voter(3), voter(4)]);
-    plan["voters"] = json!(5);
 
-    let next_with_stale_views = |voters: &[usize]| {
-        let stale = voters.iter().flat_map(|by| [(*by, 0, NodeState::Leader), (*by, 1, NodeState::Follower)]);
-        next_after(&Scenario { wrong_entries: stale.collect(), ..scenario.clone() }, 6)
-    };
+    let next_with_stale_views = |voters: &[usize]| next_after(&scenario.clone().called_leader_by(voters), 6);
     assert_eq!(next_with_stale_views(&[2, 3, 4]), "wait calledLeader");
     assert_eq!(next_with_stale_views(&[2, 3]), "InstanceStopRequested");
 }

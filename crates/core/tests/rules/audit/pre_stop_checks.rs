@@ -33,6 +33,7 @@ fn stops_and_resignations_report_exactly_their_blockers() {
         s.nodes[n].0 = state;
         s
     };
+    let listed_alive = |polls: u64| Scenario { silent: vec![3], gossiping: true, polls, ..unselected(valid()) };
     let rows: Vec<Blocked> = vec![
         ("a follower", 0, valid(), &[], &["agreementAwaited"]),
         ("the leader", 1, unselected(valid()), &["leads"], &[]),
@@ -86,6 +87,23 @@ fn stops_and_resignations_report_exactly_their_blockers() {
             &["voterNotReady"],
         ),
         ("the replica catches up", 0, of(3, NodeState::PreReadOnlyReplica), &[], &["agreementAwaited"]),
+        ("the replica is down", 0, down(valid(), &[3]), &[], &["agreementAwaited"]),
+        (
+            "the replica is down, and was last listed as a voter",
+            0,
+            Scenario { replicas: 0..0, ..down(valid(), &[3]) },
+            &["agreementAwaited"],
+            &["agreementAwaited"],
+        ),
+        (
+            "the replica does not respond, and gossip may not show its end yet",
+            0,
+            listed_alive(30),
+            &["agreementAwaited"],
+            &["agreementAwaited"],
+        ),
+        ("the replica is unreachable", 0, listed_alive(31), &[], &["agreementAwaited"]),
+        ("the replica, while it is unreachable", 3, listed_alive(31), &["agreementAwaited"], &["agreementAwaited"]),
         (
             "one more voter is configured",
             0,
