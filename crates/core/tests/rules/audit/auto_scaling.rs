@@ -1,7 +1,8 @@
 //! Tests of what keeps a member of an Auto Scaling group up, and of when the group is resumed.
 
-use esdb_rollout_core::aggregate::{Decision, GroupWatch, Inputs};
-use esdb_rollout_core::domain::auto_scaling::{Group, REPLACING_PROCESSES};
+use esdb_rollout_core::aggregate::{Decision, GroupWatch, Inputs, RecoverySuspension};
+use esdb_rollout_core::domain::auto_scaling::{Group, ProcessNames, REPLACING_PROCESSES, REQUIRED_PROCESSES};
+use esdb_rollout_core::update::action::CallOutcome;
 use esdb_rollout_core::update::observed::SurveyedMember;
 
 use super::case::{Case, GROUP, outline};
@@ -48,6 +49,20 @@ pub(super) fn resume_intent() -> Fact {
 fn fail_the_read(case: &mut Case, sent: Moment) {
     case.signals.groups = GroupWatch::default();
     case.signals.groups.observe(GROUP, sent, Err("throttled".into()));
+}
+
+/// Notes a suspension without the event store, for a lift from before the latest event. It has no outcome in flight.
+fn suspend_without_an_intent(case: &mut Case, outcome: Option<CallOutcome>) {
+    let mut resumed = Group::default();
+    resumed.name = GROUP.into();
+
+    let call = RecoverySuspension {
+        found: (ago(2), resumed),
+        processes: ProcessNames::new(REQUIRED_PROCESSES).unwrap(),
+        called_at: jiff::Timestamp::UNIX_EPOCH,
+        outcome,
+    };
+    case.signals.groups.observe_recovery(GROUP, call);
 }
 
 /// A plan that adopted nothing would leave the group of the superseded update suspended for good.
@@ -167,4 +182,28 @@ fn a_superseded_update_leaves_an_unreadable_group_only_once_no_resume_can_be_in_
 
     case.age_events(15);
     assert_eq!(step(&mut case), "GroupLeftSuspended");
+}
+
+/// Only the outcome says which processes the update must resume, and the call could arrive after the resume.
+#[test]
+fn a_recovery_suspension_in_flight_is_neither_recorded_nor_overtaken_by_the_resume() {
+    let mut case = about_to_resume();
+    assert_eq!(step(&mut case), "GroupResumeRequested");
+
+    suspend_without_an_intent(&mut case, None);
+    assert_eq!(step(&mut case), "groupNotResumed: resuming Auto Scaling group esdb-prod");
+
+    suspend_without_an_intent(&mut case, Some(CallOutcome::Accepted { request_id: None }));
+    assert_eq!(step(&mut case), "GroupSuspensionRestored");
+}
+
+#[test]
+fn an_update_completes_if_an_operator_resumes_the_group_that_the_worker_could_not() {
+    let refused = json!({ "group": GROUP, "processes": [], "outcome": "failed", "reason": "AccessDenied" });
+    let mut case = about_to_resume();
+    case.record(&[resume_intent(), ("GroupResumed", refused)]);
+    assert_eq!(step(&mut case), "StepDelayed groupNotResumed");
+
+    case.report_group(&[]);
+    assert_eq!(step(&mut case), "UpdateCompleted");
 }

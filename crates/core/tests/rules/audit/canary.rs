@@ -341,3 +341,83 @@ fn a_canary_passes_only_if_its_health_check_passes_or_is_overridden() {
     overridden.record(&[("UpdateParked", parked), ("RetryRequested", retry), ("UpdateResumed", json!({}))]);
     assert_eq!(step(&mut overridden), "CanaryPassed");
 }
+
+#[test]
+fn a_canary_fails_if_it_restarts_even_if_it_is_elected_again() {
+    let mut case = leading();
+    let (_, started) = case.scenario.events.last_mut().unwrap();
+    started["process"] = json!(Uuid::from_u128(100));
+    case.scenario.nodes.iter_mut().for_each(|(_, epoch, _)| *epoch = 2);
+
+    assert_eq!(step(&mut case), "CanaryFailed Restarted");
+}
+
+/// The event store may be the cluster, so the gap itself can keep its measurement from being recorded.
+#[test]
+fn a_canary_does_not_pass_with_a_write_gap_that_is_not_recorded_yet() {
+    for (gap, expected) in [(5.0, "WritesProbed, CanaryPassed"), (5.1, "WritesProbed, CanaryFailed WriteGap")] {
+        let writes = json!({ "acknowledged": 9, "longestGapSeconds": gap, "errors": 0, "missing": 0, "doubled": 0 });
+        let probed = json!({ "by": "w", "writes": writes, "limitSeconds": 5.0 });
+
+        let mut case = leading();
+        case.record(&[measurement(0)]);
+        case.signals.probe.unrecorded = Some(serde_json::from_value(probed).unwrap());
+        case.scenario.store.away_since = Some(ago(5));
+        assert_eq!(step(&mut case), expected, "a gap of {gap} s");
+    }
+}
+
+#[test]
+fn a_worker_without_the_health_check_does_not_pass_the_canary() {
+    let mut case = leading();
+    case.record(&[measurement(0)]);
+    case.scenario.events[3].1["hooks"] = json!({ "whileOut": "alarm" });
+
+    assert_eq!(step(&mut case), "StepDelayed hooksMissing");
+}
+
+/// The rollback then makes it resign, as it would any leader.
+#[test]
+fn a_failed_canary_that_wins_six_elections_is_rolled_back() {
+    let mut case = leading();
+    case.record(&[("CanaryFailed", json!({ "fault": "slowWrites", "found": "", "remedy": "" }))]);
+
+    for attempt in 1..=6 {
+        assert_eq!(step(&mut case), "ElectionPriorityRequested esdb-1 -1", "attempt {attempt}");
+        let resignation = ("ElectionRequested", json!({ "epoch": 1, "purpose": "recovery", "attempt": attempt }));
+        case.record(&[resignation, ("ElectionEnded", json!({ "outcome": "succeeded" }))]);
+    }
+    assert_eq!(step(&mut case), "NodeSelected");
+}
+
+#[test]
+fn the_priority_of_an_unresponsive_canary_does_not_block_a_cancellation() {
+    let mut case = with_baseline();
+    record_call(&mut case, priority_intent(1), 200, accepted());
+    case.scenario.silent = vec![0];
+    case.scenario.polls = 200;
+    case.record(&[("CancelRequested", json!({}))]);
+
+    assert_eq!(step(&mut case), "UpdateCancelled");
+}
+
+/// Two such failures end the resignations, and blame a closed replication port.
+#[test]
+fn a_restarted_voter_counts_as_a_failed_failover_only_if_the_leader_was_elected_again() {
+    let rows = [
+        ("the leader has not resigned yet", 1, 1, ELECTING),
+        ("another voter was elected", 2, 2, ELECTING),
+        ("the leader was elected again", 1, 2, "FailoverFailed"),
+    ];
+
+    for (what, leader, epoch, expected) in rows {
+        let (fact, mut resignation) = resignation_intent(1);
+        resignation["followers"] = json!([{ "node": name(0), "process": Uuid::from_u128(100) }]);
+
+        let mut case = with_baseline();
+        record_call(&mut case, (fact, resignation), 1, accepted());
+        case.scenario.nodes.swap(1, leader);
+        case.scenario.nodes.iter_mut().for_each(|node| node.1 = epoch);
+        assert_eq!(step(&mut case), expected, "esdb-1 has restarted, and {what}");
+    }
+}

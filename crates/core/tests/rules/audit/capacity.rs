@@ -85,3 +85,16 @@ fn a_release_without_an_error_is_recorded_as_a_delay_after_a_minute() {
     case.age_events(61);
     assert_eq!(case.next_step(), "StepDelayed capacityNotReleased");
 }
+
+/// The previous worker's calls may still create or cancel a reservation.
+#[test]
+fn no_reservation_is_released_in_the_quiet_period_after_a_takeover() {
+    let mut case = with_a_consumed_reservation();
+    case.record(&[("CancelRequested", json!({}))]);
+
+    case.scenario.took_over_at = Some(ago(TAKE_OVER_QUIET.as_secs() - 1));
+    assert_eq!(case.next_step(), "wait capacityNotReleased");
+
+    case.scenario.took_over_at = Some(ago(TAKE_OVER_QUIET.as_secs()));
+    assert_eq!(case.next_step(), "CapacityReleaseRequested");
+}

@@ -218,3 +218,45 @@ fn a_scavenge_completes_only_if_each_node_is_known_to_have_reached_a_new_point()
     let Some(Event::UpdateFailed(failed)) = unverified[0].event() else { panic!("{unverified:?}") };
     assert_eq!(failed.code, "scavengeUnverified");
 }
+
+#[test]
+fn a_run_that_ignores_five_stops_fails_the_task_with_the_way_to_stop_it() {
+    let after_stop = |attempt: u32| {
+        let (fact, mut stop) = stop_intent();
+        stop["attempt"] = json!(attempt);
+
+        let mut case = running_for(TIME_LIMIT + 1000);
+        let intent = case.start_effect((fact, stop));
+        case.signals.attempts.finished(
+            intent,
+            ago(120),
+            EffectReport::Call(CallOutcome::Accepted { request_id: None }),
+        );
+        case
+    };
+    assert_eq!(after_stop(4).next(), "TaskStopRequested");
+    assert_eq!(after_stop(5).next(), "ScavengeEnded, TaskEnded", "the stop is repeated for ever");
+
+    let (result, code) = after_stop(5).next_task_end();
+    assert_eq!(result.outcome, Outcome::Failed);
+    assert!(code.ends_with("DELETE /admin/scavenge/ours"), "{code}");
+}
+
+#[test]
+fn a_node_that_is_unresponsive_for_ten_minutes_of_its_run_parks_the_update() {
+    for (seconds, step) in [(600, "StepDelayed nodeSilent"), (601, "UpdateParked nodeSilent")] {
+        let mut case = running_for(1000);
+        case.scenario.silent = vec![0];
+        case.scenario.polls = seconds + 1;
+        assert_eq!(case.next_step(), step, "unresponsive for {seconds} s");
+    }
+}
+
+/// A leader has no lag to measure, and knows every scavenge point.
+#[test]
+fn a_node_that_was_elected_during_its_task_gets_its_next_run() {
+    let mut case = before_a_run();
+    case.report_scavenge(None);
+    case.scenario.nodes.swap(0, 1);
+    assert_eq!(case.next_step(), "ScavengeRequested");
+}

@@ -1,7 +1,7 @@
 //! Tests the outcome of a command or reboot, and the waits that hold it back.
 
 use esdb_rollout_core::aggregate::{CommandTerms, Decision, EffectReport, Extension, Outcome};
-use esdb_rollout_core::update::action::CallOutcome;
+use esdb_rollout_core::update::action::{Again, CallOutcome};
 
 use super::case::Case;
 use super::decisions::Fact;
@@ -151,4 +151,32 @@ fn a_new_process_proves_a_reboot_only_if_ec2_accepted_it_or_the_node_responded_b
         let Some(Extension::TaskEnded(result)) = entries[0].extension() else { panic!("{entries:?}") };
         assert_eq!(result.outcome, outcome, "{call:?}, responded: {has_responded}");
     }
+}
+
+#[test]
+fn a_throttled_reboot_is_retried_only_after_ten_seconds() {
+    for (seconds, step) in [(9, "wait taskRuns"), (10, "TaskEnded")] {
+        let throttled =
+            CallOutcome::Refused { code: "RequestLimitExceeded".into(), message: String::new(), again: Again::Soon };
+
+        let mut case = Case::selected_for(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
+        let intent = case.start_effect(task_started("reboot"));
+        case.age_events(seconds);
+        case.signals.attempts.finished(intent, ago(seconds), EffectReport::Call(throttled));
+        assert_eq!(case.next_step(), step, "{seconds} s after the refusal");
+    }
+}
+
+/// The command would fail, and the update with it, although another worker may have it.
+#[test]
+fn a_worker_that_takes_over_a_selected_node_without_its_command_offers_the_lease() {
+    let mut case = before_a_command();
+    assert_eq!(case.next(), "TaskStarted");
+
+    let missing = json!({ "code": "commandUnknown", "found": "no such command", "wanted": "", "remedy": "add it" });
+    case.signals.setup.command = Some(Err(serde_json::from_value(missing).unwrap()));
+    assert_eq!(case.next(), "StepDelayed commandUnknown");
+
+    let offered_for = case.with_inputs(|update, inputs| update.decide(inputs, NOW).needs_another_worker);
+    assert_eq!(offered_for, Some(name(0)));
 }

@@ -101,3 +101,22 @@ fn a_projection_that_is_already_awaited_counts_once_towards_the_size_limit() {
     let others = recorded_with(&thousand("b"));
     assert!(others.names.len() < 2000 && others.unverified.is_some(), "{:?}", others.unverified);
 }
+
+/// The status would otherwise report on workloads that the cluster does not have.
+#[test]
+fn a_resignation_that_interrupts_nothing_has_no_record() {
+    let mut case = before_the_resignation_of(1);
+    case.scenario.priority = -1;
+    let update = case.fold();
+    for kind in WorkloadKind::ALL {
+        case.signals.workloads.observe(
+            &update,
+            kind,
+            WorkloadRead { sent: NOW, epoch: EPOCH, found: Ok(running(&[])) },
+        );
+    }
+
+    assert_eq!(case.next(), "ResignationRequested");
+    let entries = case.next_entries();
+    assert!(!matches!(entries[0], NewEntry::WithWorkloads(..)), "{entries:?}");
+}
