@@ -373,7 +373,7 @@ fn a_worker_without_the_health_check_does_not_pass_the_canary() {
     case.record(&[measurement(0)]);
     case.scenario.events[3].1["hooks"] = json!({ "whileOut": "alarm" });
 
-    assert_eq!(step(&mut case), "StepDelayed hooksMissing");
+    assert_eq!(step(&mut case), "StepDelayed hooksMissing", "the canary is judged without its health check");
 }
 
 /// The rollback then makes it resign, as it would any leader.
@@ -420,4 +420,12 @@ fn a_restarted_voter_counts_as_a_failed_failover_only_if_the_leader_was_elected_
         case.scenario.nodes.iter_mut().for_each(|node| node.1 = epoch);
         assert_eq!(step(&mut case), expected, "esdb-1 has restarted, and {what}");
     }
+}
+
+/// Without that record, the loss of its leadership would not fail it.
+#[test]
+fn a_canary_that_leads_is_recorded_as_started_before_it_is_measured() {
+    let mut case = with_baseline();
+    case.scenario.nodes.swap(0, 1);
+    assert_eq!(step(&mut case), "CanaryStarted");
 }

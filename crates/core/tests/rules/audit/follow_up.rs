@@ -4,7 +4,8 @@ use esdb_rollout_core::aggregate::Update;
 use esdb_rollout_core::aggregate::follow_up::{Instruction, Meaning, Recent, RecentUpdate, Refusal, Verb, resolve};
 
 use super::case::Case;
-use super::history::cancelled;
+use super::decisions::Fact;
+use super::history::{cancelled, completed};
 use super::steps::parked;
 use super::*;
 
@@ -84,6 +85,35 @@ fn a_rollback_in_the_window_is_refused_if_the_resize_has_none() {
     resize.request(json!({ "cluster": "prod", "targetInstanceType": "a.new", "window": window }));
     let in_window = meaning(rollback, &[&resize]);
     assert!(matches!(&in_window, Meaning::Submit(undo) if undo.request.window.is_some()), "{in_window:?}");
+}
+
+/// A second update would supersede the resize, or follow it and stop its nodes again.
+#[test]
+fn the_rollback_of_a_running_resize_is_a_command_to_that_resize() {
+    let mut resize = Case::planned();
+    resize.finish_the_node();
+
+    let rollback = meaning(Verb::Rollback { of: None, in_window: false }, &[&resize]);
+    assert!(matches!(rollback, Meaning::Append(Event::RollbackRequested(_))), "{rollback:?}");
+}
+
+#[test]
+fn a_repeated_rollback_continues_its_undo_unless_that_is_ending_or_has_completed() {
+    let rollback = |undo: &Case| meaning(Verb::Rollback { of: None, in_window: false }, &[&partial_resize(), undo]);
+    let undo_after = |facts: &[Fact]| {
+        let mut undo = later_resize();
+        undo.request(json!({ "cluster": "prod", "targetInstanceType": "a.old", "rollbackOf": UPDATE }));
+        undo.record(facts);
+        undo
+    };
+    assert_eq!(rollback(&undo_after(&[])), Meaning::Continue { update: OTHER, resume: None });
+
+    let being_cancelled = undo_after(&[("CancelRequested", json!({}))]);
+    assert_eq!(rollback(&being_cancelled), Meaning::Refuse(Refusal::UndoIsEnding(OTHER)));
+
+    let mut done = undo_after(&[completed()]);
+    done.scenario.events[3].1["order"] = json!([]);
+    assert_eq!(rollback(&done), Meaning::Refuse(Refusal::AlreadyRolledBack));
 }
 
 /// The advice to resize those nodes back would undo the later resize.

@@ -7,6 +7,7 @@ use esdb_rollout_core::foreground::{
 
 use super::case::Case;
 use super::decisions::Fact;
+use super::history::completed;
 use super::*;
 
 /// A change to what a command knows.
@@ -204,7 +205,7 @@ fn a_success_needs_a_recent_poll_of_the_members() {
     let mut case = Case::planned();
     case.scenario.events[3].1["order"] = json!([name(0)]);
     case.finish_the_node();
-    case.record(&[("UpdateCompleted", json!({ "seconds": 1.0, "nodes": [], "elections": 0, "notRunning": [] }))]);
+    case.record(&[completed()]);
     for (age, poll, expected) in rows {
         let after_the_worker_has_stopped = |signals: &mut Signals| {
             signals.worker.ended = Some((NOW, None));

@@ -101,5 +101,5 @@ fn no_voter_is_selected_before_the_cluster_sizes_are_read() {
     case.signals.cluster_sizes = ClusterSizes::default();
 
     let next = case.next();
-    assert!(next.starts_with("Observe(ClusterSizes"), "{next}");
+    assert!(next.starts_with("Observe(ClusterSizes"), "the sizes are unknown, and the next step is {next}");
 }

@@ -38,6 +38,10 @@ pub(super) fn cancelled() -> Fact {
     ("UpdateCancelled", json!({ "seconds": 1.0, "nodes": [], "elections": 0, "notRunning": [] }))
 }
 
+pub(super) fn completed() -> Fact {
+    ("UpdateCompleted", cancelled().1)
+}
+
 /// A repeated intent would otherwise be open again, and a timeline would show it twice.
 #[test]
 fn an_event_that_is_read_again_changes_neither_the_update_nor_its_history() {

@@ -84,3 +84,18 @@ fn an_update_completes_without_a_missing_after_node_only_after_an_override() {
     case.override_missing_hooks();
     assert_eq!(case.next_skipped_hooks(), [Hook::AfterNode]);
 }
+
+#[test]
+fn a_failed_before_node_parks_the_update_and_is_repeated_after_a_minute() {
+    let mut case = Case::planned();
+    case.configure(Hook::BeforeNode, "drain");
+    let (_, mut failed) = hook_intent(Hook::BeforeNode, "drain");
+    failed["outcome"] = json!("failed");
+    case.record(&[hook_intent(Hook::BeforeNode, "drain"), ("HookEnded", failed)]);
+
+    case.age_events(59);
+    assert_eq!(case.next_step(), "UpdateParked hookFailed");
+
+    case.age_events(60);
+    assert_eq!(case.next_step(), "HookStarted drain esdb-1");
+}

@@ -258,5 +258,5 @@ fn a_node_that_was_elected_during_its_task_gets_its_next_run() {
     let mut case = before_a_run();
     case.report_scavenge(None);
     case.scenario.nodes.swap(0, 1);
-    assert_eq!(case.next_step(), "ScavengeRequested");
+    assert_eq!(case.next_step(), "ScavengeRequested", "the leader waits to catch up with itself");
 }

@@ -102,7 +102,6 @@ fn a_projection_that_is_already_awaited_counts_once_towards_the_size_limit() {
     assert!(others.names.len() < 2000 && others.unverified.is_some(), "{:?}", others.unverified);
 }
 
-/// The status would otherwise report on workloads that the cluster does not have.
 #[test]
 fn a_resignation_that_interrupts_nothing_has_no_record() {
     let mut case = before_the_resignation_of(1);
