@@ -87,7 +87,7 @@ async fn a_withdrawn_request_that_two_commands_find_ends_once() {
     let (failing, _) = FailingAppends::of(&rig, &[CHECKPOINT]);
     for command in [failing.worker(0), rig.worker(1)] {
         timeout(Duration::from_secs(5), advance_checkpoint(&command)).await.expect_err("it follows the log");
-        assert_eq!(outline(&rig.history().await), WITHDRAWN);
+        assert_eq!(outline(&rig.history().await), WITHDRAWN, "the request did not end exactly once");
     }
 }
 
@@ -119,10 +119,12 @@ async fn a_worker_that_finds_an_empty_stream_writes_nothing_and_logs_how_to_rele
 
     rig.delete(rig.update.stream().as_str(), Write::Delete).await;
     let _second = rig.spawn(1);
-    sleep(Duration::from_secs(120)).await;
+    for _ in 0..120 {
+        sleep(Duration::from_secs(1)).await;
+        let written = rig.log.read(&rig.update.stream(), Revision(0), 1).await.unwrap();
+        assert!(written.is_empty(), "the deleted update was started again: {written:?}");
+    }
 
-    let written = rig.log.read(&rig.update.stream(), Revision(0), 10).await.unwrap();
-    assert!(written.is_empty(), "the deleted update was started again: {written:?}");
     assert!(!is_released(&rig).await, "the cluster was released without an operator");
     assert!(errors.text().contains("then append UpdateReleased"), "no remedy was logged: {}", errors.text());
 }

@@ -26,7 +26,7 @@ async fn an_unchanged_event_is_recorded_once() {
     for _ in 0..3 {
         look_for_events_of_aws(&rig.worker(0), &"prod".into()).await.unwrap();
     }
-    assert_eq!(records(&rig).await, 1);
+    assert_eq!(records(&rig).await, 1, "three polls found the same event");
 }
 
 /// An incomplete survey finds no instances, and so no events.
