@@ -143,3 +143,13 @@ fn a_stopped_node_is_not_started_with_a_superseding_type_that_the_cluster_forbid
         assert_eq!(fallback.is_some(), is_used, "{requested} is requested, and only a.* is allowed");
     }
 }
+
+#[test]
+fn a_rollback_without_an_id_undoes_the_last_resize_despite_a_later_reboot() {
+    let mut reboot = later_resize();
+    reboot.request(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
+    reboot.cancel();
+
+    let rollback = meaning(Verb::Rollback { of: None, in_window: false }, &[&partial_resize(), &reboot]);
+    assert!(matches!(&rollback, Meaning::Submit(undo) if undo.spec.rolls_back == Some(UPDATE)), "{rollback:?}");
+}

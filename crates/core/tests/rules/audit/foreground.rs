@@ -214,3 +214,14 @@ fn a_success_needs_a_recent_poll_of_the_members() {
         assert_eq!(directive(&case, Goal::Finish, after_the_worker_has_stopped).decision, expected, "a poll {age}");
     }
 }
+
+#[test]
+fn an_interrupted_command_waits_at_most_two_minutes_for_a_cleanup() {
+    let mut case = Case::planned();
+    case.record(&[("PauseRequested", json!({}))]);
+
+    for (seconds, expected) in [(119, Decision::Wait), (120, Decision::StopWorker)] {
+        let interrupted = |signals: &mut Signals| signals.interrupt = Some((ago(seconds), "SIGINT"));
+        assert_eq!(directive(&case, Goal::Finish, interrupted).decision, expected, "{seconds} s after the signal");
+    }
+}

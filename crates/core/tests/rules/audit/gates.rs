@@ -1,9 +1,10 @@
 //! Tests which nodes and steps a gate blocks, and which it lets pass.
 
-use esdb_rollout_core::aggregate::ClusterSizes;
+use esdb_rollout_core::aggregate::{ActiveFreeze, ClusterSizes};
 
 use super::case::Case;
 use super::decisions::selected;
+use super::steps::delayed;
 use super::*;
 
 /// A situation, the change that leads to it, and the next step.
@@ -102,4 +103,18 @@ fn no_voter_is_selected_before_the_cluster_sizes_are_read() {
 
     let next = case.next();
     assert!(next.starts_with("Observe(ClusterSizes"), "the sizes are unknown, and the next step is {next}");
+}
+
+/// A freeze may last for weeks, and each decision would otherwise append an event.
+#[test]
+fn each_freeze_is_recorded_once() {
+    let (fact, mut frozen) = delayed("frozen");
+    frozen["freezeRevision"] = json!(0);
+    let mut case = Case::planned();
+    case.record(&[(fact, frozen)]);
+
+    for (revision, expected) in [(0, "wait frozen"), (2, "StepDelayed frozen")] {
+        case.signals.freeze = Some(Ok(Some(ActiveFreeze::new(Revision(revision), "frozen".into()))));
+        assert_eq!(case.next_step(), expected, "freeze 0 is recorded, and freeze {revision} is in effect");
+    }
 }
