@@ -1,33 +1,43 @@
 //! A test harness that runs a worker against the simulator, in process and in virtual time.
+//!
+//! A test fails if its worker stops or reboots the leader or a second voter. A failing test prints the timeline.
 
 #![expect(missing_docs, reason = "this crate is used only by tests")]
 
 pub mod access;
 pub mod bomb;
 pub mod logs;
+mod monitor;
+mod reading;
 pub mod seeded;
+mod snapshot;
 pub mod tap;
+mod truth;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use esdb_rollout_core::codec::{Writer, encode_command};
-use esdb_rollout_core::domain::ids::{Address, ClusterName, Incarnation, Revision, UpdateId, WorkerName};
+use esdb_rollout_core::domain::ids::{Address, ClusterName, Incarnation, UpdateId, WorkerName};
 use esdb_rollout_core::domain::quorum::Voters;
-use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Clock, ClusterAdmin, EventLog, Expected, Fleet, SystemClock};
 use esdb_rollout_core::update::event::{Event, UpdateRequested};
 use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_core::update::observed::Policy;
-use esdb_rollout_core::update::state::{Body, Recorded, State, fold};
+use esdb_rollout_core::update::state::{Body, Recorded, State};
 use esdb_rollout_sim::model::{ExpectedRevision, Fault, WorldConfig, Write, WriteOutcome};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{Shape, SimWorld, World};
-use esdb_rollout_worker::{ClusterHandle, Limits, StartPoint, Stop, Worker, WorkerError, read_update};
+use esdb_rollout_worker::{ClusterHandle, Commands, Limits, StartPoint, Stop, Worker, WorkerError};
 use serde_json::json;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use uuid::Uuid;
+
+pub use monitor::Monitor;
+pub use snapshot::Snapshot;
+pub use truth::Truth;
 
 /// Small allocations take much of a test's time. The allocator is declared here, because test binaries are unoptimised.
 #[global_allocator]
@@ -70,6 +80,10 @@ pub fn request(target: &str) -> UpdateRequested {
     serde_json::from_value(json!({ "cluster": "prod", "targetInstanceType": target, "by": "test" })).unwrap()
 }
 
+/// A worker's task, and the sender that asks it to stop.
+pub type Spawned = (JoinHandle<Result<(), WorkerError>>, watch::Sender<Stop>);
+
+/// A simulated cluster, the ports to it, and one update.
 pub struct Rig {
     pub world: SimWorld,
     pub log: Arc<dyn EventLog>,
@@ -77,6 +91,7 @@ pub struct Rig {
     pub fleet: Arc<dyn Fleet>,
     pub clock: Arc<dyn Clock>,
     pub update: UpdateId,
+    pub monitor: Monitor,
 }
 
 impl Rig {
@@ -89,12 +104,16 @@ impl Rig {
         let world = SimWorld::new(World::shaped(config, shape));
         let ports = SimPorts::new(world.clone(), seed);
         let start: jiff::Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::start_at(start));
+        logs::print_if_requested(&clock);
+
         Rig {
+            monitor: Monitor::new(world.clone()),
             world,
             log: ports.event_log(),
             admin: ports.cluster_admin(),
             fleet: ports.fleet(),
-            clock: Arc::new(SystemClock::start_at(start)),
+            clock,
             update: UpdateId(Uuid::from_u128(0xabc0_0000 + u128::from(seed))),
         }
     }
@@ -113,7 +132,7 @@ impl Rig {
                 fence: true,
             },
             admin: self.admin.clone(),
-            fleet: self.fleet.clone(),
+            fleet: self.monitor.check_stops(self.fleet.clone()),
         };
         Worker {
             writer: Writer {
@@ -140,29 +159,28 @@ impl Rig {
         panic!("cannot append the command");
     }
 
-    pub async fn history(&self) -> Vec<Recorded> {
-        let mut history = Vec::new();
-        self.read_on(&mut history).await;
-        history
+    /// Starts a worker that has no commands or hooks.
+    pub fn spawn(&self, number: u128) -> Spawned {
+        self.spawn_worker(self.worker(number))
     }
 
-    /// Appends the update's new events to `history`, and returns whether there were any.
-    pub async fn read_on(&self, history: &mut Vec<Recorded>) -> bool {
-        let from = history.last().map_or(Revision(0), |last| last.revision.next());
-        for _ in 0..200 {
-            if let Ok(new) = read_update(&*self.log, self.update, from, Moment::default()).await {
-                let any = !new.is_empty();
-                history.extend(new);
-                return any;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        panic!("the history cannot be read");
-    }
-
-    pub fn spawn(&self, number: u128) -> (tokio::task::JoinHandle<Result<(), WorkerError>>, watch::Sender<Stop>) {
+    /// Starts a worker that the test has configured.
+    pub fn spawn_worker(&self, worker: Worker) -> Spawned {
         let (stop, stopped) = watch::channel(Stop::No);
-        (tokio::spawn(self.worker(number).run(StartPoint::CheckpointOrBeginning, stopped)), stop)
+        let running = worker.run(StartPoint::CheckpointOrBeginning, stopped);
+        (tokio::spawn(self.monitor.record_error(running)), stop)
+    }
+
+    /// Starts a worker with these commands and hooks.
+    pub fn spawn_with(&self, worker: Worker, commands: Arc<dyn Commands>) -> Spawned {
+        let (stop, stopped) = watch::channel(Stop::No);
+        let running = worker.run_with(commands, StartPoint::CheckpointOrBeginning, stopped);
+        (tokio::spawn(self.monitor.record_error(running)), stop)
+    }
+
+    /// Allows the workers of this world to stop or reboot the leader, or a voter while another is out of service.
+    pub fn accept_downtime(&self) {
+        self.monitor.accept_downtime();
     }
 
     /// Returns another handle to the same world and ports.
@@ -174,6 +192,7 @@ impl Rig {
             fleet: self.fleet.clone(),
             clock: self.clock.clone(),
             update: self.update,
+            monitor: self.monitor.clone(),
         }
     }
 
@@ -196,54 +215,34 @@ impl Rig {
         panic!("{stream} could not be deleted");
     }
 
-    /// Waits until the history contains `times` events of this type.
-    pub async fn until(&self, fact: &str, times: usize) {
-        let mut history = Vec::new();
-        for _ in 0..20_000 {
-            if self.read_on(&mut history).await
-                && outline(&history).lines().filter(|l| l.split(' ').next() == Some(fact)).count() >= times
-            {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        panic!("timed out waiting for {fact}\n{}", lines(&self.history().await));
-    }
-
-    /// Waits until the update has ended; panics with its history after `limit`.
-    pub async fn ended(&self, limit: Duration) -> (Vec<Recorded>, State) {
-        let (started, mut history, mut state) = (self.clock.now(), Vec::new(), State::default());
-        loop {
-            if self.read_on(&mut history).await {
-                state = fold(&history);
-            }
-            if state.end.is_some() {
-                return (history, state);
-            }
-            if self.clock.now().since(started) > limit {
-                panic!("the update did not finish within {limit:?}; broken: {:?}\n{}", state.broken, lines(&history));
-            }
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    }
-
     /// Runs one update with one worker to its end.
-    pub async fn run(&self, request: UpdateRequested, limit: Duration) -> (Vec<Recorded>, State) {
-        self.run_as(0, request, limit).await
+    pub async fn run_to_end(&self, request: UpdateRequested, limit: Duration) -> Snapshot {
+        self.run_to_end_as(0, request, limit).await
     }
 
-    /// Like [`Self::run`], with a worker number that determines the worker's incarnation.
-    pub async fn run_as(&self, number: u128, request: UpdateRequested, limit: Duration) -> (Vec<Recorded>, State) {
+    /// Like [`Self::run_to_end`], with a worker number that determines the worker's incarnation.
+    pub async fn run_to_end_as(&self, number: u128, request: UpdateRequested, limit: Duration) -> Snapshot {
         self.append(request.into(), 1 + 100 * number).await;
         let (worker, stop) = self.spawn(number);
-        let ended = self.ended(limit).await;
+        let ended = self.until_end(limit).await;
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
         ended
     }
+
+    /// [`Self::run_to_end`], for a test of the released fold.
+    pub async fn run(&self, request: UpdateRequested, limit: Duration) -> (Vec<Recorded>, State) {
+        self.run_as(0, request, limit).await
+    }
+
+    /// [`Self::run_to_end_as`], for a test of the released fold.
+    pub async fn run_as(&self, number: u128, request: UpdateRequested, limit: Duration) -> (Vec<Recorded>, State) {
+        self.run_to_end_as(number, request, limit).await.released()
+    }
 }
 
-/// Formats a history with one line per event.
+/// Formats some fields of each event, for a test to search.
 pub fn lines(history: &[Recorded]) -> String {
     let zero = history.first().map(|r| r.at).unwrap_or_default();
     let mut text = String::new();
@@ -283,7 +282,7 @@ pub fn lines(history: &[Recorded]) -> String {
     text
 }
 
-/// Formats the type and node of each event, without timing.
+/// Formats the type and node of each event that the released `Event` represents. [`Snapshot::count`] sees all types.
 pub fn outline(history: &[Recorded]) -> String {
     let mut text = String::new();
     for r in history {
@@ -293,68 +292,4 @@ pub fn outline(history: &[Recorded]) -> String {
         }
     }
     text
-}
-
-/// A monitor that polls the simulator's actual state and records safety violations.
-pub struct Truth {
-    found: Arc<std::sync::Mutex<Vec<String>>>,
-    stops: Arc<std::sync::Mutex<Vec<u32>>>,
-    task: tokio::task::JoinHandle<()>,
-}
-
-impl Truth {
-    /// Returns the number of times each node's instance has been stopped.
-    pub fn stops(&self) -> Vec<u32> {
-        self.stops.lock().unwrap().clone()
-    }
-
-    /// Panics if there were violations. Otherwise returns the number of times each node's instance was stopped.
-    pub fn check(self) -> Vec<u32> {
-        self.task.abort();
-        let found = self.found.lock().unwrap();
-        assert!(found.is_empty(), "safety invariants were violated:\n{}", found.join("\n"));
-        self.stops.lock().unwrap().clone()
-    }
-}
-
-impl Rig {
-    /// Starts monitoring two invariants:
-    ///
-    /// - S1: at most one voter's instance is not running.
-    /// - S2: the leader's instance is never stopped.
-    pub fn watch_truth(&self) -> Truth {
-        use esdb_rollout_core::domain::instance::InstanceState;
-        let found = Arc::new(std::sync::Mutex::new(Vec::new()));
-        let stops = Arc::new(std::sync::Mutex::new(vec![0; self.world.with(|w| w.node_count())]));
-        let (world, sink, counts) = (self.world.clone(), found.clone(), stops.clone());
-        let task = tokio::spawn(async move {
-            let mut led = None;
-            let mut was_running = [true; 16];
-            loop {
-                world.with(|w| {
-                    let voters = w.config().voters;
-                    let now = w.now().as_secs_f64();
-                    let states: Vec<InstanceState> = (0..w.node_count()).map(|n| w.instance_state(n)).collect();
-                    let down = states[..voters].iter().filter(|s| **s != InstanceState::Running).count();
-                    let mut sink = sink.lock().unwrap();
-                    if down > 1 {
-                        sink.push(format!("S1 at {now:.1}: {down} voters are not running"));
-                    }
-                    for (n, state) in states.iter().enumerate() {
-                        let running = *state == InstanceState::Running;
-                        if was_running[n] && !running && led == Some(n) {
-                            sink.push(format!("S2 at {now:.1}: node {n} was stopped while it was the leader"));
-                        }
-                        if was_running[n] && !running {
-                            counts.lock().unwrap()[n] += 1;
-                        }
-                        was_running[n] = running;
-                    }
-                    led = w.leader();
-                });
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        });
-        Truth { found, stops, task }
-    }
 }

@@ -1,10 +1,43 @@
-//! Captures what one test logs, while other tests run in the same process.
+//! Prints or captures what one test logs, while other tests run in the same process.
 
+use std::cell::RefCell;
 use std::io::Write;
 use std::sync::{Arc, LazyLock, Mutex};
 
+use esdb_rollout_core::ports::Clock;
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing::{Dispatch, Level};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::FormatTime;
+
+thread_local! {
+    /// The clock of this thread's latest rig.
+    static CLOCK: RefCell<Option<Arc<dyn Clock>>> = const { RefCell::new(None) };
+}
+
+/// If `RUST_LOG` is set, adds the log to each test's output, with the same times as the timeline.
+pub(crate) fn print_if_requested(clock: &Arc<dyn Clock>) {
+    if std::env::var_os(EnvFilter::DEFAULT_ENV).is_none() {
+        return;
+    }
+
+    CLOCK.set(Some(clock.clone()));
+    let format = tracing_subscriber::fmt().with_timer(RigTime).with_ansi(false).with_test_writer();
+    // This fails for each rig but the first, whose subscriber serves them all.
+    _ = format.with_env_filter(EnvFilter::from_default_env()).try_init();
+}
+
+struct RigTime;
+
+impl FormatTime for RigTime {
+    fn format_time(&self, writer: &mut Writer<'_>) -> std::fmt::Result {
+        CLOCK.with_borrow(|clock| match clock {
+            Some(clock) => write!(writer, "{}", clock.wall().strftime("%T%.3fZ")),
+            None => Ok(()),
+        })
+    }
+}
 
 /// While only one subscriber exists, `tracing` lets the first thread that reaches a log statement decide whether it is
 /// enabled for all threads. A test without a subscriber would disable it. With a second one, `tracing` asks them all.

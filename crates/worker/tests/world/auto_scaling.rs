@@ -19,7 +19,7 @@ use esdb_rollout_core::update::react::verdict_word;
 use esdb_rollout_rig::access::Access;
 use esdb_rollout_rig::{Rig, lines, quick_world};
 use esdb_rollout_sim::world::{GroupSettings, World};
-use esdb_rollout_worker::{Neighbours, StartPoint, Stop, preview_for, read_history, resolve_spec};
+use esdb_rollout_worker::{Neighbours, Stop, preview_for, read_history, resolve_spec};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -76,8 +76,7 @@ impl Resize {
             let waiver = CheckWaived { answers: Revision(0), check, node: None, until: None, by: None, why };
             rig.append(waiver.into(), 99).await;
         }
-        let (_stop, stopped) = watch::channel(Stop::No);
-        tokio::spawn(rig.worker(0).run_with(Arc::new(Access(access)), StartPoint::CheckpointOrBeginning, stopped));
+        let (_, _stop) = rig.spawn_with(rig.worker(0), Arc::new(Access(access)));
         Self { rig, _stop }
     }
 

@@ -9,7 +9,7 @@ use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{CancelRequested, Event, ResumeRequested, UpdateRequested};
 use esdb_rollout_core::update::state::{Body, End};
 use esdb_rollout_core::update::task::Task;
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, lines, quick_world, request};
 use esdb_rollout_sim::world::World;
 use serde_json::json;
 use uuid::Uuid;
@@ -49,13 +49,13 @@ async fn a_node_starts_despite_a_capacity_shortage_and_no_reservation_is_left() 
     let (truth, others) = (rig.watch_truth(), take_freed_capacity(&rig));
     submit(&rig, request(NEW)).await;
     let (worker, _stop) = rig.spawn(0);
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    let shown = stream.lines();
     assert_eq!(truth.check(), [1; 4], "{shown}");
     assert!(!shown.contains("InstanceStartFailed"), "{shown}");
     assert_eq!(rig.world.with(|w| w.reservations()), [], "{shown}");
-    let count = |fact: &str| outline(&history).lines().filter(|l| l.split(' ').next() == Some(fact)).count();
+    let count = |event_type: &str| stream.count(event_type);
     // Each node occupies the first reservation for its old type itself, and other nodes in its zone may occupy one too.
     assert!((12..=16).contains(&count("CapacityRequested")) && count("CapacityReleased") == 4, "{shown}");
     worker.abort();
@@ -166,6 +166,7 @@ async fn a_reservation_that_is_lost_after_the_selection_delays_the_stop() {
     let leader = format!("esdb-{}", rig.world.with(|w| w.leader().unwrap()) + 1);
     submit(&rig, UpdateRequested { nodes: Some(vec![leader.as_str().into()]), ..request(NEW) }).await;
     let (worker, _stop) = rig.spawn(0);
+
     rig.until("NodeSelected", 1).await;
     rig.world.with(|w| {
         let held = w.reservations().into_iter().find(|r| r.instance_type.as_str() == NEW).unwrap();
@@ -174,9 +175,9 @@ async fn a_reservation_that_is_lost_after_the_selection_delays_the_stop() {
     });
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert_eq!(truth.check(), [0; 4], "{}", lines(&rig.history().await));
+
     rig.world.with(|w| w.sell_out(NEW, false));
-    let (history, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    rig.until_end(LIMIT).await.assert_completed();
     worker.abort();
 }
 

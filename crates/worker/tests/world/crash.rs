@@ -8,8 +8,6 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::update::event::Event;
 use esdb_rollout_core::update::state::{Body, End};
 use esdb_rollout_sim::model::{Fault, WorldConfig};
-use esdb_rollout_worker::{StartPoint, Stop};
-use tokio::sync::watch;
 
 use esdb_rollout_rig::bomb::{Bomb, When, mined};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
@@ -86,8 +84,7 @@ async fn seconds_to_recover(rig: &Rig, lifetime: Duration, name_of: &dyn Fn(u128
         tokio::time::sleep(Duration::from_secs(1)).await;
         let mut worker = rig.worker(number);
         worker.writer.worker = WorkerName(name_of(number));
-        let (_stop, stopped) = watch::channel(Stop::No);
-        let running = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+        let (running, _stop) = rig.spawn_worker(worker);
         for _ in 0..lifetime.as_millis() / 100 {
             tokio::time::sleep(Duration::from_millis(100)).await;
             if all_run(rig) {

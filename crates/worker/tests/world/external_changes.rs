@@ -79,6 +79,7 @@ async fn no_voter_is_stopped_while_another_one_keeps_restarting() {
     let (_, [to_do, restarts]) = voters(&rig);
     rig.append(request_with(json!({ "nodes": [name(to_do)] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("UpdatePlanned", 1).await;
     // An update that is blocked for an hour parks, whatever the cause.
     for _ in 0..20 {
@@ -88,11 +89,11 @@ async fn no_voter_is_stopped_while_another_one_keeps_restarting() {
     }
     let parked = parked(&rig).await;
     assert!(parked.found.contains("1 h") && parked.found.contains(&name(restarts)), "{parked:?}");
+
     let so_far = lines(&rig.history().await);
     assert!(so_far.contains("voterRestarted") && !so_far.contains("InstanceStopRequested"), "{so_far}");
     // The voter now stays up, and the update continues automatically.
-    let (history, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    rig.until_end(LIMIT).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -360,6 +361,7 @@ async fn an_updated_node_that_an_operator_stops_is_reported_until_it_runs_again(
         let rig = Rig::new(quick_world(96));
         rig.append(request_with(json!({ "dwellSeconds": 60 })).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
+
         let state = until(&rig, "the first voter", |s| s.results.len() == 2 && s.in_hand.is_none()).await;
         let done = state.order[1].clone();
         let n = rig.world.with(|w| w.config().names.iter().position(|n| *n == done.as_str())).unwrap();
@@ -371,6 +373,7 @@ async fn an_updated_node_that_an_operator_stops_is_reported_until_it_runs_again(
         let text = shown(&rig).await;
         assert!(text.contains(&format!("NOT RUNNING: {done}")), "{text}");
         assert!(text.contains(&format!("aws ec2 start-instances --region eu-west-1 --instance-ids {id}")), "{text}");
+
         let start = || rig.world.with(|w| w.start_instances(std::slice::from_ref(&id)).unwrap());
         if starts_it_first {
             start();
@@ -385,8 +388,7 @@ async fn an_updated_node_that_an_operator_stops_is_reported_until_it_runs_again(
             assert!(text.contains(&format!("NOT RUNNING: {done}")), "{text}");
             start();
         }
-        let (history, state) = rig.ended(LIMIT).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+        rig.until_end(LIMIT).await.assert_completed();
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }

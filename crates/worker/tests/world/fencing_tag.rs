@@ -14,9 +14,8 @@ use esdb_rollout_core::ports::{Done, Fleet, FleetError};
 use esdb_rollout_core::update::event::{CancelRequested, Event, UpdateRequested};
 use esdb_rollout_core::update::state::{Body, End, Recorded, State};
 use esdb_rollout_sim::world::SimWorld;
-use esdb_rollout_worker::{StartPoint, Stop, Worker};
+use esdb_rollout_worker::{Stop, Worker};
 use serde_json::{Value, json};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
@@ -225,8 +224,8 @@ async fn a_cluster_with_fencing_disabled_ignores_tags() {
     set_tag(&rig.world, 2, Some(OTHER_TAG));
     rig.world.with(|w| w.facts_mut().denied.extend(["CreateTags".to_owned(), "DeleteTags".to_owned()]));
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let (_stop, stopped) = watch::channel(Stop::No);
-    tokio::spawn(unfenced(&rig, 0).run(StartPoint::CheckpointOrBeginning, stopped));
+    let (_, _stop) = rig.spawn_worker(unfenced(&rig, 0));
+
     let (history, state) = rig.ended(LIMIT).await;
     assert_eq!(verdict(&state), "completed", "{}", lines(&history));
     assert!(!outline(&history).contains("Tag"), "{}", lines(&history));
@@ -399,8 +398,7 @@ async fn enable_fencing_after(fact: &str, times: usize) -> (Rig, Vec<Recorded>, 
     let rig = Rig::new(quick_world(27));
     let truth = rig.watch_truth();
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let (_stop, stopped) = watch::channel(Stop::No);
-    let old = tokio::spawn(unfenced(&rig, 0).run(StartPoint::CheckpointOrBeginning, stopped));
+    let (old, _stop) = rig.spawn_worker(unfenced(&rig, 0));
     rig.until(fact, times).await;
     old.abort();
     tokio::time::sleep(Duration::from_secs(1)).await;

@@ -7,11 +7,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::update::event::Reason;
-use esdb_rollout_core::update::state::End;
 use esdb_rollout_core::update::task::Run;
 use esdb_rollout_rig::{Rig, lines, outline, request, world};
-use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, unknown_command};
-use tokio::sync::watch;
+use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 use tokio::time::sleep;
 
 use crate::write_probe::retry;
@@ -51,9 +49,8 @@ async fn three_failed_health_checks_block_the_next_node_until_a_success_or_a_ret
         let rig = Rig::new(world(411));
         let alarm = Arc::new(Alarm::default());
         rig.append(request("m6i.xlarge").into(), 1).await;
-        let (_stop, stopped) = watch::channel(Stop::No);
-        let worker = rig.worker(0).run_with(alarm.clone(), StartPoint::CheckpointOrBeginning, stopped);
-        let worker = tokio::spawn(worker);
+        let (worker, _stop) = rig.spawn_with(rig.worker(0), alarm.clone());
+
         // Two failures during one node update are tolerated.
         rig.until("InstanceStopRequested", 1).await;
         alarm.set_firing(true);
@@ -66,13 +63,13 @@ async fn three_failed_health_checks_block_the_next_node_until_a_success_or_a_ret
         let (shown, outline) = (lines(&history), outline(&history));
         assert_eq!(["NodeSelected", "NodeUpdated"].map(|fact| outline.matches(fact).count()), [2, 2], "{shown}");
         assert!(shown.contains("while_out `alarm` is failing and blocks esdb-"), "{shown}");
+
         if operator_retries {
             retry(&rig, 2).await;
             rig.until("NodeSelected", 3).await;
         }
         alarm.set_firing(false);
-        let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+        rig.until_end(Duration::from_secs(3600)).await.assert_completed();
         worker.abort();
     }
 }

@@ -19,7 +19,7 @@ use esdb_rollout_core::update::event::{CancelRequested, Event, Kind};
 use esdb_rollout_core::update::react::answer_command;
 use esdb_rollout_core::update::state::{Body, End, Recorded, State, UNANSWERED_HELD, fold};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
-use esdb_rollout_worker::{Limits, StartPoint, Stop, Worker, WorkerError};
+use esdb_rollout_worker::{Limits, Stop, Worker, WorkerError};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use unseen::look;
@@ -136,8 +136,7 @@ fn real_history() -> &'static [StoredEvent] {
             .unwrap();
         runtime.block_on(async {
             let rig = Rig::new(quick_world(21));
-            let (history, state) = rig.run(request("m6i.xlarge"), Duration::from_secs(3600)).await;
-            assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+            rig.run_to_end(request("m6i.xlarge"), Duration::from_secs(3600)).await.assert_completed();
             rig.log.read(&rig.update.stream(), Revision(0), 1000).await.unwrap()
         })
     })
@@ -328,13 +327,13 @@ async fn malformed_events_are_refused_and_all_updates_continue() {
     let (one, other, worker) = two_clusters(31);
     let truth = one.watch_truth();
     let malformed = malformed(Uuid::from_u128(0xbad));
-    let (stop, stopped) = tokio::sync::watch::channel(Stop::No);
-    let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    let (working, stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
     let other_request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
     other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
     let update = one.update.stream();
     let mut id = 1000;
+
     for fact in ["UpdatePlanned", "InstanceStopRequested", "InstanceStarted", "NodeUpdated"] {
         one.until(fact, 1).await;
         for event in malformed.clone() {
@@ -351,13 +350,13 @@ async fn malformed_events_are_refused_and_all_updates_continue() {
             }
         }
     }
-    let (history, state) = one.ended(Duration::from_secs(7200)).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{:?}\n{}", state.broken, lines(&history));
-    assert_eq!(truth.check(), [1, 1, 1, 1], "{}", lines(&history));
-    let refused = outline(&history).matches("CommandRefused").count();
-    assert!(refused >= malformed.len() * 3, "{refused} refusals\n{}", lines(&history));
-    let (history, state) = other.ended(Duration::from_secs(7200)).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+
+    let stream = one.until_end(Duration::from_secs(7200)).await.assert_completed();
+    assert_eq!(truth.check(), [1, 1, 1, 1]);
+    let refused = stream.count("CommandRefused");
+    assert!(refused >= malformed.len() * 3, "{refused} refusals");
+
+    other.until_end(Duration::from_secs(7200)).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
     working.await.unwrap().unwrap();
 }
@@ -374,9 +373,9 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         let (one, other, worker) = two_clusters(41 + number as u64);
         let truth = one.watch_truth();
         let me = worker.writer.incarnation;
-        let (stop, stopped) = tokio::sync::watch::channel(Stop::No);
-        let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+        let (working, stop) = one.spawn_worker(worker);
         one.append(request("m6i.xlarge").into(), 1).await;
+
         one.until(when, 1).await;
         let metadata = serde_json::to_vec(&json!({ "worker": "w1", "incarnation": me })).unwrap();
         write(&one, one.update.stream().as_str(), 900, (fact, b"{\"node\":\"esdb-1\"}".to_vec(), metadata)).await;
@@ -386,14 +385,17 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         let parked = state.parked.as_ref().map(|p| p.code.as_str());
         assert_eq!(parked, Some("historyIllegal"), "{fact}: {}", lines(&history));
         assert!(state.in_hand.is_none_or(|h| !Activity::of(&h).is_under_way()), "{fact}: {}", lines(&history));
+
         let other_request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
         other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
         let (history, state) = other.ended(Duration::from_secs(7200)).await;
         assert!(matches!(state.end, Some(End::Completed(_))), "{fact}: {}", lines(&history));
         // The next node may have been selected before the forged event was appended.
         assert!(truth.check().iter().all(|stops| *stops <= 1), "{fact}");
+
         let parked = one.history().await;
         assert!(parked.len() < 60, "{fact}: no event is repeated endlessly\n{}", lines(&parked));
+
         // An operator cancels. The result lists the stopped nodes, because events that were not folded may have stopped
         // them.
         let instance = one.world.with(|w| w.instance_of(1).clone());
@@ -405,11 +407,13 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
             panic!("{fact}: {:?}\n{}", state.end, lines(&history))
         };
         assert_eq!(cancelled.not_running, ["esdb-2".into()], "{fact}");
+
         one.world.with(|w| w.start_instances(std::slice::from_ref(&instance))).unwrap();
         tokio::time::sleep(Duration::from_secs(300)).await;
         let found: Vec<_> = cancelled.nodes.iter().filter_map(|n| n.left_in.as_deref()).collect();
         // The first node may not have been selected yet when the forged event was appended.
         assert!(found == left || found.is_empty() && fact == "UpdateCompleted", "{fact}: {found:?}");
+
         // The cluster is released. The next update's preflight checks find any tag left on the current node.
         let next = Rig { update: UpdateId(Uuid::from_u128(902)), ..one.share() };
         next.append(request("m6i.xlarge").into(), 903).await;
@@ -431,8 +435,7 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
 async fn a_command_of_the_maximum_event_size_gets_a_response() {
     let (one, _, worker) = two_clusters(61);
     let truth = one.watch_truth();
-    let (stop, stopped) = tokio::sync::watch::channel(Stop::No);
-    let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    let (working, stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
     let update = one.update.stream();
     let most = |key: &str| format!("{{\"{key}\":\"{}\"}}", "x".repeat((1 << 20) - key.len() - 7)).into_bytes();
@@ -442,12 +445,14 @@ async fn a_command_of_the_maximum_event_size_gets_a_response() {
         one.until(["InstanceStopped", "UpdatePaused", "NodeUpdated", "CommandRefused"][n], 1).await;
         write(&one, update.as_str(), 100 + n as u128, (command, most(key), vec![])).await;
     }
+
     let (history, state) = one.ended(Duration::from_secs(900)).await;
     assert!(matches!(state.end, Some(End::Cancelled(_))), "{:?}", state.broken);
     let outline = outline(&history);
     for fact in ["UpdatePaused", "UpdateResumed", "CommandRefused"] {
         assert_eq!(outline.matches(fact).count(), 1, "{outline}");
     }
+
     stop.send(Stop::AtSafePoint).unwrap();
     working.await.unwrap().unwrap();
     truth.check();
@@ -527,8 +532,8 @@ async fn a_request_that_is_too_large_is_rejected() {
     let request = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "nodes": nodes });
     let data = serde_json::to_vec(&request).unwrap();
     write(&one, one.update.stream().as_str(), 1, ("UpdateRequested", data, vec![])).await;
-    let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
-    let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    let (working, _stop) = one.spawn_worker(worker);
+
     let (_, state) = one.ended(Duration::from_secs(900)).await;
     let Some(End::Rejected(rejected)) = state.end else { panic!("{:?}", state.end) };
     assert!(rejected.reasons[0].found.contains("the limit is 65536"), "{:?}", rejected.reasons);
@@ -540,9 +545,9 @@ async fn a_request_that_is_too_large_is_rejected() {
 async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
     let (one, other, worker) = two_clusters(51);
     let truth = one.watch_truth();
-    let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
-    let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    let (working, _stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
+
     one.until("InstanceStopped", 1).await;
     let many = |from: u128| -> Vec<ProposedEvent> {
         (0..2_000)
@@ -555,6 +560,7 @@ async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
             })
             .collect()
     };
+
     for batch in 0..3 {
         let leader = one.world.with(|w| w.leader()).unwrap();
         let write = Write::Append(many(1_000_000 + batch * 10_000));
@@ -568,11 +574,10 @@ async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
     one.until("InstanceStarted", 1).await;
     let waited = one.clock.now().since(began);
     assert!(waited < Duration::from_secs(60), "the node was down for {waited:?}");
-    let (history, state) = other.ended(Duration::from_secs(7200)).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    other.until_end(Duration::from_secs(7200)).await.assert_completed();
+
     // Once the node has rejoined, the worker responds to every command and the update continues.
-    let (_, state) = one.ended(Duration::from_secs(7200)).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{:?}", state.broken);
+    one.until_end(Duration::from_secs(7200)).await.assert_completed();
     assert_eq!(truth.check(), [1, 1, 1, 1]);
     working.abort();
 }
@@ -614,17 +619,16 @@ async fn an_unreadable_stream_does_not_block_other_updates() {
     let (one, other, worker) = two_clusters(63);
     let withheld = Withheld::new(one.update.stream().as_str());
     let worker = Worker { log: tapped(&one, withheld.clone()).log.clone(), ..worker };
-    let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
-    let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    let (working, _stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
     let other_request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
     other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
-    let (history, state) = other.ended(Duration::from_secs(900)).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+
+    other.until_end(Duration::from_secs(900)).await.assert_completed();
     assert_eq!(one.history().await.len(), 1, "the request has not been read");
+
     withheld.allow();
-    let (history, state) = one.ended(Duration::from_secs(900)).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    one.until_end(Duration::from_secs(900)).await.assert_completed();
     working.abort();
 }
 
@@ -636,12 +640,12 @@ async fn a_worker_without_permission_to_read_all_fails_after_a_minute() {
     let (denied, _stop) = tapped(&rig, withheld.clone()).spawn(0);
     let ended = denied.await.unwrap();
     assert!(matches!(ended, Err(WorkerError::MayNotReadAll(_))), "{ended:?}");
+
     let (let_in, stop) = tapped(&rig, withheld.clone()).spawn(1);
     tokio::time::sleep(Duration::from_secs(30)).await;
     withheld.allow();
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let (history, state) = rig.ended(Duration::from_secs(900)).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    rig.until_end(Duration::from_secs(900)).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
     let_in.await.unwrap().unwrap();
 }

@@ -11,7 +11,6 @@ use esdb_rollout_core::domain::ids::{
 };
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::Event;
-use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_worker::{Limits, StartPoint, Stop};
 use serde_json::json;
@@ -200,6 +199,7 @@ async fn an_update_leased_by_another_worker_is_polled_each_second_without_node_o
     rig.append(esdb_rollout_rig::request("m6i.xlarge").into(), 1).await;
     let counted = Arc::new(Counted::default());
     let (_worker, _stop) = tapped(&rig, counted.clone()).spawn(0);
+
     rig.until("InstanceStopRequested", 1).await;
     let ghost = Writer { worker: WorkerName::from("ghost"), incarnation: Incarnation(Uuid::from_u128(0xbad)) };
     let assigned = json!({ "worker": "ghost", "incarnation": ghost.incarnation, "reason": "silent" });
@@ -222,6 +222,5 @@ async fn an_update_leased_by_another_worker_is_polled_each_second_without_node_o
     // The worker reads the holder's heartbeat and the update stream once per second, plus its own heartbeat.
     assert!(counts[&(Kind::Read, WORKER_PREFIX)] <= 14 && counts[&(Kind::Read, UPDATE_PREFIX)] <= 11, "{counts:?}");
     // The worker takes the update back, observes the cluster again, and continues.
-    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", esdb_rollout_rig::lines(&history));
+    rig.until_end(Duration::from_secs(3600)).await.assert_completed();
 }

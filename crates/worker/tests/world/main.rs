@@ -14,6 +14,7 @@ mod faults;
 mod fencing_tag;
 #[path = "../../../../tests/support/golden.rs"]
 mod golden;
+mod harness;
 mod health_hooks;
 mod hostile;
 mod idle;

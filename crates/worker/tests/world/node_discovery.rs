@@ -13,7 +13,7 @@ use esdb_rollout_core::ports::wrapper::{AdminWrapper, Call, FleetWrapper, Kind, 
 use esdb_rollout_core::ports::{CallClass, ClusterAdmin, Fleet, FleetError, NodeError, Wanted};
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::WorldConfig;
-use esdb_rollout_worker::{ClusterHandle, NodeMapping, StartPoint, Stop, neighbours, preview, preview_among, survey};
+use esdb_rollout_worker::{ClusterHandle, NodeMapping, neighbours, preview, preview_among, survey};
 
 use esdb_rollout_rig::{Rig, lines, quick_world, request};
 
@@ -168,6 +168,7 @@ async fn an_update_is_rejected_if_another_cluster_shares_its_instances() {
     // Only another port on a member's address counts as shared. Another machine, or the member itself, does not.
     let table =
         [(machine("10.0.1.2", 2114), true), (machine("10.0.1.9", 2113), false), (machine("10.0.1.2", 2113), false)];
+
     for (address, shared) in table {
         let rig = Rig::new(quick_world(36));
         let mut worker = rig.worker(0);
@@ -181,8 +182,7 @@ async fn an_update_is_rejected_if_another_cluster_shares_its_instances() {
         assert_eq!(codes, if shared { vec!["sharedMachine"] } else { vec![] }, "{address}: {found:?}");
         if shared {
             rig.append(asked.into(), 1).await;
-            let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
-            let worker = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+            let (worker, _stop) = rig.spawn_worker(worker);
             let (_, state) = rig.ended(Duration::from_secs(600)).await;
             assert!(
                 matches!(state.end, Some(End::Rejected(end)) if end.reasons == found),
@@ -253,6 +253,7 @@ async fn an_inconsistent_configuration_rejects_the_update() {
         (size_unknown, "votersUnknown"),
         (bounded, "typeNotAllowed"),
     ];
+
     for (configure, code) in table {
         let rig = Rig::new(quick_world(32));
         let mut worker = rig.worker(0);
@@ -260,8 +261,8 @@ async fn an_inconsistent_configuration_rejects_the_update() {
         configure(&mut handle);
         worker.clusters = Arc::new([("prod".into(), handle)].into());
         rig.append(request("m6i.xlarge").into(), 1).await;
-        let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
-        let worker = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+        let (worker, _stop) = rig.spawn_worker(worker);
+
         let (history, state) = rig.ended(Duration::from_secs(600)).await;
         let Some(End::Rejected(end)) = state.end else { panic!("{code}: {}", lines(&history)) };
         let codes: BTreeSet<&str> = end.reasons.iter().map(|r| r.code.as_str()).collect();

@@ -20,8 +20,7 @@ use esdb_rollout_core::update::task::Run;
 use esdb_rollout_rig::{Rig, lines, quick_world};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{
-    Commands, Job, Neighbours, RunResult, StartPoint, Stop, Terms, preview_for, read_history, resolve_spec,
-    unknown_command,
+    Commands, Job, Neighbours, RunResult, Stop, Terms, preview_for, read_history, resolve_spec, unknown_command,
 };
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -81,12 +80,11 @@ async fn digest(rig: &Rig, operation: &Operation) -> String {
 }
 
 fn worker(rig: &Rig) -> watch::Sender<Stop> {
-    let (stop, stopped) = watch::channel(Stop::No);
     let mut worker = rig.worker(0);
     for handle in Arc::make_mut(&mut worker.clusters).values_mut() {
         handle.policy.first_answer_timeout = Duration::from_secs(60);
     }
-    tokio::spawn(worker.run_with(Arc::new(Declared), StartPoint::CheckpointOrBeginning, stopped));
+    let (_, stop) = rig.spawn_with(worker, Arc::new(Declared));
     stop
 }
 

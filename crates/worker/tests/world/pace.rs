@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::InstanceType;
 use esdb_rollout_core::domain::instance::InstanceState;
-use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::WorldConfig;
 
-use esdb_rollout_rig::{Rig, lines, request, world};
+use esdb_rollout_rig::{Rig, request, world};
 
 /// The time from the resignation request to a new leader (recorded: 0.06–1.8 s, median 0.9 s).
 const ELECTION: Duration = Duration::from_millis(900);
@@ -82,20 +81,21 @@ async fn an_update_takes_little_longer_than_the_theoretical_minimum() {
             boot: Duration::from_millis(2_600),
             ..real.clone()
         };
+
         for (config, most) in [(real, 1.08), (quick, 1.28)] {
             let unavoidable = unavoidable(&config).as_secs_f64();
             let downtime = (config.ec2_stop + config.ec2_start + config.boot).as_secs_f64();
             let rig = Rig::new(config.clone());
-            let (history, state) = rig.run(request("m6i.xlarge"), Duration::from_secs(3600)).await;
-            assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-            let ours = history.last().unwrap().at.duration_since(history[0].at).as_secs_f64();
+
+            let stream = rig.run_to_end(request("m6i.xlarge"), Duration::from_secs(3600)).await.assert_completed();
+            let ours = stream.recorded().last().unwrap().at.duration_since(stream.recorded()[0].at).as_secs_f64();
             let theirs = article(&Rig::new(config), &InstanceType::from("m6i.xlarge")).await.as_secs_f64();
             let ratio = ours / unavoidable;
             println!(
                 "{seed:>4} {downtime:>7.1} {ours:>7.1} {unavoidable:>14.1} {ratio:>17.3} {theirs:>10.1} {:>13.2}",
                 theirs / ours
             );
-            assert!(ratio <= most, "{ratio:.3}\n{}", lines(&history));
+            assert!(ratio <= most, "{ratio:.3}\n{stream}");
         }
     }
 }

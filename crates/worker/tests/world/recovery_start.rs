@@ -13,7 +13,7 @@ use esdb_rollout_core::update::event::Event;
 use esdb_rollout_core::update::limits::ACT_WINDOW;
 use esdb_rollout_core::update::state::{Body, End, Recorded};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
-use esdb_rollout_worker::{ClusterHandle, NodeMapping, StartPoint, Stop};
+use esdb_rollout_worker::{ClusterHandle, NodeMapping, Stop};
 use tokio::sync::watch;
 
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
@@ -164,9 +164,7 @@ async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Du
         let (name, handle) = successor.clusters.first_key_value().map(|(n, h)| (n.clone(), h.clone())).unwrap();
         let others = (1..clusters).map(|n| (ClusterName(format!("a{n}")), handle.clone()));
         successor.clusters = Arc::new(others.chain([(name, handle.clone())]).collect());
-        let stopped = watch::channel(Stop::No);
-        stop = stopped.0;
-        tokio::spawn(successor.run(StartPoint::CheckpointOrBeginning, stopped.1));
+        (_, stop) = rig.spawn_worker(successor);
     }
     let lost_at = rig.clock.now();
     let mut killed_at = lost_at;
@@ -317,6 +315,7 @@ async fn the_guard_starts_only_instances_that_an_update_of_its_cluster_left_stop
             handle.policy.fence = false;
         }),
     ];
+
     for (what, is_started, change) in table {
         for is_unreachable in [true, false] {
             let rig = Rig::new(quick_world(28));
@@ -329,8 +328,8 @@ async fn the_guard_starts_only_instances_that_an_update_of_its_cluster_left_stop
                 change(handle, &mut w.facts_mut().instances[0].details.tags, id);
             });
             worker.clusters = Arc::new(clusters);
-            let (_stop, stopped) = watch::channel(Stop::No);
-            let running = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+            let (running, _stop) = rig.spawn_worker(worker);
+
             tokio::time::sleep(Duration::from_secs(120)).await;
             let runs = rig.world.with(|w| w.instance_state(0)) == InstanceState::Running;
             assert_eq!(runs, is_started && is_unreachable, "{what}; event store unreachable: {is_unreachable}");
@@ -444,11 +443,11 @@ async fn a_start_whose_intent_is_acknowledged_too_late_is_requested_again() {
         rig.until("InstanceStartRequested", 3).await;
         let waited = rig.clock.now().since(from).as_secs();
         assert!((10..30).contains(&waited), "{waited} s");
+
         slow(&faults).store(false, Ordering::Relaxed);
-        let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-        let shown = lines(&history);
-        assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-        assert_eq!(recovery_starts(&history), 0, "{shown}");
+        let stream = rig.until_end(Duration::from_secs(3600)).await.assert_completed();
+        let shown = stream.lines();
+        assert_eq!(recovery_starts(stream.recorded()), 0, "{shown}");
         assert!(!shown.contains("InstanceStartFailed"), "{shown}");
     }
 }
@@ -462,11 +461,10 @@ async fn denied_access_to_the_event_store_does_not_trigger_a_recovery_start() {
     until_state(&rig, 3, InstanceState::Stopped).await;
     tokio::time::sleep(Duration::from_secs(40)).await;
     assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Stopped, "unexpected recovery start");
+
     faults.denies.store(false, Ordering::Relaxed);
-    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!(recovery_starts(&history), 0, "{shown}");
+    let stream = rig.until_end(Duration::from_secs(3600)).await.assert_completed();
+    assert_eq!(recovery_starts(stream.recorded()), 0, "{stream}");
 }
 
 /// The first worker read only new events, but the next worker has to read the whole stream.

@@ -20,7 +20,7 @@ use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_views::plan::OperationPlan;
 use esdb_rollout_views::timeline::Line;
 use esdb_rollout_views::trouble::{Account, Heard};
-use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, StartPoint, Stop, Terms, preview_for, read_history};
+use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, Terms, preview_for, read_history};
 use serde_json::json;
 
 const LIMIT: Duration = Duration::from_secs(3 * 3600);
@@ -168,11 +168,10 @@ async fn plan_and_status_show_the_server_versions_during_an_upgrade() {
 async fn a_resize_records_each_valid_license_in_released_event_types() {
     for (license, expected) in [(Some(4), vec![LicenseStatus::Valid; 4]), (None, vec![])] {
         let rig = cluster("26.0.3", license);
-        let (events, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&events));
-        assert_eq!(recorded_licenses(&rig).await, expected, "{}", lines(&events));
+        let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await.assert_completed();
+        assert_eq!(recorded_licenses(&rig).await, expected, "{stream}");
         assert!(status(&rig).await.progress.warnings.is_empty());
-        assert!(events.iter().all(|event| !Extension::TYPES.contains(&Line::of(event).type_name.as_str())));
+        assert!(stream.recorded().iter().all(|event| !Extension::TYPES.contains(&Line::of(event).type_name.as_str())));
     }
 }
 
@@ -242,8 +241,8 @@ async fn a_briefly_unreadable_license_is_awaited_although_the_node_did_not_resta
     let (id, event_type) = (uuid::Uuid::from_u128(1), "UpdateRequested".into());
     let request = NewEvent { id, event_type, data, metadata: json!({}) };
     rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
-    let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
-    tokio::spawn(rig.worker(0).run_with(Arc::new(Inspect), StartPoint::CheckpointOrBeginning, stopped));
+    let (_, _stop) = rig.spawn_with(rig.worker(0), Arc::new(Inspect));
+
     rig.until("TaskEnded", 1).await;
     denies.store(true, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -263,14 +262,15 @@ async fn an_unreadable_license_is_unknown_and_pauses_the_update_until_it_is_resu
     denies.store(false, Ordering::Relaxed);
     rig.append(request("m6i.xlarge").into(), 1).await;
     let _worker = rig.spawn(0);
+
     rig.until("NodeSelected", 1).await;
     denies.store(true, Ordering::Relaxed);
     rig.until("UpdatePaused", 1).await;
     assert!(status(&rig).await.to_string().contains("license could not be read (10.0.1.4:2113 returned status 401"));
+
     denies.store(false, Ordering::Relaxed);
     rig.append(ResumeRequested::default().into(), 2).await;
-    let (events, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&events));
+    rig.until_end(LIMIT).await.assert_completed();
     let valid = LicenseStatus::Valid;
     assert_eq!(recorded_licenses(&rig).await, [LicenseStatus::Unknown, valid, valid, valid]);
 }

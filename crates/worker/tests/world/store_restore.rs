@@ -10,14 +10,13 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_core::ports::*;
 use esdb_rollout_core::update::event::{Admission, AdmissionEvent, PauseRequested};
-use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::{WorldConfig, Write};
 use esdb_rollout_worker::{Stop, WorkerError};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, outline, quick_world, request};
 
 /// Delegates to one event store until the restore, and to another afterwards.
 struct Restored {
@@ -105,8 +104,7 @@ async fn a_worker_exits_within_a_minute_of_a_restore_and_the_next_worker_sees_ne
         assert!(why.contains("restored from a backup"), "{why}");
 
         let (_successor, _stop) = next.spawn(1);
-        let (history, state) = next.ended(Duration::from_secs(3600)).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+        next.until_end(Duration::from_secs(3600)).await.assert_completed();
     }
 }
 
@@ -131,6 +129,7 @@ async fn after_a_restore_the_worker_starts_its_stopped_node_before_it_exits() {
         let (both, replace) = replaced_by(&rig, &other);
         both.append(request("m6i.xlarge").into(), 1).await;
         let (worker, _stop) = both.spawn(0);
+
         // The replica is updated, and a voter is stopping.
         both.until("InstanceStopRequested", 2).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -147,8 +146,7 @@ async fn after_a_restore_the_worker_starts_its_stopped_node_before_it_exits() {
 
         if is_backup {
             let (_successor, _stop) = both.spawn(1);
-            let (history, state) = both.ended(Duration::from_secs(3600)).await;
-            assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+            both.until_end(Duration::from_secs(3600)).await.assert_completed();
         } else {
             assert!(both.history().await.is_empty(), "nothing is written to the new event store");
         }
@@ -162,6 +160,7 @@ async fn a_paused_update_whose_stream_was_deleted_is_dropped_once_an_operator_re
     let rig = Rig::new(quick_world(81));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("UpdatePlanned", 1).await;
     rig.append(PauseRequested::default().into(), 2).await;
     rig.until("UpdatePaused", 1).await;
@@ -176,8 +175,7 @@ async fn a_paused_update_whose_stream_was_deleted_is_dropped_once_an_operator_re
     rig.log.append(&cluster.admission_stream(), Expected::after(last), vec![released]).await.unwrap();
     let next = Rig { update: UpdateId(Uuid::from_u128(0xabc2)), ..rig.share() };
     next.append(request("m6i.2xlarge").into(), 3).await;
-    let (history, state) = next.ended(Duration::from_secs(3600)).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    next.until_end(Duration::from_secs(3600)).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
     tokio::time::timeout(Duration::from_secs(120), worker)
         .await

@@ -13,9 +13,7 @@ use esdb_rollout_core::update::state::{Body, End};
 use esdb_rollout_core::update::task::{Run, Task};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 use esdb_rollout_sim::world::SimWorld;
-use esdb_rollout_worker::{
-    AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, unknown_command,
-};
+use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Stop, Terms, WorkerError, unknown_command};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -79,9 +77,8 @@ fn spawn(rig: &Rig, number: u128) -> RunningWorker {
 fn spawn_with(rig: &Rig, number: u128, around: [Option<&'static str>; 2]) -> RunningWorker {
     let jobs = Arc::new(Mutex::default());
     let commands = Arc::new(FakeCommands { world: rig.world.clone(), around, jobs: Arc::clone(&jobs) });
-    let (stop, stopped) = watch::channel(Stop::No);
-    let worker = rig.worker(number).run_with(commands, StartPoint::CheckpointOrBeginning, stopped);
-    RunningWorker { jobs, worker: tokio::spawn(worker), stop }
+    let (worker, stop) = rig.spawn_with(rig.worker(number), commands);
+    RunningWorker { jobs, worker, stop }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -90,18 +87,18 @@ async fn each_instance_is_rebooted_and_none_is_stopped() {
     let truth = rig.watch_truth();
     submit(&rig, &Task::Reboot).await;
     let running = spawn(&rig, 0);
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!((truth.check(), state.elections), (vec![0; 4], 1), "{shown}");
-    let outline = outline(&history);
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!((truth.check(), stream.state().elections), (vec![0; 4], 1), "{stream}");
+
+    let outline = outline(stream.recorded());
     for (fact, times) in
         [("TaskStarted", 4), ("TaskEnded", 4), ("CaughtUp", 4), ("NodeUpdated", 4), ("InstanceStop", 0)]
     {
-        assert_eq!(outline.matches(fact).count(), times, "{fact}\n{shown}");
+        assert_eq!(outline.matches(fact).count(), times, "{fact}\n{stream}");
     }
     // The leader is updated last, after the leadership transfer.
-    assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{shown}");
+    assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{stream}");
     running.worker.abort();
 }
 
@@ -112,12 +109,11 @@ async fn a_command_is_run_once_for_each_node_whether_it_restarts_it_or_not() {
         let truth = rig.watch_truth();
         submit(&rig, &Task::Command(Run::of(command))).await;
         let running = spawn(&rig, 0);
-        let (history, state) = rig.ended(LIMIT).await;
-        let shown = lines(&history);
-        assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-        assert_eq!(truth.check(), [0; 4], "{shown}");
+
+        let stream = rig.until_end(LIMIT).await.assert_completed();
+        assert_eq!(truth.check(), [0; 4], "{stream}");
         let done: Vec<_> = running.jobs.lock().unwrap().iter().map(|job| job.node.clone()).collect();
-        assert_eq!(done, state.order, "{shown}");
+        assert_eq!(done, stream.state().order, "{stream}");
         running.worker.abort();
     }
 }
@@ -148,6 +144,7 @@ async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
     let truth = rig.watch_truth();
     submit(&rig, &Task::Command(Run::of("upgrade"))).await;
     let first = spawn(&rig, 0);
+
     rig.until("TaskStarted", 1).await;
     let began = rig.clock.now();
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -158,11 +155,10 @@ async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
     }
     let waited = rig.clock.now().since(began).as_secs();
     assert!((600..700).contains(&waited), "{waited} s");
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
     let (before, after) = (first.jobs.lock().unwrap().clone(), second.jobs.lock().unwrap().clone());
-    assert_eq!((before.len(), after.len()), (1, 4), "{shown}");
+    assert_eq!((before.len(), after.len()), (1, 4), "{stream}");
     assert_eq!(before[0], after[0], "the same node and the same id");
     assert_ne!(after[0].id, after[1].id);
     truth.check();
@@ -227,18 +223,18 @@ async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
     let truth = rig.watch_truth();
     submit(&rig, &scavenges(50)).await;
     let running = spawn(&rig, 0);
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!((truth.check(), state.elections), (vec![0; 4], 1), "{shown}");
-    let outline = outline(&history);
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!((truth.check(), stream.state().elections), (vec![0; 4], 1), "{stream}");
+    let outline = outline(stream.recorded());
     for (fact, times) in [("TaskStarted", 4), ("TaskEnded", 4), ("NodeUpdated", 4), ("InstanceStop", 0)] {
-        assert_eq!(outline.matches(fact).count(), times, "{fact}\n{shown}");
+        assert_eq!(outline.matches(fact).count(), times, "{fact}\n{stream}");
     }
-    assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{shown}");
-    let data = history.iter().filter_map(|r| if let Body::Event(e) = &r.body { event_data(e).ok() } else { None });
+    assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{stream}");
+    let data =
+        stream.recorded().iter().filter_map(|r| if let Body::Event(e) = &r.body { event_data(e).ok() } else { None });
     let reported = data.filter(|data| data.to_string().contains("reclaimed 0.0 MB")).count();
-    assert_eq!(reported, 4, "{shown}");
+    assert_eq!(reported, 4, "{stream}");
     running.worker.abort();
 }
 
@@ -248,18 +244,19 @@ async fn a_scavenge_stops_during_a_pause_and_continues_after_the_resume() {
     let rig = Rig::new(quick_world(310));
     submit(&rig, &scavenges(1)).await;
     let running = spawn(&rig, 0);
+
     rig.until("TaskStarted", 1).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
     assert_eq!(runs(&rig).len(), 1);
+
     rig.append(PauseRequested::default().into(), 2).await;
     rig.until("TaskEnded", 1).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
     assert_eq!(runs(&rig), []);
+
     rig.append(ResumeRequested::default().into(), 3).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!(outline(&history).matches("TaskStarted").count(), 5, "{shown}");
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(stream.count("TaskStarted"), 5, "{stream}");
     running.worker.abort();
 }
 
@@ -271,6 +268,7 @@ async fn a_scavenge_outlives_its_worker_and_the_next_worker_waits_for_it() {
         let truth = rig.watch_truth();
         submit(&rig, &scavenges(2)).await;
         let first = spawn(&rig, 0);
+
         rig.until("TaskStarted", 1).await;
         tokio::time::sleep(Duration::from_secs(30)).await;
         let before = runs(&rig);
@@ -288,10 +286,9 @@ async fn a_scavenge_outlives_its_worker_and_the_next_worker_waits_for_it() {
         rig.until("WorkerAssigned", 2).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!((before.len(), runs(&rig)), (1, before.clone()), "graceful: {is_graceful}");
-        let (history, state) = rig.ended(LIMIT).await;
-        let shown = lines(&history);
-        assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-        assert_eq!((truth.check(), outline(&history).matches("TaskStarted").count()), (vec![0; 4], 4), "{shown}");
+
+        let stream = rig.until_end(LIMIT).await.assert_completed();
+        assert_eq!((truth.check(), stream.count("TaskStarted")), (vec![0; 4], 4), "{stream}");
         second.worker.abort();
     }
 }

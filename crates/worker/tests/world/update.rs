@@ -11,7 +11,7 @@ use esdb_rollout_core::update::event::{
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::Fault;
 use esdb_rollout_views::article;
-use esdb_rollout_worker::{StartPoint, Stop};
+use esdb_rollout_worker::Stop;
 
 use crate::golden::golden;
 use esdb_rollout_rig::logs::LoggedErrors;
@@ -23,12 +23,11 @@ const LIMIT: Duration = Duration::from_secs(3600);
 async fn a_complete_update_matches_the_golden_history() {
     let rig = Rig::new(world(1));
     let truth = rig.watch_truth();
-    let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
+    let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await.assert_completed();
     truth.check();
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert_eq!(state.elections, 1);
+    assert_eq!(stream.state().elections, 1);
     assert_eq!(rig.world.with(|w| w.elections()), 1, "the world's own count");
-    golden("update-3-voters-1-replica.txt", &outline(&history));
+    golden("update-3-voters-1-replica.txt", &outline(stream.recorded()));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -37,10 +36,10 @@ async fn a_leader_that_is_reelected_after_resigning_costs_two_elections() {
     config.faults.extend(Fault::by_name("leader-reelected", &config, "m6i.xlarge"));
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
-    let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
+
+    let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await.assert_completed();
     truth.check();
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert_eq!((u64::from(state.elections), rig.world.with(|w| w.elections())), (2, 2), "{}", lines(&history));
+    assert_eq!((u64::from(stream.state().elections), rig.world.with(|w| w.elections())), (2, 2), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -92,18 +91,16 @@ async fn pause_takes_effect_before_the_next_stop_and_cancel_ends_with_every_node
 async fn nodes_with_the_target_type_are_skipped_and_a_restart_stops_each_node_once() {
     let rig = Rig::new(quick_world(4));
     let truth = rig.watch_truth();
-    let (history, state) = rig.run(request("m6i.large"), LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert_eq!(outline(&history).matches("NodeSkipped").count(), 4);
+    let stream = rig.run_to_end(request("m6i.large"), LIMIT).await.assert_completed();
+    assert_eq!(stream.count("NodeSkipped"), 4);
     assert_eq!(truth.check(), [0, 0, 0, 0]);
 
     let rig = Rig::new(quick_world(5));
     let truth = rig.watch_truth();
     let restart =
         serde_json::from_value(serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" })).unwrap();
-    let (history, state) = rig.run(restart, LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert!(!outline(&history).contains("TypeModif"));
+    let stream = rig.run_to_end(restart, LIMIT).await.assert_completed();
+    assert!(!outline(stream.recorded()).contains("TypeModif"));
     assert_eq!(truth.check(), [1, 1, 1, 1]);
 }
 
@@ -119,13 +116,14 @@ async fn a_request_in_a_stream_without_a_lowercase_uuid_is_logged_once() {
     let log = LoggedErrors::capture();
     let stream = StreamName(rig.update.stream().0.to_uppercase().replace("CLUSTERUPDATE", "clusterUpdate"));
     assert_ne!(stream, rig.update.stream());
+
     let id = |n: u128| uuid::Uuid::from_u128(n);
     let asked = encode_command(&request("m6i.xlarge").into(), id(5), serde_json::json!({})).unwrap();
     while rig.log.append(&stream, Expected::NoStream, vec![asked.clone()]).await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", esdb_rollout_rig::lines(&history));
+
+    rig.run_to_end(request("m6i.xlarge"), LIMIT).await.assert_completed();
     let logged = log.text();
     let errors: Vec<&str> = logged.lines().filter(|l| l.contains(stream.as_str())).collect();
     assert_eq!(errors.len(), 1, "{logged}");
@@ -139,6 +137,7 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     let restart = serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "gates": ["afterFirst"] });
     rig.append(Event::UpdateRequested(serde_json::from_value(restart).unwrap()), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("ApprovalAwaited", 1).await;
     rig.append(Event::CancelRequested(CancelRequested::default()), 2).await;
     let (history, state) = rig.ended(LIMIT).await;
@@ -154,9 +153,8 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
 
     // A past restart cannot be verified, so the document is trusted once the node is running and caught up.
     let next = Rig { update: UpdateId(uuid::Uuid::from_u128(77)), ..rig.share() };
-    let (history, state) = next.run_as(1, resumed(&document), LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert!(outline(&history).contains("NodeSkipped esdb-4"), "{}", lines(&history));
+    let stream = next.run_to_end_as(1, resumed(&document), LIMIT).await.assert_completed();
+    assert!(outline(stream.recorded()).contains("NodeSkipped esdb-4"), "{stream}");
     assert_eq!(truth.check(), [1, 1, 1, 1]);
 
     // The worker can verify a type. If the document wrongly lists a node as resized, the worker resizes it. Nodes that
@@ -166,9 +164,9 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     document["EventStoreNodeUpdates"].as_array_mut().unwrap().truncate(1);
     let truth = rig.watch_truth();
     let next = Rig { update: UpdateId(uuid::Uuid::from_u128(78)), ..rig.share() };
-    let (history, state) = next.run_as(2, resumed(&document), LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert!(outline(&history).contains("NodeUpdated esdb-4"), "{}", lines(&history));
+    let stream = next.run_to_end_as(2, resumed(&document), LIMIT).await.assert_completed();
+    assert!(outline(stream.recorded()).contains("NodeUpdated esdb-4"), "{stream}");
+
     drop(truth);
 
     // Time already spent counts towards the node timeout.
@@ -232,13 +230,13 @@ async fn a_second_update_of_a_busy_cluster_is_rejected() {
     let rig = Rig::new(quick_world(8));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("NodeSelected", 1).await;
     let second = Rig { update: UpdateId(uuid::Uuid::from_u128(77)), ..rig.share() };
     second.append(request("m6i.2xlarge").into(), 2).await;
     let (_, state) = second.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Rejected(e)) if e.reasons[0].code == "clusterBusy"));
-    let (_, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))));
+    rig.until_end(LIMIT).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -252,15 +250,15 @@ async fn a_request_for_an_unknown_cluster_is_left_to_a_worker_that_knows_it() {
     other_worker.writer.worker = "w2".into();
     let handle = other_worker.clusters.values().next().unwrap().clone();
     other_worker.clusters = std::sync::Arc::new([("other".into(), handle)].into());
-    let (stop_other, stopped) = tokio::sync::watch::channel(Stop::No);
-    let other_worker = tokio::spawn(other_worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    let (other_worker, stop_other) = rig.spawn_worker(other_worker);
+
     // Meanwhile the worker that knows the cluster is restarting. It then resumes from the checkpoint.
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(rig.history().await.len(), 1, "the other worker ignores the request");
     let (worker, stop) = rig.spawn(0);
-    let (history, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(truth.check(), [1, 1, 1, 1]);
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 
@@ -269,6 +267,7 @@ async fn a_request_for_an_unknown_cluster_is_left_to_a_worker_that_knows_it() {
     next.append(request("m6i.large").into(), 2).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
     assert_eq!(next.history().await.len(), 1, "{}", lines(&next.history().await));
+
     next.append(CancelRequested::default().into(), 3).await;
     let (_, state) = next.ended(Duration::from_secs(30)).await;
     assert!(matches!(state.end, Some(End::Cancelled(_))));
@@ -282,8 +281,7 @@ async fn a_deleted_stream_does_not_block_other_updates() {
     let gone = Rig { update: UpdateId(uuid::Uuid::from_u128(78)), ..rig.share() };
     gone.append(request("m6i.xlarge").into(), 1).await;
     rig.tombstone(gone.update.stream().as_str()).await;
-    let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    rig.run_to_end(request("m6i.xlarge"), LIMIT).await.assert_completed();
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -293,8 +291,10 @@ async fn a_scheduled_update_is_planned_from_the_state_at_its_start_time() {
     let later = serde_json::json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "notBefore": "2026-01-01T00:20:00Z" });
     rig.append(Event::UpdateRequested(serde_json::from_value(later).unwrap()), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("WorkerAssigned", 1).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
+
     // Meanwhile an operator changes the replica's type.
     let replica = rig.world.with(|w| w.instance_of(3).clone());
     rig.world.with(|w| w.stop_instances(std::slice::from_ref(&replica))).unwrap();
@@ -303,18 +303,17 @@ async fn a_scheduled_update_is_planned_from_the_state_at_its_start_time() {
     rig.world.with(|w| w.start_instances(&[replica])).unwrap();
     tokio::time::sleep(Duration::from_secs(300)).await;
     assert_eq!(rig.history().await.len(), 2, "neither accepted nor planned before its time");
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
     let due: jiff::Timestamp = "2026-01-01T00:20:00Z".parse().unwrap();
-    let waited = state.accepted_at.unwrap().duration_since(due).as_secs_f64();
-    assert!((0.0..30.0).contains(&waited), "{waited}\n{shown}");
-    let planned = state.member(&"esdb-4".into()).unwrap();
-    assert_eq!(planned.old_type.as_str(), "m6i.xlarge", "{shown}");
-    assert!(outline(&history).contains("NodeSkipped esdb-4"), "{shown}");
+    let waited = stream.state().accepted_at.unwrap().duration_since(due).as_secs_f64();
+    assert!((0.0..30.0).contains(&waited), "{waited}\n{stream}");
+    let planned = stream.state().member(&"esdb-4".into()).unwrap();
+    assert_eq!(planned.old_type.as_str(), "m6i.xlarge", "{stream}");
+    assert!(outline(stream.recorded()).contains("NodeSkipped esdb-4"), "{stream}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
-    assert_eq!(truth.check(), [1, 1, 1, 1], "the operator stopped the replica, the update the others\n{shown}");
+    assert_eq!(truth.check(), [1, 1, 1, 1], "the operator stopped the replica, the update the others\n{stream}");
 }
 
 /// A lagging node: the first reads of update streams return nothing.
@@ -338,8 +337,8 @@ async fn a_request_that_a_lagging_read_misses_is_not_skipped() {
     let behind = esdb_rollout_rig::tap::tapped(&rig, std::sync::Arc::new(Behind(20.into())));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, stop) = behind.spawn(0);
-    let (history, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+
+    rig.until_end(LIMIT).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }

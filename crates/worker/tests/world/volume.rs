@@ -69,17 +69,17 @@ async fn the_update_continues_if_an_operator_mounts_the_volume_in_time() {
     let rig = unmounted(33, 20_000_000_000);
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("UpdateParked", 1).await;
     let parked = fold(&rig.history().await).parked.expect("the update is parked");
     assert_eq!((parked.code.as_str(), parked.found.as_str()), ("dataLost", MISSING), "{}", parked.remedy);
+
     rig.world.with(|w| {
         w.kill(0);
         w.mount(0);
     });
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert!(state.results.values().all(|r| r.result == NodeResult::Updated), "{shown}");
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert!(stream.state().results.values().all(|r| r.result == NodeResult::Updated), "{stream}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -94,10 +94,10 @@ async fn neither_a_larger_volume_nor_an_unreported_disk_counts_as_data_loss() {
         }
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (worker, stop) = rig.spawn(0);
+
         rig.until("InstanceStopped", 1).await;
         rig.world.with(|w| (0..w.node_count()).for_each(|n| w.resize_volume(n, 2 << 40, 0)));
-        let (history, state) = rig.ended(LIMIT).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+        rig.until_end(LIMIT).await.assert_completed();
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }

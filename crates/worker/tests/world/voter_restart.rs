@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use esdb_rollout_core::update::event::{CheckWaived, PlannedCheck, Severity, UpdateRequested};
-use esdb_rollout_core::update::state::{End, fold};
-use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_core::update::state::fold;
+use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::json;
 
 /// Resizes one follower and the leader of a cluster that has just started. Returns the number of voters that the plan
@@ -27,13 +27,13 @@ async fn resize_new_cluster(waive: bool, restart_after_plan: bool) -> (usize, bo
         rig.until("NodeUpdated", 1).await;
         rig.world.with(|w| w.kill(excluded));
     }
-    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    let stream = rig.until_end(Duration::from_secs(3600)).await.assert_completed();
     truth.check();
     // A warning would make `plan --strict` fail on a cluster that it accepted before.
     let is_note = |check: &&PlannedCheck| check.code == "voterRestarted" && check.severity == Some(Severity::Info);
-    let noted = state.plan.unwrap().checks.iter().filter(is_note).count();
-    (noted, lines(&history).lines().any(|line| line.contains("StepDelayed") && line.contains("voterRestarted")))
+    let noted = stream.state().plan.as_ref().unwrap().checks.iter().filter(is_note).count();
+    let events = stream.lines();
+    (noted, events.lines().any(|line| line.contains("StepDelayed") && line.contains("voterRestarted")))
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -7,7 +7,7 @@ use esdb_rollout_core::domain::writes::ProbedWrites;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{Event, RetryRequested, WritesProbed};
 use esdb_rollout_core::update::probing::Probing;
-use esdb_rollout_core::update::state::{Body, End, Recorded, WRITE_GAP, fold};
+use esdb_rollout_core::update::state::{Body, Recorded, WRITE_GAP, fold};
 use esdb_rollout_core::update::task::Task;
 use esdb_rollout_rig::{Rig, lines, outline, quick_world};
 use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
@@ -42,14 +42,13 @@ async fn a_healthy_cluster_passes_and_each_node_update_records_its_writes() {
     let truth = rig.watch_truth();
     submit(&rig, &allowing(5)).await;
     let (worker, _stop) = rig.spawn(0);
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!((truth.check(), outline(&history).matches("UpdateParked").count()), (vec![1; 4], 0), "{shown}");
-    let probed = probed(&history);
-    assert_eq!(probed.len(), 4, "{shown}");
-    let read = esdb_rollout_worker::read_history(&*rig.log, rig.update, Default::default()).await.unwrap();
-    assert_eq!(read.update().probe_result().unwrap().unmeasured_seconds, 0.0, "{shown}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!((truth.check(), stream.count("UpdateParked")), (vec![1; 4], 0), "{stream}");
+    let probed = probed(stream.recorded());
+    assert_eq!(probed.len(), 4, "{stream}");
+    assert_eq!(stream.update().probe_result().unwrap().unmeasured_seconds, 0.0, "{stream}");
+
     let mut all = ProbedWrites::default();
     probed.iter().for_each(|probed| _ = all.add(&probed.writes));
     assert!(all.acknowledged > 100 && all.longest_gap_seconds < 5.0, "{all:?}");
@@ -64,20 +63,21 @@ async fn a_write_gap_on_a_healthy_cluster_blocks_the_next_node_until_a_retry() {
     let truth = rig.watch_truth();
     submit(&rig, &allowing(5)).await;
     let (worker, _stop) = rig.spawn(0);
+
     rig.until("UpdateParked", 1).await;
     sleep(Duration::from_secs(600)).await;
     let history = rig.history().await;
     let (shown, parked) = (lines(&history), fold(&history).parked.expect("the update is parked"));
     assert_eq!(parked.code, WRITE_GAP, "{shown}");
     assert!(parked.found.contains("a write by probe worker-w1 took"), "{shown}");
+
     // Two nodes are updated: the replica, and the voter during whose stop the volume hung. The update parks afterwards.
     let times = |fact: &str| outline(&history).matches(fact).count();
     assert_eq!((times("NodeSelected"), times("NodeUpdated"), times("UpdateParked")), (2, 2, 1), "{shown}");
+
     retry(&rig, 2).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!((truth.check(), outline(&history).matches("UpdateParked").count()), (vec![1; 4], 1), "{shown}");
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!((truth.check(), stream.count("UpdateParked")), (vec![1; 4], 1), "{stream}");
     worker.abort();
 }
 
@@ -102,11 +102,13 @@ async fn an_external_probe_parks_the_update_if_it_reports_a_gap_or_stops_reporti
     let rig = Rig::new(quick_world(403));
     submit(&rig, &allowing(5)).await;
     let (worker, _stop) = rig.spawn(0);
+
     rig.until("NodeSelected", 1).await;
     report(&rig, 0, 7.0, false).await;
     rig.until("UpdateParked", 1).await;
     let found = fold(&rig.history().await).parked.unwrap().found;
     assert!(found.contains("a write by probe web-1 took 7.0 s; the limit is 5 s"), "{found}");
+
     // The probe reports once more, and then stops reporting.
     report(&rig, 1, 0.2, false).await;
     sleep(Duration::from_secs(10)).await;
@@ -114,10 +116,10 @@ async fn an_external_probe_parks_the_update_if_it_reports_a_gap_or_stops_reporti
     rig.until("UpdateParked", 2).await;
     let found = fold(&rig.history().await).parked.unwrap().found;
     assert!(found.contains("probe web-1 has reported nothing for"), "{found}");
+
     // The update continues automatically once the probe sends its final report.
     report(&rig, 2, 0.2, true).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    rig.until_end(LIMIT).await.assert_completed();
     worker.abort();
 }
 

@@ -62,6 +62,8 @@ pub fn play(seed: u64, scenario: &Scenario) -> Result<(), String> {
         judged_messages: 0,
         trace: Vec::new(),
     };
+    // A voter may die a moment before another one is stopped, when no worker can know that yet.
+    play.rig.accept_downtime();
     let result = runtime.block_on(play.run(scenario));
     result.map_err(|violation| format!("{violation}\n{scenario:?}\n{}", play.trace.join("\n")))
 }

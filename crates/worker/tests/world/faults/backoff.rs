@@ -109,12 +109,12 @@ async fn each_process_gets_one_turn_to_start_a_node() {
             *FaultyEc2::put(&mut own, &[]).starts.lock().unwrap() = refusal;
             let mut worker = own.worker(number);
             worker.writer.worker = format!("w{number}").as_str().into();
-            let (stop, stopped) = watch::channel(Stop::No);
-            (tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped)), stop)
+            rig.spawn_worker(worker)
         };
         let count = async |fact| outline(&rig.history().await).matches(fact).count();
         rig.append(request_with(json!({ "nodes": ["esdb-2"] })).into(), 1).await;
         let _refused = [spawn(1, Some(code)), spawn(2, Some(code))];
+
         tokio::time::sleep(seconds(1200)).await;
         let starts = count("InstanceStartRequested").await;
         tokio::time::sleep(seconds(400)).await;
@@ -126,6 +126,7 @@ async fn each_process_gets_one_turn_to_start_a_node() {
         tokio::time::sleep(seconds(20)).await;
         let state = rig.world.with(|w| w.instance_state(1));
         assert_eq!(state, InstanceState::Running, "{code}: {}", lines(&rig.history().await));
+
         rig.ended(LIMIT).await;
         assert_eq!(count("WorkerAssigned").await, 3);
     }

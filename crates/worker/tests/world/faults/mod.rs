@@ -507,6 +507,8 @@ async fn there_is_no_dwell_time_after_a_skipped_node() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_wrongly_mapped_instance_is_started_unchanged_and_the_update_fails() {
     let mut rig = Rig::new(quick_world(53));
+    // The mapping gives a follower the leader's instance, so the worker stops the leader.
+    rig.accept_downtime();
     // Host names do not resolve on the worker's machine, so the preflight checks cannot detect the swap.
     let (priorities, unreachable) = (Mutex::new(PriorityBehavior::Applies), Mutex::default());
     rig.admin = Arc::new(FaultyNodes { inner: rig.admin.clone(), priorities, unreachable, resolves: false });
@@ -516,6 +518,7 @@ async fn a_wrongly_mapped_instance_is_started_unchanged_and_the_update_fails() {
         let leader = w.leader().unwrap();
         ((0..3).find(|n| *n != leader).unwrap(), leader)
     });
+
     for n in 0..4 {
         let its = if n == node {
             machine
@@ -530,11 +533,12 @@ async fn a_wrongly_mapped_instance_is_started_unchanged_and_the_update_fails() {
     }
     let worker = Worker { clusters: Arc::new(clusters), ..worker };
     rig.append(request_with(json!({ "nodes": [format!("esdb-{}", node + 1)] })).into(), 1).await;
-    let (stop, stopped) = tokio::sync::watch::channel(Stop::No);
-    let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    let (working, stop) = rig.spawn_worker(worker);
+
     let found = rig.ended(seconds(900)).await;
     let shown = lines(&found.0);
     assert_eq!(ended_as(&found), "failed instanceNotTheNodes", "{shown}");
+
     rig.world.with(|w| {
         assert_eq!(w.instance_state(machine), InstanceState::Running, "{shown}");
         assert_eq!(w.instance_type(machine), "m6i.large", "the type is unchanged\n{shown}");

@@ -9,7 +9,7 @@ use esdb_rollout_core::domain::ids::NodeName;
 use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, PauseRequested, ResumeRequested};
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::SimWorld;
 use esdb_rollout_views::trouble::{Account, Heard};
@@ -17,7 +17,7 @@ use esdb_rollout_worker::{Neighbours, preview_for};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Shell, Stream, append, seconds};
+use super::{LIMIT, Shell, append, seconds};
 use crate::write_probe::{report, retry};
 
 /// Three voters of eight vCPUs, whose leader needs `load`.
@@ -47,8 +47,8 @@ pub(super) fn notice(status: &Value, code: &str) -> String {
     found.unwrap_or_else(|| panic!("no {code} in {status:#}")).to_string()
 }
 
-fn canary(stream: &Stream) -> NodeName {
-    stream.0.update().canary().unwrap().selected.node.clone()
+fn canary(stream: &Snapshot) -> NodeName {
+    stream.update().canary().unwrap().selected.node.clone()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -56,16 +56,17 @@ async fn the_status_shows_the_time_left_and_then_both_leaders() {
     let rig = cluster(630, 2.0);
     request(&rig, request_data(300)).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
-    Stream::until(&rig, "CanaryStarted").await;
+
+    rig.until("CanaryStarted", 1).await;
     sleep(seconds(100)).await;
-    let stream = Stream::read(&rig).await;
-    let status = stream.status(&rig);
+    let stream = rig.read().await;
+    let status = stream.status();
     let left = status["waiting"]["numbers"][0]["value"].as_f64().unwrap_or_else(|| panic!("{status:#}"));
     assert!(status["waiting"]["code"] == "canary" && (198.0..=202.0).contains(&left), "{status:#}");
     assert!(notice(&status, "canaryUndecided").contains(canary(&stream).as_str()));
 
-    let stream = Stream::ended(&rig).await;
-    let verdict = notice(&stream.status(&rig), "canaryPassed");
+    let stream = rig.until_end(LIMIT).await;
+    let verdict = notice(&stream.status(), "canaryPassed");
     assert_eq!((verdict.matches("median write").count(), verdict.matches("load 2.0").count()), (2, 2), "{verdict}");
     assert_eq!(rig.world.with(|w| w.config().names[w.leader().unwrap()].clone()), canary(&stream).as_str());
 }
@@ -76,10 +77,11 @@ async fn a_canary_that_fails_while_out_is_rolled_back_and_the_result_has_the_rec
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
     request(&rig, request_data(600)).await;
     let _worker = shell.worker(&rig, 0, &["alarm"]);
-    Stream::until(&rig, "CanaryStarted").await;
+
+    rig.until("CanaryStarted", 1).await;
     shell.fail(&["alarm"]);
-    let stream = Stream::ended(&rig).await;
-    let verdict = notice(&stream.status(&rig), "canaryFailed");
+    let stream = rig.until_end(LIMIT).await;
+    let verdict = notice(&stream.status(), "canaryFailed");
     assert!(verdict.contains("while_out `alarm` is failing") && verdict.contains(" s later"), "{verdict}");
     assert_eq!((stream.verdict(), truth.check().iter().sum::<u32>()), ("failed", 2), "{stream}");
     assert!(rig.world.with(|w| (0..3).all(|n| w.instance_type(n) == "m6i.2xlarge")), "{stream}");
@@ -90,19 +92,19 @@ async fn an_unproven_leader_that_the_worker_cannot_or_may_not_replace_comes_with
     let rig = cluster(632, 8.0);
     request(&rig, request_data(600)).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
-    let stream = Stream::until(&rig, "CanaryStarted").await;
+
+    let stream = rig.read_after("CanaryStarted").await;
     let leader = rig.world.with(|w| w.leader().unwrap());
     let command = format!("curl -X POST -d '' http://10.0.1.{}:2113/admin/node/resign", leader + 1);
-    let away =
-        json!(Account::in_history(rig.update, &stream.0, &Heard::with_store_away(seconds(90)), rig.clock.wall()));
+    let away = json!(Account::in_history(rig.update, &stream, &Heard::with_store_away(seconds(90)), rig.clock.wall()));
     let alert = notice(&away, "storeAway");
     assert!(alert.contains(r#""severity":"alert""#) && alert.contains(&command), "{alert}");
 
     rig.append(CancelRequested::default().into(), 2).await;
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     let kept = rig.world.with(|w| (w.leader(), w.instance_type(leader).to_owned()));
     assert_eq!((stream.verdict(), kept), ("cancelled", (Some(leader), "m6i.large".into())), "{stream}");
-    assert!(notice(&stream.status(&rig), "canaryUndecided").contains(&command));
+    assert!(notice(&stream.status(), "canaryUndecided").contains(&command));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -114,9 +116,10 @@ async fn a_canary_that_wins_its_election_after_a_pause_is_reported_as_an_unprove
         sleep(seconds(1) / 10).await;
     }
     rig.append(PauseRequested::default().into(), 2).await;
+
     sleep(seconds(60)).await;
-    let stream = Stream::read(&rig).await;
-    let warning = notice(&stream.status(&rig), "canaryUndecided");
+    let stream = rig.read().await;
+    let warning = notice(&stream.status(), "canaryUndecided");
     assert!(stream.count("CanaryStarted") == 0 && warning.contains("/admin/node/resign"), "{warning}\n{stream}");
 }
 
@@ -129,10 +132,12 @@ async fn a_canary_is_elected_when_the_window_opens_again() {
     data["window"] = json!({ "cron": "*/5 * * * *", "minutes": 1, "timeZone": "UTC" });
     request(&rig, data).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &["alarm"]);
-    Stream::until(&rig, "CanarySelected").await;
+
+    rig.until("CanarySelected", 1).await;
     sleep(seconds(60)).await;
-    assert_eq!(Stream::read(&rig).await.status(&rig)["waiting"]["code"], "windowClosed");
-    let stream = Stream::ended(&rig).await;
+    assert_eq!(rig.read().await.status()["waiting"]["code"], "windowClosed");
+
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), stream.count("CanaryPassed")), ("completed", 1), "{stream}");
 }
 
@@ -142,12 +147,13 @@ async fn the_retry_of_a_canary_needs_a_new_approval() {
     (data["onFailure"], data["gates"]) = (json!("hold"), json!(["beforeLeader"]));
     request(&rig, data).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
-    let answers = Stream::until(&rig, "ApprovalAwaited").await.0.state().awaited.as_ref().unwrap().revision;
+
+    let answers = rig.read_after("ApprovalAwaited").await.state().awaited.as_ref().unwrap().revision;
     rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 2).await;
-    let elections = Stream::until(&rig, "UpdateParked").await.count("ElectionRequested");
+    let elections = rig.read_after("UpdateParked").await.count("ElectionRequested");
     retry(&rig, 3).await;
     sleep(seconds(300)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!((stream.count("ApprovalAwaited"), stream.count("ElectionRequested")), (2, elections), "{stream}");
 }
 
@@ -159,6 +165,7 @@ async fn a_remote_probes_late_report_of_the_election_does_not_fail_the_canary() 
     request(&rig, data).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
     let (mut elections, mut gap_due) = (0, None);
+
     for revision in 0..100 {
         // The report after the next one has the first write after an election.
         let gap = if gap_due == Some(revision) { 2.0 } else { 0.1 };
@@ -171,7 +178,7 @@ async fn a_remote_probes_late_report_of_the_election_does_not_fail_the_canary() 
             }
         }
     }
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("completed", 0), "{stream}");
 }
 
@@ -209,16 +216,17 @@ async fn a_canary_that_resigns_during_a_pause_is_elected_again_but_one_that_cras
         let rig = cluster(638, 2.0);
         request(&rig, request_data(10)).await;
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
-        Stream::until(&rig, "CanaryStarted").await;
+
+        rig.until("CanaryStarted", 1).await;
         rig.append(PauseRequested::default().into(), 2).await;
-        let elections = Stream::until(&rig, "UpdatePaused").await.count("ElectionRequested");
+        let elections = rig.read_after("UpdatePaused").await.count("ElectionRequested");
         let canary = rig.world.with(|w| w.leader().unwrap());
         while rig.world.with(|w| w.leader()) == Some(canary) {
             rig.world.with(|w| if crashes { w.kill(canary) } else { w.resign(canary) });
             sleep(seconds(30)).await;
         }
         rig.append(ResumeRequested::default().into(), 3).await;
-        let stream = Stream::ended(&rig).await;
+        let stream = rig.until_end(LIMIT).await;
         assert_eq!((stream.verdict(), stream.count("ElectionRequested") > elections), (verdict, !crashes), "{stream}");
     }
 }
@@ -244,18 +252,20 @@ async fn no_node_is_selected_for_a_canary_before_the_probe_has_written() {
         let (rig, connects) = (cluster(639, 2.0), Arc::new(ProbeConnects::default()));
         request(&rig, request_data(5)).await;
         let _worker = tapped(&rig, connects.clone()).spawn(0);
-        Stream::until(&rig, "UpdateParked").await;
+
+        rig.until("UpdateParked", 1).await;
         retry(&rig, 2).await;
         sleep(seconds(60)).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         assert_eq!(stream.count("NodeSelected"), 0, "{stream}");
-        assert!(notice(&stream.status(&rig), "canaryNotMeasured").contains("access denied"), "{stream}");
+        assert!(notice(&stream.status(), "canaryNotMeasured").contains("access denied"), "{stream}");
+
         match is_repaired {
             true => connects.0.store(true, Ordering::SeqCst),
             false => rig.append(CancelRequested::default().into(), 3).await,
         }
-        let stream = Stream::ended(&rig).await;
-        let gap = stream.status(&rig)["writes"]["longestGapSeconds"].as_f64();
+        let stream = rig.until_end(LIMIT).await;
+        let gap = stream.status()["writes"]["longestGapSeconds"].as_f64();
         assert!(stream.verdict() == verdict && gap < Some(10.0), "{gap:?} {stream}");
     }
 }
@@ -265,8 +275,9 @@ async fn a_probe_that_cannot_connect_reports_its_error_instead_of_a_write_gap() 
     let rig = cluster(640, 2.0);
     request(&rig, json!({ "cluster": "prod", "targetInstanceType": "m6i.large", "probe": {} })).await;
     let _worker = tapped(&rig, Arc::new(ProbeConnects::default())).spawn(0);
-    let stream = Stream::ended(&rig).await;
-    let status = stream.status(&rig);
+
+    let stream = rig.until_end(LIMIT).await;
+    let status = stream.status();
     assert!(status["writes"].is_null() && status["unmeasuredSeconds"].as_f64() > Some(30.0), "{}", status["writes"]);
     assert!(notice(&status, "writesNotMeasured").contains("access denied") && stream.verdict() == "completed");
 }
@@ -293,7 +304,7 @@ async fn a_canary_fails_if_it_is_slow_most_of_the_time_although_most_writes_are_
         let rig = cluster(641, 2.0);
         request(&rig, request_data(60)).await;
         let _worker = tapped(&rig, Arc::new(SlowFor(rig.world.clone(), slow_for))).spawn(0);
-        assert_eq!(Stream::ended(&rig).await.verdict(), verdict, "{slow_for}");
+        assert_eq!(rig.until_end(LIMIT).await.verdict(), verdict, "{slow_for}");
     }
 }
 
@@ -303,10 +314,11 @@ async fn both_leaders_are_shown_before_the_verdict_and_the_replicas_rollback_aft
     rig.world.with(|w| w.set_leader_load(8.0));
     request(&rig, request_data(30)).await;
     let _worker = rig.spawn(0);
-    Stream::until(&rig, "CanaryStarted").await;
+
+    rig.until("CanaryStarted", 1).await;
     sleep(seconds(12)).await;
-    let running = notice(&Stream::read(&rig).await.status(&rig), "canaryUndecided");
-    let failed = notice(&Stream::ended(&rig).await.status(&rig), "canaryFailed");
+    let running = notice(&rig.read().await.status(), "canaryUndecided");
+    let failed = notice(&rig.until_end(LIMIT).await.status(), "canaryFailed");
     let has_rollback = failed.contains("esdb-4") && failed.contains(&format!("`esdb-rollout rollback {}`", rig.update));
     assert_eq!((running.matches("median write").count(), has_rollback), (2, true), "{running}\n{failed}");
 }

@@ -56,7 +56,7 @@ async fn lose_the_quorum(rig: &Rig) -> (usize, History, Process) {
     let worker = Shell::new(rig).worker(rig, 0, &[]);
     let stopping = |w: &mut esdb_rollout_sim::world::World| (0..3).find(|n| w.instance_state(*n).is_off());
     let voter = timeout(seconds(300), rig.world.until(stopping)).await.expect("no voter is stopped");
-    let Stream(history) = Stream::read(rig).await;
+    let history = rig.read().await.into_history();
     rig.world.with(|w| w.freeze((0..3).find(|n| *n != voter && Some(*n) != w.leader()).unwrap()));
     (voter, history, worker)
 }
@@ -68,9 +68,9 @@ async fn a_canary_gets_its_verdict_and_no_healthy_node_is_called_unresponsive() 
         let rig = with_steps(&canary::cluster(630, 2.0), steps);
         canary::request(&rig, canary::request_data(60)).await;
         let ending = attend(&rig, History::default(), Goal::Finish, seconds(600)).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         assert_eq!((ending, stream.count("CanaryPassed")), (Some(Ending::Completed), 1), "{steps:?}\n{stream}");
-        assert!(!stream.to_string().contains("is not responding"), "{steps:?}\n{stream}");
+        assert!(!stream.lines().contains("is not responding"), "{steps:?}\n{stream}");
         rig.world.stop();
     }
 }
@@ -107,7 +107,7 @@ async fn a_command_gives_up_the_event_store_after_a_minute_without_a_sleep() {
         for goal in [Goal::Watch, Goal::Finish] {
             let rig = with_steps(&Rig::new(quick_world(3)), steps);
             start(&rig, &Spec::new(Operation::Resize)).await;
-            let Stream(history) = Stream::read(&rig).await;
+            let history = rig.read().await.into_history();
             for voter in 0..3 {
                 rig.world.with(|w| w.freeze(voter));
             }
@@ -123,9 +123,10 @@ async fn a_voter_that_stays_down_is_recorded_as_soon_as_usual() {
     let rig = with_steps(&Rig::new(quick_world(3)), (3, 8));
     canary::request(&rig, json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 30 })).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+
     rig.until("NodeUpdated", 2).await;
     rig.world.with(|w| w.freeze((0..3).find(|n| w.instance_type(*n) == "m6i.xlarge").unwrap()));
     sleep(seconds(20)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!(stream.count("MemberDown"), 1, "{stream}");
 }

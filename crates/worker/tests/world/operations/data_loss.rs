@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::canary::notice;
-use super::{LIMIT, Process, Shell, Stream, append, seconds};
+use super::{LIMIT, Process, Shell, append, seconds};
 
 /// The voter that loses its data. It is the first to be updated after the read-only replica.
 const LOST: usize = 0;
@@ -177,7 +177,7 @@ async fn cancel(rig: &Rig) {
 async fn a_doubt_binds_later_updates_unless_it_was_approved_before_the_end() {
     for is_in_time in [false, true] {
         let (first, _worker) = resize_in_doubt(json!({})).await;
-        let answers = Stream::until(&first, "ApprovalAwaited").await.0.state().awaited.as_ref().unwrap().revision;
+        let answers = first.read_after("ApprovalAwaited").await.state().awaited.as_ref().unwrap().revision;
         if !is_in_time {
             cancel(&first).await;
         }
@@ -185,6 +185,7 @@ async fn a_doubt_binds_later_updates_unless_it_was_approved_before_the_end() {
         first.append(approval.into(), 2).await;
         result(&first).await;
         assert_eq!(result(&restart(&first, 2, json!({ "nodes": ["esdb-1", "esdb-4"] })).await).await, "completed");
+
         let next = restart(&first, 3, json!({ "nodes": ["esdb-3"] })).await;
         if !is_in_time {
             retry(&next, &parked(&next, "earlierDataUnknown").await).await;
@@ -196,8 +197,8 @@ async fn a_doubt_binds_later_updates_unless_it_was_approved_before_the_end() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_doubt_about_the_last_node_is_in_the_result() {
     let (rig, _worker, _) = after_finding(false).await;
-    let stream = Stream::read(&rig).await;
-    let warning = notice(&stream.status(&rig), "dataUnknown");
+    let stream = rig.read().await;
+    let warning = notice(&stream.status(), "dataUnknown");
     assert!(stream.verdict() == "completed" && warning.contains("esdb-1") && warning.contains("warning"), "{warning}");
 }
 
@@ -208,8 +209,9 @@ async fn a_canary_is_not_elected_before_its_own_loss_or_doubt_is_reviewed() {
         let (first, _worker, code) = after_finding(is_certain).await;
         let rig = request(&first, 2, &Spec::new(Operation::Resize), json!({ "canary": { "seconds": 5 } })).await;
         let state = parked(&rig, code).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         assert_eq!((stream.count("CanarySelected"), stream.count("ElectionRequested")), (1, 0), "{stream}");
+
         retry(&rig, &state).await;
         assert_eq!(result(&rig).await, "completed");
     }

@@ -44,6 +44,7 @@ async fn a_denied_lease_holder_starts_its_node_and_only_then_exits() {
         denies.on.store(true, Ordering::SeqCst);
         sleep(seconds(55)).await;
         assert!(!all_run(&rig), "{calls:?}: a short denial must not cost the node its change");
+
         // A standing worker that can send heartbeats has no reason to exit.
         if calls == UPDATE_APPENDS {
             stop.send(Stop::AtSafePoint).unwrap();
@@ -52,7 +53,7 @@ async fn a_denied_lease_holder_starts_its_node_and_only_then_exits() {
         assert_eq!(matches!(exit, Err(WorkerError::NoHeartbeat(_))), calls != UPDATE_APPENDS, "{calls:?}: {exit:?}");
         assert!(all_run(&rig), "{calls:?}");
         let _next = rig.spawn(1);
-        assert!(Stream::ended(&rig).await.to_string().contains("storeLost"));
+        assert!(rig.until_end(LIMIT).await.lines().contains("storeLost"));
     }
 }
 
@@ -97,10 +98,11 @@ async fn a_request_that_was_denied_for_minutes_runs_once_the_permission_is_back(
     denies.on.store(true, Ordering::SeqCst);
     let _worker = denied.spawn(0);
     start(&rig, &Spec::new(Operation::Resize)).await;
+
     sleep(seconds(180)).await;
     denies.on.store(false, Ordering::SeqCst);
     sleep(seconds(20)).await;
-    assert_eq!(Stream::read(&rig).await.count("UpdatePlanned"), 1);
+    assert_eq!(rig.read().await.count("UpdatePlanned"), 1);
 }
 
 /// The denial comes when the guard is about to act on an outage of the worker's connection to the leader.

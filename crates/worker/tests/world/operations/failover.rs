@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::canary::{cluster, notice, request, request_data};
-use super::{Process, Shell, Stream, seconds};
+use super::{LIMIT, Process, Shell, seconds};
 use crate::write_probe::retry;
 
 fn resize() -> Value {
@@ -36,8 +36,9 @@ async fn a_handover_that_restarts_a_voter_ends_after_the_second_attempt_except_i
         data["rollbackOf"] = json!(is_rollback.then(uuid::Uuid::max));
         let (rig, _worker) = start(data, 2.0).await;
         rig.world.with(|w| w.close_followers_replication_ports());
-        let stream = Stream::ended(&rig).await;
-        let Some(End::Failed(end)) = &stream.0.state().end else { panic!("{stream}") };
+
+        let stream = rig.until_end(LIMIT).await;
+        let Some(End::Failed(end)) = &stream.state().end else { panic!("{stream}") };
         let attempts = if is_rollback { 5 } else { 2 };
         assert_eq!((&*end.code, stream.count("ResignationRequested")), ("leaderDoesNotResign", attempts), "{stream}");
         if !is_rollback {
@@ -51,21 +52,22 @@ async fn a_handover_that_restarts_a_voter_ends_after_the_second_attempt_except_i
 async fn a_canarys_election_that_restarts_a_voter_parks_after_the_second_attempt() {
     let (rig, _worker) = start(request_data(5), 2.0).await;
     rig.world.with(|w| w.close_followers_replication_ports());
-    let stream = Stream::until(&rig, "UpdateParked").await;
+    let stream = rig.read_after("UpdateParked").await;
     assert_eq!(stream.count("ElectionRequested"), 2, "{stream}");
-    assert_names_a_followers_port(&rig, &notice(&stream.status(&rig), "canaryNotElected"));
+    assert_names_a_followers_port(&rig, &notice(&stream.status(), "canaryNotElected"));
+
     rig.world.with(|w| w.cease_faults());
     retry(&rig, 2).await;
-    assert_eq!(Stream::ended(&rig).await.verdict(), "completed");
+    rig.until_end(LIMIT).await.assert_completed();
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_failed_canary_keeps_all_its_resignations() {
     let (rig, _worker) = start(request_data(5), 8.0).await;
-    let before = Stream::until(&rig, "CanaryStarted").await.count("ElectionRequested");
+    let before = rig.read_after("CanaryStarted").await.count("ElectionRequested");
     rig.world.with(|w| w.close_followers_replication_ports());
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.count("ElectionRequested") - before, stream.count("ResignationRequested")), (6, 5), "{stream}");
 }
 
@@ -90,11 +92,12 @@ async fn a_voter_that_dies_in_a_canarys_election_causes_an_alert_and_does_not_bl
         let (rig, _worker) = start(request_data(5), 8.0).await;
         shut_down_at_priority(&rig, priority, is_canary).await;
         sleep(seconds(minutes * 60)).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         assert_eq!(stream.verdict(), "parked", "{priority} {is_canary}\n{stream}");
+
         rig.append(CancelRequested::default().into(), 2).await;
         rig.ended(seconds(60)).await;
-        let status = Stream::read(&rig).await.status(&rig);
+        let status = rig.read().await.status();
         assert_eq!(status["notices"].to_string().contains("priorityNotRestored"), is_canary, "{status:#}");
     }
 }
@@ -105,7 +108,7 @@ async fn a_canary_that_dies_with_a_changed_priority_is_rolled_back() {
         let (rig, _worker) = start(request_data(5), 8.0).await;
         shut_down_at_priority(&rig, if has_failed { -1 } else { 1 }, true).await;
         if !has_failed {
-            Stream::until(&rig, "UpdateParked").await;
+            rig.until("UpdateParked", 1).await;
             rig.append(RollbackRequested::default().into(), 2).await;
         }
         rig.ended(seconds(600)).await;
@@ -118,7 +121,8 @@ async fn a_leader_that_dies_with_a_lowered_priority_does_not_block_a_cancellatio
     let (rig, _worker) = start(resize(), 2.0).await;
     shut_down_at_priority(&rig, -1, true).await;
     rig.append(CancelRequested::default().into(), 2).await;
+
     let (_, state) = rig.ended(seconds(300)).await;
-    let warning = notice(&Stream::read(&rig).await.status(&rig), "priorityNotRestored");
+    let warning = notice(&rig.read().await.status(), "priorityNotRestored");
     assert!(state.broken.is_none() && warning.contains("/admin/node/priority/0"), "{warning}");
 }

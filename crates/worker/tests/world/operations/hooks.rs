@@ -10,7 +10,7 @@ use esdb_rollout_worker::{RunResult, Terms};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{Shell, Stream, TIMEOUT, append, patch, seconds, start};
+use super::{LIMIT, Shell, TIMEOUT, append, patch, phase, seconds, start};
 use crate::write_probe::retry;
 
 const PROXY: &[&str] = &["drain", "refill"];
@@ -22,15 +22,17 @@ async fn retry_overrides_a_failing_hook_for_one_node_and_resume_does_not() {
     shell.fail(&["drain"]);
     start(&rig, &Spec::default()).await;
     let _worker = shell.worker(&rig, 0, PROXY);
+
     rig.until("UpdateParked", 1).await;
     rig.append(PauseRequested::default().into(), 2).await;
     rig.until("UpdatePaused", 1).await;
     rig.append(ResumeRequested::default().into(), 3).await;
     sleep(seconds(300)).await;
-    assert_eq!(truth.stops(), [0; 4], "{}", Stream::read(&rig).await);
+    assert_eq!(truth.stops(), [0; 4], "{}", rig.read().await);
+
     retry(&rig, 4).await;
     sleep(seconds(300)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!((truth.check(), stream.verdict()), (vec![0, 0, 0, 1], "parked"), "{stream}");
     assert_eq!(stream.warnings(), ["hookSkipped"], "{stream}");
 }
@@ -42,10 +44,11 @@ async fn a_task_that_runs_after_a_park_needs_no_attention() {
     shell.fail(&["drain"]);
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, PROXY);
+
     rig.until("UpdateParked", 1).await;
     shell.fail(&[]);
     shell.until("patch", 1).await;
-    let status = Stream::read(&rig).await.status(&rig);
+    let status = rig.read().await.status();
     assert_eq!((&status["verdict"], status.get("trouble")), (&json!("running"), None), "{status}");
 }
 
@@ -56,12 +59,14 @@ async fn a_retry_of_the_health_check_does_not_skip_the_drain() {
     shell.fail(&["alarm"]);
     start(&rig, &Spec::default()).await;
     let _worker = shell.worker(&rig, 0, &["drain", "refill", "alarm"]);
+
     rig.until("UpdateParked", 1).await;
-    let stream = Stream::read(&rig).await;
-    assert_eq!((stream.0.update().parked_gate(), stream.count("HealthChanged")), (Some(GateName::WhileOut), 1));
+    let stream = rig.read().await;
+    assert_eq!((stream.update().parked_gate(), stream.count("HealthChanged")), (Some(GateName::WhileOut), 1));
+
     retry(&rig, 2).await;
     rig.until("InstanceStopRequested", 1).await;
-    assert_eq!(shell.drained(), ["esdb-4"], "{}", Stream::read(&rig).await);
+    assert_eq!(shell.drained(), ["esdb-4"], "{}", rig.read().await);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -72,6 +77,7 @@ async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
         let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
         start(&rig, &Spec::default()).await;
         let mut _worker = shell.worker(&rig, 0, PROXY);
+
         shell.until("drain", 1).await;
         if crashes {
             _worker = shell.worker(&rig, 1, PROXY);
@@ -85,11 +91,11 @@ async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
             }
         }
         sleep(TIMEOUT + seconds(90)).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         assert_eq!((shell.drained(), shell.runs("refill").len()), (vec![], 1), "{how}\n{stream}");
         assert_eq!((truth.check(), stream.count("HookEnded")), (vec![0; 4], 2), "{how}\n{stream}");
-        assert_eq!(stream.phase(&rig), "before_node undone", "{how}");
-        assert_eq!(stream.0.state().end.is_some(), how == "cancel", "{how}\n{stream}");
+        assert_eq!(phase(&stream), "before_node undone", "{how}");
+        assert_eq!(stream.state().end.is_some(), how == "cancel", "{how}\n{stream}");
     }
 }
 
@@ -102,13 +108,15 @@ async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
         shell.fail(&["refill"]);
         start(&rig, &Spec::default()).await;
         let _worker = shell.worker(&rig, 0, PROXY);
+
         rig.until("UpdateParked", 1).await;
         sleep(seconds(300)).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         assert_eq!((shell.drained(), stream.count("UpdateParked")), (vec!["esdb-4".to_owned()], 1), "{stream}");
-        assert_eq!(stream.0.update().parked_gate(), Some(GateName::AfterNode));
+        assert_eq!(stream.update().parked_gate(), Some(GateName::AfterNode));
         let runs = shell.runs("refill");
         assert!(runs.len() > 4 && runs.iter().all(|job| job.id == runs[0].id), "{stream}");
+
         match then {
             "fix" => shell.fail(&[]),
             "cancel" => rig.append(CancelRequested::default().into(), 2).await,
@@ -118,7 +126,7 @@ async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
                 shell.fail(&[]);
             }
         }
-        let stream = Stream::ended(&rig).await;
+        let stream = rig.until_end(LIMIT).await;
         let left = usize::from(then != "fix");
         assert_eq!((shell.drained().len(), stream.warnings().len()), (left, left), "{then}\n{stream}");
         assert_eq!(stream.verdict(), if then == "cancel" { "cancelled" } else { "completed" }, "{stream}");
@@ -132,7 +140,8 @@ async fn a_failing_after_node_hook_is_a_warning_if_there_is_no_before_node_hook(
     shell.fail(&["refill"]);
     start(&rig, &Spec::default()).await;
     let _worker = shell.worker(&rig, 0, &["refill"]);
-    let stream = Stream::ended(&rig).await;
+
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), stream.warnings()), ("completed", vec!["hookSkipped"; 4]), "{stream}");
 }
 
@@ -143,16 +152,18 @@ async fn a_worker_without_the_hooks_only_brings_the_current_node_back() {
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
     start(&rig, &Spec::default()).await;
     let first = shell.worker(&rig, 0, PROXY);
+
     rig.until("InstanceStopped", 1).await;
     drop(first);
     let second = shell.worker(&rig, 1, &[]);
     sleep(seconds(900)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!((truth.stops(), stream.count("NodeUpdated")), (vec![0, 0, 0, 1], 1), "{stream}");
-    assert_eq!(stream.0.state().parked.as_ref().map(|parked| &*parked.code), Some("hooksMissing"), "{stream}");
+    assert_eq!(stream.state().parked.as_ref().map(|parked| &*parked.code), Some("hooksMissing"), "{stream}");
+
     second.terminate().await;
     let _third = shell.worker(&rig, 2, PROXY);
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), shell.drained(), shell.runs("drain").len()), ("completed", vec![], 4), "{stream}");
 }
 
@@ -162,20 +173,23 @@ async fn a_paused_update_alerts_if_no_worker_can_undo_the_drain() {
     let shell = Shell::new(&rig);
     start(&rig, &Spec::default()).await;
     let first = shell.worker(&rig, 0, PROXY);
+
     rig.until("InstanceStopped", 1).await;
     drop(first);
     rig.append(PauseRequested::default().into(), 2).await;
     let second = shell.worker(&rig, 1, &[]);
     sleep(seconds(900)).await;
-    let stream = Stream::read(&rig).await;
-    assert_eq!(stream.0.state().parked.as_ref().map(|parked| &*parked.code), Some("hooksMissing"), "{stream}");
+    let stream = rig.read().await;
+    assert_eq!(stream.state().parked.as_ref().map(|parked| &*parked.code), Some("hooksMissing"), "{stream}");
+
     second.terminate().await;
     let _third = shell.worker(&rig, 2, PROXY);
     sleep(seconds(120)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!((shell.drained(), stream.count("NodeSelected")), (vec![], 1), "{stream}");
+
     rig.append(ResumeRequested::default().into(), 3).await;
-    assert_eq!(Stream::ended(&rig).await.verdict(), "completed");
+    rig.until_end(LIMIT).await.assert_completed();
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -184,9 +198,11 @@ async fn the_hooks_of_a_rollback_have_ids_of_their_own() {
     let shell = Shell::new(&rig);
     start(&rig, &Spec::default()).await;
     let _worker = shell.worker(&rig, 0, PROXY);
+
     rig.until("NodeUpdated", 1).await;
     rig.append(RollbackRequested::default().into(), 2).await;
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
+
     for hook in PROXY {
         let runs = shell.runs(hook);
         let ids: Vec<_> = runs.iter().filter(|job| job.node.as_str() == "esdb-4").map(|job| job.id).collect();
@@ -201,9 +217,10 @@ async fn a_worker_that_is_terminated_records_the_outcome_of_its_hook_first() {
     let shell = Shell::new(&rig);
     start(&rig, &Spec::default()).await;
     let first = shell.worker(&rig, 0, PROXY);
+
     shell.until("drain", 1).await;
     first.terminate().await;
-    assert_eq!(Stream::read(&rig).await.count("HookEnded"), 1);
+    assert_eq!(rig.read().await.count("HookEnded"), 1);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -215,15 +232,17 @@ async fn capacity_is_released_while_the_hook_before_a_node_fails() {
     spec.hold_capacity = true;
     start(&rig, &spec).await;
     let _worker = shell.worker(&rig, 0, PROXY);
+
     rig.until("UpdateParked", 1).await;
     for _ in 0..60 {
-        assert_eq!(rig.world.with(|w| w.reservations()), [], "{}", Stream::read(&rig).await);
+        assert_eq!(rig.world.with(|w| w.reservations()), [], "{}", rig.read().await);
         sleep(seconds(5)).await;
     }
     shell.fail(&[]);
     rig.until("InstanceStopRequested", 1).await;
     assert!(rig.world.with(|w| w.reservations().len()) >= 2);
-    let stream = Stream::ended(&rig).await;
+
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("completed", 1), "{stream}");
     assert_eq!(stream.count("CapacityReserved"), stream.count("CapacityRequested"), "{stream}");
 }
@@ -233,6 +252,7 @@ async fn capacity_is_released_while_the_hook_before_a_node_fails() {
 async fn the_health_check_is_polled_during_every_task() {
     let mut throttled = Scavenge::default();
     throttled.throttle_percent = Some(5);
+
     for spec in [Spec::new(Operation::Scavenge(throttled)), Spec::new(Operation::Reboot), patch()] {
         // Each task keeps its node out of service for long enough to fail three polls.
         let rig = Rig::new(WorldConfig { boot: seconds(90), ..world(520) });
@@ -242,11 +262,12 @@ async fn the_health_check_is_polled_during_every_task() {
         });
         start(&rig, &spec).await;
         let _worker = shell.worker(&rig, 0, &["alarm"]);
+
         rig.until("TaskStarted", 1).await;
         shell.fail(&["alarm"]);
         rig.until("UpdateParked", 1).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         let counts = (stream.count("TaskStarted"), stream.count("HealthChanged"));
-        assert_eq!((counts, stream.0.update().parked_gate()), ((1, 2), Some(GateName::WhileOut)), "{spec:?}\n{stream}");
+        assert_eq!((counts, stream.update().parked_gate()), ((1, 2), Some(GateName::WhileOut)), "{spec:?}\n{stream}");
     }
 }

@@ -9,13 +9,13 @@ use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{ClusterAdmin, Expected, Fleet, FleetError, NodeError};
 use esdb_rollout_core::update::event::{CancelRequested, ResumeRequested, RetryRequested, RollbackRequested};
-use esdb_rollout_rig::{Rig, quick_world, world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, world};
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_sim::world::World;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Process, Shell, Stream, append, seconds};
+use super::{Process, Shell, append, seconds};
 
 pub(super) const REPLICA: usize = 3;
 pub(super) const OLD: &str = "m6i.large";
@@ -67,18 +67,17 @@ pub(super) fn last_follower(rig: &Rig) -> usize {
     rig.world.with(|w| (0..w.config().voters).rfind(|n| w.leader() != Some(*n)).unwrap())
 }
 
-pub(super) async fn ended_within(rig: &Rig, minutes: u64) -> Stream {
-    rig.ended(seconds(60 * minutes)).await;
-    Stream::read(rig).await
+pub(super) async fn ended_within(rig: &Rig, minutes: u64) -> Snapshot {
+    rig.until_end(seconds(60 * minutes)).await
 }
 
 /// Waits for the park after a replica's failure, and runs the `retry` that the status advises.
-async fn retry_without_the_replica(rig: &Rig) -> Stream {
-    let stream = Stream::until(rig, "UpdateParked").await;
-    let alert = &stream.status(rig)["notices"][0];
+async fn retry_without_the_replica(rig: &Rig) -> Snapshot {
+    let stream = rig.read_after("UpdateParked").await;
+    let alert = &stream.status()["notices"][0];
     assert_eq!(alert["code"], "replicaFailed", "{stream}");
     assert_eq!(alert["command"], format!("esdb-rollout retry {}", rig.update));
-    let retry: RetryRequested = serde_json::from_value(json!({ "answers": stream.0.state().parked_at })).unwrap();
+    let retry: RetryRequested = serde_json::from_value(json!({ "answers": stream.state().parked_at })).unwrap();
     rig.append(retry.into(), 7).await;
     stream
 }
@@ -92,9 +91,10 @@ async fn a_voter_is_finished_beside_a_dead_replica_and_retry_continues_without_i
         rig.until("InstanceStopped", 2).await;
         rig.world.with(|w| damage(w, REPLICA));
         sleep(seconds(120)).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         let counts = ["NodeSelected", "NodeUpdated", "Untagged"].map(|event| stream.count(event));
         assert_eq!((counts, shell.drained()), ([2; 3], vec![]), "{stream}");
+
         retry_without_the_replica(&rig).await;
         let stream = ended_within(&rig, 10).await;
         assert_eq!((stream.verdict(), stream.warnings()), ("completed", vec!["replicaLeftOut"]), "{stream}");
@@ -110,12 +110,13 @@ async fn a_node_returns_with_a_majority_but_the_next_one_needs_every_voter() {
     let follower = last_follower(&rig);
     rig.world.with(|w| kill(w, follower));
     sleep(seconds(300)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!(
         (stream.count("NodeSelected"), stream.count("NodeUpdated"), shell.drained()),
         (1, 1, vec![]),
         "{stream}"
     );
+
     rig.append(CancelRequested::default().into(), 2).await;
     assert_eq!(ended_within(&rig, 1).await.verdict(), "cancelled");
 }
@@ -125,11 +126,13 @@ async fn a_failed_canary_resigns_beside_a_dead_replica() {
     let rig = Rig::new(WorldConfig { instance_type: "m6i.2xlarge".into(), ..quick_world(752) });
     rig.world.with(|w| w.set_leader_load(8.0));
     let _running = start(&rig, json!({ "canary": { "seconds": 20 } })).await;
-    Stream::until(&rig, "CanaryStarted").await;
+
+    rig.until("CanaryStarted", 1).await;
     rig.world.with(|w| kill(w, REPLICA));
-    Stream::until(&rig, "CanaryFailed").await;
+    rig.until("CanaryFailed", 1).await;
     sleep(seconds(40)).await;
-    assert_eq!(types(&rig)[rig.world.with(|w| w.leader()).unwrap()], "m6i.2xlarge", "{}", Stream::read(&rig).await);
+    assert_eq!(types(&rig)[rig.world.with(|w| w.leader()).unwrap()], "m6i.2xlarge", "{}", rig.read().await);
+
     ended_within(&rig, 5).await;
     assert_eq!(types(&rig)[..3], ["m6i.2xlarge"; 3]);
 }
@@ -155,6 +158,7 @@ async fn a_rollback_restores_every_voter_and_names_a_replica_that_it_cannot_star
         let rig = Rig::new(quick_world(753));
         let rig = Rig { fleet: Arc::new(ForgetsTerminated(rig.fleet.clone())), ..rig };
         let (shell, worker) = start(&rig, json!({ "gates": ["beforeLeader"] })).await;
+
         rig.until("ApprovalAwaited", 1).await;
         sleep(seconds(30)).await;
         drop(worker);
@@ -165,7 +169,7 @@ async fn a_rollback_restores_every_voter_and_names_a_replica_that_it_cannot_star
         let stream = ended_within(&rig, 15).await;
         assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("cancelled", 0), "{stream}");
         assert_eq!(types(&rig), [OLD, OLD, OLD, if is_repaired { OLD } else { NEW }], "{stream}");
-        let named = stream.0.update().warnings().iter().any(|w| w.code == "replicaLeftOut" && w.node.0 == "esdb-4");
+        let named = stream.update().warnings().iter().any(|w| w.code == "replicaLeftOut" && w.node.0 == "esdb-4");
         assert_eq!((named, stream.count("Tagged")), (!is_repaired, stream.count("Untagged")), "{stream}");
     }
 }
@@ -177,9 +181,10 @@ async fn a_scavenge_that_leaves_a_replica_out_does_not_complete() {
     rig.until("TaskStarted", 1).await;
     rig.world.with(|w| kill(w, 4));
     let parked = retry_without_the_replica(&rig).await;
-    assert!(parked.0.state().parked.as_ref().unwrap().remedy.contains("deleted data stays"), "{parked}");
+    assert!(parked.state().parked.as_ref().unwrap().remedy.contains("deleted data stays"), "{parked}");
+
     let stream = ended_within(&rig, 15).await;
-    let status = stream.status(&rig);
+    let status = stream.status();
     assert_eq!((stream.verdict(), stream.count("NodeUpdated")), ("failed", 4), "{stream}");
     assert!(
         status["remedy"].as_str().unwrap().contains("esdb-5") && !status.to_string().contains("erased"),
@@ -197,13 +202,14 @@ async fn cancel_gives_up_only_a_replica_that_was_down_before_its_stop() {
             sleep(seconds(30)).await;
         }
         let _running = start(&rig, json!({})).await;
+
         rig.until("InstanceStopped", 1).await;
         rig.append(CancelRequested::default().into(), 2).await;
         for _ in 0..2 * 45 * 60 {
             rig.world.with(|w| kill(w, REPLICA));
             sleep(seconds(1) / 2).await;
         }
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         assert_eq!(stream.verdict(), if was_down { "cancelled" } else { "parked" }, "{stream}");
         assert_eq!(
             (rig.world.with(|w| w.instance_state(REPLICA)), &*types(&rig)[REPLICA]),
@@ -233,7 +239,7 @@ async fn a_voter_that_an_operator_has_started_gets_five_minutes() {
         rig.append(ResumeRequested::default().into(), 2).await;
         rig.until("NodeSelected", 2).await;
         let (waited, expected) = (rig.clock.now().since(started).as_secs(), if boots { 85..130 } else { 300..340 });
-        assert!(expected.contains(&waited), "{waited} s\n{}", Stream::read(&rig).await);
+        assert!(expected.contains(&waited), "{waited} s\n{}", rig.read().await);
         if boots {
             assert_eq!(ended_within(&rig, 20).await.count("ApprovalAwaited"), 0);
         }
@@ -250,7 +256,7 @@ async fn the_wait_for_two_crashing_voters_says_why_nothing_overrides_it() {
         sleep(seconds(15)).await;
     }
     sleep(seconds(65)).await;
-    let waiting = Stream::read(&rig).await.status(&rig)["waiting"].to_string();
+    let waiting = rig.read().await.status()["waiting"].to_string();
     assert!(
         ["voterRestarted", "lose the quorum", "esdb-rollout cancel"].iter().all(|part| waiting.contains(part)),
         "{waiting}"
@@ -279,14 +285,15 @@ async fn the_remedy_names_a_voter_that_has_taken_the_place_of_the_current_node()
     let admin = Arc::new(FourthVoter(rig.admin.clone(), AtomicBool::new(false)));
     let (follower, rig) = (last_follower(&rig), Rig { admin: admin.clone(), ..rig });
     let _running = start(&rig, json!({ "nodes": [format!("esdb-{}", follower + 1)] })).await;
+
     rig.until("NodeRejoined", 1).await;
     admin.1.store(true, Ordering::SeqCst);
     for _ in 0..10 {
         rig.world.with(|w| w.kill(follower));
         sleep(seconds(3)).await;
     }
-    let stream = Stream::read(&rig).await;
-    let remedy = &stream.0.state().parked.as_ref().unwrap_or_else(|| panic!("{stream}")).remedy;
+    let stream = rig.read().await;
+    let remedy = &stream.state().parked.as_ref().unwrap_or_else(|| panic!("{stream}")).remedy;
     assert!(remedy.contains("10.0.1.9:2113") && !remedy.contains("esdb-rollout rollback"), "{remedy}");
 }
 
@@ -296,6 +303,7 @@ async fn the_result_names_a_voter_whose_server_is_dead() {
         let rig = sized(5, 0, quick_world(751));
         let nodes = &["esdb-2", "esdb-3"][..1 + usize::from(is_cancelled)];
         let (shell, mut _worker) = start(&rig, json!({ "nodes": nodes, "gates": ["afterFirst"] })).await;
+
         rig.until(if is_cancelled { "ApprovalAwaited" } else { "InstanceStarted" }, 1).await;
         sleep(seconds(if is_cancelled { 60 } else { 0 })).await;
         let follower = last_follower(&rig);
@@ -308,7 +316,7 @@ async fn the_result_names_a_voter_whose_server_is_dead() {
             rig.append(CancelRequested::default().into(), 2).await;
         }
         let stream = ended_within(&rig, 2).await;
-        assert_eq!(stream.status(&rig)["notRunning"], json!([format!("esdb-{}", follower + 1)]), "{stream}");
+        assert_eq!(stream.status()["notRunning"], json!([format!("esdb-{}", follower + 1)]), "{stream}");
     }
 }
 
@@ -319,14 +327,14 @@ async fn the_rollback_of_a_finished_update_plans_and_takes_a_dead_replica_last()
     sleep(seconds(30)).await;
     let _running = start(&rig, json!({ "rollbackOf": uuid::Uuid::max() })).await;
     let stream = ended_within(&rig, 15).await;
-    assert_eq!(stream.0.state().plan.as_ref().unwrap().order[3].0, "esdb-4", "{stream}");
-    assert!(stream.to_string().contains("so it goes last"), "{stream}");
+    assert_eq!(stream.state().plan.as_ref().unwrap().order[3].0, "esdb-4", "{stream}");
+    assert!(stream.lines().contains("so it goes last"), "{stream}");
 }
 
 async fn assert_parks_within(rig: &Rig, minutes: u64, code: &str) {
     sleep(seconds(60 * minutes)).await;
-    let stream = Stream::read(rig).await;
-    assert_eq!(stream.0.state().parked.as_ref().map(|parked| &*parked.code), Some(code), "{stream}");
+    let stream = rig.read().await;
+    assert_eq!(stream.state().parked.as_ref().map(|parked| &*parked.code), Some(code), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

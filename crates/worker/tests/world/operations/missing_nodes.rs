@@ -48,9 +48,10 @@ fn configure(rig: &Rig, handle: &mut ClusterHandle, n: usize) {
 }
 
 fn spawn(rig: &Rig, handle: &ClusterHandle) -> Process {
-    let (mut worker, (stop, stopped)) = (rig.worker(0), watch::channel(Stop::No));
+    let mut worker = rig.worker(0);
     worker.clusters = Arc::new([("prod".into(), handle.clone())].into());
-    Process(tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped)), stop)
+    let (task, stop) = rig.spawn_worker(worker);
+    Process(task, stop)
 }
 
 fn resize() -> Spec {
@@ -85,12 +86,12 @@ async fn submit(rig: &Rig, spec: Spec, fields: Value) -> Rig {
 }
 
 /// Approves the gate for a node whose data cannot be verified, and waits for the end.
-async fn approve_and_end(rig: &Rig) -> Stream {
-    let answers = Stream::until(rig, "ApprovalAwaited").await.0.state().awaited.as_ref().unwrap().revision;
+async fn approve_and_end(rig: &Rig) -> Snapshot {
+    let answers = rig.read_after("ApprovalAwaited").await.state().awaited.as_ref().unwrap().revision;
     let approval: esdb_rollout_core::update::event::ApprovalGranted =
         serde_json::from_value(json!({ "answers": answers })).unwrap();
     rig.append(approval.into(), 77).await;
-    Stream::ended(rig).await
+    rig.until_end(LIMIT).await
 }
 
 #[track_caller]
@@ -172,10 +173,9 @@ async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restor
         spec.rolls_back = Some(rig.update);
         let nodes = ["esdb-1", "esdb-2", "esdb-3", "esdb-4"];
         let back = submit(&rig, spec, json!({ "targetInstanceType": "m6i.large", "nodes": nodes })).await;
-        let stream = Stream::ended(&back).await;
-        assert_eq!(stream.verdict(), "completed", "{stream}");
+        let stream = back.until_end(LIMIT).await.assert_completed();
         assert!(rig.world.with(|w| (0..3).all(|n| w.instance_type(n) == "m6i.large")));
-        assert_contains(&stream.status(&back)["warnings"].to_string(), &["replicaLeftOut", "esdb-4"]);
+        assert_contains(&stream.status()["warnings"].to_string(), &["replicaLeftOut", "esdb-4"]);
         rig.world.stop();
     }
 }
@@ -217,12 +217,13 @@ async fn only_the_unfinished_update_that_is_superseded_identifies_a_dropped_vote
     let (rig, handle) = cluster();
     let _worker = spawn(&rig, &handle);
     let old = submit(&rig, resize(), json!({ "gates": ["afterFirst"] })).await;
-    Stream::until(&old, "ApprovalAwaited").await;
+
+    old.until("ApprovalAwaited", 1).await;
     fail(&rig, World::shutdown, &[1], DROPPED).await;
     let supersede = json!({ "supersedes": old.update });
     assert_eq!(order(&plan(&rig, &handle, resize(), supersede.clone()).await)[0], "esdb-2");
-    let stream = approve_and_end(&submit(&old, resize(), supersede.clone()).await).await;
-    assert_eq!(stream.verdict(), "completed", "{stream}");
+
+    approve_and_end(&submit(&old, resize(), supersede.clone()).await).await.assert_completed();
 
     fail(&rig, World::shutdown, &[2], DROPPED).await;
     assert_contains(&refusals(&plan(&rig, &handle, resize(), supersede).await), &["votersDiffer"]);
@@ -243,7 +244,7 @@ async fn a_wrong_guess_at_the_dropped_voter_stops_no_voter() {
     configure(&rig, &mut handle, REPLICA);
     let (_worker, truth) = (spawn(&rig, &handle), rig.watch_truth());
     let stream = approve_and_end(&submit(&rig, resize(), json!({})).await).await;
-    assert_contains(&stream.to_string(), &["UpdateFailed code=\"unexpectedMember\""]);
+    assert_contains(&stream.lines(), &["UpdateFailed code=\"unexpectedMember\""]);
     assert_eq!(truth.check(), [0, 0, 0, 1]);
 }
 
@@ -253,7 +254,8 @@ async fn a_scavenge_claims_no_erasure_on_a_seed_that_gossip_has_dropped() {
     fail(&rig, World::shutdown, &[REPLICA], DROPPED).await;
     let _worker = spawn(&rig, &handle);
     start(&rig, &scavenge()).await;
-    let status = Stream::ended(&rig).await.status(&rig);
+
+    let status = rig.until_end(LIMIT).await.status();
     assert_contains(&status["warnings"].to_string(), &["missingMember", "10.0.1.4:2113", "deleted data stays"]);
     assert_contains(&status.to_string(), &["UTC, only on esdb-1, esdb-2"]);
     assert_contains(&warnings(&plan(&rig, &handle, scavenge(), json!({})).await), &["deleted data stays"]);
@@ -273,8 +275,9 @@ async fn a_plan_names_a_stopped_or_terminated_voter_at_once() {
             configure(&rig, &mut handle, 1);
         }
         fail(&rig, failure, &[1], DEAD).await;
+
         // The first read may try the node that is down.
-        Stream::read(&rig).await;
+        rig.read().await;
         let started = rig.clock.now();
         let found = plan(&rig, &handle, spec, json!({})).await;
         assert_contains(&(refusals(&found) + &warnings(&found)), parts);
@@ -292,10 +295,11 @@ async fn a_voter_is_missing_if_the_node_that_was_taken_for_it_is_a_replica() {
         handle.seeds.retain(|seed| is_a_seed || seed.host != "10.0.1.2");
         let _worker = spawn(&rig, &handle);
         let old = submit(&rig, resize(), json!({})).await;
-        Stream::until(&old, "ApprovalAwaited").await;
+
+        old.until("ApprovalAwaited", 1).await;
         submit(&old, resize(), json!({ "supersedes": old.update })).await;
-        let stream = Stream::ended(&old).await;
-        assert_eq!(stream.status(&old)["notRunning"], json!([missing]), "{stream}");
+        let stream = old.until_end(LIMIT).await;
+        assert_eq!(stream.status()["notRunning"], json!([missing]), "{stream}");
         rig.world.stop();
     }
 }
@@ -307,12 +311,14 @@ async fn a_later_successor_tells_a_dropped_voter_from_a_configured_replica() {
     configure(&rig, &mut handle, REPLICA);
     let _worker = spawn(&rig, &handle);
     let old = submit(&rig, resize(), json!({ "gates": ["afterFirst"] })).await;
-    Stream::until(&old, "ApprovalAwaited").await;
+
+    old.until("ApprovalAwaited", 1).await;
     fail(&rig, World::shutdown, &[1, REPLICA], DROPPED).await;
     let scheduled =
         submit(&old, resize(), json!({ "supersedes": old.update, "notBefore": "2026-01-03T00:00:00Z" })).await;
-    assert_eq!(Stream::ended(&old).await.status(&old)["notRunning"], json!(["esdb-2", "esdb-4"]));
-    Stream::until(&scheduled, "WorkerAssigned").await;
+    assert_eq!(old.until_end(LIMIT).await.status()["notRunning"], json!(["esdb-2", "esdb-4"]));
+
+    scheduled.until("WorkerAssigned", 1).await;
     let stream = approve_and_end(&submit(&scheduled, resize(), json!({ "supersedes": scheduled.update })).await).await;
     assert_eq!((stream.verdict(), rig.world.with(|w| w.live(1))), ("completed", true), "{stream}");
 }

@@ -27,16 +27,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::aggregate::{Extension, History, Operation, Spec};
+use esdb_rollout_core::aggregate::{History, Operation, Spec};
 use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::Reason;
 use esdb_rollout_core::update::task::Run;
-use esdb_rollout_rig::{Rig, lines, outline};
+use esdb_rollout_rig::{Rig, Snapshot};
 use esdb_rollout_sim::world::SimWorld;
 use esdb_rollout_views::trouble::{Account, Heard};
-use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, read_history};
+use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Stop, Terms, WorkerError};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -106,9 +106,8 @@ impl Shell {
 
     /// Starts a worker that is configured with a subset of the hooks `drain`, `refill` and `alarm`.
     fn worker(self: &Arc<Self>, rig: &Rig, number: u128, hooks: &'static [&'static str]) -> Process {
-        let (stop, stopped) = watch::channel(Stop::No);
-        let commands = Arc::new(Configuration { shell: self.clone(), hooks });
-        Process(tokio::spawn(rig.worker(number).run_with(commands, StartPoint::CheckpointOrBeginning, stopped)), stop)
+        let (task, stop) = rig.spawn_with(rig.worker(number), Arc::new(Configuration { shell: self.clone(), hooks }));
+        Process(task, stop)
     }
 }
 
@@ -187,68 +186,7 @@ async fn append(rig: &Rig, stream: &str, expected: Expected, event_type: &str, d
     }
 }
 
-/// A snapshot of the update's stream.
-struct Stream(History);
-
-impl Stream {
-    async fn read(rig: &Rig) -> Self {
-        loop {
-            match read_history(&*rig.log, rig.update, Moment::default()).await {
-                Ok(history) => return Self(history),
-                Err(_) => sleep(Duration::from_millis(100)).await,
-            }
-        }
-    }
-
-    async fn ended(rig: &Rig) -> Self {
-        rig.ended(LIMIT).await;
-        Self::read(rig).await
-    }
-
-    /// Waits for an event of this type. Unlike `Rig::until`, it also sees the types that `Event` cannot represent.
-    async fn until(rig: &Rig, event_type: &str) -> Self {
-        for _ in 0..3600 {
-            let stream = Self::read(rig).await;
-            if stream.count(event_type) > 0 {
-                return stream;
-            }
-            sleep(seconds(1)).await;
-        }
-        panic!("timed out waiting for {event_type}\n{}", Self::read(rig).await);
-    }
-
-    fn extensions(&self) -> impl Iterator<Item = &Extension> {
-        self.0.recorded().iter().filter_map(|recorded| self.0.extension(recorded.revision))
-    }
-
-    fn count(&self, event_type: &str) -> usize {
-        if Extension::TYPES.contains(&event_type) {
-            return self.extensions().filter(|extension| extension.type_name() == event_type).count();
-        }
-        outline(self.0.recorded()).lines().filter(|line| line.split(' ').next() == Some(event_type)).count()
-    }
-
-    fn verdict(&self) -> &'static str {
-        esdb_rollout_core::update::react::verdict_word(self.0.state())
-    }
-
-    /// Returns the JSON status, derived from the stream alone.
-    fn status(&self, rig: &Rig) -> Value {
-        json!(Account::in_history(rig.update, &self.0, &Heard::default(), rig.clock.wall()))
-    }
-
-    /// Returns the phase that `status` shows for the first node.
-    fn phase(&self, rig: &Rig) -> String {
-        self.status(rig)["nodes"][0]["phase"].as_str().unwrap().to_owned()
-    }
-
-    fn warnings(&self) -> Vec<&'static str> {
-        self.0.update().warnings().iter().map(|warning| warning.code).collect()
-    }
-}
-
-impl std::fmt::Display for Stream {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&lines(self.0.recorded()))
-    }
+/// Returns the phase that `status` shows for the first node.
+fn phase(stream: &Snapshot) -> String {
+    stream.status()["nodes"][0]["phase"].as_str().unwrap().to_owned()
 }

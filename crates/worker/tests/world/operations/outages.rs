@@ -2,11 +2,11 @@
 
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::update::event::{CancelRequested, Gate, UpdateRequested};
-use esdb_rollout_rig::{Rig, quick_world, request, world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request, world};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Process, Shell, Stream, seconds};
+use super::{LIMIT, Process, Shell, seconds};
 
 /// Starts a resize that waits for an approval after its first node. Returns a follower.
 async fn at_a_gate(seed: u64) -> (Rig, Process, usize) {
@@ -25,8 +25,8 @@ async fn hang(rig: &Rig, n: usize, duration: u64) {
     rig.world.with(|w| w.unfreeze(n));
 }
 
-fn notices(stream: &Stream, rig: &Rig, code: &str) -> Vec<Value> {
-    stream.status(rig)["notices"].as_array().unwrap().iter().filter(|notice| notice["code"] == code).cloned().collect()
+fn notices(stream: &Snapshot, code: &str) -> Vec<Value> {
+    stream.status()["notices"].as_array().unwrap().iter().filter(|notice| notice["code"] == code).cloned().collect()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -36,7 +36,7 @@ async fn a_blip_and_an_election_are_not_recorded() {
     sleep(seconds(20)).await;
     rig.world.with(|w| w.kill(w.leader().unwrap()));
     sleep(seconds(60)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!((stream.count("MemberDown"), stream.count("QuorumLost")), (0, 0), "{stream}");
 }
 
@@ -47,24 +47,25 @@ async fn a_flapping_voter_adds_a_few_events_and_stays_reported_until_it_is_stabl
         hang(&rig, follower, 25).await;
         sleep(seconds(25)).await;
     }
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!((stream.count("MemberDown"), stream.count("MemberUp")), (3, 2), "{stream}");
-    assert_eq!(notices(&stream, &rig, "voterDown")[0]["title"], format!("esdb-{} keeps going DOWN", follower + 1));
+    assert_eq!(notices(&stream, "voterDown")[0]["title"], format!("esdb-{} keeps going DOWN", follower + 1));
+
     sleep(seconds(300)).await;
-    let stream = Stream::read(&rig).await;
-    assert_eq!((notices(&stream, &rig, "voterDown").len(), notices(&stream, &rig, "outage").len()), (0, 3), "{stream}");
+    let stream = rig.read().await;
+    assert_eq!((notices(&stream, "voterDown").len(), notices(&stream, "outage").len()), (0, 3), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn another_worker_records_the_end_of_an_outage() {
     let (rig, worker, follower) = at_a_gate(632).await;
     rig.world.with(|w| w.freeze(follower));
-    Stream::until(&rig, "MemberDown").await;
+    rig.until("MemberDown", 1).await;
     drop(worker);
     rig.world.with(|w| w.unfreeze(follower));
     let _worker = Shell::new(&rig).worker(&rig, 1, &[]);
-    let stream = Stream::until(&rig, "MemberUp").await;
-    assert_eq!((stream.count("MemberDown"), notices(&stream, &rig, "voterDown").len()), (1, 0), "{stream}");
+    let stream = rig.read_after("MemberUp").await;
+    assert_eq!((stream.count("MemberDown"), notices(&stream, "voterDown").len()), (1, 0), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -76,10 +77,11 @@ async fn a_terminated_voter_is_to_be_replaced_and_is_not_listed_as_drift() {
         w.follow_instance(0, &instance);
     });
     sleep(seconds(45)).await;
-    let alert = notices(&Stream::read(&rig).await, &rig, "voterDown").remove(0);
+    let alert = notices(&rig.read().await, "voterDown").remove(0);
     assert!(alert["remedy"].as_str().unwrap().contains("replace esdb-1") && alert.get("command").is_none(), "{alert}");
+
     rig.append(CancelRequested::default().into(), 2).await;
-    let status = Stream::ended(&rig).await.status(&rig);
+    let status = rig.until_end(LIMIT).await.status();
     assert_eq!(status["notRunning"], json!(["esdb-1"]));
     let drift = status["drift"].to_string();
     assert!(drift.contains("esdb-4") && !drift.contains("esdb-1"), "{status}");
@@ -92,13 +94,14 @@ async fn a_lost_quorum_is_recorded_afterwards_with_its_length() {
     let nodes = Some(vec![format!("esdb-{}", (leader + 1) % 3 + 1).as_str().into()]);
     rig.append(UpdateRequested { nodes, ..request("m6i.xlarge") }.into(), 1).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+
     rig.until("InstanceStopRequested", 1).await;
     sleep(seconds(10)).await;
     hang(&rig, (leader + 2) % 3, 30).await;
-    let stream = Stream::ended(&rig).await;
-    let outage = stream.0.update().outages().iter().find(|outage| outage.node.is_none()).expect("QuorumLost");
+    let stream = rig.until_end(LIMIT).await;
+    let outage = stream.update().outages().iter().find(|outage| outage.node.is_none()).expect("QuorumLost");
     let lasted = outage.until.unwrap().duration_since(outage.since).as_secs_f64().round();
     assert!((27.0..40.0).contains(&lasted), "{lasted}\n{stream}");
     let stated = format!("the cluster had no quorum for {lasted}");
-    assert!(stream.status(&rig)["notices"].to_string().contains(&stated), "{}", stream.status(&rig));
+    assert!(stream.status()["notices"].to_string().contains(&stated), "{}", stream.status());
 }

@@ -10,14 +10,13 @@ use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{CallClass, Clock, ClusterAdmin, Expected, Fleet, FleetError, NodeError, Wanted};
 use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, RetryRequested, RollbackRequested};
-use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
-use esdb_rollout_worker::{StartPoint, Stop};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Configuration, Process, Shell, Stream, append, seconds};
+use super::{Configuration, LIMIT, Process, Shell, append, seconds};
 
 const HOOKS: &[&str] = &["drain", "refill"];
 const OLD: &str = "m6i.large";
@@ -140,31 +139,29 @@ async fn start(rig: &Rig, options: Value) -> (Arc<Shell>, Process) {
 
 /// Starts a worker that has its own name, and therefore its own heartbeats.
 fn another_worker(shell: &Arc<Shell>, rig: &Rig, number: u128) -> Process {
-    let (mut worker, (stop, stopped)) = (rig.worker(number), tokio::sync::watch::channel(Stop::No));
+    let mut worker = rig.worker(number);
     worker.writer.worker = format!("w{number}").as_str().into();
     let commands = Arc::new(Configuration { shell: shell.clone(), hooks: HOOKS });
-    Process(tokio::spawn(worker.run_with(commands, StartPoint::CheckpointOrBeginning, stopped)), stop)
+    let (task, stop) = rig.spawn_with(worker, commands);
+    Process(task, stop)
 }
 
 /// Checks that the update is parked with `code` after three minutes, and has requested `stops` stops.
-async fn parked(rig: &Rig, code: &str, stops: usize) -> Stream {
+async fn parked(rig: &Rig, code: &str, stops: usize) -> Snapshot {
     sleep(seconds(180)).await;
-    let stream = Stream::read(rig).await;
-    let found = stream.0.state().parked.as_ref().map(|parked| parked.code.as_str());
+    let stream = rig.read().await;
+    let found = stream.state().parked.as_ref().map(|parked| parked.code.as_str());
     assert_eq!((found, stream.count("InstanceStopRequested")), (Some(code), stops), "{stream}");
     stream
 }
 
-async fn retry(rig: &Rig, stream: &Stream) {
-    let retry: RetryRequested = serde_json::from_value(json!({ "answers": stream.0.state().parked_at })).unwrap();
+async fn retry(rig: &Rig, stream: &Snapshot) {
+    let retry: RetryRequested = serde_json::from_value(json!({ "answers": stream.state().parked_at })).unwrap();
     rig.append(retry.into(), 9).await;
 }
 
-async fn ends_as(rig: &Rig, verdict: &str) -> Stream {
-    rig.ended(seconds(1200)).await;
-    let stream = Stream::read(rig).await;
-    assert_eq!(stream.verdict(), verdict, "{stream}");
-    stream
+async fn ends_as(rig: &Rig, verdict: &str) -> Snapshot {
+    rig.until_end(seconds(1200)).await.assert_verdict(verdict)
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -173,10 +170,11 @@ async fn a_request_in_the_wrong_account_is_offered_before_it_is_rejected() {
         let (wrong, machine) = Machine::new(760);
         machine.set(|f| f.is_in_wrong_account = true);
         let (shell, _worker) = start(&wrong, json!({ "nodes": ["esdb-4"] })).await;
+
         wrong.until("WorkerAssigned", 1).await;
         let _right = has_another.then(|| another_worker(&shell, &machine.0, 2));
         let stream = ends_as(&wrong, verdict).await;
-        assert_eq!(stream.to_string().contains("awsAccountDiffers"), !has_another, "{stream}");
+        assert_eq!(stream.lines().contains("awsAccountDiffers"), !has_another, "{stream}");
     }
 }
 
@@ -207,7 +205,7 @@ async fn an_instance_whose_node_still_responds_keeps_its_type() {
             _worker = shell.worker(&rig, 1, HOOKS);
         }
         let stream = ends_as(&rig, "failed").await;
-        assert!(stream.to_string().contains("instanceNotTheNodes"), "{stream}");
+        assert!(stream.lines().contains("instanceNotTheNodes"), "{stream}");
         other.world.with(|w| assert_eq!([0, 1, 2, 3].map(|n| w.instance_type(n)), [OLD; 4], "{stream}"));
     }
 }
@@ -230,7 +228,7 @@ async fn a_wrong_clock_refuses_only_a_scheduled_update() {
         }
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
         let stream = ends_as(&rig, verdict).await;
-        assert!(format!("{:?}{stream}", stream.0.state().plan).contains("clockDiffers"), "{stream}");
+        assert!(format!("{:?}{}", stream.state().plan, stream.lines()).contains("clockDiffers"), "{stream}");
     }
 }
 
@@ -240,16 +238,17 @@ async fn a_clock_that_jumps_between_two_nodes_blocks_the_next_but_no_rollback() 
         let (rig, machine) = Machine::new(765);
         let window = json!({ "cron": "0 * * * *", "minutes": 10, "timeZone": "UTC" });
         let _running = start(&rig, json!({ "window": window })).await;
+
         rig.until("InstanceStarted", 1).await;
         machine.set(|f| f.hours_ahead = -2);
         let stream = parked(&rig, "clockDiffers", 1).await;
-        assert!(stream.to_string().contains("clock is 2 h behind"), "{stream}");
+        assert!(stream.lines().contains("clock is 2 h behind"), "{stream}");
         if rolls_back {
             rig.append(RollbackRequested::default().into(), 2).await;
             assert_eq!(ends_as(&rig, "cancelled").await.count("InstanceStopRequested"), 2);
         } else {
             machine.set(|f| f.hours_ahead = 0);
-            assert_eq!(Stream::ended(&rig).await.verdict(), "completed");
+            rig.until_end(LIMIT).await.assert_completed();
         }
     }
 }
@@ -261,9 +260,10 @@ async fn a_failing_renewal_lets_the_stopped_node_start_and_a_retry_covers_one_no
     rig.until("InstanceStopRequested", 1).await;
     machine.set(renewal_fails);
     let stream = parked(&rig, "credentialsExpiring", 1).await;
-    let status = stream.status(&rig).to_string();
+    let status = stream.status().to_string();
     assert!(status.contains("the session has ended") && status.contains("aws login"), "{status}");
     assert_eq!(["NodeSelected", "NodeUpdated"].map(|event| stream.count(event)), [1, 1], "{stream}");
+
     retry(&rig, &stream).await;
     parked(&rig, "credentialsExpiring", 2).await;
     machine.set(|f| *f = Faults::default());
@@ -292,6 +292,7 @@ async fn cached_credentials_park_only_if_they_are_not_replaced_within_a_minute_o
         f.have_expired = true;
         renewal_fails(f);
     };
+
     for from in ["UpdateRequested", "TagRequested"] {
         for (at_expiry, replaced_after, parks) in
             [(rejected, 50, 0), (rejected, 80, 1), (session_ends, 80, 1), (|_| {}, 80, 1)]
@@ -304,9 +305,9 @@ async fn cached_credentials_park_only_if_they_are_not_replaced_within_a_minute_o
             sleep(seconds(200)).await;
             machine.set(at_expiry);
             sleep(seconds(replaced_after)).await;
-            let stream = Stream::read(&rig).await;
+            let stream = rig.read().await;
             assert_eq!(["InstanceStopRequested", "UpdateParked"].map(|e| stream.count(e)), [0, parks], "{stream}");
-            if let Some(parked) = &stream.0.state().parked {
+            if let Some(parked) = &stream.state().parked {
                 assert!(parked.remedy.contains("aws login") && shell.drained().is_empty(), "{stream}");
             }
             machine.set(|f| *f = Faults::default());
@@ -323,18 +324,20 @@ async fn credentials_that_expire_unannounced_park_after_two_minutes_while_no_nod
         let (shell, _worker) = start(&rig, json!({ "nodes": ["esdb-4", "esdb-1"], "gates": ["eachNode"] })).await;
         rig.until("ApprovalAwaited", 1).await;
         machine.set(|f| f.have_expired = from == "ApprovalAwaited");
-        let awaited = Stream::read(&rig).await.0.state().awaited.as_ref().unwrap().revision;
+        let awaited = rig.read().await.state().awaited.as_ref().unwrap().revision;
         let approval: ApprovalGranted = serde_json::from_value(json!({ "answers": awaited, "by": "ann" })).unwrap();
         rig.append(approval.into(), 9).await;
         rig.until(from, times).await;
         machine.set(|f| f.have_expired = true);
         sleep(seconds(110)).await;
-        assert_eq!(Stream::read(&rig).await.count("UpdateParked"), 0);
+        assert_eq!(rig.read().await.count("UpdateParked"), 0);
+
         sleep(seconds(50)).await;
-        let stream = Stream::read(&rig).await;
-        let parked = stream.0.state().parked.as_ref().unwrap_or_else(|| panic!("not parked\n{stream}"));
+        let stream = rig.read().await;
+        let parked = stream.state().parked.as_ref().unwrap_or_else(|| panic!("not parked\n{stream}"));
         assert!(parked.code == "credentialsRefused" && parked.found.contains("RequestExpired"), "{stream}");
         assert!(shell.drained().is_empty(), "{stream}");
+
         machine.set(|f| *f = Faults::default());
         assert_eq!(ends_as(&rig, "completed").await.count("UpdateParked"), 1);
     }
@@ -373,7 +376,8 @@ async fn a_scavenge_and_the_resignation_of_a_failed_canary_are_exempt() {
         Machine::on(&Rig::new(WorldConfig { instance_type: "m6i.2xlarge".into(), ..quick_world(752) }));
     rig.world.with(|w| w.set_leader_load(8.0));
     let _running = start(&rig, json!({ "canary": { "seconds": 20 } })).await;
-    Stream::until(&rig, "CanaryStarted").await;
+
+    rig.until("CanaryStarted", 1).await;
     machine.set(renewal_fails);
     machine.set(|f| f.unedited = Some(BTreeSet::new()));
     assert_eq!(parked(&rig, "credentialsExpiring", 2).await.count("CanaryReplaced"), 1);
@@ -388,12 +392,13 @@ async fn a_pending_edit_of_cluster_size_blocks_the_second_voter_until_the_first_
     retry(&rig, &parked(&rig, "clusterSizeDiffers", 2).await).await;
     machine.set(|f| f.hides_options = true);
     let stream = parked(&rig, "clusterSizeDiffers", 2).await;
-    let voter = stream.0.state().order[1].to_string();
-    assert!(stream.to_string().contains(&format!("restart {voter} by hand")), "{stream}");
+    let voter = stream.state().order[1].to_string();
+    assert!(stream.lines().contains(&format!("restart {voter} by hand")), "{stream}");
+
     // The new process cannot be queried, which blocks nothing.
     rig.world.with(|w| w.kill(w.config().names.iter().position(|name| *name == voter).unwrap()));
     sleep(seconds(120)).await;
-    assert_eq!(Stream::read(&rig).await.verdict(), "running", "the wait for the restarted voter needs no operator");
+    assert_eq!(rig.read().await.verdict(), "running", "the wait for the restarted voter needs no operator");
     ends_as(&rig, "completed").await;
 }
 

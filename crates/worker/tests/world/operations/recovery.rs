@@ -6,14 +6,14 @@ use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::{CancelRequested, Event, PauseRequested, ResumeRequested};
 use esdb_rollout_core::update::state::{Body, End};
-use esdb_rollout_rig::{Rig, quick_world, request, world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request, world};
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_views::timeline::Line;
 use esdb_rollout_worker::{RunResult, Terms};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{LIMIT, Shell, Stream, append, patch, seconds, start};
+use super::{LIMIT, Shell, append, patch, phase, seconds, start};
 
 fn slow_scavenge() -> Spec {
     let mut options = Scavenge::default();
@@ -21,8 +21,8 @@ fn slow_scavenge() -> Spec {
     Spec::new(Operation::Scavenge(options))
 }
 
-fn outcome(stream: &Stream) -> Option<Outcome> {
-    stream.0.update().last_run(&"esdb-4".into()).map(|run| run.outcome)
+fn outcome(stream: &Snapshot) -> Option<Outcome> {
+    stream.update().last_run(&"esdb-4".into()).map(|run| run.outcome)
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -31,15 +31,16 @@ async fn the_next_worker_stops_the_scavenge_of_a_cancelled_update() {
     let shell = Shell::new(&rig);
     start(&rig, &slow_scavenge()).await;
     let first = shell.worker(&rig, 0, &[]);
+
     rig.until("TaskStarted", 1).await;
     sleep(seconds(30)).await;
     first.terminate().await;
     rig.append(CancelRequested::default().into(), 2).await;
     let _second = shell.worker(&rig, 1, &[]);
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert!(rig.world.with(|w| w.facts().scavenges.is_empty()), "{stream}");
     assert_eq!((stream.verdict(), outcome(&stream)), ("cancelled", Some(Outcome::Suspended)), "{stream}");
-    assert_eq!((stream.count("TaskStopRequested"), &*stream.phase(&rig)), (1, "stopped early"), "{stream}");
+    assert_eq!((stream.count("TaskStopRequested"), &*phase(&stream)), (1, "stopped early"), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -48,15 +49,16 @@ async fn the_command_of_a_killed_worker_has_an_unknown_outcome() {
     let shell = Shell::new(&rig);
     start(&rig, &patch()).await;
     let first = shell.worker(&rig, 0, &[]);
+
     shell.until("patch", 1).await;
     drop(first);
     rig.append(CancelRequested::default().into(), 2).await;
     let _second = shell.worker(&rig, 1, &[]);
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((outcome(&stream), shell.runs("patch").len()), (Some(Outcome::Unknown), 1), "{stream}");
-    let Some(End::Cancelled(end)) = &stream.0.state().end else { panic!("{stream}") };
+    let Some(End::Cancelled(end)) = &stream.state().end else { panic!("{stream}") };
     assert_eq!(end.nodes[0].left_in.as_deref(), Some("outcome of patch unknown"));
-    assert_eq!(stream.phase(&rig), "outcome unknown");
+    assert_eq!(phase(&stream), "outcome unknown");
     assert_eq!((stream.count("NodeUpdated"), stream.warnings()), (0, vec!["outcomeUnknown"]), "{stream}");
 }
 
@@ -68,6 +70,7 @@ async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pau
         let shell = Shell::with(&rig, Terms::new(seconds(900), false), |_, _| RunResult::default());
         start(&rig, &spec).await;
         let mut _worker = shell.worker(&rig, 0, &[]);
+
         rig.until("TaskStarted", 1).await;
         sleep(seconds(2)).await;
         let instance = rig.world.with(|w| w.instance_of(3).clone());
@@ -77,19 +80,20 @@ async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pau
             sleep(seconds(60)).await;
         } else {
             sleep(seconds(5)).await;
-            let stream = Stream::read(&rig).await;
-            assert_eq!(stream.status(&rig)["notRunning"], json!(["esdb-4"]), "{stream}");
+            let stream = rig.read().await;
+            assert_eq!(stream.status()["notRunning"], json!(["esdb-4"]), "{stream}");
             sleep(seconds(55)).await;
         }
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running, "{stream}");
         assert_eq!((stream.count("ForeignChangeSeen"), outcome(&stream)), (1, Some(Outcome::Unknown)), "{stream}");
         // The dead worker's command may still be running.
-        assert!(!crashes || stream.0.state().in_hand.is_some(), "{stream}");
+        assert!(!crashes || stream.state().in_hand.is_some(), "{stream}");
+
         rig.until("UpdatePaused", 1).await;
         rig.append(ResumeRequested::default().into(), 2).await;
         rig.until("NodeUpdated", 1).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         assert_eq!((stream.count("TaskStarted"), outcome(&stream)), (2, Some(Outcome::Succeeded)), "{stream}");
     }
 }
@@ -100,6 +104,7 @@ async fn an_instance_that_is_stopped_during_a_command_is_started_after_a_crash_a
     let shell = Shell::with(&rig, Terms::new(seconds(900), false), |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let first = shell.worker(&rig, 0, &[]);
+
     rig.until("TaskStarted", 1).await;
     sleep(seconds(2)).await;
     let instance = rig.world.with(|w| w.instance_of(3).clone());
@@ -108,7 +113,7 @@ async fn an_instance_that_is_stopped_during_a_command_is_started_after_a_crash_a
     let _second = shell.worker(&rig, 1, &[]);
     rig.append(CancelRequested::default().into(), 2).await;
     sleep(seconds(60)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running, "{stream}");
     assert_eq!(stream.count("ForeignChangeSeen"), 1, "{stream}");
 }
@@ -121,12 +126,12 @@ async fn resume_does_not_override_a_write_gap() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_write_gap_survives_a_crash_and_a_resume_and_unmeasured_time_is_reported() {
     let stream = resume_after_a_write_gap(true).await;
-    let result = stream.0.update().probe_result().unwrap();
+    let result = stream.update().probe_result().unwrap();
     assert!(result.writes.longest_gap_seconds >= 2.8 && (5.0..40.0).contains(&result.unmeasured_seconds), "{result:?}");
 }
 
 /// Causes a write gap during the first node update, pauses and resumes, and asserts that the next node stays blocked.
-async fn resume_after_a_write_gap(crashes: bool) -> Stream {
+async fn resume_after_a_write_gap(crashes: bool) -> Snapshot {
     let rig = Rig::new(world(534));
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
     let mut spec = Spec::default();
@@ -147,9 +152,9 @@ async fn resume_after_a_write_gap(crashes: bool) -> Stream {
     rig.until("UpdatePaused", 1).await;
     rig.append(ResumeRequested::default().into(), 3).await;
     sleep(seconds(120)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!(
-        (truth.check(), stream.0.update().parked_gate()),
+        (truth.check(), stream.update().parked_gate()),
         (vec![0, 0, 0, 1], Some(GateName::WriteGap)),
         "{stream}"
     );
@@ -162,13 +167,14 @@ async fn an_illegal_event_during_a_task_does_not_keep_the_task_from_ending() {
     let shell = Shell::new(&rig);
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
+
     shell.until("patch", 1).await;
     let selected = json!({ "node": "esdb-1", "attempt": 1, "role": "Follower", "because": "appended by hand" });
-    let last = Stream::read(&rig).await.0.state().last_revision();
+    let last = rig.read().await.state().last_revision();
     append(&rig, rig.update.stream().as_str(), Expected::after(last), "NodeSelected", selected).await;
     rig.until("UpdateParked", 1).await;
     rig.append(CancelRequested::default().into(), 2).await;
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), outcome(&stream)), ("cancelled", Some(Outcome::Succeeded)), "{stream}");
 }
 
@@ -181,7 +187,8 @@ async fn a_scavenge_that_is_longer_than_its_window_finishes_over_several_windows
     let request = json!({ "cluster": "prod", "strategy": "Scavenge", "scavenge": scavenge, "nodes": ["esdb-4"], "window": window });
     append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
     let _worker = shell.worker(&rig, 0, &[]);
-    let stream = Stream::ended(&rig).await;
+
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), stream.count("TaskStarted")), ("completed", 2), "{stream}");
 }
 
@@ -195,13 +202,14 @@ async fn an_acceptance_whose_plan_was_lost_is_planned_and_not_accepted_again() {
     let name = rig.update.stream();
     append(&rig, name.as_str(), Expected::NoStream, "UpdateRequested", request.clone()).await;
     let _worker = shell.worker(&rig, 0, &["refill"]);
+
     rig.until("WorkerAssigned", 1).await;
-    let last = Stream::read(&rig).await.0.state().last_revision();
+    let last = rig.read().await.state().last_revision();
     let accepted = json!({ "request": request, "clusterId": "lost" });
     append(&rig, name.as_str(), Expected::after(last), "UpdateAccepted", accepted).await;
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), stream.count("UpdateAccepted")), ("completed", 1), "{stream}");
-    assert_eq!(stream.0.update().hooks().after_node.as_deref(), Some("refill"));
+    assert_eq!(stream.update().hooks().after_node.as_deref(), Some("refill"));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -209,15 +217,15 @@ async fn ec2s_message_for_a_failed_start_is_a_field_of_the_event() {
     let fault = Fault::CallFails { action: "StartInstances".into(), code: "VcpuLimitExceeded".into(), times: 1 };
     let rig = Rig::new(WorldConfig { faults: vec![fault], ..quick_world(7) });
     rig.run(request("m6i.xlarge"), LIMIT).await;
-    let stream = Stream::read(&rig).await;
-    let is_failure = |revision| matches!(stream.0.extension(revision), Some(Extension::StartFailed(_)));
-    let mut failure = stream.0.recorded().iter().find(|r| is_failure(r.revision)).expect("a failed start").clone();
+    let stream = rig.read().await;
+    let is_failure = |revision| matches!(stream.extension(revision), Some(Extension::StartFailed(_)));
+    let mut failure = stream.recorded().iter().find(|r| is_failure(r.revision)).expect("a failed start").clone();
 
     // The history shows the message without the evidence that older workers stored it in.
     let Body::Event(event) = &mut failure.body else { panic!("{stream}") };
     let Event::InstanceStartFailed(failed) = &mut **event else { panic!("{stream}") };
     failed.observed.clear();
-    let line = Line::in_history(&failure, &stream.0).essence;
+    let line = Line::in_history(&failure, &stream).essence;
     assert!(line.contains("VcpuLimitExceeded: The call StartInstances"), "{line}");
 }
 
@@ -244,8 +252,8 @@ async fn a_volume_that_is_missing_after_a_reboot_or_a_command_stops_the_update()
             shell.until("patch", 1).await;
             _worker = shell.worker(&rig, 1, &[]);
         }
-        let stream = Stream::until(&rig, if moves { "ApprovalAwaited" } else { "UpdateFailed" }).await;
-        let rows = stream.0.recorded().iter().map(|recorded| Line::in_history(recorded, &stream.0));
+        let stream = rig.read_after(if moves { "ApprovalAwaited" } else { "UpdateFailed" }).await;
+        let rows = stream.recorded().iter().map(|recorded| Line::in_history(recorded, &stream));
         let caught_up: String = rows.filter(|row| row.type_name == "CaughtUp").map(|row| row.essence).collect();
         assert!(caught_up.contains("but was on /var/lib/kurrentdb"), "{caught_up}\n{stream}");
         assert_eq!(stream.count("NodeUpdated"), usize::from(moves), "{stream}");

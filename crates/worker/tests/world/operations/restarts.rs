@@ -12,7 +12,7 @@ use esdb_rollout_views::trouble::{Account, Heard};
 use esdb_rollout_worker::{RunResult, Terms};
 use tokio::time::sleep;
 
-use super::{Shell, Stream, TIMEOUT, patch, seconds, start};
+use super::{LIMIT, Shell, TIMEOUT, patch, phase, seconds, start};
 use crate::write_probe::retry;
 
 fn machine() -> Terms {
@@ -56,7 +56,8 @@ async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
             sleep(seconds(20)).await;
             _worker = shell.worker(&rig, 1, &[]);
         }
-        let stream = Stream::ended(&rig).await;
+
+        let stream = rig.until_end(LIMIT).await;
         assert_eq!((overlaps.load(Ordering::SeqCst), pending.load(Ordering::SeqCst)), (0, 0), "{stream}");
         assert_eq!((stream.verdict(), shell.runs("patch").len()), ("completed", 4), "{stream}");
         assert_eq!((stream.count("RestartSeen"), stream.warnings()), (4, vec![]), "{stream}");
@@ -75,11 +76,12 @@ async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
         });
         start(&rig, &patch()).await;
         let _worker = shell.worker(&rig, 0, &[]);
+
         shell.until("patch", 1).await;
         if !fails {
             rig.append(CancelRequested::default().into(), 2).await;
         }
-        let stream = Stream::ended(&rig).await;
+        let stream = rig.until_end(LIMIT).await;
         assert_eq!((pending.load(Ordering::SeqCst), shell.runs("patch").len()), (0, 1), "{stream}");
         assert_eq!(stream.verdict(), if fails { "failed" } else { "cancelled" }, "{stream}");
     }
@@ -94,7 +96,8 @@ async fn a_missing_restart_is_a_warning_unless_the_command_reports_none_pending(
         let shell = Shell::with(&rig, machine().with_restart_wait(seconds(120)), move |_, _| result.clone());
         start(&rig, &patch()).await;
         let _worker = shell.worker(&rig, 0, &[]);
-        let stream = Stream::ended(&rig).await;
+
+        let stream = rig.until_end(LIMIT).await;
         assert_eq!((stream.verdict(), stream.warnings()), ("completed", vec!["restartNotSeen"; warnings]), "{stream}");
         assert!(took.contains(&rig.clock.now().0.as_secs()), "{stream}");
     }
@@ -107,19 +110,22 @@ async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_resta
     let shell = Shell::with(&rig, terms, |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
+
     rig.until("UpdateParked", 1).await;
     rig.append(ResumeRequested::default().into(), 4).await;
     sleep(seconds(120)).await;
-    assert_eq!(Stream::read(&rig).await.count("CommandRefused"), 1, "the worker still responds to commands");
-    let stream = Stream::read(&rig).await;
-    assert_eq!((stream.0.update().parked_gate(), shell.runs("patch").len()), (Some(GateName::Restart), 1), "{stream}");
+    assert_eq!(rig.read().await.count("CommandRefused"), 1, "the worker still responds to commands");
+
+    let stream = rig.read().await;
+    assert_eq!((stream.update().parked_gate(), shell.runs("patch").len()), (Some(GateName::Restart), 1), "{stream}");
+
     retry(&rig, 2).await;
     rig.until("UpdateParked", 2).await;
     let instance = shell.runs("patch")[1].instance.clone();
     rig.world.with(|w| w.reboot_instance(&instance)).unwrap();
     rig.until("UpdateParked", 3).await;
     rig.append(CancelRequested::default().into(), 3).await;
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!(
         (stream.verdict(), stream.count("RestartSeen"), stream.warnings().len()),
         ("cancelled", 1, 2),
@@ -134,12 +140,13 @@ async fn a_park_for_an_earlier_node_does_not_count_when_the_current_node_is_stop
     let shell = Shell::with(&rig, terms, |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
+
     rig.until("UpdateParked", 1).await;
     retry(&rig, 2).await;
     rig.until("TaskEnded", 2).await;
     rig.world.with(|w| w.stop_instances(&[shell.runs("patch")[1].instance.clone()])).unwrap();
-    let stream = Stream::until(&rig, "ForeignChangeSeen").await;
-    assert!(!stream.0.state().needs_a_person(), "{stream}");
+    let stream = rig.read_after("ForeignChangeSeen").await;
+    assert!(!stream.state().needs_a_person(), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -148,14 +155,15 @@ async fn a_node_that_is_unresponsive_as_its_command_ends_has_not_restarted() {
     let shell = Shell::with(&rig, Terms::new(TIMEOUT, false), |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
+
     shell.until("patch", 1).await;
     sleep(seconds(9)).await;
     rig.world.with(|w| w.freeze(3));
     sleep(seconds(12)).await;
     rig.world.with(|w| w.unfreeze(3));
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("completed", 0), "{stream}");
-    assert_eq!(stream.0.update().last_run(&"esdb-4".into()).unwrap().outcome, Outcome::Succeeded);
+    assert_eq!(stream.update().last_run(&"esdb-4".into()).unwrap().outcome, Outcome::Succeeded);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -168,9 +176,10 @@ async fn a_node_that_stays_down_after_its_command_is_not_reported_as_restarted()
     });
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
+
     rig.until("UpdateParked", 1).await;
-    let stream = Stream::read(&rig).await;
-    let parked = stream.0.state().parked.as_ref().unwrap();
+    let stream = rig.read().await;
+    let parked = stream.state().parked.as_ref().unwrap();
     assert!(parked.code == "nodeSilent" && !parked.found.contains("another restart"), "{stream}");
 }
 
@@ -185,10 +194,11 @@ async fn a_node_that_was_down_before_its_command_has_not_restarted_by_coming_bac
     });
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
+
     rig.until("TagRequested", 1).await;
     rig.world.with(|w| w.restart_from_inside(3, seconds(25)));
     rig.until("NodeUpdated", 1).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!((pending.load(Ordering::SeqCst), stream.count("RestartSeen")), (0, 1), "{stream}");
 }
 
@@ -205,30 +215,31 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     });
     start(&rig, &patch()).await;
     let worker = shell.worker(&rig, 0, &[]);
+
     shell.until("patch", 1).await;
     drop(worker);
     rig.append(PauseRequested::default().into(), 2).await;
     let _worker = shell.worker(&rig, 1, &[]);
-    let stream = Stream::until(&rig, "RestartAwaited").await;
-    assert_eq!(stream.phase(&rig), "awaiting restart", "{stream}");
-    assert!(stream.0.update().node_is_out_of_service());
+    let stream = rig.read_after("RestartAwaited").await;
+    assert_eq!(phase(&stream), "awaiting restart", "{stream}");
+    assert!(stream.update().node_is_out_of_service());
 
     while rig.world.with(|w| w.reachability(3)) == Reachability::Answers {
         sleep(seconds(1)).await;
     }
     sleep(seconds(30)).await;
-    let stream = Stream::read(&rig).await;
-    assert_eq!(stream.phase(&rig), "down", "{stream}");
+    let stream = rig.read().await;
+    assert_eq!(phase(&stream), "down", "{stream}");
 
-    let stream = Stream::until(&rig, "RestartSeen").await;
-    assert_eq!((stream.phase(&rig).as_str(), shell.runs("patch").len()), ("selected", 1), "{stream}");
-    assert!(!stream.0.update().node_is_out_of_service());
-    let status = Account::in_history(rig.update, &stream.0, &Heard::default(), rig.clock.wall()).to_string();
+    let stream = rig.read_after("RestartSeen").await;
+    assert_eq!((phase(&stream).as_str(), shell.runs("patch").len()), ("selected", 1), "{stream}");
+    assert!(!stream.update().node_is_out_of_service());
+    let status = Account::in_history(rig.update, &stream, &Heard::default(), rig.clock.wall()).to_string();
     assert!(status.contains("on esdb-4 is unknown, so it will be run again"), "{status}");
 
     rig.append(CancelRequested::default().into(), 3).await;
-    let stream = Stream::ended(&rig).await;
-    let status = Account::in_history(rig.update, &stream.0, &Heard::default(), rig.clock.wall()).to_string();
+    let stream = rig.until_end(LIMIT).await;
+    let status = Account::in_history(rig.update, &stream, &Heard::default(), rig.clock.wall()).to_string();
     assert!(status.contains("cancelled after") && !status.contains(", paused"), "{status}");
 }
 
@@ -244,7 +255,8 @@ async fn a_failure_without_effect_skips_the_wait_only_in_the_first_attempt() {
             shell.until("patch", 1).await;
             _worker = shell.worker(&rig, 1, &[]);
         }
-        let stream = Stream::ended(&rig).await;
+
+        let stream = rig.until_end(LIMIT).await;
         let found = (stream.verdict(), shell.runs("patch").len(), stream.count("RestartNotSeen"));
         assert_eq!(found, ("failed", attempts, attempts - 1), "{stream}");
     }
@@ -262,9 +274,10 @@ async fn a_restart_that_began_before_the_command_exited_is_reported_but_does_not
         });
         start(&rig, &patch()).await;
         let _worker = shell.worker(&rig, 0, &[]);
-        let waiting = Stream::until(&rig, "RestartAwaited").await.status(&rig)["waiting"].to_string();
-        let stream = Stream::until(&rig, "RestartNotSeen").await;
-        let warning = &stream.0.update().warnings()[0].message;
+
+        let waiting = rig.read_after("RestartAwaited").await.status()["waiting"].to_string();
+        let stream = rig.read_after("RestartNotSeen").await;
+        let warning = &stream.update().warnings()[0].message;
         for text in [&waiting, warning] {
             assert_eq!(text.contains("server restarted, but that may not have been the reboot"), restarts, "{text}");
         }
@@ -278,10 +291,11 @@ async fn a_cancellation_says_until_when_it_waits_for_the_command() {
     let shell = Shell::with(&rig, machine(), |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
-    let stream = Stream::until(&rig, "TaskStarted").await;
-    let deadline = stream.0.recorded().last().unwrap().at + TIMEOUT;
+
+    let stream = rig.read_after("TaskStarted").await;
+    let deadline = stream.recorded().last().unwrap().at + TIMEOUT;
     rig.append(CancelRequested::default().into(), 2).await;
-    let waiting = Stream::read(&rig).await.status(&rig)["waiting"].to_string();
+    let waiting = rig.read().await.status()["waiting"].to_string();
     let expected = format!("or times out at {} UTC, plus up to 10m", deadline.strftime("%H:%M:%S"));
     assert!(waiting.contains(&expected), "{waiting}");
 }

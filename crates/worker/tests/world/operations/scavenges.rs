@@ -5,14 +5,14 @@ use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::CancelRequested;
-use esdb_rollout_rig::{Rig, lines, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, lines, quick_world};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
 use esdb_rollout_views::trouble::{Account, Heard};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::{Process, Shell, Stream, append, seconds, start};
+use super::{LIMIT, Process, Shell, append, seconds, start};
 
 const SECRET: &[u8] = &[b's'; 200_000];
 
@@ -43,12 +43,12 @@ fn nodes_with_secret(rig: &Rig) -> Vec<usize> {
     rig.world.with(|w| (0..4).filter(|n| w.is_on_disk(*n, "secret", SECRET)).collect())
 }
 
-fn runs(stream: &Stream) -> Vec<&ScavengeEnded> {
+fn runs(stream: &Snapshot) -> Vec<&ScavengeEnded> {
     stream.extensions().filter_map(|e| if let Extension::ScavengeEnded(run) = e { Some(run) } else { None }).collect()
 }
 
-fn status_text(rig: &Rig, stream: &Stream) -> String {
-    Account::in_history(rig.update, &stream.0, &Heard::default(), rig.clock.wall()).to_string()
+fn status_text(rig: &Rig, stream: &Snapshot) -> String {
+    Account::in_history(rig.update, stream, &Heard::default(), rig.clock.wall()).to_string()
 }
 
 /// Another party starts a scavenge on a node.
@@ -77,9 +77,11 @@ async fn every_node_erases_the_secret_whatever_was_scavenged_before() {
         }
         let points = rig.world.with(|w| w.scavenge_points());
         let _worker = erase_secret(&rig, Scavenge::default()).await;
-        let stream = Stream::ended(&rig).await;
+
+        let stream = rig.until_end(LIMIT).await;
         assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{history:?}\n{stream}");
         assert_eq!((rig.world.with(|w| w.scavenge_points()), runs(&stream).len()), (points + 1, 9), "{history:?}");
+
         // Each node's task reports the sum of its runs, which includes the secret.
         let totals =
             stream.extensions().filter_map(|e| if let Extension::TaskEnded(end) = e { end.bytes_freed } else { None });
@@ -97,9 +99,11 @@ async fn the_result_names_the_archiver_and_the_secondary_indexes_that_keep_the_s
     let rig = cluster("26.0.3");
     rig.world.with(|w| w.make_archiver(REPLICA));
     let _worker = erase_secret(&rig, Scavenge::default()).await;
-    let stream = Stream::ended(&rig).await;
+
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![REPLICA]), "{stream}");
     let status = status_text(&rig, &stream);
+
     for expected in [
         "WARNING: scavengeArchiver: esdb-4 is an archiver",
         "an erasure needs a hard delete",
@@ -117,7 +121,8 @@ async fn a_node_that_an_earlier_update_finished_is_scavenged_again() {
     let request = json!({ "cluster": "prod", "strategy": "Scavenge", "resumes": resumes });
     append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
-    let stream = Stream::ended(&rig).await;
+
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
 }
 
@@ -127,11 +132,11 @@ async fn another_partys_scavenge_is_waited_for_and_does_not_count() {
     let other = other_starts(&rig, REPLICA, 5);
     sleep(seconds(2)).await;
     let _worker = erase_secret(&rig, Scavenge::default()).await;
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
     assert!(rig.world.with(|w| w.scavenge_succeeded(&other)));
     assert!(runs(&stream).iter().all(|run| run.scavenge_id.as_ref().is_some_and(|id| *id != other)), "{stream}");
-    assert!(stream.to_string().contains("scavengeRunning"), "{stream}");
+    assert!(stream.lines().contains("scavengeRunning"), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -139,10 +144,11 @@ async fn a_cancel_leaves_another_partys_scavenge_running_and_warns() {
     let rig = cluster("24.10.14.0");
     let other = other_starts(&rig, REPLICA, 1);
     let _worker = erase_secret(&rig, Scavenge::default()).await;
+
     rig.until("TaskStarted", 1).await;
     sleep(seconds(30)).await;
     rig.append(CancelRequested::default().into(), 2).await;
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), stream.warnings()), ("cancelled", vec!["scavengeLeftRunning"]), "{stream}");
     assert_eq!(rig.world.with(|w| w.facts().scavenges.get(&REPLICA).cloned()), Some(other));
 }
@@ -154,7 +160,7 @@ async fn a_run_that_a_restart_interrupts_is_run_again() {
         let _worker = erase_secret(&rig, Scavenge::default()).await;
         until_point_is_created(&rig).await;
         rig.world.with(|w| w.kill(REPLICA));
-        let stream = Stream::ended(&rig).await;
+        let stream = rig.until_end(LIMIT).await;
         assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
         let [interrupted, next] = [2, 3].map(|at| (runs(&stream)[at].step, runs(&stream)[at].outcome));
         assert_eq!(interrupted, (ScavengeStep::CreatePoint, Outcome::Unknown), "{stream}");
@@ -171,7 +177,7 @@ async fn a_run_that_a_voter_reports_as_interrupted_does_not_count() {
     let voter = timeout(seconds(600), started).await.expect("a run on a voter");
     sleep(seconds(2)).await;
     rig.world.with(|w| w.kill(voter));
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
     let run = runs(&stream)[3];
     assert_eq!((run.outcome, run.reason.as_deref()), (Outcome::Failed, Some("The node was restarted.")), "{stream}");
@@ -186,9 +192,11 @@ async fn a_run_that_an_operator_stops_fails_the_update() {
             rig.world.with(|w| w.deny_scavenge_results());
         }
         let _worker = erase_secret(&rig, Scavenge::default()).await;
+
         until_point_is_created(&rig).await;
         assert!(rig.world.with(|w| w.stop_scavenge(REPLICA, "current")));
-        let stream = Stream::ended(&rig).await;
+
+        let stream = rig.until_end(LIMIT).await;
         assert_eq!((stream.verdict(), runs(&stream).len()), ("failed", 3), "{stream}");
     }
 }
@@ -199,7 +207,8 @@ async fn without_access_to_the_result_stream_only_a_server_with_the_last_endpoin
         let rig = cluster(version);
         rig.world.with(|w| w.deny_scavenge_results());
         let _worker = erase_secret(&rig, Scavenge::default()).await;
-        let stream = Stream::ended(&rig).await;
+
+        let stream = rig.until_end(LIMIT).await;
         assert_eq!((stream.verdict(), nodes_with_secret(&rig).len()), (verdict, remaining), "{stream}");
         assert!(runs(&stream).iter().all(|run| run.bytes_freed.is_none()), "{stream}");
         let status = status_text(&rig, &stream);
@@ -214,10 +223,11 @@ async fn no_run_starts_on_a_node_that_may_lack_the_latest_point() {
     rig.until("NodeSelected", 1).await;
     rig.world.with(|w| w.hang_volume(REPLICA));
     sleep(seconds(120)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert_eq!((stream.count("TaskStarted"), stream.count("ScavengeRequested")), (1, 0), "{stream}");
+
     rig.world.with(|w| w.free_volume(REPLICA));
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
 }
 
@@ -229,7 +239,7 @@ async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() 
     let mut options = Scavenge::default();
     options.threshold = Some(1000);
     let _worker = erase_secret(&rig, options).await;
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), nodes_with_secret(&rig).len()), ("completed", 4), "{stream}");
     let status = status_text(&rig, &stream);
     assert!(status.contains("(threshold 1000; deleted data may remain)"), "{status}");
@@ -243,12 +253,14 @@ async fn the_threads_and_a_threshold_of_minus_one_reach_the_server() {
     let mut options = Scavenge::default();
     (options.all_chunks, options.threads) = (true, Some(8));
     let _worker = erase_secret(&rig, options).await;
+
     until_point_is_created(&rig).await;
     sleep(seconds(3)).await;
     assert_eq!(nodes_with_secret(&rig), [0, 1, 2], "with one thread, the replica's run takes ten seconds");
     let point = rig.world.with(|w| w.committed().into_iter().find(|record| record.stream == "$scavengePoints"));
     assert_eq!(point.unwrap().data, br#"{"threshold":-1}"#);
-    let status = status_text(&rig, &Stream::read(&rig).await);
+
+    let status = status_text(&rig, &rig.read().await);
     assert!(status.contains("threads 8, of which the server uses 4"), "{status}");
 }
 
@@ -258,12 +270,13 @@ async fn a_node_that_is_upgraded_during_its_scavenge_pauses_the_update() {
     let mut options = Scavenge::default();
     options.throttle_percent = Some(5);
     let _worker = erase_secret(&rig, options).await;
-    Stream::until(&rig, "ScavengeStarted").await;
+
+    rig.until("ScavengeStarted", 1).await;
     rig.world.with(|w| {
         w.install(REPLICA, "24.10.14.0");
         w.restart_from_inside(REPLICA, seconds(10));
     });
-    let stream = Stream::until(&rig, "UpdatePaused").await;
+    let stream = rig.read_after("UpdatePaused").await;
     assert!(status_text(&rig, &stream).contains("rejoined with server version 24.10.14.0"), "{stream}");
     assert_eq!(stream.count("NodeSelected"), 1, "{stream}");
 }
@@ -277,11 +290,12 @@ async fn a_crash_during_a_scavenge_is_an_external_restart_for_this_update_and_th
         let request = json!({ "cluster": "prod", "strategy": "Scavenge", "nodes": nodes });
         append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
-        Stream::until(&rig, "ScavengeStarted").await;
+
+        rig.until("ScavengeStarted", 1).await;
         rig.world.with(|w| w.kill(1));
         let mut waits = rig.share();
         if is_next {
-            Stream::ended(&rig).await;
+            rig.until_end(LIMIT).await;
             sleep(seconds(5)).await;
             waits.update = UpdateId(Uuid::from_u128(2));
             let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-3"] });

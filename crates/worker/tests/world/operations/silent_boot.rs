@@ -13,7 +13,7 @@ async fn the_status_has_a_hint_after_two_silent_minutes() {
         rig.until(event, 1).await;
         for (wait, has_hint) in [(100, false), (40, true)] {
             sleep(seconds(wait)).await;
-            let waiting = Stream::read(&rig).await.status(&rig)["waiting"].to_string();
+            let waiting = rig.read().await.status()["waiting"].to_string();
             assert_eq!(waiting.contains("check-node.sh"), has_hint, "{waiting}");
         }
     }

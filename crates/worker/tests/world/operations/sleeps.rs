@@ -56,10 +56,12 @@ async fn a_woken_worker_stops_no_voter_beside_one_that_failed_during_its_sleep()
         let laptop = Arc::new(Laptop { rig: rig.share(), after, sleeps_for, hung: OnceLock::new() });
         start(&rig, &Spec::new(Operation::Resize)).await;
         let _worker = Rig { log: laptop.clone(), clock: laptop.clone(), ..rig.share() }.spawn(0);
+
         sleep(seconds(180)).await;
-        assert_eq!(truth.stops(), [0, 0, 0, 1], "{sleeps_for} s after {after}\n{}", Stream::read(&rig).await);
+        assert_eq!(truth.stops(), [0, 0, 0, 1], "{sleeps_for} s after {after}\n{}", rig.read().await);
+
         rig.world.with(|w| w.unfreeze(*laptop.hung.get().unwrap()));
-        let stream = Stream::ended(&rig).await;
+        let stream = rig.until_end(LIMIT).await;
         assert_eq!((stream.verdict(), truth.check()), ("completed", vec![1; 4]), "{stream}");
     }
 }

@@ -8,7 +8,7 @@ use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use tokio::time::sleep;
 
-use super::{Shell, Stream, patch, seconds, start};
+use super::{LIMIT, Shell, patch, seconds, start};
 
 /// Acknowledges each append to an update after four seconds, unless it is unavailable by then.
 #[derive(Default)]
@@ -42,13 +42,15 @@ async fn a_replicas_task_does_not_start_if_a_voter_has_failed_since_its_intent()
     let shell = Shell::new(&rig);
     start(&rig, &patch()).await;
     let _worker = shell.worker(&tapped(&rig, Arc::new(SlowStore::default())), 0, &[]);
+
     rig.until("TaskStarted", 1).await;
     let [follower, _] = followers(&rig);
     rig.world.with(|w| w.freeze(follower));
-    let stream = Stream::until(&rig, "TaskEnded").await;
+    let stream = rig.read_after("TaskEnded").await;
     assert_eq!(shell.runs("patch").len(), 0, "{stream}");
+
     rig.world.with(|w| w.unfreeze(follower));
-    assert_eq!(Stream::ended(&rig).await.verdict(), "completed");
+    rig.until_end(LIMIT).await.assert_completed();
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -57,6 +59,7 @@ async fn a_quorum_that_is_lost_before_the_plan_is_acknowledged_is_recorded() {
     let (rig, store) = (Rig::new(quick_world(641)), Arc::new(SlowStore::default()));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let _worker = Shell::new(&rig).worker(&tapped(&rig, store.clone()), 0, &[]);
+
     rig.until("UpdatePlanned", 1).await;
     let followers = followers(&rig);
     store.is_unavailable.store(true, Ordering::SeqCst);
@@ -65,6 +68,6 @@ async fn a_quorum_that_is_lost_before_the_plan_is_acknowledged_is_recorded() {
     rig.world.with(|w| followers.map(|n| w.unfreeze(n)));
     sleep(seconds(30)).await;
     store.is_unavailable.store(false, Ordering::SeqCst);
-    let stream = Stream::ended(&rig).await;
+    let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.count("QuorumLost"), stream.count("QuorumRestored")), (1, 1), "{stream}");
 }

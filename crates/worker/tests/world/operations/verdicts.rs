@@ -12,13 +12,13 @@ use esdb_rollout_core::ports::{ClusterAdmin, Fleet, FleetError, NodeError};
 use esdb_rollout_core::update::event::{
     CancelRequested, PauseRequested, ResumeRequested, RetryRequested, RollbackRequested,
 };
-use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_views::status::Status;
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::lasting_faults::{NEW, OLD, REPLICA, ended_within, last_follower, sized, start, terminate, types};
-use super::{Shell, Stream, TAKES, seconds};
+use super::{Shell, TAKES, seconds};
 
 /// The worker's network, which has no route to one node, and EC2, which may still describe a replaced instance.
 struct Outside {
@@ -80,8 +80,8 @@ fn assert_contains(text: impl ToString, parts: &[&str]) {
 
 /// Asserts that the result names the replica with this cause, and calls no node down.
 #[track_caller]
-fn assert_left_out(rig: &Rig, stream: &Stream, cause: &str) {
-    let status = stream.status(rig);
+fn assert_left_out(stream: &Snapshot, cause: &str) {
+    let status = stream.status();
     assert_contains(&status["warnings"], &["replicaLeftOut", "esdb-4", cause]);
     let result = format!("{} {}", status["nodes"], status["warnings"]);
     assert!(status["notRunning"][0].is_null() && !result.contains("down"), "{status}");
@@ -102,11 +102,13 @@ async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
             sleep(seconds(15)).await;
             rig.append(ResumeRequested::default().into(), 3).await;
         }
-        let stream = Stream::until(&rig, "UpdateParked").await;
+
+        let stream = rig.read_after("UpdateParked").await;
         assert_eq!(truth.stops(), if is_selected { [0; 4] } else { [1, 1, 1, 0] }, "{stream}");
-        let (state, alert) = (stream.0.state(), &stream.status(&rig)["notices"][0]);
+        let (state, alert) = (stream.state(), &stream.status()["notices"][0]);
         assert_contains(&alert["message"], &["cannot reach 10.0.1.4:2113"]);
         assert_eq!(alert["command"], format!("esdb-rollout retry {}", rig.update));
+
         if !is_selected {
             let parts = ["cannot reach 10.0.1.4:2113", "route", "--nodes esdb-1,esdb-2,esdb-3", r#""esdb-4"]"#];
             assert_contains(json!(state.plan), &parts);
@@ -115,7 +117,7 @@ async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
         rig.append(retry.into(), 4).await;
         let stream = ended_within(&rig, 10).await;
         assert_eq!((stream.verdict(), truth.check()), ("completed", vec![1, 1, 1, 0]), "{stream}");
-        assert_left_out(&rig, &stream, "unreachable");
+        assert_left_out(&stream, "unreachable");
     }
 }
 
@@ -135,7 +137,7 @@ async fn a_rollback_leaves_an_unreachable_or_replaced_replica_running() {
         let stream = ended_within(&rig, 15).await;
         assert_eq!(types(&rig), [OLD, OLD, OLD, NEW], "{stream}");
         assert_eq!((stream.verdict(), truth.check()[REPLICA]), ("cancelled", 1), "{stream}");
-        assert_left_out(&rig, &stream, if is_forgotten.is_some() { "replaced" } else { "unreachable" });
+        assert_left_out(&stream, if is_forgotten.is_some() { "replaced" } else { "unreachable" });
     }
 }
 
@@ -162,10 +164,12 @@ async fn no_voter_is_stopped_while_one_is_unreachable() {
             rig.until("InstanceStopped", 1).await;
         }
         outside.cut(Some(last_follower(&rig)));
+
         sleep(seconds(200)).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         assert_eq!(truth.stops()[..3], [0; 3], "{stream}");
-        assert_contains(stream.status(&rig), &["cannot reach 10.0.1."]);
+        assert_contains(stream.status(), &["cannot reach 10.0.1."]);
+
         outside.cut(None);
         assert_eq!(ended_within(&rig, 10).await.verdict(), if is_planned { "completed" } else { "rejected" });
     }
@@ -179,7 +183,8 @@ async fn an_unreachable_leader_raises_an_alert_while_a_node_returns() {
     rig.until("InstanceStopped", 1).await;
     outside.cut(rig.world.with(|w| w.leader()));
     sleep(seconds(11 * 60)).await;
-    assert_contains(&Stream::read(&rig).await.status(&rig)["notices"][0], &["alert", "cannot reach 10.0.1."]);
+    assert_contains(&rig.read().await.status()["notices"][0], &["alert", "cannot reach 10.0.1."]);
+
     outside.cut(None);
     assert_eq!(ended_within(&rig, 10).await.verdict(), "completed");
 }
@@ -195,13 +200,13 @@ async fn replace_a_voter(after: &str, is_forgotten: bool) {
     sleep(seconds(400)).await;
     let _worker = shell.worker(&rig, 1, &["drain", "refill"]);
     sleep(seconds(240)).await;
-    let status = Stream::read(&rig).await.status(&rig);
+    let status = rig.read().await.status();
     assert_contains(&status, &["serves on another instance", "`esdb-rollout apply`"]);
     if current.is_none() {
         assert_contains(&status["notices"][0]["remedy"], &[&format!("`esdb-rollout cancel {}`", rig.update)]);
         rig.append(CancelRequested::default().into(), 2).await;
     }
-    let status = ended_within(&rig, 1).await.status(&rig);
+    let status = ended_within(&rig, 1).await.status();
     assert!(status["notRunning"][0].is_null() && !status.to_string().contains("replace th"), "{status}");
 
     let next = Rig { update: esdb_rollout_core::domain::ids::UpdateId(uuid::Uuid::max()), ..rig };
@@ -228,12 +233,14 @@ async fn after_node_waits_for_the_command_of_a_terminated_instance() {
     super::start(&rig, &super::patch()).await;
     let shell = Shell::new(&rig);
     let _worker = shell.worker(&rig, 0, &["drain", "refill"]);
+
     shell.until("patch", 1).await;
     rig.world.with(|w| terminate(w, REPLICA));
     sleep(TAKES - seconds(1)).await;
-    let stream = Stream::read(&rig).await;
+    let stream = rig.read().await;
     assert!(shell.runs("refill").is_empty(), "{stream}");
-    assert_eq!(stream.status(&rig)["notices"][0]["code"], "instanceTerminated", "{stream}");
+    assert_eq!(stream.status()["notices"][0]["code"], "instanceTerminated", "{stream}");
+
     let stream = ended_within(&rig, 2).await;
     assert_eq!((stream.verdict(), shell.drained()), ("failed", vec![]), "{stream}");
 }
@@ -251,7 +258,8 @@ async fn status_with(states: [Option<NodeState>; 4]) -> Status {
         (node.state, node.instance_state) = (state, (n == REPLICA).then_some(InstanceState::Stopping));
         poll.nodes.push(node);
     }
-    Status::of(&"prod".into(), Some(&poll), &Stream::read(&rig).await.0, rig.clock.wall())
+    let stream = rig.read().await;
+    Status::of(&"prod".into(), Some(&poll), &stream, rig.clock.wall())
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

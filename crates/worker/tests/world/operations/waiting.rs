@@ -9,7 +9,7 @@ use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Shell, Stream, append, seconds};
+use super::{LIMIT, Shell, append, seconds};
 
 const PROXY: &[&str] = &["drain", "refill"];
 
@@ -38,19 +38,22 @@ async fn a_pause_before_the_stop_undoes_the_drain_and_the_reservation_until_the_
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
     request(&rig, json!({ "strategy": "Ec2InstanceRestartWithCapacity", "nodes": ["esdb-4"] })).await;
     let _worker = shell.worker(&rig, 0, PROXY);
+
     rig.until("NodeSelected", 1).await;
-    assert!(codes(&Stream::read(&rig).await.status(&rig)).contains(&"capacityReserved"));
+    assert!(codes(&rig.read().await.status()).contains(&"capacityReserved"));
+
     rig.append(PauseRequested::default().into(), 2).await;
     sleep(seconds(120)).await;
-    let (stream, reserved) = (Stream::read(&rig).await, || rig.world.with(|w| w.reservations().len()));
+    let (stream, reserved) = (rig.read().await, || rig.world.with(|w| w.reservations().len()));
     assert_eq!((truth.stops(), shell.drained(), reserved()), (vec![0; 4], vec![], 0), "{stream}");
-    let status = stream.status(&rig);
+    let status = stream.status();
     assert_eq!((&status["inHand"], codes(&status)), (&json!("esdb-4"), vec!["paused", "nodeKept"]), "{status}");
 
     rig.append(ResumeRequested::default().into(), 3).await;
     rig.until("InstanceStopRequested", 1).await;
-    assert!(shell.drained() == ["esdb-4"] && reserved() > 0, "{}", Stream::read(&rig).await);
-    let (stream, drains) = (Stream::ended(&rig).await, shell.runs("drain"));
+    assert!(shell.drained() == ["esdb-4"] && reserved() > 0, "{}", rig.read().await);
+
+    let (stream, drains) = (rig.until_end(LIMIT).await, shell.runs("drain"));
     assert_eq!((stream.verdict(), stream.count("NodeSelected"), truth.check()), ("completed", 1, vec![0, 0, 0, 1]));
     assert_eq!((drains.len(), shell.drained(), reserved()), (2, vec![], 0), "{stream}");
     assert_ne!(drains[0].id, drains[1].id, "a receiver may ignore a repeated id");
@@ -66,20 +69,22 @@ async fn a_scavenge_that_waits_leaves_its_node_undrained_and_tagged() {
         request(&rig, data).await;
         let shell = Shell::new(&rig);
         let _worker = shell.worker(&rig, 0, PROXY);
-        Stream::until(&rig, "ScavengeStarted").await;
+
+        rig.until("ScavengeStarted", 1).await;
         if !has_window {
             rig.append(PauseRequested::default().into(), 2).await;
         }
         sleep(seconds(150)).await;
-        let stream = Stream::read(&rig).await;
+        let stream = rig.read().await;
         let is_tagged = rig.world.with(|w| w.facts().instances[FIRST].details.tags.contains_key(FENCE_TAG));
         assert_eq!((shell.drained(), is_tagged), (vec![], true), "{stream}");
-        assert!(stream.status(&rig).to_string().contains("esdb-4 stays selected and keeps its tag"), "{stream}");
+        assert!(stream.status().to_string().contains("esdb-4 stays selected and keeps its tag"), "{stream}");
+
         if !has_window {
             rig.append(ResumeRequested::default().into(), 3).await;
         }
         rig.until("TaskStarted", 2).await;
-        assert_eq!(shell.drained(), ["esdb-4"], "{}", Stream::read(&rig).await);
+        assert_eq!(shell.drained(), ["esdb-4"], "{}", rig.read().await);
     }
 }
 
@@ -88,13 +93,14 @@ async fn a_node_that_is_stopped_during_its_paused_scavenge_is_reported() {
     let rig = Rig::new(quick_world(622));
     request(&rig, json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 5 }, "nodes": ["esdb-1"] })).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
-    Stream::until(&rig, "ScavengeStarted").await;
+
+    rig.until("ScavengeStarted", 1).await;
     rig.append(PauseRequested::default().into(), 2).await;
     rig.until("TaskEnded", 1).await;
     rig.fleet.stop(&rig.world.with(|w| w.instance_of(0).clone())).await.unwrap();
     sleep(seconds(30)).await;
-    let stream = Stream::read(&rig).await;
-    let (status, alert) = (stream.status(&rig), &stream.status(&rig)["notices"][0]);
+    let stream = rig.read().await;
+    let (status, alert) = (stream.status(), &stream.status()["notices"][0]);
     assert_eq!((&alert["code"], &alert["severity"]), (&json!("voterDown"), &json!("alert")), "{status}\n{stream}");
     assert_eq!(status["notRunning"], json!(["esdb-1"]));
 }

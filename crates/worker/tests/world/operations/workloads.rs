@@ -25,8 +25,8 @@ async fn resize(rig: &Rig) -> Process {
 
 /// The verdict, followed by the notices about workloads without their remedies.
 async fn result(rig: &Rig) -> Vec<String> {
-    let stream = Stream::ended(rig).await;
-    let account = Account::in_history(rig.update, &stream.0, &Heard::default(), rig.clock.wall());
+    let stream = rig.until_end(LIMIT).await;
+    let account = Account::in_history(rig.update, &stream, &Heard::default(), rig.clock.wall());
     let notices = account.status.notices.iter().filter_map(|notice| match notice.code.as_str() {
         "projectionsStopped" | "projectionsMissing" | "consumersMissing" => {
             assert!(account.progress.warnings.iter().any(|warning| warning.message == notice.message));

@@ -169,6 +169,7 @@ async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exi
         });
         let denied = esdb_rollout_rig::tap::tapped(&rig, denies.clone());
         let (worker, _stop) = denied.spawn(0);
+
         rig.until("InstanceStopRequested", nodes).await;
         if deleted {
             rig.tombstone("updateWorker-w1").await;
@@ -181,20 +182,20 @@ async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exi
         assert_eq!(states, [InstanceState::Running; 4], "{left:?}\n{}", lines(&history));
         assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
         assert_eq!(outline(&history).matches("CaughtUp").count(), nodes, "{}", lines(&history));
+
         // A second worker with the same name is also denied its heartbeat stream. Without a heartbeat it cannot prove
         // that a lease has expired, so it takes over no update.
         let (same_name, _stop) = denied.spawn(1);
         let left = tokio::time::timeout(LIMIT, same_name).await.expect("the worker exits").unwrap();
         assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
         assert_eq!(outline(&rig.history().await).matches("WorkerAssigned").count(), 1);
+
         // A worker with another name takes over once the first worker's lease has expired.
         let mut other = rig.worker(2);
         other.writer.worker = "w2".into();
-        let (stop, stopped) = tokio::sync::watch::channel(Stop::No);
-        let other = tokio::spawn(other.run(StartPoint::CheckpointOrBeginning, stopped));
-        let (history, state) = rig.ended(LIMIT).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-        assert_eq!(truth.check(), [1, 1, 1, 1], "{}", lines(&history));
+        let (other, stop) = rig.spawn_worker(other);
+        let stream = rig.until_end(LIMIT).await.assert_completed();
+        assert_eq!(truth.check(), [1, 1, 1, 1], "{stream}");
         stop.send(Stop::AtSafePoint).unwrap();
         other.await.unwrap().unwrap();
     }

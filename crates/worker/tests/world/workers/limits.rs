@@ -74,11 +74,11 @@ async fn an_undo_runs_after_consecutive_failures_and_does_not_replace_their_revi
     let _worker = fleet.spawn("w0", 0, Limits { failures: Some(1), ..MANY });
     let request = fleet.resize(1).await;
     fleet.request(0).await;
+
     assert!(matches!(fleet.ended(0).await.1, End::Failed(_)));
     tokio::time::sleep(Duration::from_secs(5)).await;
     fleet.request(2).await;
 
-    let (history, state) = fleet.submit(1, 0x80, request).await.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    fleet.submit(1, 0x80, request).await.until_end(LIMIT).await.assert_completed();
     assert!(!has_started(&fleet.rigs[2]).await, "nobody has reviewed the failure");
 }

@@ -16,7 +16,7 @@ use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{AssignedBecause, CancelRequested, Event, WorkerAssigned};
 use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
 use esdb_rollout_sim::model::{Fault, Write};
-use esdb_rollout_worker::{Limits, REVIEW_STREAM, REVIEWED, StartPoint, Stop, Worker, WorkerError};
+use esdb_rollout_worker::{Limits, REVIEW_STREAM, REVIEWED, Stop, Worker, WorkerError};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -78,9 +78,8 @@ impl Fleet {
     }
 
     fn spawn(&self, name: &str, incarnation: u128, limits: Limits) -> RunningWorker {
-        let (stop, stopped) = watch::channel(Stop::No);
-        let worker = self.worker(name, incarnation, limits);
-        RunningWorker { task: tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped)), stop }
+        let (task, stop) = self.rigs[0].spawn_worker(self.worker(name, incarnation, limits));
+        RunningWorker { task, stop }
     }
 
     async fn request(&self, n: usize) {
@@ -204,6 +203,7 @@ async fn a_deleted_admission_stream_is_read_again() {
     let fleet = Fleet::new(12, 2, vec![]);
     let _workers = [0, 1].map(|w| fleet.spawn(&format!("w{w}"), w, Limits::default()));
     fleet.request(0).await;
+
     fleet.rigs[0].until("InstanceStopped", 2).await;
     fleet.rigs[0].delete("updatedCluster-c0", Write::Delete).await;
     fleet.request(1).await;
@@ -211,8 +211,7 @@ async fn a_deleted_admission_stream_is_read_again() {
         let (history, end) = fleet.ended(n).await;
         assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
     }
-    let (history, state) = fleet.request_again(0, 0x73).await.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    fleet.request_again(0, 0x73).await.until_end(LIMIT).await.assert_completed();
 }
 
 /// Stream prefixes that are temporarily hidden from one worker, unavailable to it, or denied to it.
@@ -259,6 +258,7 @@ async fn conflicts_with_an_uncommitted_event_do_not_cause_a_busy_loop() {
     let fleet = Fleet::new(14, 1, vec![]);
     let first = fleet.spawn("w0", 0, MANY);
     fleet.request(0).await;
+
     fleet.ended(0).await;
     first.shut_down().await;
     let (store_faults, _other) = fleet.spawn_with_faults("w1", 1);
@@ -269,9 +269,9 @@ async fn conflicts_with_an_uncommitted_event_do_not_cause_a_busy_loop() {
     tokio::time::sleep(Duration::from_secs(30)).await;
     let appends = store_faults.appends.load(Ordering::Relaxed) - before;
     assert!((10..100).contains(&appends), "{appends} in half a minute");
+
     *store_faults.hidden.lock().unwrap() = None;
-    let (history, state) = again.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    again.until_end(LIMIT).await.assert_completed();
 }
 
 /// A client requests the next update as soon as it sees the previous one end.
@@ -280,15 +280,16 @@ async fn a_request_waits_for_the_release_of_an_update_that_has_ended() {
     let fleet = Fleet::new(15, 1, vec![]);
     let (store_faults, _worker) = fleet.spawn_with_faults("w0", 0);
     fleet.request(0).await;
+
     fleet.rigs[0].until("NodeUpdated", 3).await;
     *store_faults.denied.lock().unwrap() = Some("updatedCluster-");
     fleet.ended(0).await;
     let again = fleet.request_again(0, 0x75).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(again.history().await.len(), 1, "{}", lines(&again.history().await));
+
     *store_faults.denied.lock().unwrap() = None;
-    let (history, state) = again.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    again.until_end(LIMIT).await.assert_completed();
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -318,12 +319,15 @@ async fn after_consecutive_failures_no_update_starts_until_an_operator_reviews_t
     let limits = Limits { failures: Some(1), ..MANY };
     let _worker = fleet.spawn("w0", 0, limits);
     fleet.request(0).await;
+
     let (history, end) = fleet.ended(0).await;
     assert!(matches!(end, End::Failed(_)), "{}", lines(&history));
+
     tokio::time::sleep(Duration::from_secs(5)).await;
     fleet.request(1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert_eq!(fleet.rigs[1].history().await.len(), 1, "the request is queued");
+
     // A later request can still be cancelled in the meantime.
     fleet.request(2).await;
     fleet.rigs[2].append(Event::CancelRequested(CancelRequested::default()), 77).await;
@@ -339,12 +343,12 @@ async fn after_consecutive_failures_no_update_starts_until_an_operator_reviews_t
     fleet.rigs[0].log.append(&REVIEW_STREAM.into(), Expected::NoStream, vec![reviewed]).await.unwrap();
     let (history, end) = fleet.ended(1).await;
     assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
+
     // A completed update resets the failure count, and the cluster of the cancelled request is free.
     let again = Rig { update: UpdateId(Uuid::from_u128(78)), ..fleet.rigs[2].share() };
     let request = json!({ "cluster": "c2", "targetInstanceType": "m6i.xlarge" });
     again.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 79).await;
-    let (history, state) = again.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    again.until_end(LIMIT).await.assert_completed();
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
