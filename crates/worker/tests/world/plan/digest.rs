@@ -148,3 +148,77 @@ async fn reworded_findings_keep_their_released_digest() {
     }
     assert!(different.is_empty(), "released text and current findings: {different:#?}");
 }
+
+/// The digest includes lasting findings, but not transient ones that will be gone when the plan runs.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn only_lasting_findings_change_the_digest() {
+    let digest = |mutate: Mutation| async move {
+        let mut scenario = Scenario::healthy();
+        mutate(&mut scenario);
+        scenario.assess().await.plan.expect("a plan").digest
+    };
+    let healthy = digest(|_| {}).await;
+    assert_eq!(healthy, digest(|s| s.world = |w| _ = w.facts_mut().scavenges.insert(3, "9cd55be2".into())).await);
+    let one = digest(|s| s.world = |w| instance(w).auto_scaling_group = Some("one".into())).await;
+    let other = digest(|s| s.world = |w| instance(w).auto_scaling_group = Some("other".into())).await;
+    assert_eq!(BTreeSet::from([healthy, one, other]).len(), 3, "the digest includes the finding's text");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn different_requests_have_different_digests() {
+    let requests = [
+        serde_json::json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" }),
+        serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" }),
+        serde_json::json!({ "cluster": "prod", "targetInstanceType": "r6i.large" }),
+        serde_json::json!({ "cluster": "prod", "targetInstanceType": "r6i.large", "fallbackTypes": ["m6id.xlarge"] }),
+    ];
+    let mut digests = BTreeSet::new();
+    for request in requests.clone() {
+        let scenario = Scenario { request: serde_json::from_value(request).unwrap(), ..Scenario::healthy() };
+        digests.insert(scenario.assess().await.plan.unwrap().digest);
+    }
+    assert_eq!(digests.len(), requests.len());
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn estimates_use_past_updates_and_the_digest_is_stable_until_the_cluster_changes() {
+    let rig = Rig::new(healthy());
+    let handle = rig.worker(1).clusters.values().next().unwrap().clone();
+    let assess = |request: UpdateRequested| {
+        let (handle, rig) = (handle.clone(), rig.share());
+        async move { preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment }
+    };
+    let exposure = |checks: &[PlannedCheck]| checks.iter().find(|c| c.code == "exposure").unwrap().outcome;
+    assert_eq!(exposure(&assess(request("m6i.xlarge")).await.checks), Some(CheckOutcome::Unknown), "no past updates");
+
+    let stream = rig.run_to_end(request("r6i.large"), Duration::from_secs(3600)).await.assert_completed();
+    let found = assess(request("m6i.xlarge")).await;
+    assert_eq!(exposure(&found.checks), Some(CheckOutcome::Passed), "{:?}", found.checks);
+
+    for step in &found.steps {
+        let phases = &stream.state().phases[&step.node];
+        let was = phases.stop + phases.modify + phases.start + phases.rejoin + phases.catch_up;
+        assert!((step.out_of_service.unwrap() - was).abs() < 0.01, "{step:?}");
+        assert!(was > 7.0, "the world takes 7 s to stop and start");
+    }
+    let plan = found.plan.unwrap();
+    let each = found.steps.iter().filter_map(|step| step.out_of_service).sum::<f64>() / found.steps.len() as f64;
+    assert!((foretold(&plan).unwrap() - each).abs() < 1.0, "the plan records the estimate: {each}");
+
+    let digest = plan.digest;
+    tokio::time::sleep(Duration::from_secs(600)).await;
+    let mut wanted = request("m6i.xlarge");
+    wanted.plan_digest = Some(digest.clone());
+    assert_eq!(assess(wanted.clone()).await.reasons, vec![], "the digest excludes lag and time");
+
+    rig.world.with(|w| of_instance(w).placement_group = Some("near".into()));
+    let found = assess(wanted.clone()).await;
+    assert_eq!(found.reasons[0].code, "planDigestDiffers");
+    assert!(found.reasons[0].found.contains(&digest));
+
+    // The worker also rejects the stale digest.
+    let next = Rig { update: UpdateId(Uuid::from_u128(78)), ..rig.share() };
+    let (_, state) = next.run_as(2, wanted, Duration::from_secs(600)).await;
+    let Some(End::Rejected(end)) = state.end else { panic!("{:?}", state.end) };
+    assert_eq!(end.reasons[0].code, "planDigestDiffers");
+}

@@ -1,0 +1,283 @@
+//! Checks each mutating call against its intent (S4) and the plan (S5), and passes it to the other rules.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use esdb_rollout_core::domain::ids::{Incarnation, ProcessId};
+use esdb_rollout_core::update::action::Call;
+use esdb_rollout_sim::world::World;
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::{ACT_WINDOW, Checker, EC2_NOTICED_WITHIN, Entry, MINUTE, NOTICED_WITHIN, operation, who};
+
+/// For this long after a takeover, the only calls allowed are those that bring the current node back.
+const QUIET_AFTER_TAKEOVER: Duration = Duration::from_secs(15);
+
+const CALLS_A_MINUTE: u64 = 50;
+
+impl Checker {
+    /// Checks what holds for every mutating call. Returns its node and the active update, if there are both.
+    pub(super) fn any_call(
+        &mut self,
+        now: Duration,
+        me: Incarnation,
+        call: &dyn Display,
+        target: Option<usize>,
+    ) -> Option<(usize, Uuid)> {
+        self.calls += 1;
+        self.note(now, format_args!("{} calls: {call}", who(me)));
+        if self.calls.is_multiple_of(CALLS_A_MINUTE) {
+            let before = std::mem::replace(&mut self.counted_at, now);
+            if now.saturating_sub(before) < MINUTE && !self.was_retried(now) {
+                self.violation("spin", now, format!("{CALLS_A_MINUTE} calls since {:.1} s", before.as_secs_f64()));
+            }
+        }
+        let Some(n) = target else {
+            self.violation("S5", now, format!("{call}: not a node of this cluster"));
+            return None;
+        };
+        let Some(update) = self.active else {
+            self.violation("S4", now, format!("{call}: no update is active"));
+            return None;
+        };
+        if self.history().iter().any(Entry::is_end) {
+            self.violation("S4", now, format!("{call}: the update has ended"));
+        }
+        self.check_plan(now, n, call);
+        Some((n, update))
+    }
+
+    /// Checks a mutating call as a worker makes it.
+    pub fn call(&mut self, w: &World, me: Incarnation, call: &Call) {
+        let now = w.now();
+        let (kinds, target): (&[&str], Option<usize>) = match call {
+            Call::StopInstance { instance } => (&["InstanceStopRequested"], self.of_instance(&instance.0)),
+            Call::ModifyType { instance, .. } => (&["TypeModificationRequested"], self.of_instance(&instance.0)),
+            Call::StartInstance { instance } => (&["InstanceStartRequested"], self.of_instance(&instance.0)),
+            Call::RebootInstance { instance } => {
+                (&["InstanceRebootRequested", "TaskStarted"], self.of_instance(&instance.0))
+            }
+            Call::Tag { instance, .. } | Call::Untag { instance, .. } => {
+                (&["TagRequested"], self.of_instance(&instance.0))
+            }
+            Call::Resign { address } => {
+                (&["ResignationRequested", "ElectionRequested"], self.of_address(&address.to_string()))
+            }
+            Call::SetPriority { address, .. } => {
+                let kinds = &["PriorityLoweringRequested", "PriorityRestorationRequested", "ElectionPriorityRequested"];
+                (kinds, self.of_address(&address.to_string()))
+            }
+        };
+        let Some((n, update)) = self.any_call(now, me, call, target) else { return };
+        let history = self.history().to_vec();
+        if let Call::SetPriority { priority, .. } = call {
+            let node = &mut self.nodes[n];
+            // The worker cannot yet know of a priority that an operator set a moment ago.
+            node.priority_disputed |= node.priority_set_at.is_some_and(|at| now.saturating_sub(at) < NOTICED_WITHIN);
+            if *priority == node.priority {
+                node.lowered_at = None;
+            } else {
+                node.lowered_at.get_or_insert(now);
+            }
+        }
+        // A canary's election favours another voter instead.
+        if matches!(call, Call::Resign { .. }) && self.current_node().is_some() {
+            let turn = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
+            let lowered = turn.take_while(|e| e.kind != "NodeSelected").any(|e| e.kind == "PriorityLowered");
+            // An operator may have lowered it.
+            let is_own = |m: usize, process: ProcessId| process == w.process_id(m) && !process.0.is_nil();
+            let priority = |m: usize| w.view(m).members.iter().find(|e| is_own(m, e.process)).map(|e| e.priority);
+            let lowest =
+                (0..self.voters).filter(|m| *m != n).all(|m| priority(m).is_none_or(|p| Some(p) > priority(n)));
+            if !lowered && !lowest {
+                self.violation("S10", now, format!("{call}: its priority was not lowered during this node update"));
+            }
+        }
+        // A requested reboot takes the node out of service, as a stop does.
+        let is_task = history.iter().rev().find(|e| e.is_intent()).is_some_and(|e| e.kind == "TaskStarted");
+        if is_task && operation(&history) == "Scavenge" && matches!(call, Call::RebootInstance { .. }) {
+            self.violation("S4", now, format!("{call}: the task is a scavenge"));
+        }
+        if let Call::StopInstance { .. } | Call::RebootInstance { .. } = call
+            && self.runs_on.get(&me) == Some(&n)
+        {
+            self.violation("S9", now, format!("{call}: {} runs on it", who(me)));
+        }
+        let stop = match call {
+            Call::RebootInstance { instance } if is_task => Some(Call::StopInstance { instance: instance.clone() }),
+            _ => None,
+        };
+        let call = stop.as_ref().unwrap_or(call);
+        self.check_intent(now, &history, n, me, kinds, call);
+        // A node that does not come back is stopped again, regardless of the hooks.
+        if matches!(call, Call::StopInstance { .. }) && !self.nodes[n].ours {
+            self.check_drained(now, n);
+        }
+        if matches!(call, Call::StopInstance { .. } | Call::RebootInstance { .. }) {
+            self.check_group_before_stop(w, n);
+        }
+        self.check_service(w, n, me, call);
+        if is_task {
+            // The instance keeps running, so a stop from now on is an external change.
+            self.nodes[n].stop_called = None;
+        }
+        self.check_fencing_tag(now, &history, n, update, call);
+        self.check_capacity(w, &history, n, call);
+    }
+
+    /// With capacity reservation, a serving node may be stopped only if a reservation for its current type was recently
+    /// unused.
+    fn check_capacity(&mut self, w: &World, history: &[Entry], n: usize, call: &Call) {
+        let holds = history.first().is_some_and(|request| request.text("strategy").contains("WithCapacity"));
+        let turn = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
+        let is_back = turn.into_iter().any(|e| e.kind == "InstanceStarted");
+        let (Call::StopInstance { instance }, true, false) = (call, holds, is_back) else { return };
+        let kind = (w.instance_type(n).to_owned(), w.zone_of(instance).unwrap_or_default());
+        let since = self.free_at.get(&kind).copied();
+        if since.is_none_or(|at| w.now().saturating_sub(at) > EC2_NOTICED_WITHIN) {
+            let what = format!("{call}: no reservation has been unused for {} in {} since {since:?}", kind.0, kind.1);
+            self.violation("capacity", w.now(), what);
+        }
+    }
+
+    /// Records that a call had no effect.
+    pub fn refused(&mut self, call: &Call) {
+        if let Call::StopInstance { instance } = call
+            && let Some(n) = self.of_instance(&instance.0)
+        {
+            self.nodes[n].stop_called = None;
+        }
+    }
+
+    fn check_plan(&mut self, now: Duration, n: usize, call: &dyn Display) {
+        let plan = self.history().iter().find(|e| e.kind == "UpdatePlanned").cloned();
+        let plan = plan.as_ref();
+        let mut members = plan.into_iter().flat_map(|p| p.list("members"));
+        let planned = members.find(|m| m.get("node").and_then(Value::as_str) == Some(&self.names[n]));
+        let instance = planned.and_then(|m| m.get("instance")).and_then(Value::as_str);
+        if instance.and_then(|id| self.of_instance(id)) != Some(n) {
+            self.violation("S5", now, format!("{call}: not in the plan"));
+        }
+        let voters = plan.and_then(|p| p.data.get("voters")).and_then(Value::as_u64);
+        if voters != Some(self.voters as u64) {
+            let what = format!("{call}: the plan says {voters:?} voters, {} are configured", self.voters);
+            self.violation("S3", now, what);
+        }
+    }
+
+    /// S4: a call must follow the caller's own recorded intent, once and in time, or be a recovery start.
+    fn check_intent(
+        &mut self,
+        now: Duration,
+        history: &[Entry],
+        n: usize,
+        me: Incarnation,
+        kinds: &[&str],
+        call: &Call,
+    ) {
+        let node = self.names[n].clone();
+        let newest = history.iter().rev().find(|e| e.is_intent());
+        let intent = newest.filter(|e| kinds.contains(&e.kind.as_str()) && e.text("node") == node);
+        let mut why = Vec::new();
+        match intent {
+            None => why.push("its intent is not the latest committed intent".to_owned()),
+            Some(e) => {
+                if e.incarnation != Some(me.0) {
+                    why.push("another worker recorded its intent".into());
+                }
+                match self.sent.get(&e.id) {
+                    Some((first, _)) if now.saturating_sub(*first) <= ACT_WINDOW + Duration::from_millis(20) => {}
+                    Some((first, _)) => {
+                        why.push(format!("its intent was sent {:.1} s ago", now.saturating_sub(*first).as_secs_f64()));
+                    }
+                    None => why.push("its intent was never sent".into()),
+                }
+                if !self.called.insert(e.id) {
+                    why.push("its call was made already".into());
+                }
+                let answered = history.iter().any(|f| {
+                    f.revision > e.revision
+                        && f.text("node") == node
+                        && matches!(
+                            f.kind.as_str(),
+                            "InstanceStopped"
+                                | "TypeModified"
+                                | "InstanceStarted"
+                                | "InstanceStartFailed"
+                                | "LeadershipTransferred"
+                                | "PriorityLowered"
+                                | "PriorityRestored"
+                                | "Tagged"
+                                | "Untagged"
+                                | "TaskEnded"
+                        )
+                });
+                if answered {
+                    why.push("its intent already has an outcome".into());
+                }
+                let asked_for = match call {
+                    Call::ModifyType { to, .. } => e.text("type") == to.0,
+                    Call::SetPriority { priority, .. } => {
+                        e.data.get("priority").and_then(Value::as_i64) == Some(i64::from(*priority))
+                    }
+                    Call::Tag { value, .. } => e.text("value") == value && !e.removes(),
+                    Call::Untag { value, .. } => e.text("value") == value && e.removes(),
+                    Call::StopInstance { .. }
+                    | Call::StartInstance { .. }
+                    | Call::RebootInstance { .. }
+                    | Call::Resign { .. } => true,
+                };
+                if !asked_for {
+                    why.push("the call differs from its intent".into());
+                }
+            }
+        }
+        if why.is_empty() {
+            let assigned = history.iter().rev().find(|e| e.kind == "WorkerAssigned");
+            let taken_over = assigned.filter(|e| e.text("reason") != "admitted" && e.incarnation == Some(me.0));
+            let quiet = taken_over
+                .and_then(|e| self.sent.get(&e.id))
+                .is_some_and(|(at, _)| now.saturating_sub(*at) < QUIET_AFTER_TAKEOVER);
+            let returns = matches!(call, Call::ModifyType { .. } | Call::StartInstance { .. });
+            if quiet && !returns {
+                self.violation("S4", now, format!("{call}: too soon after a takeover"));
+            }
+            // A start normally proves that the event store accepted its intent. It proves nothing while a recovery
+            // start is allowed, because that needs no intent.
+            if let (Call::StartInstance { .. }, Some(update)) = (call, self.active)
+                && !self.may_recovery_start(me, now)
+            {
+                self.is_served(me, update, now);
+            }
+            return;
+        }
+        // Without a valid intent, the call must be a recovery start.
+        let stop = history.iter().rev().find(|e| e.kind == "InstanceStopRequested");
+        // A worker that finds a stopped instance only by its tag cannot know who stopped it, or that EC2 refused to
+        // remove the tag.
+        let mut of_tag = history.iter().rev().filter(|e| matches!(e.kind.as_str(), "TagRequested" | "Untagged"));
+        let last = of_tag.find(|e| e.text("node") == node);
+        let is_found = matches!(call, Call::StartInstance { .. })
+            && last.is_some_and(|e| e.kind == "TagRequested" && !e.removes() || !e.text("code").is_empty());
+        let for_it = is_found || stop.is_some_and(|e| e.text("node") == node);
+        let returns = match call {
+            Call::StartInstance { .. } => true,
+            Call::ModifyType { to, .. } => {
+                stop.is_some_and(|e| e.list("returnTypes").any(|t| t.as_str() == Some(&to.0)))
+            }
+            Call::StopInstance { .. }
+            | Call::RebootInstance { .. }
+            | Call::Tag { .. }
+            | Call::Untag { .. }
+            | Call::Resign { .. }
+            | Call::SetPriority { .. } => false,
+        };
+        let away = self.may_recovery_start(me, now);
+        // EC2 can report stale state for a while, and starting a running instance has no effect.
+        let runs = self.nodes[n].runs_since.is_some_and(|since| now.saturating_sub(since) >= EC2_NOTICED_WITHIN);
+        if !(for_it && returns && away && !runs) {
+            self.violation("S4", now, format!("{call}: {}", why.join(", ")));
+        }
+    }
+}

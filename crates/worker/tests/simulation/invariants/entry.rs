@@ -1,0 +1,138 @@
+//! The raw events of an update's stream, and what a list of them says about the update.
+
+use std::time::Duration;
+
+use esdb_rollout_core::aggregate::Entry as Decoded;
+use esdb_rollout_core::domain::ids::{Revision, UpdateId};
+use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::ports::StoredEvent;
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::START;
+
+/// The events that end a node update.
+pub(super) const RESULTS: &[&str] = &["NodeUpdated", "NodeRolledBack", "NodeFailed", "NodeSkipped"];
+
+/// An undecoded event (fact or command) of an update's stream.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub revision: u64,
+    pub id: Uuid,
+    pub kind: String,
+    pub data: Value,
+    pub metadata: Value,
+    pub incarnation: Option<Uuid>,
+    /// When the checker first saw it committed.
+    pub at: Duration,
+}
+
+impl Entry {
+    pub fn text(&self, key: &str) -> &str {
+        self.data.get(key).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    /// The event as the product reads it, for the checks of what users are shown.
+    pub fn decode(&self, update: Uuid) -> Decoded {
+        let stored = StoredEvent {
+            stream: UpdateId(update).stream(),
+            revision: Revision(self.revision),
+            position: None,
+            id: self.id,
+            event_type: self.kind.clone(),
+            data: self.data.clone(),
+            metadata: self.metadata.clone(),
+            is_json: true,
+            created: START + self.at,
+        };
+        Decoded::decode(&stored, Moment::default())
+    }
+
+    pub fn is_end(&self) -> bool {
+        matches!(
+            self.kind.as_str(),
+            "UpdateCompleted" | "UpdateFailed" | "UpdateCancelled" | "UpdateRejected" | "UpdateSuperseded"
+        )
+    }
+
+    pub fn is_intent(&self) -> bool {
+        matches!(
+            self.kind.as_str(),
+            "PriorityLoweringRequested"
+                | "ResignationRequested"
+                | "InstanceStopRequested"
+                | "TypeModificationRequested"
+                | "InstanceStartRequested"
+                | "InstanceRebootRequested"
+                | "TaskStarted"
+                | "PriorityRestorationRequested"
+                | "TagRequested"
+                | "ElectionPriorityRequested"
+                | "ElectionRequested"
+        )
+    }
+
+    /// Whether this `TagRequested` event requests the removal of the tag.
+    pub(super) fn removes(&self) -> bool {
+        self.data.get("remove").and_then(Value::as_bool) == Some(true)
+    }
+
+    pub fn is_command(&self) -> bool {
+        self.incarnation.is_none()
+    }
+
+    /// The items of the array `key` in the event's data. Empty if there is no such array.
+    pub fn list(&self, key: &str) -> impl Iterator<Item = &Value> {
+        self.data.get(key).and_then(Value::as_array).into_iter().flatten()
+    }
+
+    /// The planned members, if this is an `UpdatePlanned` event.
+    pub fn planned(&self) -> impl Iterator<Item = &str> {
+        let members = self.list("members").filter(|_| self.kind == "UpdatePlanned");
+        members.filter_map(|member| member.get("node").and_then(Value::as_str))
+    }
+
+    /// Whether the preflight check `code` failed with a finding that mentions `of`.
+    pub(super) fn failed_check(&self, code: &str, of: &str) -> bool {
+        let says = |check: &Value, key: &str, wanted: &str| {
+            check.get(key).and_then(Value::as_str).is_some_and(|text| text.contains(wanted))
+        };
+        self.list("checks").any(|c| says(c, "code", code) && says(c, "outcome", "failed") && says(c, "found", of))
+    }
+}
+
+/// The strategy of an update's request, without its options.
+pub fn operation(history: &[Entry]) -> &str {
+    operation_of(history.first().map(|request| request.text("strategy")))
+}
+
+pub fn operation_of(strategy: Option<&str>) -> &str {
+    strategy
+        .filter(|name| !name.is_empty())
+        .and_then(|name| name.split("With").next())
+        .unwrap_or("Ec2InstanceTypeUpdate")
+}
+
+pub(super) fn holder_of(history: &[Entry]) -> Option<Uuid> {
+    history.iter().rev().find(|e| e.kind == "WorkerAssigned").and_then(|e| e.incarnation)
+}
+
+/// Whether the update is rolling back, because of a command or because of its failure policy.
+pub fn is_rolling_back(history: &[Entry]) -> bool {
+    // A rollback before the plan is refused, because there is nothing to roll back.
+    let planned = history.iter().position(|e| e.kind == "UpdatePlanned").unwrap_or(history.len());
+    let by_command = history[planned..].iter().any(|e| e.kind == "RollbackRequested");
+    let policy = history.first().is_some_and(|e| e.text("onFailure") == "rollBackAll");
+    // An external change is not a node failure: the update pauses until an operator resumes it.
+    let failed = history
+        .iter()
+        .any(|e| e.kind == "NodeFailed" || e.kind == "NodeRolledBack" && e.text("code") != "foreignChange");
+    let holds = history.first().is_some_and(|e| e.text("onFailure") == "hold");
+    by_command || policy && failed || !holds && history.iter().any(|e| e.kind == "CanaryFailed")
+}
+
+/// Whether the update is cancelled, is rolling back, or is the rollback of another.
+pub(super) fn may_give_up(history: &[Entry]) -> bool {
+    is_rolling_back(history)
+        || history.iter().any(|e| e.kind == "CancelRequested" || e.data.get("rollbackOf").is_some())
+}

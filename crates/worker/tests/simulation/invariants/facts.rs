@@ -1,0 +1,165 @@
+//! Compares what an event says with the true state of the world.
+
+use std::collections::BTreeSet;
+
+use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_core::domain::reason;
+use esdb_rollout_core::update::plan;
+use esdb_rollout_sim::world::World;
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::{Checker, Entry, NOTICED_WITHIN, SEEDS, is_rolling_back, may_give_up};
+
+impl Checker {
+    /// Checks an event against the true state of the world.
+    pub(super) fn check_against_world(&mut self, w: &World, update: Uuid, entry: &Entry) {
+        let now = w.now();
+        let code = match entry.kind.as_str() {
+            "StepDelayed" => Some(entry.text("reason")),
+            "UpdateParked" => Some(entry.text("code")),
+            _ => None,
+        };
+        // EC2's codes start with a capital.
+        if let Some(code) = code.filter(|code| !code.starts_with(char::is_uppercase)) {
+            assert!(
+                reason::Code::parse(code).is_some() || plan::find(code).is_some(),
+                "{code} is in no table of codes"
+            );
+        }
+        if entry.kind == "UpdatePlanned" {
+            self.check_missing_members(w, entry);
+        }
+        let Some(n) = self.names.iter().position(|name| name == entry.text("node")) else {
+            if entry.is_end() && entry.kind != "UpdateRejected" {
+                let named: BTreeSet<&str> = entry.list("notRunning").filter_map(Value::as_str).collect();
+                // A node that was not a member at planning time is reported by the plan instead.
+                let planned: Vec<String> =
+                    self.histories[&update].iter().flat_map(Entry::planned).map(str::to_owned).collect();
+                for n in 0..self.nodes.len() {
+                    let off =
+                        (self.off_for_long(n, now) || self.dead_for_long(w, n)) && planned.contains(&self.names[n]);
+                    if off && !named.contains(self.names[n].as_str()) {
+                        let what = format!("{} is not running, and the final event does not list it", self.names[n]);
+                        self.violation("S6", now, what);
+                    }
+                    // A node that was since stopped externally may stay down, if the final event lists it as not
+                    // running.
+                    let theirs = self.nodes[n].stopped_externally && named.contains(self.names[n].as_str());
+                    if self.nodes[n].ours && !theirs {
+                        let what = format!(
+                            "{} was stopped by us and is not back; the final event lists {named:?} as not running",
+                            self.names[n]
+                        );
+                        self.violation("S6", now, what);
+                    }
+                }
+            }
+            return;
+        };
+        let takes_down = |e: &Entry| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted");
+        let mut earlier = self.histories[&update].iter().rev().skip(1).take_while(|e| e.kind != "NodeSelected");
+        if takes_down(entry) && !earlier.any(takes_down) {
+            self.nodes[n].was_down = self.nodes[n].unresponsive_since.is_some_and(|since| since + NOTICED_WITHIN < now);
+        }
+        // A broken replica that the update did not take out of service may be given up.
+        let is_beyond_repair = n >= self.voters && self.nodes[n].was_down;
+        if entry.kind == "TagRequested" && entry.removes() && is_beyond_repair && may_give_up(&self.histories[&update])
+        {
+            let is_off = w.instance_state(n) != InstanceState::Running;
+            (self.nodes[n].ours, self.nodes[n].stopped_externally) = (false, is_off);
+        }
+        if entry.kind == "NodeSelected" {
+            self.check_order(update, n, entry);
+        }
+        if entry.kind == "CaughtUp" {
+            self.check_data_kept(w, update, n, entry);
+            // The event may be committed long after it was sent.
+            let said = self.sent.get(&entry.id).map_or(now, |(at, _)| *at);
+            let level = self.caught_up_when_sent.get(&entry.id).and_then(|then| then.get(n).copied().flatten());
+            if level.is_none_or(|at| said.saturating_sub(at) > NOTICED_WITHIN) {
+                let state = w.own_state(n);
+                self.violation("caught up", now, format!("{} has not caught up: it is {state}", self.names[n]));
+            }
+        }
+    }
+
+    /// S3: a voter that is down and still to be updated goes first, because it already weakens the quorum.
+    fn check_order(&mut self, update: Uuid, n: usize, entry: &Entry) {
+        let said = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
+        let history = &self.histories[&update];
+        let lost = |m: usize| self.nodes[m].lost_since.is_some_and(|since| since + NOTICED_WITHIN < said);
+        if is_rolling_back(history) || n < self.voters && lost(n) {
+            return;
+        }
+        let named: Option<Vec<&Value>> = history[0].data.get("nodes").map(|_| history[0].list("nodes").collect());
+        let results = crate::policy::results(history);
+        let passed_over = (0..self.voters).find(|m| {
+            let name = self.names[*m].as_str();
+            let is_due = named.as_ref().is_none_or(|named| named.iter().any(|n| n.as_str() == Some(name)));
+            *m != n && is_due && !results.contains_key(name) && lost(*m) && !self.is_mistaken_for(n, *m, said)
+        });
+        if let Some(m) = passed_over {
+            let what = format!("{} is selected before {}, a voter that is down", self.names[n], self.names[m]);
+            self.violation("S3", entry.at, what);
+        }
+    }
+
+    /// Checks the claim that a node kept its data. A node that lost it receives the whole log again, which is more than
+    /// it can have missed while stopped.
+    fn check_data_kept(&mut self, w: &World, update: Uuid, n: usize, entry: &Entry) {
+        let kept = entry.data.pointer("/dataKept/kept").and_then(Value::as_str);
+        if kept != Some("yes") {
+            return;
+        }
+        let is_its_stop = |e: &&Entry| {
+            matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted") && e.text("node") == self.names[n]
+        };
+        let stop = self.histories[&update].iter().rev().find(is_its_stop);
+        let is_emptied = |e: &&Entry| match e.kind.as_str() {
+            "TaskStarted" => self.nodes[n].unmounted_since >= Some(e.at),
+            _ => self.nodes[n].is_emptied,
+        };
+        let stop = stop.filter(is_emptied);
+        let had = stop.and_then(|e| e.data.pointer("/baseline/nodeWriter")).and_then(Value::as_i64);
+        let leader = w.leader().and_then(|l| w.own_writer(l));
+        let (Some(had), Some(leader)) = (had, leader) else { return };
+        // A process can be refilled and exit between two polls, so that the worker never sees how much it received.
+        let of = |e: &Entry| e.text("instanceIdOfProcess").to_owned();
+        let rejoined = self.histories[&update].iter().rev().find(|e| e.kind == "NodeRejoined");
+        if rejoined.is_some_and(|first| of(first) != of(entry)) && leader as u64 <= w.config().catch_up_bytes_per_second
+        {
+            return;
+        }
+        // Up to half of a small log may be resent without suspicion. The extra 10% covers writes since the event was
+        // sent.
+        if leader > (2 * (leader - had) + leader / 2) * 11 / 10 {
+            let how = entry.data.pointer("/dataKept/how").and_then(Value::as_str).unwrap_or_default();
+            let what = format!("{} came back empty, but is reported to have kept its data: {how}", self.names[n]);
+            self.violation("data", entry.at, what);
+        }
+    }
+
+    /// Gossip can drop a node that is down. If that node is a configured seed, the plan must report it as missing.
+    fn check_missing_members(&mut self, w: &World, plan: &Entry) {
+        let now = w.now();
+        for n in 0..self.nodes.len().min(SEEDS) {
+            // A terminated replica that gossip still lists has no instance to take its name from.
+            let is_planned_by_address = n >= self.voters
+                && w.instance_state(n) == InstanceState::Terminated
+                && plan.planned().any(|node| node == self.addresses[n])
+                && plan.failed_check("memberDown", &self.addresses[n]);
+            if self.off_for_long(n, now)
+                && !is_planned_by_address
+                && plan.planned().all(|node| node != self.names[n])
+                && !plan.failed_check("missingMember", &self.addresses[n])
+            {
+                self.violation(
+                    "S6",
+                    now,
+                    format!("{} is not running, and the plan does not report it as missing", self.names[n]),
+                );
+            }
+        }
+    }
+}

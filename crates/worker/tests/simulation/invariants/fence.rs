@@ -1,0 +1,62 @@
+//! The `fence` rule: how calls treat the fencing tag, and that no tag is left behind.
+
+use std::time::Duration;
+
+use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
+use esdb_rollout_core::update::action::Call;
+use esdb_rollout_sim::world::World;
+use uuid::Uuid;
+
+use super::{Checker, EC2_NOTICED_WITHIN, Entry, may_give_up, short};
+
+impl Checker {
+    /// Checks the fencing tag: a stop requires this update's tag, another update's tag is never overwritten, and tags
+    /// do not change while the node is out of service.
+    pub(super) fn check_fencing_tag(&mut self, now: Duration, history: &[Entry], n: usize, update: Uuid, call: &Call) {
+        let long = |since: Option<Duration>| since.is_some_and(|at| now.saturating_sub(at) >= EC2_NOTICED_WITHIN);
+        let (unfenced, anothers) = (long(self.nodes[n].unfenced_since), long(self.nodes[n].other_tag_since));
+        if let Call::StopInstance { .. } = call
+            && unfenced
+        {
+            self.violation("fence", now, format!("{call}: it does not carry the tag of {}", short(update)));
+        }
+        let (Call::Tag { value, .. } | Call::Untag { value, .. }) = call else { return };
+        if !value.starts_with(&format!("{update}@")) {
+            self.violation("fence", now, format!("{call}: the value is not one of {}", short(update)));
+        }
+        if let Call::Tag { .. } = call
+            && anothers
+        {
+            self.violation("fence", now, format!("{call}: it has another update's tag"));
+        }
+        let of_node = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
+        let service = of_node.map(|e| (e.kind.as_str(), e.text("what")));
+        let down = service
+            .take_while(|(kind, _)| *kind != "NodeSelected")
+            .find(|(kind, what)| matches!(*kind, "CaughtUp" | "InstanceStopRequested") || *what == "stopNotDone")
+            .is_some_and(|(kind, _)| kind == "InstanceStopRequested");
+        let is_given_up = n >= self.voters && !self.nodes[n].ours && may_give_up(history);
+        if down && !is_given_up {
+            self.violation("fence", now, format!("{call}: {} is out of service", self.names[n]));
+        }
+    }
+
+    /// No tag is left on an instance, unless an event records that its removal failed.
+    pub(super) fn check_no_tags_left(&mut self, w: &World) {
+        for n in 0..self.nodes.len() {
+            let tag = w.facts().instances[n].details.tags.get(FENCE_TAG);
+            // The tags of a terminated instance do not matter.
+            let Some(tag) = tag.filter(|_| w.instance_state(n) != InstanceState::Terminated && !self.is_stuck_at(n))
+            else {
+                continue;
+            };
+            let whose = self.histories.iter().find(|(u, _)| tag.starts_with(&format!("{u}@")));
+            let Some((update, history)) = whose else { continue };
+            let last = history.iter().rev().find(|e| e.kind == "Untagged" && e.text("node") == self.names[n]);
+            if last.is_none_or(|e| e.text("code").is_empty()) {
+                let what = format!("{} still carries a tag of {}", self.names[n], short(*update));
+                self.violation("fence", w.now(), what);
+            }
+        }
+    }
+}

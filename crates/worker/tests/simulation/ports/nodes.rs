@@ -1,0 +1,302 @@
+//! The faults of the nodes' port.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
+use esdb_rollout_core::domain::disk::Disk;
+use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::membership::Gossip;
+use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
+use esdb_rollout_core::domain::usage::Usage;
+use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
+use esdb_rollout_core::update::action::Call;
+use tokio::time::sleep;
+
+use super::{CallFault, FaultyPorts, IN_FLIGHT, Mutation};
+use crate::bugs::Bug;
+use crate::preconditions::Hazard;
+use crate::scenario::{FaultKind, Side};
+
+impl FaultyPorts {
+    fn index_of(&self, node: &Address) -> usize {
+        let found = self.shared.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
+        found.expect("a node of the cluster")
+    }
+
+    fn is_cut_from(&self, node: &Address) -> bool {
+        self.life.is_cut(Side::Nodes) || self.shared.checker(|c| c.is_unreachable_at(node))
+    }
+
+    async fn node_call(&self, node: &Address, call: Call) -> Result<(), NodeError> {
+        let admin = self.admin.clone();
+        let again = call.clone();
+        let effect = move || {
+            let (admin, call) = (admin.clone(), again.clone());
+            async move {
+                match call {
+                    Call::SetPriority { address, priority } => admin.set_priority(&address, priority).await,
+                    Call::Resign { address } => admin.resign(&address).await,
+                    Call::StopInstance { .. }
+                    | Call::ModifyType { .. }
+                    | Call::StartInstance { .. }
+                    | Call::RebootInstance { .. }
+                    | Call::Tag { .. }
+                    | Call::Untag { .. } => Ok(()),
+                }
+            }
+        };
+        self.mutating_node_request(node, Mutation::Call(call), effect).await
+    }
+
+    /// Sends a mutating request to a node.
+    async fn mutating_node_request<T: Send + 'static, F: Future<Output = Result<T, NodeError>> + Send + 'static>(
+        &self,
+        node: &Address,
+        call: Mutation,
+        effect: impl Fn() -> F + Send + 'static,
+    ) -> Result<T, NodeError> {
+        let refusal = |wrong| {
+            let status = match wrong {
+                FaultKind::Unauthorized => 401,
+                FaultKind::Permanent => 404,
+                FaultKind::ErrorAfterEffect | FaultKind::ErrorWithoutEffect => 500,
+                _ => 503,
+            };
+            Err(NodeError::Status { node: node.clone(), what: "the call".into(), status })
+        };
+        self.calls(call, effect, refusal, |ports| {
+            let lost = || Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
+            if ports.is_cut_from(node) {
+                return CallFault::Refused(lost());
+            }
+            if ports.chance(|w| w.node_call_refused) {
+                let status = ports.draw(|r| r.pick(&[401, 404, 500, 503])).expect("the list is not empty");
+                return CallFault::Refused(Err(NodeError::Status {
+                    node: node.clone(),
+                    what: "the call".into(),
+                    status,
+                }));
+            }
+            if ports.chance(|w| w.node_call_response_lost) {
+                let after = ports.draw(|r| r.millis(1, 2900));
+                return CallFault::ResponseLost(lost(), after);
+            }
+            CallFault::None
+        })
+        .await
+    }
+
+    async fn node_request<T>(
+        &self,
+        node: &Address,
+        ask: impl Future<Output = Result<T, NodeError>>,
+    ) -> Result<T, NodeError> {
+        if self.is_cut_from(node) || self.chance(|w| w.node_lost) {
+            sleep(Duration::from_secs(3)).await;
+            return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
+        }
+        let answer = ask.await;
+        if self.chance(|w| w.node_slow) {
+            let after = self.draw(|r| r.millis(1, 2900));
+            sleep(after).await;
+        }
+        self.deliver(answer).await
+    }
+
+    /// Like [`Self::node_request`], but draws no faults in a scenario without workloads, where they have no effect.
+    async fn workload_request<T>(
+        &self,
+        node: &Address,
+        ask: impl Future<Output = Result<T, NodeError>>,
+    ) -> Result<T, NodeError> {
+        if self.shared.cluster.with(|w| w.has_subscription_groups()) {
+            self.node_request(node, ask).await
+        } else {
+            ask.await
+        }
+    }
+}
+
+#[async_trait]
+impl ClusterAdmin for FaultyPorts {
+    async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
+        Ok(self.gossip_with_placeholders(n).await?.view)
+    }
+
+    async fn gossip_with_placeholders(&self, n: &Address) -> Result<Gossip, NodeError> {
+        let gossip = self.node_request(n, self.admin.gossip_with_placeholders(n)).await;
+        let answer = gossip.clone().map(|gossip| gossip.view);
+        let mut answer = match self.shared.bug {
+            Some(bug) => bug.gossip(self, n, answer).await,
+            None => answer,
+        };
+        if let Ok(view) = &mut answer
+            && self.chance(|w| w.view_contradicts)
+            && let Some(at) = self.draw(|r| r.pick(&(0..view.members.len()).collect::<Vec<_>>()))
+            && view.members[at].address != view.server
+        {
+            view.members[at].state = NodeState::Leader;
+        }
+        let mut altered = Gossip::from(answer?);
+        altered.placeholders = gossip.map(|gossip| gossip.placeholders).unwrap_or_default();
+        Ok(altered)
+    }
+
+    async fn live(&self, n: &Address) -> Result<bool, NodeError> {
+        let answer = self.node_request(n, self.admin.live(n)).await;
+        if answer.is_err() && self.shared.bug.is_some_and(|bug| bug.reports_as_live(self, n)) {
+            Ok(true)
+        } else {
+            answer
+        }
+    }
+
+    fn node_time(&self) -> Option<jiff::Timestamp> {
+        self.admin.node_time().filter(|_| self.shared.bug != Some(Bug::TrustsItsClock))
+    }
+
+    async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
+        let answer = self.node_request(n, self.admin.cluster_size(n)).await;
+        let (index, voters) =
+            self.shared.cluster.with(|w| ((0..w.node_count()).find(|i| w.address(*i) == n), w.config().voters));
+        // This response is never lost, because the checker can require a worker to act only on one that it received.
+        if index.and_then(|i| self.shared.noticed_since(Hazard::ClusterSize(i), Bug::ReadsClusterSizeOnce)).is_some() {
+            return Ok(Some(voters as u32 + 2));
+        }
+        match self.shared.bug {
+            Some(bug) => bug.cluster_size(self, n, answer).await,
+            None => answer,
+        }
+    }
+
+    async fn projections(&self, n: &Address) -> Result<BTreeMap<String, String>, NodeError> {
+        self.workload_request(n, self.admin.projections(n)).await
+    }
+
+    async fn subscription_groups(&self, n: &Address) -> Result<BTreeMap<String, u32>, NodeError> {
+        let mut groups = self.workload_request(n, self.admin.subscription_groups(n)).await?;
+        match self.shared.bug {
+            Some(Bug::CountsGroupsAsConsumers) => groups.values_mut().for_each(|count| *count = 1),
+            Some(Bug::OverlooksResubscriptions) if groups["orders::billing"] == 0 => groups.clear(),
+            _ => {}
+        }
+        Ok(groups)
+    }
+
+    async fn is_in_memory(&self, n: &Address) -> Result<Option<bool>, NodeError> {
+        self.node_request(n, self.admin.is_in_memory(n)).await
+    }
+
+    async fn auto_scavenge(&self, n: &Address) -> Result<Option<AutoScavenge>, NodeError> {
+        self.node_request(n, self.admin.auto_scavenge(n)).await
+    }
+
+    async fn replication(&self, n: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
+        let mut answer = self.node_request(n, self.admin.replication(n)).await;
+        if let (Some(bug), Ok(sent)) = (self.shared.bug, &mut answer) {
+            bug.replication(sent);
+        }
+        answer
+    }
+
+    async fn scavenge(&self, n: &Address) -> Result<Option<String>, NodeError> {
+        let runs = self.node_request(n, self.admin.scavenge(n)).await?;
+        Ok(runs.filter(|_| self.shared.bug != Some(Bug::LosesTheScavenge)))
+    }
+
+    async fn start_scavenge(&self, n: &Address, how: &Scavenge, sync_only: bool) -> Result<String, NodeError> {
+        let index = self.index_of(n);
+        let (admin, node, how, shared) = (self.admin.clone(), n.clone(), *how, self.shared.clone());
+        let sync_only = sync_only || self.shared.bug == Some(Bug::CreatesNoScavengePoint);
+        self.mutating_node_request(n, Mutation::StartScavenge(index), move || {
+            let (admin, node, shared) = (admin.clone(), node.clone(), shared.clone());
+            async move {
+                let id = admin.start_scavenge(&node, &how, sync_only).await?;
+                shared.observe(|checker, world| checker.scavenge_begins(world, index, &id));
+                Ok(id)
+            }
+        })
+        .await
+        .inspect(|id| self.shared.checker(|c| c.scavenge_acknowledged(id)))
+    }
+
+    async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {
+        let planned = self.before_action(&format!("stop the scavenge of {n}")).await;
+        let (me, index) = (self.life.incarnation, self.index_of(n));
+        self.shared.observe(|checker, world| checker.stops_scavenge(world.now(), me, index, id));
+        if planned == Some(FaultKind::CrashDuring) {
+            let (admin, node, id) = (self.admin.clone(), n.clone(), id.to_owned());
+            tokio::spawn(async move {
+                sleep(IN_FLIGHT).await;
+                admin.stop_scavenge(&node, &id).await
+            });
+        }
+        self.crash_point(FaultKind::CrashDuring, planned).await;
+        let answer = self.node_request(n, self.admin.stop_scavenge(n, id)).await;
+        self.crash_point(FaultKind::CrashAfter, planned).await;
+        answer
+    }
+
+    async fn last_scavenge(&self, n: &Address) -> Result<Option<LastScavenge>, NodeError> {
+        self.node_request(n, self.admin.last_scavenge(n)).await
+    }
+
+    async fn scavenged(&self, n: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
+        self.node_request(n, self.admin.scavenged(n, id)).await
+    }
+
+    /// No loss or extra delay is injected here: the checker can require a worker to act only on a response that it
+    /// received.
+    async fn process_start(&self, n: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
+        if self.is_cut_from(n) {
+            sleep(Duration::from_secs(3)).await;
+            return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
+        }
+        let answer = self.admin.process_start(n).await;
+        let is_heard = self.shared.bug != Some(Bug::OverlooksARestart);
+        self.deliver(answer).await.map(|began| began.filter(|_| is_heard))
+    }
+
+    /// No loss or extra delay is injected here, as in `process_start`.
+    async fn disk(&self, n: &Address) -> Result<Option<Disk>, NodeError> {
+        if self.is_cut_from(n) {
+            sleep(Duration::from_secs(3)).await;
+            return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
+        }
+        let answer = self.admin.disk(n).await;
+        let is_heard = self.shared.bug != Some(Bug::OverlooksLostData);
+        self.deliver(answer).await.map(|disk| disk.filter(|_| is_heard))
+    }
+
+    async fn usage(&self, n: &Address) -> Result<Option<Usage>, NodeError> {
+        self.deliver(self.admin.usage(n).await).await
+    }
+
+    async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
+        if self.is_cut_from(n) {
+            sleep(Duration::from_secs(3)).await;
+            return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
+        }
+        let overlooks_loss = self.shared.bug == Some(Bug::OverlooksALostLicense);
+        self.deliver(self.admin.has_license(n).await).await.map(|is_licensed| is_licensed || overlooks_loss)
+    }
+
+    async fn set_priority(&self, n: &Address, p: i32) -> Result<(), NodeError> {
+        let call = Call::SetPriority { address: n.clone(), priority: p };
+        match self.shared.bug {
+            Some(bug) if bug.forgets(&call) => Ok(()),
+            Some(_) | None => self.node_call(n, call).await,
+        }
+    }
+
+    async fn resign(&self, n: &Address) -> Result<(), NodeError> {
+        self.node_call(n, Call::Resign { address: n.clone() }).await
+    }
+
+    async fn resolve(&self, h: &str) -> Result<Vec<IpAddr>, NodeError> {
+        self.admin.resolve(h).await
+    }
+}

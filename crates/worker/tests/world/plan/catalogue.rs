@@ -1,0 +1,621 @@
+//! Every check of the catalogue. Each table row injects one fault into a healthy scenario and names the check that
+//! finds it.
+
+use super::*;
+
+fn deny(w: &mut World, action: &str) {
+    w.facts_mut().denied.insert(action.into());
+}
+
+fn withdraw_current_type(w: &mut World) {
+    w.facts_mut().not_offered.insert(("m6i.xlarge".into(), "eu-west-1b".into()));
+}
+
+fn deny_the_replica(w: &mut World) {
+    let id = w.instance_of(3).clone();
+    w.facts_mut().denied_instances.insert(id);
+}
+
+/// Adds `extra` to the request, and schedules the retirement of an instance in a week.
+fn in_a_week(s: &mut Scenario, extra: serde_json::Value) {
+    let mut asked = serde_json::to_value(&s.request).unwrap();
+    asked.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
+    s.request = serde_json::from_value(asked).unwrap();
+    s.world = |w| instance(w).events = vec![event("2026-01-08T12:00:00Z", "")];
+}
+
+fn without_data_of(ahead: i64, mut view: View) -> View {
+    the_replica(&mut view, |m| (m.writer, m.last_commit) = (m.writer - ahead, m.last_commit - ahead));
+    view
+}
+
+/// Makes every voter claim to be the leader.
+fn two_leaders(mut view: View) -> View {
+    let server = view.server.clone();
+    let own = view.members.iter_mut().find(|m| m.address == server && !m.is_read_only_replica);
+    own.into_iter().for_each(|m| m.state = NodeState::Leader);
+    view
+}
+
+fn voters_behind(mut view: View) -> View {
+    let own = view.server.clone();
+    let mut followers = view.members.iter_mut().filter(|m| m.address == own && m.state == NodeState::Follower);
+    followers.by_ref().for_each(|m| (m.writer, m.last_commit) = (1000, 1000));
+    view
+}
+
+type Row = (&'static str, CheckOutcome, Severity, Mutation);
+
+/// Each row has a check, and a fault that only this check reports.
+const TABLE: &[Row] = &[
+    ("unknownNode", Failed, Refuse, |s| s.request.nodes = Some(vec!["esdb-1".into(), "esdb-9".into()])),
+    ("priorityLeftLowered", Failed, Refuse, |s| {
+        let resumes = serde_json::json!([{ "node": "esdb-2", "done": true, "originalPriority": 3 }]);
+        s.request.resumes = serde_json::from_value(resumes).unwrap();
+    }),
+    ("planDigestDiffers", Failed, Refuse, |s| s.request.plan_digest = Some("another".into())),
+    ("votersDiffer", Failed, Refuse, |s| {
+        s.cluster_size = Some(5);
+        s.handle = |h| h.voters = Some(Voters(5));
+    }),
+    ("tooFewVoters", Failed, Refuse, |s| (s.config.voters, s.config.replicas) = (1, 3)),
+    ("evenVoters", Failed, Warn, |s| (s.config.voters, s.config.replicas) = (4, 0)),
+    ("unknownMember", Failed, Refuse, |s| s.view = a_newcomer),
+    ("missingMember", Failed, Warn, |s| s.handle = |h| h.seeds.push(Address::new("10.0.1.9", 2113))),
+    ("missingMember", Failed, Warn, |s| s.handle = |h| name(h, None, "i-0000000000000000f")),
+    ("missingMember", Failed, Warn, |s| {
+        s.handle = |h| name(h, Some(Address::new("10.0.1.9", 2113)), "i-0000000000000000f")
+    }),
+    ("memberDown", Failed, Warn, |s| s.world = |w| w.freeze(3)),
+    ("notCaughtUp", Failed, Warn, |s| s.view = |v| without_data_of(5_000_000, v)),
+    ("leaderNotAgreed", Failed, Refuse, |s| s.view = two_leaders),
+    ("mixedVersions", Failed, Warn, |s| {
+        s.view = |mut v| {
+            the_replica(&mut v, |m| m.version = Some("24.10.0".into()));
+            v
+        }
+    }),
+    ("mixedVersions", Unknown, Warn, |s| {
+        s.view = |mut v| {
+            v.members.iter_mut().for_each(|m| m.version = None);
+            v
+        }
+    }),
+    ("inMemoryDatabase", Failed, Refuse, |s| s.world = |w| w.keep_in_memory(3)),
+    ("scavengeRunning", Failed, Warn, |s| s.world = |w| _ = w.facts_mut().scavenges.insert(3, "9cd55be2".into())),
+    ("diskNearlyFull", Failed, Warn, |s| s.world = |w| w.resize_volume(3, 500 << 30, 460 << 30)),
+    ("ownMachine", Failed, Refuse, |s| s.config.addresses[3] = own_address()),
+    ("ownMachine", Unknown, Warn, |s| {
+        s.request.nodes = Some(vec!["esdb-4".into()]);
+        s.handle = |h| {
+            let (inner, asked) = (h.fleet.clone(), Arc::default());
+            h.fleet = Arc::new(ScriptedEc2 { from_some_instance: true, ..ScriptedEc2::new(inner, asked) });
+        };
+    }),
+    ("publicAddress", Failed, Refuse, |s| s.world = |w| of_instance(w).public_ip = Some([10, 0, 1, 4].into())),
+    ("publicAddress", Failed, Refuse, |s| {
+        s.world = |w| {
+            of_instance(w).public_ip = Some([54, 1, 2, 3].into());
+            of_instance(w).public_dns = Some("10.0.1.4".into());
+        }
+    }),
+    // Gossip does not use the address, but clients that do will lose the node.
+    ("publicAddress", Failed, Warn, |s| s.world = |w| of_instance(w).public_ip = Some([54, 1, 2, 3].into())),
+    // The node advertises its instance's name, which does not resolve here.
+    ("publicAddress", Unknown, Warn, |s| {
+        s.config.names[3] = "replica.internal".into();
+        s.config.addresses[3].host = "replica.internal".into();
+        s.world = |w| of_instance(w).public_ip = Some([54, 1, 2, 3].into());
+    }),
+    ("instanceState", Failed, Warn, |s| {
+        s.world = |w| {
+            let id = w.instance_of(3).clone();
+            w.stop_instances(&[id]).unwrap();
+        }
+    }),
+    ("instanceStoreRoot", Failed, Refuse, |s| s.world = |w| instance(w).root_device = "instance-store".into()),
+    ("stopProtection", Failed, Refuse, |s| s.world = |w| instance(w).stop_protected = true),
+    ("terminateOnShutdown", Failed, Refuse, |s| s.world = |w| instance(w).shutdown_behavior = "terminate".into()),
+    ("spotInstance", Failed, Refuse, |s| s.world = |w| instance(w).lifecycle = Some("spot".into())),
+    ("hibernation", Failed, Refuse, |s| s.world = |w| instance(w).hibernation = true),
+    ("autoScalingGroup", Failed, Refuse, |s| s.world = |w| instance(w).auto_scaling_group = Some("asg".into())),
+    ("clusterManager", Failed, Refuse, |s| s.world = |w| tag(w, "kubernetes.io/cluster/prod", "owned")),
+    ("clusterManager", Failed, Refuse, |s| s.world = |w| tag(w, "karpenter.sh/nodepool", "default")),
+    ("scheduledEvent", Failed, Refuse, |s| s.world = |w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]),
+    ("scheduledEvent", Failed, Warn, |s| s.world = |w| instance(w).events = vec![event("2026-01-09T00:00:00Z", "")]),
+    // The event is only a warning if the update is limited to this node, because the stop moves it to another host in
+    // time.
+    ("scheduledEvent", Failed, Warn, |s| {
+        s.request.nodes = Some(vec!["esdb-4".into()]);
+        s.world = |w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")];
+    }),
+    ("scheduledEvent", Failed, Refuse, |s| {
+        s.request.nodes = Some(vec!["esdb-4".into()]);
+        s.world = |w| instance(w).events = vec![event("2026-01-01T00:50:00Z", "")];
+    }),
+    // A scheduled event that takes down a second voter during a node update would cost the quorum. It does not matter
+    // whether that voter is excluded from the request or already updated.
+    ("scheduledEvent", Failed, Refuse, |s| {
+        s.request.nodes = Some(vec!["esdb-1".into()]);
+        s.world = |w| w.facts_mut().instances[1].events = vec![event("2026-01-01T20:00:00Z", "")];
+    }),
+    ("scheduledEvent", Failed, Refuse, |s| {
+        let done = serde_json::json!({
+            "cluster": "prod", "strategy": "Ec2InstanceRestart", "resumes": [{ "node": "esdb-2", "done": true }]
+        });
+        s.request = serde_json::from_value(done).unwrap();
+        s.world = |w| w.facts_mut().instances[1].events = vec![event("2026-01-01T20:00:00Z", "")];
+    }),
+    // An update that can last for days conflicts with an event that is days away.
+    ("scheduledEvent", Failed, Refuse, |s| in_a_week(s, serde_json::json!({ "gates": ["afterFirst"] }))),
+    ("scheduledEvent", Failed, Refuse, |s| {
+        in_a_week(s, serde_json::json!({ "window": { "cron": "0 2 * * SAT", "minutes": 60, "timeZone": "UTC" } }))
+    }),
+    ("scheduledEvent", Failed, Refuse, |s| in_a_week(s, serde_json::json!({ "dwellSeconds": 200_000 }))),
+    ("scheduledEvent", Failed, Refuse, |s| in_a_week(s, serde_json::json!({ "notBefore": "2026-01-08T00:00:00Z" }))),
+    ("scheduledEvent", Failed, Warn, |s| in_a_week(s, serde_json::json!({ "dwellSeconds": 3600, "gates": [] }))),
+    ("scheduledEvent", Unknown, Warn, |s| s.world = |w| deny(w, "DescribeInstanceStatus")),
+    ("fence", Failed, Refuse, |s| s.world = |w| _ = of_instance(w).tags.insert(FENCE_TAG.into(), "another@7".into())),
+    ("holdTag", Failed, Warn, |s| s.world = |w| tag(w, HOLD_TAG, "1")),
+    ("placementGroup", Failed, Warn, |s| s.world = |w| of_instance(w).placement_group = Some("near".into())),
+    ("dedicatedHost", Failed, Warn, |s| s.world = |w| of_instance(w).tenancy = Some("host".into())),
+    ("capacityReservation", Failed, Refuse, |s| {
+        s.world = |w| of_instance(w).capacity_reservation = Some("cr-1".into())
+    }),
+    ("creditsLost", Failed, Warn, |s| {
+        (s.config.instance_type, s.request) = ("t2.xlarge".into(), restart());
+        s.config.offered_types.push(("t2.xlarge".into(), "x86_64".into()));
+    }),
+    ("cpuOptions", Failed, Warn, |s| s.world = |w| of_instance(w).threads_per_core = Some(1)),
+    ("encryptedVolumes", Unknown, Warn, |s| s.world = |w| instance(w).volumes[0].kms_key = Some("arn:key".into())),
+    ("unknownInstanceType", Failed, Refuse, |s| s.request.fallback_types = Some(vec!["x9.huge".into()])),
+    ("typeNotOffered", Failed, Refuse, |s| {
+        s.world = |w| _ = w.facts_mut().not_offered.insert(("r6i.large".into(), "eu-west-1b".into()))
+    }),
+    // The current type is needed for a rollback, and is the only type that a restart uses.
+    ("presentTypeNotOffered", Failed, Refuse, |s| s.world = withdraw_current_type),
+    ("presentTypeNotOffered", Failed, Refuse, |s| (s.request, s.world) = (restart(), withdraw_current_type)),
+    ("virtualizationDiffers", Failed, Refuse, |s| {
+        s.world = |w| of_instance(w).virtualization = Some("paravirtual".into())
+    }),
+    ("architectureDiffers", Failed, Refuse, |s| {
+        s.config.offered_types.iter_mut().filter(|(t, _)| t == "r6i.large").for_each(|(_, a)| *a = "arm64".into())
+    }),
+    ("bootModeDiffers", Failed, Refuse, |s| {
+        s.world = |w| {
+            of_instance(w).boot_mode = Some("legacy-bios".into());
+            of_target(w, |t| t.boot_modes = vec!["uefi".into()]);
+        }
+    }),
+    ("enaMissing", Failed, Refuse, |s| s.world = |w| of_instance(w).ena = Some(false)),
+    ("enaMissing", Unknown, Warn, |s| {
+        s.world = |w| {
+            of_instance(w).ena = None;
+            of_type(w, "m6i.xlarge", |t| t.ena = None);
+        }
+    }),
+    ("ebsOptimizedUnsupported", Failed, Refuse, |s| {
+        s.world = |w| {
+            of_instance(w).ebs_optimized = Some(true);
+            of_target(w, |t| t.ebs_optimized = Some("unsupported".into()));
+        }
+    }),
+    ("ebsOptimizedUnsupported", Unknown, Warn, |s| {
+        s.world = |w| {
+            of_instance(w).ebs_optimized = None;
+            of_target(w, |t| t.ebs_optimized = Some("unsupported".into()));
+        }
+    }),
+    ("virtualizationDiffers", Unknown, Warn, |s| s.world = |w| of_target(w, |t| t.virtualization = vec![])),
+    ("tooManyInterfaces", Failed, Refuse, |s| s.world = |w| of_instance(w).interfaces = 4),
+    // The primary interface is not counted.
+    ("tooManyVolumes", Failed, Refuse, |s| {
+        s.world = |w| {
+            of_instance(w).interfaces = 2;
+            of_target(w, |t| t.max_volumes = Some(1));
+        }
+    }),
+    ("hypervisorChanges", Failed, Warn, |s| {
+        s.world = |w| of_type(w, "m6i.xlarge", |t| t.hypervisor = Some("xen".into()))
+    }),
+    ("hypervisorChanges", Failed, Warn, |s| s.world = |w| of_target(w, |t| t.hypervisor = Some("xen".into()))),
+    ("hypervisorChanges", Failed, Warn, |s| {
+        s.world = |w| {
+            of_type(w, "m6i.xlarge", |t| t.hypervisor = Some("xen".into()));
+            of_target(w, |t| (t.hypervisor, t.bare_metal) = (None, Some(true)));
+        }
+    }),
+    ("hypervisorChanges", Failed, Warn, |s| {
+        s.world = |w| {
+            of_type(w, "m6i.xlarge", |t| (t.hypervisor, t.bare_metal) = (None, Some(true)));
+            of_target(w, |t| t.hypervisor = Some("xen".into()));
+        }
+    }),
+    ("hypervisorChanges", Failed, Warn, |s| s.world = |w| of_target(w, |t| t.instance_storage = Some(true))),
+    ("hypervisorChanges", Unknown, Warn, |s| s.world = |w| of_target(w, |t| t.hypervisor = None)),
+    ("ebsIopsShrink", Failed, Warn, |s| s.world = |w| instance(w).volumes[0].throughput = Some(500)),
+    ("ebsIopsShrink", Failed, Warn, |s| s.world = |w| instance(w).volumes[0].iops = Some(16_000)),
+    ("burstableType", Failed, Warn, |s| s.world = |w| of_target(w, |t| t.burstable = Some(true))),
+    ("memoryShrinks", Failed, Warn, |s| s.world = |w| of_target(w, |t| t.memory_mib = Some(8192))),
+    ("typeTooSmall", Failed, Warn, |s| s.world = |w| w.set_leader_load(2.5)),
+    // An earlier update has left the leader on the small type.
+    ("typeTooSmall", Failed, Warn, |s| {
+        s.config.instance_type = "r6i.large".into();
+        s.world = |w| {
+            w.set_leader_load(2.5);
+            let follower = w.instance_of((w.leader().unwrap() + 1) % 3).clone();
+            w.stop_instances(std::slice::from_ref(&follower)).unwrap();
+            w.advance_to(w.now() + std::time::Duration::from_secs(30));
+            w.modify_instance_type(&follower, &"m6i.xlarge".into()).unwrap();
+            w.start_instances(&[follower]).unwrap();
+            w.advance_to(w.now() + RESTART_REST * 2);
+        }
+    }),
+    ("stopDenied", Failed, Refuse, |s| s.world = |w| deny(w, "StopInstances")),
+    ("startDenied", Failed, Refuse, |s| s.world = |w| deny(w, "StartInstances")),
+    ("modifyDenied", Failed, Refuse, |s| s.world = |w| deny(w, "ModifyInstanceAttribute")),
+    ("modifyDenied", Failed, Refuse, |s| s.world = |w| _ = w.facts_mut().denied_types.insert("r6i.large".into())),
+    ("modifyDenied", Failed, Refuse, |s| {
+        s.request.fallback_types = Some(vec!["m6a.xlarge".into()]);
+        s.world = |w| _ = w.facts_mut().denied_types.insert("m6a.xlarge".into());
+    }),
+    ("rebootDenied", Failed, Refuse, |s| {
+        s.request.on_silent_node = Some(OnSilentNode::Reboot);
+        s.world = |w| deny(w, "RebootInstances");
+    }),
+    ("tagDenied", Failed, Refuse, |s| s.world = |w| deny(w, "CreateTags")),
+    ("tagDenied", Failed, Refuse, |s| s.world = |w| deny(w, "DeleteTags")),
+    ("vcpuQuota", Unknown, Severity::Info, |s| s.request.target_instance_type = Some("m6i.2xlarge".into())),
+    ("vcpuQuota", Unknown, Severity::Info, |s| s.request.fallback_types = Some(vec!["m6i.2xlarge".into()])),
+    ("vcpuQuota", Unknown, Severity::Info, |s| s.request.target_instance_type = Some("x2iedn.xlarge".into())),
+    ("instanceScheduler", Failed, Warn, |s| s.world = |w| tag(w, "Schedule", "office-hours")),
+    ("infrastructureAsCode", Failed, Warn, |s| {
+        s.world = |w| _ = of_instance(w).tags.insert("aws:cloudformation:stack-name".into(), "db".into())
+    }),
+];
+
+/// Faults that several checks must report, each for its own reason.
+const TOGETHER: &[(&[&str], Mutation)] = &[
+    // Two voters that lag leave no margin.
+    (&["notCaughtUp", "quorumMargin"], |s| s.view = voters_behind),
+    // The leader uses 5.7 GB.
+    (&["memoryShrinks", "typeTooSmall"], |s| s.request.target_instance_type = Some("c6i.large".into())),
+    // A move from Xen to Nitro renames the disks, and the new names can swap at every later start.
+    (&["hypervisorChanges", "diskNamesMaySwap"], |s| {
+        s.world = |w| {
+            of_instance(w).volumes.push("vol-2".into());
+            of_type(w, "m6i.xlarge", |t| t.hypervisor = Some("xen".into()));
+        }
+    }),
+    // If an EC2 call is denied, every check that depends on it is unknown.
+    (&["encryptedVolumes", "ebsIopsShrink"], |s| s.world = |w| deny(w, "DescribeVolumes")),
+    (&["stopProtection", "terminateOnShutdown"], |s| s.world = |w| deny(w, "DescribeInstanceAttribute")),
+    // A policy that allows some instances only.
+    (&["stopDenied", "startDenied", "modifyDenied", "tagDenied"], |s| s.world = deny_the_replica),
+    // Instance store volumes are lost, and the remaining disks are renumbered.
+    (&["instanceStoreData", "hypervisorChanges"], |s| {
+        s.world = |w| of_type(w, "m6i.xlarge", |t| t.instance_storage = Some(true))
+    }),
+    // Nothing else is known about a type that EC2 no longer offers.
+    (&["presentTypeNotOffered", "instanceStoreData"], |s| {
+        s.request = restart();
+        s.handle = |h| {
+            let (inner, asked) = (h.fleet.clone(), Arc::default());
+            h.fleet = Arc::new(ScriptedEc2 { of_present: |_| Some(Ok(None)), ..ScriptedEc2::new(inner, asked) });
+        };
+    }),
+];
+
+/// Checks whose failure is tested in another file.
+const ELSEWHERE: &[(&str, &str)] = &[
+    ("autoScalingUnreadable", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingNotSuspended", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingVolume", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingRefresh", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingLeaving", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingHealth", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingSchedule", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingLifetime", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingLaunchType", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingSuspension", "crates/worker/tests/world/auto_scaling.rs"),
+    ("awsAccountDiffers", "crates/worker/tests/world/operations/preconditions.rs"),
+    ("clockDiffers", "crates/worker/tests/world/operations/preconditions.rs"),
+    ("typeNotAllowed", "crates/worker/tests/world/node_discovery.rs"),
+    ("clusterNotObservable", "crates/worker/tests/world/node_discovery.rs"),
+    ("notBeforePassed", "tests/world/as_typed.rs"),
+    ("commandNotChecked", "crates/worker/tests/world/operation_plans.rs"),
+    ("scavengeApiDisabled", "crates/worker/tests/world/operation_plans.rs"),
+    ("scavengeDiskSpace", "crates/worker/tests/world/operation_plans.rs"),
+    ("autoScavenge", "crates/worker/tests/world/operation_plans.rs"),
+    ("capacityNotHeld", "crates/worker/tests/world/operation_plans.rs"),
+    ("reserveDenied", "crates/worker/tests/world/operation_plans.rs"),
+    ("cancelReservationDenied", "crates/worker/tests/world/operation_plans.rs"),
+    ("recoveryStopUnsafe", "crates/worker/tests/world/operation_plans.rs"),
+    ("voterRestarted", "crates/worker/tests/world/voter_restart.rs"),
+    ("licensedMachineChanges", "crates/worker/tests/world/servers.rs"),
+    ("secondaryIndexes", "crates/worker/tests/world/servers.rs"),
+    ("droppedVoter", "crates/worker/tests/world/operations/missing_nodes.rs"),
+    ("replicaLeftOut", "crates/worker/tests/world/operations/missing_nodes.rs"),
+    ("scavengeReplicaDown", "crates/worker/tests/world/operations/missing_nodes.rs"),
+    ("staleGossipEntry", "crates/worker/tests/world/shapes.rs"),
+    ("earlierDataUnknown", "crates/worker/tests/world/operations/data_loss.rs"),
+    ("earlierDataLoss", "crates/worker/tests/world/operations/data_loss.rs"),
+    ("expectedVersionDiffers", "crates/worker/tests/world/servers.rs"),
+    ("scavengeArchiver", "crates/worker/tests/world/servers.rs"),
+    ("scavengeIndexes", "crates/worker/tests/world/servers.rs"),
+    ("canaryImpossible", "crates/worker/tests/world/operations/canary.rs"),
+    ("kontrolPlane", "crates/worker/tests/world/servers.rs"),
+    ("gossipOff", "tests/secure/main.rs"),
+    ("nodeNotTrusted", "tests/secure/main.rs"),
+    ("nodeUserDenied", "tests/secure/main.rs"),
+    ("votersUnknown", "crates/worker/tests/world/node_discovery.rs"),
+    ("noInstance", "crates/worker/tests/world/node_discovery.rs"),
+    ("severalInstances", "crates/worker/tests/world/node_discovery.rs"),
+    ("oneInstanceTwoNodes", "crates/worker/tests/world/node_discovery.rs"),
+    ("sharedMachine", "crates/worker/tests/world/node_discovery.rs"),
+    ("instanceAddressDiffers", "crates/worker/tests/world/node_discovery.rs"),
+    ("ec2Denied", "crates/worker/tests/world/node_discovery.rs"),
+];
+
+/// Each check that `docs/reference/checks.md` lists: its heading, its code, and its severity if the page gives one.
+fn documented_checks(page: &str) -> Vec<(String, &str, &str)> {
+    let mut checks = Vec::new();
+    for (heading, body) in page.split("\n## ").skip(1).filter_map(|section| section.split_once('\n')) {
+        for (label, _) in body.lines().filter_map(|line| line.strip_prefix("- ")?.split_once(": ")) {
+            let severity = label.rsplit('`').next().unwrap().trim();
+            checks.extend(label.split('`').skip(1).step_by(2).map(|code| (heading.to_owned(), code, severity)));
+        }
+    }
+    checks
+}
+
+#[test]
+fn the_checks_page_matches_the_catalogue_and_checks_tested_elsewhere_exist() {
+    let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    let page = std::fs::read_to_string(root.join("docs/reference/checks.md")).unwrap();
+    let mut documented = documented_checks(&page);
+    for check in CATALOGUE {
+        let severity = match check.severity {
+            Refuse if check.waivable => "(waivable)",
+            Refuse => "",
+            Warn => "(warns)",
+            Severity::Info => "(note)",
+        };
+        let entry = (check.theme.to_string(), check.code, severity);
+        let found = documented.iter().position(|documented| *documented == entry);
+        documented.remove(found.unwrap_or_else(|| panic!("docs/reference/checks.md lacks {entry:?}")));
+    }
+    assert!(documented.is_empty(), "docs/reference/checks.md has stale entries: {documented:?}");
+    for (code, file) in ELSEWHERE {
+        let source = std::fs::read_to_string(root.join(file)).unwrap();
+        assert!(source.contains(&format!("\"{code}\"")), "{file} tests {code}");
+    }
+    let codes: BTreeSet<&str> = CATALOGUE.iter().map(|c| c.code).collect();
+    assert_eq!(codes.len(), CATALOGUE.len(), "codes are unique");
+    let held: BTreeSet<&str> = CATALOGUE.iter().map(|c| c.holds).collect();
+    assert_eq!(held.len(), CATALOGUE.len(), "pass messages are unique");
+    assert!(CATALOGUE.iter().all(|c| !c.again || c.severity == Refuse), "only rejecting checks are repeated");
+}
+
+/// Returns the source address that this machine would use for outgoing traffic.
+fn own_address() -> Address {
+    let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
+    // No packet is sent. A machine without a route falls back to loopback, and the test skips that row.
+    let out = socket.connect("192.0.2.1:9").and_then(|()| socket.local_addr());
+    Address::new(out.map_or_else(|_| "127.0.0.1".to_owned(), |a| a.ip().to_string()), 2113)
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
+    let found = Scenario::healthy().assess().await;
+    assert_eq!(findings(&found), Vec::<&PlannedCheck>::new());
+    assert_eq!((found.missing.as_slice(), found.reasons.as_slice()), (&[][..], &[][..]));
+    let passed: BTreeSet<&str> =
+        found.checks.iter().filter(|c| c.outcome == Some(CheckOutcome::Passed)).map(|c| c.code.as_str()).collect();
+    assert_well_formed(&found, "the healthy scenario");
+    let protection = found.checks.iter().find(|c| c.code == "stopProtection").unwrap();
+    assert!(protection.found.starts_with("esdb-1, esdb-2, esdb-3, esdb-4: "), "{protection:?}");
+    assert!(found.checks.iter().any(|c| c.code == "terminateOnShutdown" && c.found.ends_with("esdb-4: stop")));
+    for code in DISCOVERY_CHECKS {
+        assert!(passed.contains(code), "{code} passes in the healthy scenario");
+    }
+    let reported: Vec<&str> =
+        found.checks.iter().filter(|c| c.severity == Some(Severity::Info)).map(|c| &*c.code).collect();
+    assert_eq!(reported, ["diskUnknown", "restartPolicy", "vcpuQuota", "exposure"]);
+    assert!(found.checks.iter().all(|c| c.code != "diskUnknown" || c.node.is_none()), "{:?}", found.checks);
+    let silent = Scenario { world: |w| w.hide_disk(3), ..Scenario::healthy() }.assess().await;
+    let unreported = silent.checks.iter().find(|c| c.code == "diskUnknown" && c.outcome == Some(Unknown));
+    let unreported = unreported.map(|c| (c.severity, c.found.as_str()));
+    assert_eq!(unreported, Some((Some(Severity::Info), "the server does not report its database disk")));
+    assert!(silent.warnings().next().is_none() && silent.reasons.is_empty(), "the finding is only informational");
+    let elections: Vec<u32> = found.steps.iter().map(|s| s.elections).collect();
+    assert_eq!(elections, [0, 0, 0, 1]);
+
+    for (n, (code, outcome, severity, mutate)) in TABLE.iter().enumerate() {
+        let mut scenario = Scenario::healthy();
+        mutate(&mut scenario);
+        if *code == "ownMachine" && scenario.config.addresses[3].host == "127.0.0.1" {
+            continue;
+        }
+        let found = scenario.assess().await;
+        let findings = findings(&found);
+        let codes: BTreeSet<&str> = findings.iter().map(|c| c.code.as_str()).collect();
+        let allowed: BTreeSet<&str> = match *code {
+            // A node whose instance is stopped is down.
+            "instanceState" => ["instanceState", "memberDown", "licensedMachineChanges"].into(),
+            // A node that claims to be the leader does not count as a caught-up follower.
+            "leaderNotAgreed" => ["leaderNotAgreed", "notCaughtUp", "quorumMargin"].into(),
+            // A frozen node reports neither its options, its license nor its scavenges.
+            "memberDown" => ["memberDown", "inMemoryDatabase", "licensedMachineChanges", "scavengeRunning"].into(),
+            // An overloaded leader replicates late. One row advances only the world's clock.
+            "typeTooSmall" => ["typeTooSmall", "notCaughtUp", "quorumMargin", "clockDiffers"].into(),
+            code => [code].into(),
+        };
+        assert!(codes.contains(code) && codes.is_subset(&allowed), "{code}: {findings:#?}");
+        let of_it = findings.iter().find(|c| c.code == *code).unwrap();
+        assert_eq!((of_it.outcome, of_it.severity), (Some(*outcome), Some(*severity)), "{code}, row {n}: {of_it:?}");
+        assert_well_formed(&found, code);
+        assert_eq!(found.reasons.iter().any(|r| r.code == *code), *severity == Refuse, "{code}: {:?}", found.reasons);
+        assert_eq!(found.warnings().any(|c| c.code == *code), *severity == Warn, "{code}");
+    }
+    for (wanted, mutate) in TOGETHER {
+        let mut scenario = Scenario::healthy();
+        mutate(&mut scenario);
+        let found = scenario.assess().await;
+        let codes: BTreeSet<&str> = findings(&found).iter().map(|c| c.code.as_str()).collect();
+        assert_eq!(codes, wanted.iter().copied().collect(), "{:#?}", findings(&found));
+    }
+    // Every check in the catalogue fails in some test, and every unconditional check passes in the healthy scenario.
+    let info = ["diskUnknown", "restartPolicy", "exposure"];
+    for check in CATALOGUE {
+        let rows = TABLE.iter().map(|r| r.0).chain(TOGETHER.iter().flat_map(|r| r.0.iter().copied()));
+        let elsewhere = ELSEWHERE.iter().any(|(code, _)| *code == check.code);
+        assert!(rows.clone().any(|c| c == check.code) || elsewhere || info.contains(&check.code), "{}", check.code);
+        let request = ["unknownNode", "priorityLeftLowered", "planDigestDiffers", "rebootDenied"];
+        let asked = elsewhere || request.contains(&check.code) || info.contains(&check.code);
+        assert!(passed.contains(check.code) || asked, "{} passes in the healthy scenario", check.code);
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_remedy_for_a_retirement_names_the_node() {
+    let mut scenario = Scenario::healthy();
+    scenario.world = |w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")];
+    let remedy = scenario.assess().await.reasons.remove(0).remedy;
+    let command = "`esdb-rollout apply --cluster prod --strategy Ec2InstanceRestart --nodes esdb-4`";
+    assert!(remedy.contains(command), "{remedy}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn harmless_variants_pass_every_check() {
+    let table: &[Mutation] = &[
+        // A seed is an alias of a member, and does not respond under that name.
+        |s| s.handle = |h| h.seeds.push(Address::new(ALIAS, 2113)),
+        // An Elastic IP survives a stop.
+        |s| s.world = |w| (of_instance(w).public_ip, of_instance(w).elastic_ip) = (Some([10, 0, 1, 4].into()), true),
+        // On Xen, disks keep the device names under which they were attached.
+        |s| {
+            s.world = |w| {
+                of_instance(w).volumes.push("vol-2".into());
+                of_type(w, "m6i.xlarge", |t| t.hypervisor = Some("xen".into()));
+                of_target(w, |t| t.hypervisor = Some("xen".into()));
+            }
+        },
+        // On Nitro, disk names can swap at any start, so the new type adds no risk.
+        |s| s.world = |w| of_instance(w).volumes.push("vol-2".into()),
+        |s| {
+            s.request = restart();
+            s.world = |w| of_instance(w).volumes.push("vol-2".into());
+        },
+        // AWS keeps listing completed events for a week.
+        |s| s.world = |w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "[Completed] retired")],
+        // Faults of an instance that the update does not touch.
+        |s| {
+            s.request.nodes = Some(vec!["esdb-1".into()]);
+            s.world = |w| instance(w).stop_protected = true;
+        },
+        |s| (s.request.nodes, s.world) = (Some(vec!["esdb-1".into()]), deny_the_replica),
+        |s| {
+            s.request = restart();
+            s.request.resumes =
+                serde_json::from_value(serde_json::json!([{ "node": "esdb-4", "done": true }])).unwrap();
+            s.world = deny_the_replica;
+        },
+        // A throttled lookup of the current type is retried.
+        |s| {
+            s.handle = |h| {
+                let (inner, asked) = (h.fleet.clone(), Arc::default());
+                let of_present = |n| (n < 3).then(|| Err(failed("DescribeInstanceTypes", "RequestLimitExceeded")));
+                h.fleet = Arc::new(ScriptedEc2 { of_present, ..ScriptedEc2::new(inner, asked) });
+            };
+        },
+        // An update with nothing to do needs no permission.
+        |s| {
+            s.request.target_instance_type = Some("m6i.xlarge".into());
+            s.world = |w| deny(w, "StopInstances");
+        },
+        // A restart keeps the type, so hibernation, a reservation and the permission to modify do not matter.
+        |s| {
+            s.request = restart();
+            s.world = |w| {
+                instance(w).hibernation = true;
+                of_instance(w).capacity_reservation = Some("cr-1".into());
+                deny(w, "ModifyInstanceAttribute");
+            }
+        },
+        // The primary interface does not count towards the attachment limit. On Xen, no interface does.
+        |s| s.world = |w| of_target(w, |t| t.max_volumes = Some(1)),
+        |s| {
+            s.world = |w| {
+                of_instance(w).interfaces = 3;
+                of_type(w, "m6i.xlarge", |t| t.hypervisor = Some("xen".into()));
+                of_target(w, |t| (t.hypervisor, t.max_volumes) = (Some("xen".into()), Some(1)));
+            }
+        },
+        // Bare metal names its disks as Nitro does.
+        |s| s.world = |w| of_target(w, |t| (t.hypervisor, t.bare_metal) = (None, Some(true))),
+        // The volumes are provisioned beyond what the current type sustains.
+        |s| {
+            s.world = |w| {
+                (instance(w).volumes[0].iops, instance(w).volumes[0].throughput) = (Some(16_000), Some(1000));
+                of_target(w, |t| (t.baseline_iops, t.baseline_throughput) = (Some(6000), Some(160)));
+            }
+        },
+        // The update's own tag. A preview uses the nil id, because the update has not been requested yet.
+        |s| s.world = |w| _ = of_instance(w).tags.insert(FENCE_TAG.into(), format!("{}@7", UpdateId(Uuid::nil()))),
+        // An x86 instance without a boot mode uses legacy BIOS, and `uefi-preferred` supports both modes.
+        |s| {
+            s.world = |w| {
+                of_instance(w).boot_mode = None;
+                of_target(w, |t| t.boot_modes = vec!["legacy-bios".into()]);
+            }
+        },
+        |s| {
+            s.world = |w| {
+                of_instance(w).boot_mode = Some("uefi-preferred".into());
+                of_target(w, |t| t.boot_modes = vec!["legacy-bios".into()]);
+            }
+        },
+        // Unknown EBS limits do not matter if no volume is provisioned.
+        |s| {
+            s.world = |w| {
+                w.facts_mut().instances.iter_mut().for_each(|i| i.volumes.clear());
+                of_target(w, |t| (t.baseline_iops, t.baseline_throughput) = (None, None));
+            }
+        },
+        // A type that is always EBS-optimized.
+        |s| {
+            s.world = |w| {
+                of_instance(w).ebs_optimized = Some(true);
+                of_target(w, |t| t.ebs_optimized = Some("default".into()));
+            }
+        },
+        // A volume of an unrelated instance.
+        |s| {
+            s.world = |w| {
+                let id = "i-0000000000000beef".into();
+                instance(w).volumes.push(Volume {
+                    id: "vol-x".into(),
+                    instance: id,
+                    iops: Some(64_000),
+                    throughput: Some(4000),
+                    kms_key: None,
+                });
+            }
+        },
+    ];
+    for (n, mutate) in table.iter().enumerate() {
+        let mut scenario = Scenario::healthy();
+        mutate(&mut scenario);
+        let found = scenario.assess().await;
+        assert_eq!(findings(&found), Vec::<&PlannedCheck>::new(), "variant {n}");
+    }
+}
+
+/// Attaching a policy replaces the earlier one, so an omitted option loses its permissions.
+#[test]
+fn a_remedy_that_prints_the_policy_keeps_its_earlier_options() {
+    let mut remedies = CATALOGUE.iter().map(|check| check.remedy).filter(|remedy| remedy.contains("rollout policy"));
+    assert!(remedies.clone().count() >= 3);
+    assert_eq!(remedies.find(|remedy| !remedy.contains("with any options that you used before")), None);
+}

@@ -1,0 +1,186 @@
+//! Plans of clusters with few, missing, unhealthy or unexpected members.
+
+use super::*;
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn member_checks_are_omitted_if_no_node_responds() {
+    let mut scenario = Scenario::healthy();
+    scenario.world = |w| (0..4).for_each(|n| w.freeze(n));
+    let found = scenario.assess().await;
+    let of_survey: Vec<&str> =
+        found.checks.iter().map(|c| c.code.as_str()).filter(|c| DISCOVERY_CHECKS.contains(c)).collect();
+    assert_eq!(of_survey, Vec::<&str>::new());
+    assert_eq!(findings(&found), Vec::<&PlannedCheck>::new());
+    assert!(found.checks.iter().all(|c| c.code != "leaderNotAgreed"), "{:?}", found.checks);
+    assert!(found.plan.is_none() && !found.missing.is_empty(), "{found:?}");
+}
+
+/// A discovery failure is reported once.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn other_checks_still_run_after_a_discovery_failure() {
+    let mut scenario = Scenario::healthy();
+    scenario.handle = |h| {
+        let seeds = h.seeds.clone();
+        // Swap the instances of two nodes.
+        for (n, of) in [(0, 1), (1, 0)] {
+            let instance = InstanceId(format!("i-{:017x}", 10 + of));
+            let mapping = NodeMapping { instance, address: Some(seeds[n].clone()), address_translated: false };
+            h.nodes.insert(format!("n{n}").as_str().into(), mapping);
+        }
+    };
+    let found = scenario.assess().await;
+    assert_well_formed(&found, "two swapped instances");
+    let refused: BTreeSet<&str> = found.reasons.iter().map(|r| r.code.as_str()).collect();
+    assert_eq!(refused, ["instanceAddressDiffers"].into());
+    let passed: Vec<&str> =
+        found.checks.iter().filter(|c| c.outcome == Some(CheckOutcome::Passed)).map(|c| c.code.as_str()).collect();
+    assert!(passed.contains(&"votersUnknown") && passed.contains(&"publicAddress"), "{passed:?}");
+    assert!(!passed.contains(&"instanceAddressDiffers"));
+}
+
+/// If the only voter is down, no node can report the leader. If any other node is down, the rest can.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn leader_agreement_is_checked_whenever_a_node_can_report_the_leader() {
+    let assess = |voters: usize, down: usize| async move {
+        let mut scenario = Scenario::healthy();
+        (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) =
+            (voters, 4 - voters, Some(true));
+        scenario.world = match down {
+            0 => |w| w.freeze(0),
+            _ => |w| w.freeze(3),
+        };
+        let found = scenario.assess().await;
+        found.checks.into_iter().find(|c| c.code == "leaderNotAgreed").map(|c| c.found)
+    };
+    assert_eq!(assess(1, 0).await, None);
+    assert_eq!(assess(1, 3).await.as_deref(), Some("all nodes agree on esdb-1"));
+    let found = Scenario::healthy().assess().await;
+    let leader = found.plan.iter().flat_map(|p| &p.members).find(|m| m.role == Role::Leader).unwrap().node.clone();
+    let names = format!("all nodes agree on {leader}");
+    assert!(found.checks.iter().any(|c| c.code == "leaderNotAgreed" && c.found == names), "{:?}", found.checks);
+    assert_eq!(assess(3, 3).await, Some(names));
+}
+
+/// All nodes report a leader that is not a known member. Waiting cannot resolve that, so the check fails.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_unknown_leader_fails_the_leader_agreement_check() {
+    let mut scenario = Scenario::healthy();
+    scenario.view = |view| {
+        let members = view.members.len();
+        let mut view = a_newcomer(view);
+        for m in view.members.iter_mut().filter(|m| m.state == NodeState::Leader).take(members) {
+            m.state = NodeState::Follower;
+        }
+        view.members[members..].iter_mut().for_each(|m| (m.state, m.is_alive) = (NodeState::Leader, true));
+        view
+    };
+    let found = scenario.assess().await;
+    let refused: Vec<&str> = found.reasons.iter().map(|r| r.code.as_str()).collect();
+    assert!(refused.contains(&"leaderNotAgreed"), "{refused:?} {:?}", found.missing);
+}
+
+/// The only voter is stopped while it is the leader.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_single_voter_cluster_needs_no_election() {
+    let mut scenario = Scenario::healthy();
+    (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) = (1, 3, Some(true));
+    let found = scenario.assess().await;
+    assert_eq!(found.steps.iter().map(|s| s.elections).collect::<Vec<_>>(), [0; 4]);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_unhealthy_voter_fails_the_quorum_check_only_if_the_request_excludes_it() {
+    let mutate = |nodes: Option<Vec<&str>>| {
+        let mut scenario = Scenario::healthy();
+        scenario.request.nodes = nodes.map(|n| n.into_iter().map(Into::into).collect());
+        scenario.world = |w| {
+            let follower = (0..3).find(|n| w.leader() != Some(*n)).unwrap();
+            w.freeze(follower);
+        };
+        scenario
+    };
+    let found = mutate(None).assess().await;
+    assert_eq!(found.reasons, vec![]);
+    let down = found.warnings().find(|c| c.code == "memberDown").and_then(|c| c.node.clone()).expect("a node is down");
+    let others: Vec<&str> = ["esdb-1", "esdb-2", "esdb-3"].into_iter().filter(|n| *n != down.as_str()).collect();
+    let found = mutate(Some(others)).assess().await;
+    assert_eq!(found.reasons.iter().map(|r| r.code.as_str()).collect::<Vec<_>>(), ["quorumMargin"]);
+}
+
+/// Most voters are down, and the target type is the fix. There is no quorum left to protect.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn without_a_quorum_the_remedy_lists_the_manual_commands() {
+    for (down, by_hand) in [(1..3, true), (1..2, false)] {
+        let mut scenario = Scenario::healthy();
+        scenario.request.nodes = Some(["esdb-1", "esdb-3"].map(Into::into).to_vec());
+        scenario.world = if by_hand { |w| (1..3).for_each(|n| w.freeze(n)) } else { |w| w.freeze(1) };
+        let found = scenario.assess().await;
+        let refused = found.reasons.iter().find(|r| r.code == "quorumMargin").expect("the check fails");
+        let ids = |nodes: std::ops::Range<usize>| -> Vec<String> {
+            let members =
+                |n: &usize| found.plan.iter().flat_map(|p| &p.members).nth(*n).map(|m| m.instance.to_string());
+            nodes.filter_map(|n| members(&n)).collect()
+        };
+        let (all, last) = (ids(down).join(" "), ids(2..3).join(" "));
+        let calls = format!(
+            "aws ec2 stop-instances --region eu-west-1 --instance-ids {all} && \
+             aws ec2 wait instance-stopped --region eu-west-1 --instance-ids {all} && \
+             aws ec2 modify-instance-attribute --region eu-west-1 --instance-id {last} --instance-type Value=r6i.large && \
+             aws ec2 start-instances --region eu-west-1 --instance-ids {all}"
+        );
+        assert_eq!(refused.remedy.ends_with(&format!("`{calls}`")), by_hand, "{refused}");
+    }
+}
+
+/// An unexpected voter may not belong to the cluster. The remedy must not lead an operator to accept it, or to restart
+/// a node, before it is identified.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_extra_voter_is_reported_and_not_accepted() {
+    let mut scenario = Scenario::healthy();
+    (scenario.config.voters, scenario.config.replicas) = (4, 0);
+    scenario.handle = |h| h.voters = Some(Voters(3));
+    scenario.cluster_size = Some(3);
+    let found = scenario.assess().await;
+    let refused = found.reasons.iter().find(|r| r.code == "votersDiffer").expect("the check fails");
+    assert!(
+        refused.remedy.contains("10.0.1.4:2113") && refused.remedy.contains("before you restart any node"),
+        "{refused}"
+    );
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn replicas_that_hang_block_no_plan() {
+    let assess = |nodes: &'static [&'static str], replicas: usize| async move {
+        let mut scenario = Scenario::healthy();
+        (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) =
+            (4 - replicas, replicas, Some(true));
+        scenario.request.nodes = Some(nodes.iter().copied().map(Into::into).collect());
+        scenario.world = if replicas == 1 { |w| w.freeze(3) } else { |w| (2..4).for_each(|n| w.freeze(n)) };
+        let found = scenario.assess().await;
+        found.reasons.iter().map(|r| r.code.clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(assess(&["esdb-1", "esdb-4"], 1).await, Vec::<String>::new());
+    assert_eq!(assess(&["esdb-1", "esdb-2"], 1).await, Vec::<String>::new());
+    assert_eq!(assess(&["esdb-1", "esdb-3", "esdb-4"], 2).await, ["tooFewVoters"], "two voters are their own store");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_worker_rejects_only_a_resize_that_would_stop_its_own_store() {
+    for (voters, node, is_restart, is_rejected) in [
+        (1, "esdb-1", false, true),
+        (2, "esdb-2", false, true),
+        (1, "esdb-4", false, false),
+        (1, "esdb-1", true, false),
+    ] {
+        let rig = Rig::new(WorldConfig { voters, replicas: 4 - voters, ..healthy() });
+        let (key, value) =
+            if is_restart { ("strategy", "Ec2InstanceRestart") } else { ("targetInstanceType", "r6i.large") };
+        let request = serde_json::json!({ "cluster": "prod", key: value, "nodes": [node], "acceptDowntime": true });
+        rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
+        let _worker = rig.spawn(0);
+        tokio::time::sleep(Duration::from_secs(300)).await;
+        let history = rig.history().await;
+        let text = lines(&history);
+        assert_eq!((fold(&history).plan.is_none(), text.contains("--store")), (is_rejected, is_rejected), "{text}");
+    }
+}

@@ -1,0 +1,108 @@
+//! Which checks a waiver covers, and which waivers a worker refuses.
+
+use super::*;
+
+/// An operator waives another update's tag on one of two tagged instances.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_tag_is_stale_only_on_the_node_for_which_it_is_waived() {
+    let mut scenario = Scenario::healthy();
+    scenario.world = |w| {
+        for n in [0, 3] {
+            w.facts_mut().instances[n].details.tags.insert(FENCE_TAG.into(), "another@7".into());
+        }
+        w.facts_mut().instances[0].stop_protected = true;
+    };
+    scenario.waivers = vec![waiver("fence", Some("esdb-4"), None), waiver("stopProtection", None, None)];
+    let plan = scenario.assess().await.plan.expect("a plan");
+    let left: Vec<(&str, Option<&str>)> =
+        plan.members.iter().map(|m| (m.node.as_str(), m.stale_fence.as_deref())).collect();
+    assert_eq!(left, [("esdb-1", None), ("esdb-2", None), ("esdb-3", None), ("esdb-4", Some("another@7"))]);
+}
+
+fn waiver(check: &str, node: Option<&str>, until: Option<&str>) -> Waiver {
+    let until = until.map(|t| t.parse().unwrap());
+    let (by, why) = (Some("ada".into()), Some("seen, and accepted".into()));
+    Waiver { revision: Revision(1), check: check.into(), node: node.map(Into::into), until, by, why }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_waiver_applies_only_to_its_check_and_node_until_it_expires() {
+    let table = [
+        (waiver("stopProtection", None, None), true),
+        (waiver("stopProtection", Some("esdb-4"), None), true),
+        (waiver("stopProtection", Some("esdb-4"), Some("2026-01-02T00:00:00Z")), true),
+        (waiver("stopProtection", Some("esdb-3"), None), false),
+        (waiver("stopProtection", None, Some("2025-12-31T00:00:00Z")), false),
+        (waiver("spotInstance", None, None), false),
+    ];
+    let mut digests = BTreeSet::new();
+    for (waiver, holds) in table {
+        let mut scenario = Scenario::healthy();
+        scenario.world = |w| instance(w).stop_protected = true;
+        scenario.waivers = vec![waiver.clone()];
+        let found = scenario.assess().await;
+        assert_eq!(found.reasons.is_empty(), holds, "{waiver:?}");
+        let check = found.checks.iter().find(|c| c.code == "stopProtection").unwrap();
+        assert_eq!(check.waived_by.as_deref(), holds.then_some("ada"), "{waiver:?}");
+        assert_eq!(check.until, if holds { waiver.until } else { None });
+        digests.insert(found.plan.unwrap().digest);
+    }
+    assert_eq!(digests.len(), 1, "a waiver does not change the digest");
+    // Checks that protect the quorum cannot be waived, whatever the stream contains.
+    let mut scenario = Scenario::healthy();
+    scenario.handle = |h| h.voters = Some(Voters(5));
+    scenario.waivers = vec![waiver("votersDiffer", None, None)];
+    assert_eq!(scenario.assess().await.reasons[0].code, "votersDiffer");
+}
+
+fn refusals(history: &[Recorded]) -> Vec<(u64, String)> {
+    let refused = |r: &Recorded| match &r.body {
+        Body::Event(e) => match &**e {
+            Event::CommandRefused(c) => Some((c.command.revision.0, c.reasons[0].code.clone())),
+            _ => None,
+        },
+        _ => None,
+    };
+    history.iter().filter_map(refused).collect()
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_worker_applies_valid_waivers_before_planning_and_refuses_the_others() {
+    let rig = Rig::new(healthy());
+    rig.world.with(|w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]);
+    rig.append(request("r6i.large").into(), 1).await;
+    let commands = [
+        waived("scheduledEvent", 0, Some("the event requires a stop")),
+        waived("votersDiffer", 0, Some("x")),
+        waived("noSuchCheck", 0, Some("x")),
+        waived("stopProtection", 7, Some("x")),
+        waived("stopProtection", 0, None),
+    ];
+    for (n, command) in commands.into_iter().enumerate() {
+        rig.append(command, 10 + n as u128).await;
+    }
+    let (worker, _stop) = rig.spawn(0);
+    rig.until("UpdatePlanned", 1).await;
+    rig.append(waived("burstableType", 0, Some("late")), 20).await;
+    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
+    worker.abort();
+    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    let mut refused = refusals(&history);
+    let late = refused.pop().unwrap();
+    let expected = [(2, "notWaivable"), (3, "unknownCheck"), (4, "notSupported"), (5, "whyMissing")];
+    assert_eq!(refused, expected.map(|(r, c)| (r, c.to_owned())));
+    assert_eq!(late.1, "planned");
+    assert!(state.unanswered.is_empty());
+    let plan = state.plan.unwrap();
+    let check = plan.checks.iter().find(|c| c.code == "scheduledEvent" && c.waived_by.is_some()).expect("waived");
+    assert_eq!((check.severity, check.why.as_deref()), (Some(Refuse), Some("the event requires a stop")));
+    assert!(plan.checks.iter().any(|c| c.code == "ownMachine" && c.outcome == Some(CheckOutcome::Passed)));
+    assert!(serde_json::to_string(&plan).unwrap().len() < 30_000, "a plan is a small event");
+
+    // The next update of the cluster meets the same scheduled event.
+    rig.world.with(|w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]);
+    let next = Rig { update: UpdateId(Uuid::from_u128(77)), ..rig.share() };
+    let (history, state) = next.run_as(1, request("m6i.xlarge"), Duration::from_secs(3600)).await;
+    let End::Rejected(end) = state.end.unwrap() else { panic!("{}", lines(&history)) };
+    assert_eq!(end.reasons[0].code, "scheduledEvent", "no waiver outlives its update");
+}
