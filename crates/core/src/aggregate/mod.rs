@@ -28,6 +28,8 @@ mod signals;
 mod unused_fields;
 
 #[doc(hidden)]
+pub use crate::update::manual_resignation::resign_by_hand;
+#[doc(hidden)]
 pub use cluster_sizes::ClusterSizes;
 #[doc(hidden)]
 pub use current_node::{Activity, CurrentNode, Service, means_down};
@@ -63,8 +65,6 @@ pub use guard::StoppedInstances;
 #[doc(hidden)]
 pub use guard::has_leftover_tag;
 pub use history::{History, describe_foreign_change};
-#[doc(hidden)]
-pub use queries::resign_by_hand;
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
 pub use signals::{ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, Signals, WorkerSetup};

@@ -11,9 +11,9 @@ use crate::domain::auto_scaling::processes_command;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
-use crate::domain::words::shell_word;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{CheckOutcome, Event, NodeResult, PlannedCheck};
+use crate::update::manual_resignation::resign_by_hand;
 use crate::update::plan::data_stays;
 use crate::update::state::{End, Step};
 
@@ -49,17 +49,6 @@ pub struct ProbeResult {
     pub writes: ProbedWrites,
     /// Seconds of node updates for which no measurement was recorded, for example after a worker's crash.
     pub unmeasured_seconds: f64,
-}
-
-/// The advice on making a leader resign through this URL, and the command in it.
-#[doc(hidden)]
-pub fn resign_by_hand(url: &str) -> (String, String) {
-    let is_https = url.starts_with("https:");
-    let login = if is_https { "--user admin " } else { "" };
-    let ca = if is_https { "; add `--cacert FILE` for a private CA" } else { "" };
-
-    let command = format!("curl {login}-X POST -d '' {}", shell_word(url));
-    (format!("to make it resign: `{command}`{ca}"), command)
 }
 
 /// The warning for a finding of the plan that limits what the update achieves.

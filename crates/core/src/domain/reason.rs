@@ -269,6 +269,8 @@ reasons! {
     UNANSWERED = "unanswered",
     /// Failure code: the cluster's membership no longer matches the plan.
     UNEXPECTED_MEMBER = "unexpectedMember",
+    /// Park code: a voter outside the plan leads, so the current node's lag cannot be measured.
+    UNPLANNED_LEADER = "unplannedLeader",
     UNREADABLE = "unreadable",
     VOTER_DOWN = "voterDown",
     VOTER_LOST = "voterLost",

@@ -128,6 +128,8 @@ pub struct NodeTrack {
     disks: VecDeque<(ProcessId, Disk)>,
     /// The database disk before the stop, according to the update's history.
     disk_before: Option<Disk>,
+    /// The only leader in the current process's last view, and since when its views have listed no other.
+    listed_leader: Option<(ProcessId, Moment)>,
     /// The latest query of the license.
     license: Option<LicensePoll>,
     /// The error of the last poll, if it failed.
@@ -225,6 +227,13 @@ impl NodeTrack {
         self.fresh_view(now).and_then(View::own)
     }
 
+    /// The only leader in the node's fresh view, and how long the node has listed it as such.
+    pub(crate) fn listed_leader(&self, now: Moment) -> Option<(&MemberEntry, Duration)> {
+        let (leader, since) = self.listed_leader?;
+        let entry = self.fresh_view(now)?.members.iter().find(|entry| entry.process == leader)?;
+        Some((entry, now.since(since)))
+    }
+
     /// Combines the processes that were first observed after `moment`. The result is the first entry of the earliest
     /// process, with the worst values of any of them. Every process counts, because a node that lost its data may
     /// restart between two polls.
@@ -269,6 +278,17 @@ impl NodeTrack {
         }
     }
 
+    /// Records the live leaders that a view lists.
+    fn note_leaders(&mut self, leaders: &[ProcessId], at: Moment) {
+        let [leader] = *leaders else {
+            self.listed_leader = None;
+            return;
+        };
+        if self.listed_leader.is_none_or(|(known, _)| known != leader) {
+            self.listed_leader = Some((leader, at));
+        }
+    }
+
     /// Records the first entry of a process, and forgets what applied only to the previous one.
     fn note_new_process(&mut self, own: &MemberEntry, at: Moment, started_by_update: bool) {
         // The age of a process that was already running at the first poll is unknown.
@@ -281,6 +301,7 @@ impl NodeTrack {
         self.sent = None;
         self.sent_before = 0;
         self.live = None;
+        self.listed_leader = None;
 
         // After a truncation or data loss, progress is measured from the lower position.
         self.furthest = self.furthest.min(own.writer);
@@ -490,7 +511,9 @@ impl ClusterWatch {
                 self.absorb_leader(own, at);
             }
             if let Some(track) = self.nodes.get_mut(name) {
-                record_refresh(track, own, living_leaders(&view), at, &self.samples);
+                let leaders = living_leaders(&view);
+                track.note_leaders(&leaders, at);
+                record_refresh(track, own, leaders, at, &self.samples);
             }
         }
 

@@ -24,6 +24,7 @@ mod flags;
 #[doc(hidden)]
 pub mod lifecycle;
 pub mod limits;
+pub(crate) mod manual_resignation;
 pub mod measurement;
 pub mod observed;
 pub(crate) mod old_streams;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::aggregate::follow_up::{Meaning, Verb};
 use esdb_rollout_core::domain::ids::{Revision, UpdateId};
-use esdb_rollout_sim::world::Random;
+use esdb_rollout_sim::world::{Random, World};
 use esdb_rollout_views::steps::Action;
 use esdb_rollout_views::trouble::Account;
 use serde_json::{Value, json};
@@ -53,6 +53,21 @@ pub fn advised_launch(account: &Account, c: &mut Checker, now: Duration) -> Opti
     }
     c.violation("advice", now, format!("no process runs the update, and no step starts one: {account}"));
     None
+}
+
+/// Sends the resignation that an alert about a leader outside the plan advises. Every scenario's operator does that.
+pub fn resign_as_advised(account: &Account, c: &mut Checker, w: &mut World) {
+    let Some(alert) = account.status.alerts().find(|alert| alert.code == "unplannedLeader") else { return };
+    let remedy = alert.remedy.as_deref().unwrap_or_default();
+
+    let is_named = |n: &usize| remedy.contains(&format!("//{}/admin/node/resign", w.address(*n)));
+    match (0..w.node_count()).find(is_named) {
+        Some(n) => {
+            c.note(w.now(), format_args!("operator makes {} resign", w.config().names[n]));
+            w.resign(n);
+        }
+        None => c.violation("advice", w.now(), format!("no command makes a node resign: {remedy}")),
+    }
 }
 
 pub struct OnCall {

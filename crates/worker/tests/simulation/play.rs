@@ -28,7 +28,7 @@ use crate::incidents::IncidentCheck;
 use crate::invariants::{Checker, Entry, FREEZES, HolderAccess, SEEDS, START, Violation, who};
 use crate::lasting;
 use crate::maintenance::{Declared, Hooks};
-use crate::on_call::{Append, ON_CALL, OnCall, advised_launch};
+use crate::on_call::{Append, ON_CALL, OnCall, advised_launch, resign_as_advised};
 use crate::operator::{self, Responder};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
 use crate::preconditions::Hazard;
@@ -47,6 +47,9 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 const STATUS_EVERY: u64 = 5;
 /// That operator's three updates must be over within this time.
 const ON_CALL_FOR: Duration = Duration::from_secs(4 * 3600);
+
+/// How often an operator makes a leader resign while the status advises that, in seconds.
+const RESIGN_EVERY: u64 = 60;
 
 /// How long the operator leaves a pause of `apply` to the next `apply`.
 const EXITS_WITHIN: Duration = Duration::from_secs(60);
@@ -302,6 +305,9 @@ impl Play {
             }
             if self.healed && self.whole_second(tick) {
                 self.repair_nodes();
+                if (tick - self.began).as_secs().is_multiple_of(RESIGN_EVERY) {
+                    self.shared.observe(|c, w| resign_as_advised(&status.shown(w).0, c, w));
+                }
                 match &mut on_call {
                     None => self.help().await,
                     Some(on_call) if (tick - self.began).as_secs().is_multiple_of(STATUS_EVERY) => {

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use esdb_rollout_sim::model::Fault;
 use esdb_rollout_sim::world::Shape;
 use esdb_rollout_sim::world::Spelling::{Private, Public};
 
@@ -29,6 +30,27 @@ fn the_incident_of_an_unplanned_voter_is_resolved_under_any_name() {
     shapes::mistake_a_replica_for_a_voter(&mut s, 1, Some(Duration::from_secs(10)));
     let played = play(&s, None);
     assert!(played.violations.is_empty() && played.trace.contains(" is resolved"), "{}", played.trace);
+}
+
+/// The missing voter returns while the replica that was taken for it is starting, and wins the next election.
+#[test]
+fn an_update_parks_until_a_leader_outside_the_plan_has_resigned() {
+    let seconds = Duration::from_secs;
+    let mut s = Scenario { heal_at: seconds(180), ends_within: seconds(600), ..Scenario::calm(7) };
+    shapes::mistake_a_replica_for_a_voter(&mut s, 1, None);
+    s.shape.priorities = vec![0, 10, 0];
+    s.world.faults.push(Fault::StaysSilent { node: 3, for_: Some(seconds(90)) });
+    s.acts.extend([
+        (Duration::ZERO, Act::OperatorStops(1)),
+        (seconds(40), Act::OperatorStarts(1)),
+        (seconds(70), Act::Resign),
+    ]);
+
+    let played = play(&s, None);
+    assert!(played.violations.is_empty(), "{}", played.trace);
+    let steps = ["UpdateParked code=unplannedLeader", "operator makes esdb-2 resign", "CaughtUp esdb-4"];
+    let positions = steps.map(|step| played.trace.find(step));
+    assert!(positions[0].is_some() && positions.is_sorted(), "{}", played.trace);
 }
 
 #[test]

@@ -33,6 +33,7 @@ use crate::domain::time::Moment;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
 use crate::update::lifecycle::{AddedFacts, Halt, Proposal, UpdateContext, Waiting, propose, waiting_for};
 use crate::update::limits::TAKE_OVER_QUIET;
+use crate::update::manual_resignation::resign_url;
 use crate::update::observed::Observed;
 use crate::update::state::{RefusedHolder, State, Step};
 
@@ -79,6 +80,7 @@ impl Update {
             refusal: self.current.refusal.as_ref(),
             no_failover: no_failover.as_deref(),
             due_canary: self.due_canary(),
+            nodes_use_tls: inputs.nodes_use_tls,
         };
         propose(&self.state, &inputs.signals.setup.spec, added, &observed, now)
     }
@@ -225,8 +227,7 @@ impl DecisionContext<'_> {
 
     /// The URL to which a POST makes this member resign.
     pub(super) fn resign_url(&self, member: &PlannedMember) -> String {
-        let scheme = if self.inputs.nodes_use_tls { "https" } else { "http" };
-        format!("{scheme}://{}/admin/node/resign", member.address)
+        resign_url(&member.address, self.inputs.nodes_use_tls)
     }
 
     /// The node's own gossip entry, if it was requested after `moment`. A response to an earlier request may describe

@@ -210,7 +210,7 @@ impl NodeContext<'_> {
                  if the log has \"Data sizes violation\", see docs/reference/servers.md#data-sizes-violation";
             return Some(CatchUpProblem { code: Code::NODE_KEEPS_ENDING, found, remedy });
         }
-        if *why == NotCaughtUp::Silent {
+        if *why == NotCaughtUp::Silent || self.unplanned_leader().is_some() {
             return None;
         }
 
@@ -243,6 +243,9 @@ impl NodeContext<'_> {
     fn await_catch_up(&self, seen: &InstanceSeen, why: &NotCaughtUp, since: Duration) -> Proposal {
         if *why == NotCaughtUp::Silent {
             return self.await_response(seen);
+        }
+        if let Some(leader) = self.unplanned_leader() {
+            return self.park_for_unplanned_leader(leader);
         }
 
         let behind = if let NotCaughtUp::Behind(delay) = why { delay.replication.duration() } else { Duration::ZERO };

@@ -110,6 +110,7 @@ pub(super) struct NodeContext<'a> {
     pub update: UpdateContext<'a>,
     /// Why the node must not resign again, if its resignations have restarted other voters.
     pub no_failover: Option<&'a str>,
+    pub nodes_use_tls: bool,
 }
 
 impl<'a> Deref for NodeContext<'a> {

@@ -44,6 +44,7 @@ mod steps;
 mod stop;
 mod task;
 mod tls;
+mod unplanned_voter;
 mod unresponsive;
 
 use std::fmt;
@@ -133,7 +134,7 @@ fn next_step(
     observed: &Observed<'_>,
     now: Moment,
 ) -> Proposal {
-    let AddedFacts { refusal, no_failover, .. } = added;
+    let AddedFacts { refusal, no_failover, nodes_use_tls, .. } = added;
     let Some(holder) = &state.holder else {
         return wait(state, Code::NOT_ASSIGNED, "no worker is assigned to the update", vec![]);
     };
@@ -146,7 +147,7 @@ fn next_step(
     if let Some(current) = &state.in_hand
         && let Some(update) = update
     {
-        let node = NodeContext { current, update, no_failover };
+        let node = NodeContext { current, update, no_failover, nodes_use_tls };
         let next = node.propose();
         // Recovering a node comes before acknowledging commands: the event store may refuse the append or be
         // unavailable, and the commands are already in effect.

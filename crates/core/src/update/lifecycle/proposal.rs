@@ -6,7 +6,7 @@ use super::super::refusal::Refusal;
 use super::{Verdict, Waiting};
 use crate::domain::ids::NodeName;
 
-/// What the lifecycle needs from the added events and fields, which the released `State` cannot hold.
+/// What the lifecycle needs from the added events, fields and inputs, which the released types cannot hold.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AddedFacts<'a> {
     /// The last refusal in the stream.
@@ -15,6 +15,8 @@ pub(crate) struct AddedFacts<'a> {
     pub no_failover: Option<&'a str>,
     /// The voter that must pass as the leader before the update continues.
     pub due_canary: Option<&'a NodeName>,
+    /// Whether the nodes are reached over HTTPS.
+    pub nodes_use_tls: bool,
 }
 
 /// The next step. Every state has one.

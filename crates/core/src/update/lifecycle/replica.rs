@@ -30,6 +30,11 @@ impl NodeContext<'_> {
             return None;
         }
 
+        // The replica responds, and only the leader keeps the worker from confirming that it has caught up.
+        if self.unplanned_leader().is_some() {
+            return None;
+        }
+
         // A cancellation leaves no instance stopped that was running.
         let member = state.member(node)?;
         let was_running = member.instance_state == Some(InstanceState::Running);

@@ -342,27 +342,6 @@ impl NodeContext<'_> {
         }
     }
 
-    /// The remedy if a voter outside the plan is alive. A leader that has enough voters drops any other that joins.
-    pub(super) fn unplanned_voter_remedy(&self) -> Option<String> {
-        let node = &self.current.node;
-        if !self.cluster.is_voter(node) {
-            return None;
-        }
-
-        let planned = &self.cluster.plan.members;
-        let views = self.observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(self.now));
-        let mut voters =
-            views.flat_map(|view| &view.members).filter(|entry| entry.is_alive && !entry.is_read_only_replica);
-        let unplanned = voters.find(|voter| planned.iter().all(|member| member.address != voter.address))?;
-
-        let other = &unplanned.address;
-        Some(format!(
-            "the voter at {other} is not in the plan, and has probably taken the place of {node}, which the leader \
-             then drops at each start; stop the server at {other} while the other voters are up, and start that of \
-             {node}; the update then continues automatically"
-        ))
-    }
-
     /// The remedy for an unresponsive node.
     fn unresponsive_remedy(&self, seen: &InstanceSeen) -> String {
         if let Some(remedy) = self.unplanned_voter_remedy() {

@@ -44,6 +44,51 @@ fn a_lasting_lack_of_a_majority_parks_if_a_voter_was_stopped_externally() {
     assert_eq!(next_after(&scenario, LASTING.as_secs() + 1), "delay agreementAwaited");
 }
 
+/// Every view has listed a voter outside the plan as the leader for this long.
+fn with_an_unplanned_leader(mut scenario: Scenario, lasts: Duration) -> Scenario {
+    scenario.nodes[1].0 = NodeState::Follower;
+    Scenario { unexpected_member: Some(NodeState::Leader), polls: lasts.as_secs() + 1, has: "a.new", ..scenario }
+}
+
+#[test]
+fn a_returning_node_parks_if_a_voter_outside_the_plan_keeps_leading() {
+    let led_for = |lasts| with_an_unplanned_leader(after(0, &until(0, "NodeRejoined")), lasts);
+    let too_long = LASTING + Duration::from_secs(1);
+    assert_eq!(next_after(&led_for(LASTING), 120), "wait catchingUp");
+    assert_eq!(next_after(&led_for(too_long), 120), "UpdateParked unplannedLeader");
+    assert_eq!(next_after(&led_for(Duration::from_secs(3600)), 3600), "UpdateParked unplannedLeader", "not a stall");
+
+    let park = format!("{:?}", Later::new(&led_for(too_long), 120).decision());
+    assert!(park.contains("http://10.0.0.1:9/admin/node/resign") && !park.contains("stop the server"), "{park}");
+
+    // Only the returning node's view is outdated.
+    let mut outdated = Scenario { wrong_entries: vec![(0, 1, NodeState::Follower)], ..led_for(too_long) };
+    outdated.nodes[0].0 = NodeState::CatchingUp;
+    outdated.nodes[1].0 = NodeState::Leader;
+    assert_eq!(next_after(&outdated, 120), "wait catchingUp");
+}
+
+#[test]
+fn a_cancellation_does_not_give_up_a_replica_that_follows_a_leader_outside_the_plan() {
+    let mut facts = untagged(until(REPLICA, "NodeRejoined"));
+    data_of(&mut facts, "NodeSelected")["role"] = json!("ReadOnlyReplica");
+    data_of(&mut facts, "InstanceStopRequested")["baseline"] = Value::Null;
+    facts.push(cancel());
+
+    let scenario = with_an_unplanned_leader(after(REPLICA, &facts), 2 * LASTING);
+    assert_eq!(next_after(&scenario, 120), "UpdateParked unplannedLeader");
+}
+
+#[test]
+fn a_voter_outside_the_plan_must_resign_before_an_operator_stops_it() {
+    for (state, must_resign) in [(NodeState::Follower, false), (NodeState::Leader, true)] {
+        let scenario = Scenario { unexpected_member: Some(state), ..unresponsive_after_its_start() };
+        let park = format!("{:?}", Later::new(&scenario, 60).decision());
+        assert!(park.contains("stop the server at 10.0.0.1:9"), "{park}");
+        assert_eq!(park.contains("must resign first"), must_resign, "{park}");
+    }
+}
+
 fn next_with_a_tls_error(scenario: &Scenario, seconds: u64) -> String {
     let mut later = Later::new(scenario, seconds);
     later.watch.absorb_tls_error(&name(0), NOW, "unknown issuer".into());

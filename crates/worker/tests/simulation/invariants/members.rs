@@ -2,7 +2,7 @@
 
 use esdb_rollout_sim::world::World;
 
-use super::{Checker, Entry, NOTICED_WITHIN, responds};
+use super::{Checker, Entry, MINUTE, NOTICED_WITHIN, responds};
 
 impl Checker {
     pub(super) fn check_members(&mut self, w: &World, entry: &Entry) {
@@ -34,6 +34,9 @@ impl Checker {
                 }
             }
         }
+        if entry.kind == "UpdateParked" && entry.text("code") == "unplannedLeader" && !self.has_unplanned_voter_led() {
+            self.violation("members", w.now(), "no voter outside the plan has led for a minute".to_owned());
+        }
         if let Some(voter) = self.unreported_voter(entry) {
             self.violation("members", w.now(), format!("the voter {voter} is missing, and the result does not say so"));
         }
@@ -56,6 +59,11 @@ impl Checker {
                 self.violation("members", w.now(), format!("an entry that is no member was refused: {reason}"));
             }
         }
+    }
+
+    fn has_unplanned_voter_led(&self) -> bool {
+        let is_planned = |n: usize| self.history().iter().flat_map(Entry::planned).any(|node| node == self.names[n]);
+        (0..self.voters).any(|n| !is_planned(n) && self.nodes[n].led_for + NOTICED_WITHIN >= MINUTE)
     }
 
     /// Whether node `n` is the configured replica and is still down, so that nothing tells it from the unplanned `voter`.
