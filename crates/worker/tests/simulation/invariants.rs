@@ -22,6 +22,7 @@ mod license;
 mod liveness;
 mod members;
 mod nodes;
+mod other_installation;
 mod outages;
 mod preconditions;
 mod quorum;
@@ -162,6 +163,8 @@ pub struct Checker {
     /// latest one was.
     written: BTreeMap<(Incarnation, Uuid), StoreContact>,
     in_time: BTreeMap<(Incarnation, Uuid), bool>,
+    /// The same for each worker's heartbeats.
+    heartbeats: BTreeMap<Incarnation, (StoreContact, bool)>,
     came_up: BTreeMap<Incarnation, Duration>,
     /// When each of the scenario's workers was last running, and whether it is a standing one.
     alive_at: BTreeMap<usize, (Duration, bool)>,
@@ -246,6 +249,7 @@ impl Checker {
             store_contact: BTreeMap::new(),
             written: BTreeMap::new(),
             in_time: BTreeMap::new(),
+            heartbeats: BTreeMap::new(),
             came_up: BTreeMap::new(),
             alive_at: BTreeMap::new(),
             runs_on: BTreeMap::new(),

@@ -138,6 +138,23 @@ fn a_worker_that_is_cut_off_from_the_nodes_reboots_none_of_them() {
 }
 
 #[test]
+fn an_instance_with_another_installations_tag_is_started_during_an_outage_of_the_event_store() {
+    let seconds = Duration::from_secs;
+    let mut s = Scenario { maps_nodes: true, steered: true, heal_at: seconds(120), ..Scenario::calm(5) };
+    s.request["notBefore"] = serde_json::json!("2026-01-01T00:03:30Z");
+    s.acts = vec![
+        (seconds(5), Act::OperatorTags(3)),
+        (seconds(5), Act::OperatorStops(3)),
+        (seconds(5), Act::StoreIsSlow(seconds(6))),
+    ];
+
+    let played = play(&s, None);
+    assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    let (before_plan, _) = played.trace.split_once("UpdatePlanned").unwrap();
+    assert!(before_plan.contains("calls: start i-0000000000000000d"), "{}", played.trace);
+}
+
+#[test]
 fn a_step_of_the_wall_clock_does_not_change_the_wait_for_the_task_of_a_dead_worker() {
     for step in [-7200, 7200] {
         let mut s = Scenario::calm(5);

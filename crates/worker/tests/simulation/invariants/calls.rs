@@ -17,14 +17,8 @@ const QUIET_AFTER_TAKEOVER: Duration = Duration::from_secs(15);
 const CALLS_A_MINUTE: u64 = 50;
 
 impl Checker {
-    /// Checks what holds for every mutating call. Returns its node and the active update, if there are both.
-    pub(super) fn any_call(
-        &mut self,
-        now: Duration,
-        me: Incarnation,
-        call: &dyn Display,
-        target: Option<usize>,
-    ) -> Option<(usize, Uuid)> {
+    /// Adds a call to the trace, and checks that calls are not made in a busy loop.
+    fn count_call(&mut self, now: Duration, me: Incarnation, call: &dyn Display) {
         self.calls += 1;
         self.note(now, format_args!("{} calls: {call}", who(me)));
         if self.calls.is_multiple_of(CALLS_A_MINUTE) {
@@ -33,6 +27,17 @@ impl Checker {
                 self.violation("spin", now, format!("{CALLS_A_MINUTE} calls since {:.1} s", before.as_secs_f64()));
             }
         }
+    }
+
+    /// Checks what holds for every mutating call. Returns its node and the active update, if there are both.
+    pub(super) fn any_call(
+        &mut self,
+        now: Duration,
+        me: Incarnation,
+        call: &dyn Display,
+        target: Option<usize>,
+    ) -> Option<(usize, Uuid)> {
+        self.count_call(now, me, call);
         let Some(n) = target else {
             self.violation("S5", now, format!("{call}: not a node of this cluster"));
             return None;
@@ -51,6 +56,10 @@ impl Checker {
     /// Checks a mutating call as a worker makes it.
     pub fn call(&mut self, w: &World, me: Incarnation, call: &Call) {
         let now = w.now();
+        if self.is_start_for_another_installation(w, me, call) {
+            return self.count_call(now, me, call);
+        }
+
         let (kinds, target): (&[&str], Option<usize>) = match call {
             Call::StopInstance { instance } => (&["InstanceStopRequested"], self.of_instance(&instance.0)),
             Call::ModifyType { instance, .. } => (&["TypeModificationRequested"], self.of_instance(&instance.0)),

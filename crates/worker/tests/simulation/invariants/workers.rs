@@ -78,6 +78,28 @@ impl Checker {
         }
     }
 
+    /// The same for a heartbeat.
+    pub fn beats(&mut self, who: Incarnation, at: Duration, took: Option<Duration>) {
+        let since_up = self.no_contact(who);
+        let (served, was_in_time) = self.heartbeats.entry(who).or_insert((since_up, false));
+        let is_in_time = took.is_some_and(|took| took <= ACT_WINDOW);
+        if is_in_time && *was_in_time {
+            served.again(at, RECOVERY_AFTER_WITH_LEADER);
+        }
+        *was_in_time = is_in_time;
+    }
+
+    /// Whether the event store has been too slow for this worker's heartbeats, or has refused them, for a minute.
+    pub(super) fn have_heartbeats_failed(&self, who: Incarnation, now: Duration) -> bool {
+        let served = self.heartbeats.get(&who).map_or_else(|| self.no_contact(who), |(served, _)| *served);
+        served.was_unavailable(now, RECOVERY_AFTER_WITH_LEADER)
+    }
+
+    /// The contact of a worker that the event store has never served.
+    fn no_contact(&self, who: Incarnation) -> StoreContact {
+        StoreContact { last: self.came_up.get(&who).copied().unwrap_or_default(), outage_ended: None }
+    }
+
     /// Records that the event store serves a worker well enough to bring a node back.
     pub(super) fn is_served(&mut self, who: Incarnation, update: Uuid, at: Duration) {
         let up = self.came_up.get(&who).copied().unwrap_or_default();

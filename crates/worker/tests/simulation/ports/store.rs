@@ -37,11 +37,14 @@ impl FaultyPorts {
         }
     }
 
-    /// Reports to the checker that an append to an update's stream has returned.
+    /// Reports to the checker that a heartbeat, or an append to an update's stream, has returned.
     fn came_back(&self, stream: &StreamName, taken: bool, after: Duration) {
         if let Some(update) = Self::of_update(stream) {
             let now = self.shared.cluster.with(|w| w.now());
             self.shared.checker(|c| c.writes(self.life.incarnation, update, now, taken.then_some(after)));
+        } else if stream.as_str().starts_with("updateWorker-") {
+            let now = self.shared.cluster.with(|w| w.now());
+            self.shared.checker(|c| c.beats(self.life.incarnation, now, taken.then_some(after)));
         }
     }
 
