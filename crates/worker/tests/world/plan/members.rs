@@ -173,6 +173,7 @@ async fn a_worker_rejects_only_a_resize_that_would_stop_its_own_store() {
         (1, "esdb-1", true, false),
     ] {
         let rig = Rig::new(WorldConfig { voters, replicas: 4 - voters, ..healthy() });
+        rig.accept_downtime();
         let (key, value) =
             if is_restart { ("strategy", "Ec2InstanceRestart") } else { ("targetInstanceType", "r6i.large") };
         let request = serde_json::json!({ "cluster": "prod", key: value, "nodes": [node], "acceptDowntime": true });
