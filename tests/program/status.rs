@@ -309,9 +309,9 @@ fn a_pipe_is_told_on_stderr_what_a_long_wait_is_for() {
     let watch = fixture.command(&["watch"]).stdout(Stdio::null()).spawn("watch");
 
     for process in [apply, watch] {
-        process.wait_for_log("still waiting: ", 180);
+        process.wait_for_log("no new event: ", 180);
         let log = process.log();
-        let reminders = Vec::from_iter(log.lines().filter(|line| line.starts_with("still waiting: ")));
+        let reminders = Vec::from_iter(log.lines().filter(|line| line.starts_with("no new event: ")));
         assert!(reminders.len() == 1 && reminders[0].contains("requested delay"), "{log}");
     }
 }

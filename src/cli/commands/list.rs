@@ -304,7 +304,7 @@ fn state(update: &Overview, form: Form) -> String {
         }
     }
     if form == Form::Short && update.has_used_a_fallback() {
-        parts.push("fallback used".to_owned());
+        parts.push("fallback".to_owned());
     }
     if !update.warnings.is_empty() {
         parts.push(count(update.warnings.len(), "warning"));

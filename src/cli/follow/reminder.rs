@@ -46,7 +46,7 @@ pub(super) fn line(account: &Account, outage: Option<&str>) -> Text {
         (None, Some(why)) => why.text(),
         (None, None) => Text::from("no worker is running the update"),
     };
-    Text::from("still waiting: ").then(cause)
+    Text::from("no new event: ").then(cause)
 }
 
 #[cfg(test)]

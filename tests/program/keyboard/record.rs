@@ -84,7 +84,10 @@ fn a_paused_rollback_is_never_called_the_resize_that_it_reverses() {
     terminal.fixture.run_ok(&["pause", &update]);
 
     let refusal = terminal.runs("apply --target-type m6i.xlarge").exits(3);
-    assert_shows(&refusal, &["is being rolled back", "is paused", "To continue the rollback to m6i.large"]);
+    assert_shows(
+        &refusal,
+        &["is being rolled back", "is paused", "To continue the rollback to m6i.large: esdb-rollout resume"],
+    );
 
     terminal.fixture.extend_config(&format!("\n[clusters.staging]\nseeds = ['{}']\n", terminal.fixture.node(9)));
     assert_shows(&terminal.fixture.outcome(&["status"]).1, &["UPDATE", "m6i.xlarge: paused, rolling back", "staging"]);

@@ -13,7 +13,7 @@ use crate::cli::output::busy;
 use crate::cli::output::print::{form, note};
 use crate::cli::output::status::show_next_steps;
 use crate::exit::Exit;
-use crate::foreground::Goal;
+use crate::foreground::{Goal, is_paused_by_an_operator};
 use crate::update::event::UpdateRequested;
 use crate::views::current_node::last_known;
 use crate::views::screen::{Form, Screen};
@@ -84,7 +84,12 @@ impl Apply<'_> {
         let mut details = Vec::new();
         if progress.is_rolling_back() {
             let target = unfinished.state().rollback_target();
-            details.push(format!("To continue the rollback{target}: {}", apply_command(unfinished.update)));
+            let command = if is_paused_by_an_operator(unfinished.state()) {
+                format!("esdb-rollout resume {}", unfinished.update)
+            } else {
+                apply_command(unfinished.update)
+            };
+            details.push(format!("To continue the rollback{target}: {command}"));
         } else if is_same_change && unfinished.state().cancelled.is_none() {
             details.extend(differences(unfinished, request, spec).iter().map(|line| format!("  {line}")));
             details.push(format!("To continue it with its own options: {}", apply_command(unfinished.update)));
