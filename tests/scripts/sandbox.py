@@ -76,7 +76,7 @@ def set_up() -> None:
         "eventstore-oss": ["20.10.4", "23.10.5", "23.10.8"],
         "eventstore-commercial": ["23.10.5"],
         "eventstoredb-ee": ["24.10.13", "24.10.14"],
-        "kurrentdb": ["25.1.4", "26.0.2", "26.0.3", "26.1.0", "26.1.1", "26.2.0", "26.2.1"],
+        "kurrentdb": ["25.1.4", "26.0.2", "26.0.3", "26.1.0", "26.1.1", "26.2.0-rc.1", "26.2.0", "26.2.1"],
     }.items():
         for version in versions:
             build_package(name, version)
@@ -155,7 +155,7 @@ class Node:
             self.call("flock", "systemd.lock", "boot")
             self.after_boot()
         self.call("run-job-unit")
-        opened = [[int(part) for part in version.split(".")] for version in self.opened()]
+        opened = [[int(part) for part in version.partition("-")[0].split(".")] for version in self.opened()]
         assert opened == sorted(opened), f"an older server opened the database after a newer one: {opened}"
         assert not self.read("violations"), self.read("violations") + self.read("journal")
         return Result(ran.returncode == 0, ran.stdout, signal.exists() or no_effect.exists(), signal.exists())

@@ -53,6 +53,9 @@ class Upgrade(unittest.TestCase):
         self.assertIn("an older server must not open", node.run(UPGRADE, version="26.1.1").last_line)
         self.assert_upgrades(Node.running("kurrentdb_26.0.3"), UPGRADE, "kurrentdb", "26.2.0", HEALTHY_SECONDS="5")
 
+    def test_release_candidate_does_not_count_as_the_release(self) -> None:
+        self.assert_upgrades(Node.running("kurrentdb_26.2.0-rc.1"), UPGRADE, "kurrentdb", "26.2.0", HEALTHY_SECONDS="5")
+
     def test_old_package_that_replaces_kurrentdb_is_not_started(self) -> None:
         node = Node.running(EE)
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")

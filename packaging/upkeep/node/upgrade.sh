@@ -206,7 +206,7 @@ prepare() {
     choose_package
     remember blocker old_package old_version old_selection old_unit was_enabled new_package new_unit
     # The running process may still be an older server, so `apply` restarts it in any case.
-    if [ "$new_package ${old_version%%-*}" = "$old_package $version" ]; then
+    if [ "$new_package ${old_version%%-[0-9]*}" = "$old_package $version" ]; then
         validate_installed
         return
     fi
