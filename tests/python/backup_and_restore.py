@@ -295,6 +295,10 @@ class DatabaseOnTheRootVolume(unittest.TestCase):
         with open(self.node / "db/writer.chk"):
             self.assert_refused(self.copy(), "is in use")
 
+        # `find` could not delete the mount point.
+        mounts = f"findmnt() {{ printf '%s\\n' / {self.node}/index/volume /run; }}\n"
+        self.assert_refused(self.paste(mounts + block("restore.md", "-delete")), "unmount the volume")
+
         # `find` would not empty the target of a link.
         (self.home / "link").symlink_to(self.node / "db")
         self.assert_refused(self.copy("../link"), f"name {self.node}/db instead")
