@@ -344,7 +344,11 @@ mount_commands() {
     # Join continued lines, drop the text of messages, and start a line at each command.
     # shellcheck disable=SC2016 # `$output` stands for a command substitution, as one word.
     sed -z 's/\\\n/ /g' | tr \' \" |
-        sed -E 's/\b(echo|printf|logger) [^;&|"]*"[^"]*"/echo/g; s/[^.[:alnum:]](mount[ ,])/\n\1/g' |
+        sed -E '
+            s/\b(echo|printf|logger) [^;&|"]*"[^"]*"/echo/g
+            s/\b(echo|printf|logger) [^;&|(`]*/echo /g
+            s/[^.[:alnum:]](mount[ ,])/\n\1/g
+        ' |
         sed -E '
             /^mount[ ,]/!d
             # A list in cloud-config.

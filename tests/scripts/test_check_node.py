@@ -256,6 +256,7 @@ class CheckNode(unittest.TestCase):
         for line, script, cause in [
             (stale, "mount -a\nchown kurrent /data", "names /dev/sdf"),
             (stale, "mount -av 2>/dev/null || echo 'cannot mount /dev/sdf /data'", "names /dev/sdf"),
+            (stale, "mount -a || echo could not mount volume /data", "names /dev/sdf"),
             (stale, "mount -at xfs; mount /dev/sdg /logs; mount --bind /data /srv", "names /dev/sdf"),
             (stale, "/bin/mount -o noatime /data/ >>/var/log/boot 2>&1 # the database", "names /dev/sdf"),
             (stale, 'directory=/data\nmountpoint "$directory" || mount "$directory"', "names /dev/sdf"),
@@ -280,6 +281,8 @@ class CheckNode(unittest.TestCase):
             "mount -L data \\\n  /data",
             'mount "$(blkid -L data | head -n 1)" /data',
             'directory=/data; mount $options "$device" "$directory"',
+            "echo mounting && mount /dev/nvme1n1 /data",
+            "echo $(mount -v /dev/nvme1n1 /data)",
             'retry() { mount "$@"; }; retry /dev/nvme1n1 /data',
             "- [mount, /dev/nvme1n1, /data]",
         ]:
