@@ -139,8 +139,9 @@ impl Case {
         self.signals.reservations.observe(NOW, NOW, Ok(vec![]));
     }
 
-    pub(super) fn fold(&self) -> Update {
-        let mut update = Update::default();
+    /// The events as they are read. Unlike [`Self::fold`], it accepts an invalid history.
+    pub(super) fn entries(&self) -> Vec<Entry> {
+        let mut entries = Vec::new();
         for ((event_type, data), revision) in self.scenario.events.iter().zip(0..) {
             let stored = StoredEvent {
                 stream: UPDATE.stream(),
@@ -153,7 +154,14 @@ impl Case {
                 is_json: true,
                 created: jiff::Timestamp::UNIX_EPOCH,
             };
-            let entry = Entry::decode(&stored, self.seen.get(revision as usize).copied().unwrap_or(ago(1)));
+            entries.push(Entry::decode(&stored, self.seen.get(revision as usize).copied().unwrap_or(ago(1))));
+        }
+        entries
+    }
+
+    pub(super) fn fold(&self) -> Update {
+        let mut update = Update::default();
+        for entry in self.entries() {
             assert!(matches!(entry.recorded.body, Body::Event(_)) || entry.extension.is_some(), "{entry:?}");
             update.evolve(&entry);
         }

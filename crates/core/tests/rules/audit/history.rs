@@ -1,7 +1,6 @@
 //! Tests that a repeated event changes nothing. Other tests use its methods of [`Case`] for a whole history.
 
-use esdb_rollout_core::aggregate::{Entry, History};
-use esdb_rollout_core::ports::StoredEvent;
+use esdb_rollout_core::aggregate::History;
 
 use super::auto_scaling::about_to_resume;
 use super::case::Case;
@@ -12,25 +11,6 @@ impl Case {
     /// Records a cancellation, and the end that follows it.
     pub(super) fn cancel(&mut self) {
         self.record(&[("CancelRequested", json!({})), cancelled()]);
-    }
-
-    /// The events as they are read. Unlike [`Self::fold`], it accepts an invalid history.
-    pub(super) fn entries(&self) -> Vec<Entry> {
-        let decode = |((event_type, data), revision): (&Fact, u64)| {
-            let stored = StoredEvent {
-                stream: UPDATE.stream(),
-                revision: Revision(revision),
-                position: None,
-                id: Uuid::from_u128(revision.into()),
-                event_type: event_type.to_string(),
-                data: data.clone(),
-                metadata: json!({ "incarnation": ME }),
-                is_json: true,
-                created: jiff::Timestamp::UNIX_EPOCH,
-            };
-            Entry::decode(&stored, ago(1))
-        };
-        self.scenario.events.iter().zip(0..).map(decode).collect()
     }
 }
 
