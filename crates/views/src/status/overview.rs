@@ -567,8 +567,7 @@ impl Overview {
     }
 
     fn versions_line(&self) -> Option<String> {
-        let when = if self.is_unfinished() { "as last recorded" } else { "when the update ended" };
-        Some(format!("{}, {when}", self.server_versions.line()?))
+        Some(format!("{}, {}", self.server_versions.line()?, self.time_of_record()))
     }
 
     /// The number of nodes that the update has yet to change.

@@ -96,8 +96,12 @@ impl Progress {
             return None;
         }
 
-        let when = if self.is_unfinished() { "as last recorded" } else { "when the update ended" };
-        Some(format!("NOT RUNNING: {}, {when}", self.down_names()))
+        Some(format!("NOT RUNNING: {}, {}", self.down_names(), self.time_of_record()))
+    }
+
+    /// The phrase that marks a fact from the stream, which may no longer be true.
+    pub(crate) fn time_of_record(&self) -> &'static str {
+        if self.is_unfinished() { "as last recorded" } else { "when the update ended" }
     }
 }
 
