@@ -353,7 +353,7 @@ fn report_unread(
         return Err(Failure::refused(format!("the command will be rejected: {}\n{advice}", describe(reasons))));
     }
 
-    let is_left_by_apply = heard.has_exited() || (heard.is_foreground() && heard.silent.is_some());
+    let is_left_by_apply = heard.has_exited() || is_apply_gone(heard);
     // An update whose `apply` was killed is not paused, and `resume` is still the way to continue it.
     let can_continue =
         matches!(command, Event::ResumeRequested(_)) && !state.needs_a_person() && state.cancelled.is_none();
@@ -382,6 +382,11 @@ fn report_unread(
     };
     note(&outcome);
     Ok(advice)
+}
+
+/// Whether the lease holder was an `apply` that has exited or is dead.
+fn is_apply_gone(heard: &Heard) -> bool {
+    heard.is_foreground() && heard.silent.is_some()
 }
 
 /// Whether a command has taken effect. A rollback gets its response only when the update ends, so it counts as

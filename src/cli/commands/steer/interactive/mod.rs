@@ -17,8 +17,8 @@ use crate::app::steer::SteeringCommand;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::only_needs_to_end;
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::commands::steer;
 use crate::cli::commands::steer::advice::Advice;
+use crate::cli::commands::steer::{self, is_apply_gone};
 use crate::cli::output::display::approval_screen;
 use crate::cli::output::keyboard::{Consent, Keyboard, NOTHING_IS_CHANGED};
 use crate::cli::output::print::{note, note_screen};
@@ -207,11 +207,6 @@ impl Control<'_> {
         advice.show();
         Ok(None)
     }
-}
-
-/// Whether the lease holder was an `apply` that has exited or is dead.
-fn is_apply_gone(heard: &Heard) -> bool {
-    heard.is_foreground() && heard.silent.is_some()
 }
 
 fn note_how_to_run(update: UpdateId) {
