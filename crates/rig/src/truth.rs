@@ -30,14 +30,16 @@ impl Truth {
 }
 
 impl Rig {
-    /// Starts counting stops, and monitoring two invariants, whoever breaks them:
+    /// Starts counting stops, and monitoring two invariants. A violation counts even if the worker did not cause it:
     ///
     /// - S1: at most one voter's instance is not running.
     /// - S2: the leader's instance is never stopped.
     pub fn watch_truth(&self) -> Truth {
         let found = Arc::new(Mutex::new(Vec::new()));
         let stops = Arc::new(Mutex::new(vec![0; self.world.with(|w| w.node_count())]));
-        let (world, sink, counts) = (self.world.clone(), found.clone(), stops.clone());
+        let world = self.world.clone();
+        let sink = found.clone();
+        let counts = stops.clone();
         let task = tokio::spawn(async move {
             let mut led = None;
             let mut was_running = [true; 16];
