@@ -481,8 +481,6 @@ fn no_audit_of_a_feature_uses_the_code_of_a_decision() {
     }
 }
 
-/// The image build sees only what `Dockerfile` copies and `.dockerignore` allows. An `include_str!` of any other file
-/// would break only that build, which runs rarely.
 #[test]
 fn no_verdict_is_compared_with_a_string() {
     let mut violations = Vec::new();
@@ -496,6 +494,8 @@ fn no_verdict_is_compared_with_a_string() {
     assert!(violations.is_empty(), "a typo would compile, so use the method `verdict`: {violations:#?}");
 }
 
+/// The image build sees only what `Dockerfile` copies and `.dockerignore` allows. An `include_str!` of any other file
+/// would break only that build, which runs rarely.
 #[test]
 fn the_docker_context_has_every_included_file() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
