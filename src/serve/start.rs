@@ -217,6 +217,10 @@ mod tests {
         let document: serde_json::Value = serde_json::from_str(include_str!("openapi.json")).unwrap();
         let fields = document["components"]["schemas"]["Request"]["properties"].as_object().unwrap();
         let fields: BTreeSet<&str> = fields.keys().map(String::as_str).collect();
-        assert_eq!(fields, FIELDS.iter().chain(WAIVER_FIELDS).copied().collect());
+        assert_eq!(
+            fields,
+            FIELDS.iter().chain(WAIVER_FIELDS).copied().collect(),
+            "see the schema `Request` in openapi.json"
+        );
     }
 }

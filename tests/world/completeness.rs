@@ -92,13 +92,29 @@ fn the_status_describes_every_option() {
 }
 
 #[test]
+fn the_api_documents_every_option_of_an_update() {
+    let document: Value = serde_json::from_str(include_str!("../../src/serve/openapi.json")).unwrap();
+    let documented = &document["components"]["schemas"]["Update"]["properties"];
+    for name in names(&json!(Spec::with_every_option())) {
+        assert!(documented.get(name).is_some(), "the schema `Update` in openapi.json lacks {name}");
+    }
+}
+
+#[test]
 fn the_timeline_has_details_for_every_added_event_type() {
     for name in Extension::TYPES {
         let path = format!("{}/tests/fixtures/events/added/{name}.json", env!("CARGO_MANIFEST_DIR"));
         let example = std::fs::read(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
-        let history = history_of(name, serde_json::from_slice(&example).unwrap());
+        let example: Value = serde_json::from_slice(&example).unwrap();
+        let history = history_of(name, example.clone());
+        let event = history.extension(Revision(0)).unwrap_or_else(|| panic!("{path} is not read as {name}"));
 
-        assert!(history.extension(Revision(0)).is_some(), "{path} is not read as {name}");
+        if example.get("group").is_some() {
+            assert!(event.group().is_some(), "list {name} under `groups` in `extensions!`");
+        } else if example.get("node").is_some() {
+            assert!(event.node().is_some(), "list {name} under `types` or `members` in `extensions!`");
+        }
+
         let details = Line::in_history(&history.recorded()[0], &history).essence;
         assert!(!details.is_empty(), "`essence` in timeline/added.rs lacks {name}");
     }

@@ -205,7 +205,9 @@ async fn the_projection_handles_every_added_event_type() {
         );
         warnings.extend(state["warnings"].as_array().unwrap().iter().map(|warning| warning["code"].clone()));
     }
-    assert!(Extension::TYPES.iter().all(|added| types.contains(*added)), "{types:?}");
+    for added in Extension::TYPES {
+        assert!(types.contains(*added), "no scenario in projections/operations.rs records {added}");
+    }
     assert!(phases.contains("awaiting the restart") && phases.contains("scavenging"), "{phases:?}");
     let expected = [
         "hookSkipped",
@@ -331,6 +333,38 @@ fn every_option_is_accepted_and_validated() {
         let mut invalid = accepted.clone();
         invalid["spec"][name] = json!([0]);
         assert_eq!(state_with(&request, &invalid)["status"], "odd", "`spec` lacks {name}");
+    }
+}
+
+#[test]
+fn every_added_event_type_is_accepted_and_validated() {
+    let lines = released_stream("command");
+    let at = lines.iter().position(|line| line.event_type == "TaskEnded").unwrap();
+    let before = state_after(&records(&lines[..at]));
+    let mut run = engine(UPDATE_STATE, false);
+    let mut is_odd = |name: &str, data: &Value| {
+        run.load(STREAM, &before);
+        run.process(&record(STREAM, at, &Line::new(name, data))).unwrap();
+        !run.state(STREAM).unwrap()["odd"].is_null()
+    };
+
+    for name in Extension::TYPES {
+        let path = file(&format!("../events/added/{name}.json"));
+        let example = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        let example: Value = serde_json::from_slice(&example).unwrap();
+        assert!(!is_odd(name, &example), "`ADDED` in update-state.js lacks {name}, or rejects its example");
+
+        for (field, value) in example.as_object().unwrap() {
+            // No field is a list of lists.
+            let mut invalid = example.clone();
+            invalid[field] = json!([[]]);
+            assert!(is_odd(name, &invalid), "`ADDED` in update-state.js lacks {name}.{field}");
+
+            if value.is_i64() {
+                invalid[field] = json!(value.as_f64());
+                assert!(is_odd(name, &invalid), "`FRACTION` in update-state.js lacks {field}");
+            }
+        }
     }
 }
 

@@ -4,6 +4,8 @@ use proptest::collection::{btree_map, vec};
 use proptest::option::of;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
+use proptest::strategy::ValueTree;
+use proptest::test_runner::TestRunner;
 use serde_json::{Value, json};
 
 use crate::aggregate::Spec;
@@ -94,6 +96,18 @@ proptest! {
     fn a_printed_apply_gives_its_request_back((request, spec) in request()) {
         let command = spec.apply_command(&request);
         prop_assert_eq!(parse(&command), (request, spec), "{}", command);
+    }
+}
+
+#[test]
+fn every_option_is_generated() {
+    let mut runner = TestRunner::deterministic();
+    let specs = Vec::from_iter((0..150).map(|_| json!(request().new_tree(&mut runner).unwrap().current().1)));
+
+    let sample = json!(Spec::with_every_option());
+    // Only `rollback` sets it.
+    for name in sample.as_object().unwrap().keys().filter(|name| *name != "rollbackOf") {
+        assert!(specs.iter().any(|spec| !spec[name].is_null()), "`request` in printed.rs never generates {name}");
     }
 }
 

@@ -282,6 +282,23 @@ pub fn cluster_of<'a>(submission: &Submission, config: &'a Config) -> Result<&'a
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::aggregate::Spec;
+    use crate::cli::args::output::JSON_HELP;
+
+    #[test]
+    fn the_help_of_the_json_outputs_names_every_option() {
+        let command = PlanArgs::augment_args(clap::Command::new("plan"));
+        let help = command.get_after_help().unwrap().to_string();
+        let (_, from_spec) = help.split_once("spec (").unwrap();
+        let (spec_fields, _) = from_spec.split_once(')').unwrap();
+
+        let sample = serde_json::json!(Spec::with_every_option());
+        for name in sample.as_object().unwrap().keys().filter(|name| *name != "rollbackOf") {
+            assert!(spec_fields.contains(name), "`spec (…)` in the help of `PlanArgs` lacks {name}");
+            // `JSON_HELP` does not name the canary.
+            assert!(JSON_HELP.contains(name) || name == "canary", "`JSON_HELP` lacks {name}");
+        }
+    }
 
     #[test]
     fn the_start_command_repeats_the_options_of_plan() {

@@ -496,6 +496,6 @@ mod tests {
 
     #[test]
     fn the_released_fold_ignores_exactly_the_added_types() {
-        assert_eq!(Extension::TYPES, crate::update::state::ADDED_TYPES);
+        assert_eq!(Extension::TYPES, crate::update::state::ADDED_TYPES, "see `extensions!` and `ADDED_TYPES`");
     }
 }

@@ -131,7 +131,7 @@ fn every_field_of_a_request_has_a_description() {
 fn every_type_has_its_schema() {
     let definitions = definitions();
     let types: Vec<&str> = stored_types(&definitions, "Event").iter().map(|(name, ..)| *name).collect();
-    assert_eq!(types, [Event::TYPES, Extension::TYPES].concat());
+    assert_eq!(types, [Event::TYPES, Extension::TYPES].concat(), "see the `define` calls in schema/added.rs");
 }
 
 /// Validates a value against a schema: types, enumerated values and required fields.
@@ -239,6 +239,15 @@ fn stream_fixtures_match_the_schema() {
             let event: Value = serde_json::from_str(line).expect("JSON");
             assert_valid(&definitions, event["type"].as_str().expect("a type"), &event["data"], &name);
         }
+    }
+}
+
+/// The tests of each list of options pass for an option that the sample leaves unset.
+#[test]
+fn the_sample_sets_every_option() {
+    let sample = json!(Spec::with_every_option());
+    for name in fields(&definitions()["Spec"]).expect("fields").keys() {
+        assert!(!sample[name].is_null(), "`Spec::with_every_option` does not set {name}");
     }
 }
 
