@@ -36,7 +36,8 @@ impl NodeContext<'_> {
             lasting(LASTING)
         );
         let remedy = format!(
-            "do not stop that leader; the update continues automatically once a planned voter leads; {}",
+            "the update continues automatically once a planned voter leads and {node} has caught up; if the voter at \
+             {leader} is still the leader, do not stop it; {}",
             self.resignation_advice(leader)
         );
         self.parked(Code::UNPLANNED_LEADER, found, &remedy)
@@ -57,8 +58,8 @@ impl NodeContext<'_> {
         let other = &unplanned.address;
         let mut steps = format!("stop the server at {other} while the other voters are up, and start that of {node}");
         if unplanned.state == NodeState::Leader {
-            steps =
-                format!("it is the leader, and must resign first; {}; then {steps}", self.resignation_advice(other));
+            let advice = self.resignation_advice(other);
+            steps = format!("if it is still the leader, it must resign first; {advice}; then {steps}");
         }
         Some(format!(
             "the voter at {other} is not in the plan, and has probably taken the place of {node}, which the leader \

@@ -60,6 +60,7 @@ fn a_returning_node_parks_if_a_voter_outside_the_plan_keeps_leading() {
 
     let park = format!("{:?}", Later::new(&led_for(too_long), 120).decision());
     assert!(park.contains("http://10.0.0.1:9/admin/node/resign") && !park.contains("stop the server"), "{park}");
+    assert!(park.contains("and esdb-1 has caught up"), "the park outlasts the resignation: {park}");
 
     // Only the returning node's view is outdated.
     let mut outdated = Scenario { wrong_entries: vec![(0, 1, NodeState::Follower)], ..led_for(too_long) };
