@@ -11,9 +11,9 @@ pub const JSON_HELP: &str = "\
 --output json prints one object on one line: verdict (completed, failed, cancelled, rejected, parked, running), update,
 cluster, strategy, operation {name, and its arguments}, targetInstanceType, by, why, requestedAt, seconds, worker,
 paused, cancelling, inHand (the current node), nodes, elections and notRunning. Where applicable it adds holdCapacity,
-probe, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone, unmeasuredSeconds,
-drift {message, nodes[] {node, instance, tool, autoScalingGroup, fromType, type}}, serverVersions (by node),
-workerSilentSeconds (the worker is unresponsive), waiting {code, detail, numbers, remedy},
+probe, canary, rollbackOf, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone,
+unmeasuredSeconds, drift {message, nodes[] {node, instance, tool, autoScalingGroup, fromType, type}},
+serverVersions (by node), workerSilentSeconds (the worker is unresponsive), waiting {code, detail, numbers, remedy},
 waivers[] {check, node, by, why, until}, code, remedy and reasons. Each entry of nodes has name, roleAtSelection,
 plannedRole, fromType, toType, type, instance, address, phase, result (pending, skipped, updated, rolledBack, failed),
 leftIn and seconds {prepare, stop, modify, start, rejoin, catchUp, total}. state has the word that the text shows:

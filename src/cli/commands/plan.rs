@@ -293,10 +293,13 @@ mod tests {
         let (spec_fields, _) = from_spec.split_once(')').unwrap();
 
         let sample = serde_json::json!(Spec::with_every_option());
-        for name in sample.as_object().unwrap().keys().filter(|name| *name != "rollbackOf") {
-            assert!(spec_fields.contains(name), "`spec (…)` in the help of `PlanArgs` lacks {name}");
-            // `JSON_HELP` does not name the canary.
-            assert!(JSON_HELP.contains(name) || name == "canary", "`JSON_HELP` lacks {name}");
+        for name in sample.as_object().unwrap().keys() {
+            assert!(JSON_HELP.contains(name), "`JSON_HELP` lacks {name}");
+
+            // Only `rollback` sets it.
+            if name != "rollbackOf" {
+                assert!(spec_fields.contains(name), "`spec (…)` in the help of `PlanArgs` lacks {name}");
+            }
         }
     }
 
