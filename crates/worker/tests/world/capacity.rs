@@ -1,11 +1,15 @@
 //! Updates that reserve capacity before they stop a node.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use esdb_rollout_core::codec::event_data;
-use esdb_rollout_core::domain::capacity::ReservationState;
+use esdb_rollout_core::domain::capacity::{ReservationInspection, ReservationState, WantedPlace};
+use esdb_rollout_core::domain::inspection::{Right, Unanswered};
 use esdb_rollout_core::domain::instance::InstanceState;
-use esdb_rollout_core::ports::{Expected, NewEvent};
+use esdb_rollout_core::ports::wrapper::FleetWrapper;
+use esdb_rollout_core::ports::{CallClass, Expected, Fleet, FleetError, NewEvent};
 use esdb_rollout_core::update::event::{CancelRequested, Event, ResumeRequested, UpdateRequested};
 use esdb_rollout_core::update::state::{Body, End};
 use esdb_rollout_core::update::task::Task;
@@ -200,15 +204,49 @@ async fn a_manually_resized_node_falls_back_to_its_current_type() {
             tokio::time::sleep(Duration::from_secs(60)).await;
             rig.append(ResumeRequested::default().into(), resume).await;
         }
-        let (history, state) = rig.ended(LIMIT).await;
-        let shown = lines(&history);
-        let types = history.iter().find_map(|recorded| {
+
+        let stream = rig.until_end(LIMIT).await.assert_completed();
+        let types = stream.recorded().iter().find_map(|recorded| {
             let Body::Event(event) = &recorded.body else { return None };
             let Event::InstanceStopRequested(stop) = &**event else { return None };
             (stop.instance == id).then(|| stop.return_types.clone())
         });
-        assert_eq!(types, Some(vec![NEW.into(), MANUAL_TYPE.into()]), "{shown}");
-        assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
+        assert_eq!(types, Some(vec![NEW.into(), MANUAL_TYPE.into()]), "{stream}");
         worker.abort();
     }
+}
+
+/// EC2 throttles the first dry run of a capacity reservation.
+struct ThrottledDryRun {
+    inner: Arc<dyn Fleet>,
+    has_throttled: AtomicBool,
+}
+
+impl FleetWrapper for ThrottledDryRun {
+    fn inner(&self) -> &dyn Fleet {
+        &*self.inner
+    }
+
+    async fn inspect_reservations(&self, places: &[WantedPlace]) -> Result<Option<ReservationInspection>, FleetError> {
+        let mut inspection = self.inner.inspect_reservations(places).await?.unwrap();
+        if !self.has_throttled.swap(true, Ordering::Relaxed) {
+            let throttled = Unanswered { class: CallClass::Retry, why: "RequestLimitExceeded".into() };
+            inspection.record_create(Right::Unknown(throttled));
+        }
+        Ok(Some(inspection))
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_throttled_dry_run_of_a_reservation_is_repeated_before_the_plan() {
+    let rig = Rig::new(quick_world(409));
+    let fleet = Arc::new(ThrottledDryRun { inner: rig.fleet.clone(), has_throttled: AtomicBool::new(false) });
+    submit(&rig, UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request(NEW) }).await;
+    let _worker = Rig { fleet, ..rig.share() }.spawn(0);
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+
+    let checks = &stream.state().plan.as_ref().unwrap().checks;
+    let throttled = checks.iter().find(|check| check.found.contains("RequestLimitExceeded"));
+    assert_eq!(throttled, None, "the plan rests on a throttled dry run");
 }

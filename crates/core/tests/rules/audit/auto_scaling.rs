@@ -3,10 +3,12 @@
 use esdb_rollout_core::aggregate::{Decision, GroupWatch, Inputs, RecoverySuspension};
 use esdb_rollout_core::domain::auto_scaling::{Group, ProcessNames, REPLACING_PROCESSES, REQUIRED_PROCESSES};
 use esdb_rollout_core::update::action::CallOutcome;
+use esdb_rollout_core::update::limits::ACT_WINDOW;
 use esdb_rollout_core::update::observed::SurveyedMember;
 
 use super::case::{Case, GROUP, outline};
 use super::decisions::{Fact, selected};
+use super::steps::task_started;
 use super::*;
 
 /// The outline of a decision, or the code and detail of a wait.
@@ -206,4 +208,57 @@ fn an_update_completes_if_an_operator_resumes_the_group_that_the_worker_could_no
 
     case.report_group(&[]);
     assert_eq!(step(&mut case), "UpdateCompleted");
+}
+
+#[test]
+fn a_failed_read_of_the_group_blocks_a_due_reboot() {
+    let mut case = Case::selected_for(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
+    case.join_the_group();
+    case.suspend_the_group();
+    case.record_intent(task_started("reboot"));
+    assert_eq!(step(&mut case), format!("reboot {}", id(0)));
+
+    fail_the_read(&mut case, NOW);
+    assert_eq!(
+        step(&mut case),
+        "groupNotSuspended: esdb-1 stays up, because the suspension of Auto Scaling group esdb-prod is unconfirmed"
+    );
+}
+
+/// The outcome could not be recorded after the final event.
+#[test]
+fn an_update_does_not_complete_while_its_resume_call_is_in_flight() {
+    let mut case = about_to_resume();
+    case.start_effect(resume_intent());
+    case.report_group(&[]);
+
+    assert_eq!(step(&mut case), "groupNotResumed: resuming Auto Scaling group esdb-prod");
+}
+
+/// The group is suspended again by then, so no later read shows that somebody has resumed it.
+#[test]
+fn a_recovery_suspension_is_recorded_with_the_lift_that_caused_it() {
+    let mut case = suspended();
+    case.age_events(3);
+    suspend_without_an_intent(&mut case, Some(CallOutcome::Accepted { request_id: None }));
+
+    let next = step(&mut case);
+    assert!(next.starts_with("GroupSuspensionLifted, GroupSuspensionRestored"), "the lift is missing: {next}");
+}
+
+/// The owner may have changed the group since that read.
+#[test]
+fn a_recovery_suspension_needs_a_recent_read_of_an_unprotected_group() {
+    let mut case = suspended();
+    case.stop_the_node();
+    let polls = case.with_inputs(|update, inputs| update.decide(inputs, NOW).polls);
+    let permit = &polls.groups.unwrap().permits[GROUP];
+
+    let resumed = Group::default();
+    assert!(permit.processes(&resumed, ago(ACT_WINDOW.as_secs()), NOW).is_some());
+    assert!(permit.processes(&resumed, ago(ACT_WINDOW.as_secs() + 1), NOW).is_none(), "the read is too old");
+
+    let mut protected = Group::default();
+    protected.suspended = REQUIRED_PROCESSES.map(str::to_owned).into();
+    assert!(permit.processes(&protected, NOW, NOW).is_none(), "the group already protects its members");
 }

@@ -429,3 +429,14 @@ fn a_canary_that_leads_is_recorded_as_started_before_it_is_measured() {
     case.scenario.nodes.swap(0, 1);
     assert_eq!(step(&mut case), "CanaryStarted");
 }
+
+/// The update tracks one changed priority, so the first would never be restored.
+#[test]
+fn the_priority_of_another_voter_is_restored_before_that_of_the_canary_is_raised() {
+    let (fact, mut change) = priority_intent(1);
+    change["node"] = json!(name(2));
+
+    let mut case = with_baseline();
+    record_call(&mut case, (fact, change), 1, accepted());
+    assert_eq!(step(&mut case), "ElectionPriorityRequested esdb-3 0");
+}

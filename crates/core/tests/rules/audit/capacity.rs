@@ -98,3 +98,16 @@ fn no_reservation_is_released_in_the_quiet_period_after_a_takeover() {
     case.scenario.took_over_at = Some(ago(TAKE_OVER_QUIET.as_secs()));
     assert_eq!(case.next_step(), "CapacityReleaseRequested");
 }
+
+/// A reservation in an old list may have been consumed or cancelled since.
+#[test]
+fn an_old_list_of_reservations_decides_nothing_while_the_polls_fail() {
+    for (age, step) in [(1, "CapacityRequested"), (60, "StepDelayed capacityNotHeld")] {
+        let mut case = needing_capacity();
+        case.signals.reservations = Default::default();
+        case.signals.reservations.observe(ago(age), ago(age), Ok(vec![]));
+        case.signals.reservations.observe(NOW, NOW, Err("throttled".into()));
+
+        assert_eq!(case.next_step(), step, "the last list is {age} s old");
+    }
+}

@@ -91,6 +91,19 @@ fn only_a_cancellation_may_end_an_update_whose_priority_is_being_restored() {
     assert_eq!(cancelled.broken, None);
 }
 
+/// The cluster would be released for the next update while a node is down.
+#[test]
+fn even_an_invalid_history_does_not_end_while_its_node_is_stopped() {
+    let illegal_change = ("TypeModificationRequested", json!({ "type": "a.huge" }));
+    let end = json!({ "seconds": 1.0, "nodes": [], "elections": 0, "notRunning": [] });
+    let facts = [illegal_change, ("CancelRequested", json!({})), ("UpdateCancelled", end)];
+
+    let state = after(&and(&done_upto("InstanceStopped"), &facts));
+
+    assert!(state.broken.is_some());
+    assert_eq!(state.end, None, "the update has ended with a node stopped");
+}
+
 #[test]
 fn a_change_to_a_type_that_the_stop_intent_does_not_list_is_illegal() {
     let state =

@@ -153,3 +153,19 @@ fn a_rollback_without_an_id_undoes_the_last_resize_despite_a_later_reboot() {
     let rollback = meaning(Verb::Rollback { of: None, in_window: false }, &[&partial_resize(), &reboot]);
     assert!(matches!(&rollback, Meaning::Submit(undo) if undo.spec.rolls_back == Some(UPDATE)), "{rollback:?}");
 }
+
+/// `--yes` would otherwise cancel the reboot, although the operator may mean an earlier resize.
+#[test]
+fn a_rollback_without_an_id_reports_that_it_only_cancels_a_running_reboot() {
+    let only_cancels = |running: &Case| {
+        let updates = [partial_resize().fold(), running.fold()];
+        let instruction = Instruction { verb: Verb::Rollback { of: None, in_window: false }, by: None, why: None };
+        resolve(&instruction, Recent(&with_ids(&updates)), jiff::Timestamp::UNIX_EPOCH).unwrap().only_cancels
+    };
+
+    let mut running = later_resize();
+    assert!(!only_cancels(&running), "a running resize is rolled back");
+
+    running.request(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
+    assert!(only_cancels(&running), "a running reboot has nothing to roll back");
+}

@@ -105,6 +105,20 @@ fn no_voter_is_selected_before_the_cluster_sizes_are_read() {
     assert!(next.starts_with("Observe(ClusterSizes"), "the sizes are unknown, and the next step is {next}");
 }
 
+#[test]
+fn a_cluster_size_that_cannot_be_read_delays_a_voter_for_thirty_seconds() {
+    for (seconds, expected) in [(29, "wait surveying"), (30, "NodeSelected")] {
+        let mut case = Case::planned();
+        case.signals.cluster_sizes = ClusterSizes::default();
+        case.report_cluster_size(1, 3);
+        for failed_at in [ago(seconds), NOW] {
+            case.signals.cluster_sizes.observe(name(2), ProcessId(Uuid::from_u128(3)), failed_at, None);
+        }
+
+        assert_eq!(case.next_step(), expected, "the reads have failed for {seconds} s");
+    }
+}
+
 /// A freeze may last for weeks, and each decision would otherwise append an event.
 #[test]
 fn each_freeze_is_recorded_once() {

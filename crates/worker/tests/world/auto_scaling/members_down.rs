@@ -1,7 +1,10 @@
 //! Groups with a member that stays down: a superseding update, a cancellation, and a lift without a quorum.
 
+use std::sync::atomic::Ordering;
+
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::update::event::{UpdateRequested, Window};
+use esdb_rollout_rig::tap::{Away, tapped};
 
 use super::*;
 
@@ -185,4 +188,28 @@ async fn a_group_that_stays_unreadable_is_adopted_as_it_was_left() {
     new.rig.world.with(|w| w.facts_mut().denied.clear());
     new.rig.ended(10 * MINUTE).await;
     new.expect(Duration::ZERO, "completed", 1, &[]).await;
+}
+
+/// To the isolated worker, the other worker's resume looks like a lift while its node is out of service.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_worker_without_the_event_store_does_not_suspend_a_group_after_another_has_ended_the_update() {
+    let rig = cluster(|_| ());
+    let store_away = Arc::new(Away::default());
+    let isolated = tapped(&rig, store_away.clone());
+    let access = Arc::new(Access(GroupAccess::Suspend));
+
+    let nodes = Some(vec!["esdb-4".into()]);
+    rig.append(UpdateRequested { nodes, ..esdb_rollout_rig::request("m6i.xlarge") }.into(), 1).await;
+    let _first = isolated.spawn_with(isolated.worker(0), access.clone());
+    rig.until("InstanceStarted", 1).await;
+    store_away.0.store(true, Ordering::SeqCst);
+
+    let mut other = rig.worker(1);
+    other.writer.worker = "w2".into();
+    let _second = rig.spawn_with(other, access);
+    let stream = rig.until_end(10 * MINUTE).await.assert_completed();
+    sleep(MINUTE).await;
+
+    let suspended = rig.world.with(|w| group(w).suspended.clone());
+    assert!(suspended.is_empty(), "{suspended:?} stay suspended after the update\n{stream}");
 }

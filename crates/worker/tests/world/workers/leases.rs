@@ -1,5 +1,9 @@
 //! Leases: heartbeats, lease expiry, takeover and handover.
 
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+
+use esdb_rollout_core::domain::ids::StreamName;
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_rig::{outline, request};
 use esdb_rollout_sim::model::WorldConfig;
@@ -198,5 +202,72 @@ async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exi
         assert_eq!(truth.check(), [1, 1, 1, 1], "{stream}");
         stop.send(Stop::AtSafePoint).unwrap();
         other.await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_worker_with_one_slot_holds_one_lease_at_a_time() {
+    let fleet = Fleet::new(21, 2, vec![]);
+    fleet.request(0).await;
+    fleet.request(1).await;
+    let _worker = fleet.spawn("w0", 0, Limits { own: 1, ..MANY });
+
+    let mut spans = [span(fleet.completed(0).await.recorded()), span(fleet.completed(1).await.recorded())];
+    spans.sort();
+
+    let [(_, first_ended), (second_assigned, _)] = spans;
+    assert!(first_ended <= second_assigned, "the worker held two leases at once: {spans:?}");
+}
+
+/// Asks a worker to stop while one of its calls is in flight.
+struct StopsDuringCall {
+    /// The number of that call, counted from zero.
+    call: usize,
+    calls: AtomicUsize,
+    stop: OnceLock<watch::Sender<Stop>>,
+    update_stream: StreamName,
+    has_asked_for_the_lease: AtomicBool,
+}
+
+#[async_trait]
+impl Tap for StopsDuringCall {
+    async fn before(&self, kind: Kind, to: &str) -> usize {
+        let number = self.calls.fetch_add(1, Ordering::Relaxed);
+        if number <= self.call && kind == Kind::Append && to == self.update_stream.as_str() {
+            self.has_asked_for_the_lease.store(true, Ordering::Relaxed);
+        }
+        if number == self.call {
+            self.stop.get().unwrap().send_replace(Stop::AtSafePoint);
+        }
+        number
+    }
+
+    async fn after(&self, _number: usize) {}
+}
+
+/// Tries each call from the worker's start to its request for the lease.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_stopping_worker_acquires_no_lease() {
+    for call in 0.. {
+        let rig = Rig::new(quick_world(22));
+        let tap = Arc::new(StopsDuringCall {
+            call,
+            calls: AtomicUsize::new(0),
+            stop: OnceLock::new(),
+            update_stream: rig.update.stream(),
+            has_asked_for_the_lease: AtomicBool::new(false),
+        });
+
+        rig.append(request("m6i.xlarge").into(), 1).await;
+        let (worker, stop) = tapped(&rig, tap.clone()).spawn(0);
+        tap.stop.set(stop).unwrap();
+        worker.await.unwrap().unwrap();
+        let stream = rig.read().await;
+        rig.world.stop();
+
+        if tap.has_asked_for_the_lease.load(Ordering::Relaxed) {
+            break;
+        }
+        assert_eq!(stream.count("WorkerAssigned"), 0, "the worker was asked to stop during call {call}\n{stream}");
     }
 }
