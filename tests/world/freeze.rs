@@ -113,8 +113,8 @@ async fn an_unreadable_freeze_lasts_until_it_is_thawed() {
     let args = ThawArgs { cluster: Some("PROD".into()), asked: ann("typed by hand") };
     thaw(args, &config(), &*rig.log, &*rig.clock).await.unwrap();
     assert_eq!(frozen(&*rig.log, &prod, now).await.unwrap(), None);
-    let (history, state) = rig.run(request(TARGET), LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+
+    rig.run_to_end(request(TARGET), LIMIT).await.assert_completed();
 }
 
 /// Denies reads of the streams that have this prefix.

@@ -28,7 +28,7 @@ use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::sim::world::World;
 use esdb_rollout::update::event::{CancelRequested, Reason, UpdateRequested, Window};
-use esdb_rollout::update::state::{Body, End, Recorded};
+use esdb_rollout::update::state::{Body, Recorded};
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{
     AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, events_of_aws, look_for_events_of_aws,
@@ -450,8 +450,8 @@ async fn an_aws_scheduled_event_is_sent_once_and_opens_no_incident() {
     assert_eq!(known.iter().map(|event| event.node.as_str()).collect::<Vec<_>>(), ["esdb-2"]);
     // Running that command moves the node, which clears the event.
     let moves = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-2"] });
-    let (history, state) = rig.run(serde_json::from_value(moves).unwrap(), LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+
+    rig.run_to_end(serde_json::from_value(moves).unwrap(), LIMIT).await.assert_completed();
     tokio::time::sleep(Duration::from_secs(3600)).await;
     assert_eq!(events_of_aws(&*rig.log, &"prod".into(), rig.clock.wall()).await, Ok(vec![]));
     assert_eq!(mailbox.messages().len(), 1, "{}", mailbox.shown());

@@ -245,9 +245,9 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
     retry(same_update(&back), &*rig.log, &*rig.clock).await.unwrap();
     let (retried, request) = newest(&rig).await;
     assert_eq!(spec_of(&request), spec);
-    let (history, state) = retried.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert!(outline(&history).contains("CapacityRequested"), "{}", lines(&history));
+
+    let stream = retried.until_end(LIMIT).await.assert_completed();
+    assert!(outline(stream.recorded()).contains("CapacityRequested"), "{stream}");
     assert!(rig.world.with(|w| (0..w.node_count()).all(|node| w.instance_type(node) == "m6i.large")));
 }
 

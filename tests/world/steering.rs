@@ -201,12 +201,15 @@ async fn on_failure_hold_waits_for_a_retry() {
     assert!(all_run(&rig), "held with every node running");
     rig.append(retry_of(Revision(0)).into(), 2).await;
     rig.append(retry_of(parked).into(), 3).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!(types(&rig), [TARGET; 4], "{shown}");
-    let refused = outline(&history).matches("CommandRefused").count();
-    assert_eq!((refused, state.unanswered.len()), (1, 0), "the retry with the wrong revision is refused\n{shown}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(types(&rig), [TARGET; 4], "{stream}");
+    let refused = outline(stream.recorded()).matches("CommandRefused").count();
+    assert_eq!(
+        (refused, stream.state().unanswered.len()),
+        (1, 0),
+        "the retry with the wrong revision is refused\n{stream}"
+    );
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -273,10 +276,9 @@ async fn an_external_type_change_pauses_the_update() {
     assert_eq!((seen.what.as_str(), seen.found.as_str()), ("instanceType", "r6i.large"));
     assert_ne!(seen.expected, seen.found);
     rig.append(Event::ResumeRequested(ResumeRequested { by: Some("ann".into()), why: None }), 2).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!(types(&rig), [TARGET; 4], "{shown}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(types(&rig), [TARGET; 4], "{stream}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -293,12 +295,11 @@ async fn a_restart_keeps_an_accepted_external_type_change() {
     let changed = change_type_externally(&rig).await;
     rig.until("UpdatePaused", 1).await;
     rig.append(Event::ResumeRequested(ResumeRequested::default()), 2).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert_eq!(state.left_changed().count(), 0, "a restart changes no type\n{shown}");
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(stream.state().left_changed().count(), 0, "a restart changes no type\n{stream}");
     let kept: Vec<&str> = (0..4).map(|n| if n == changed { "r6i.large" } else { OLD }).collect();
-    assert_eq!(types(&rig), kept, "{shown}");
+    assert_eq!(types(&rig), kept, "{stream}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -323,10 +324,9 @@ async fn a_resume_does_not_accept_an_unreported_external_change() {
     assert!(fold(&history).paused.is_some_and(|p| p.by.is_none()), "{shown}");
     assert_eq!(types(&rig)[changed], "r6i.large", "{shown}");
     rig.append(Event::ResumeRequested(ResumeRequested::default()), 4).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!(types(&rig), [TARGET; 4], "{shown}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(types(&rig), [TARGET; 4], "{stream}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -362,11 +362,11 @@ async fn no_node_is_selected_outside_the_window() {
     tokio::time::sleep(Duration::from_secs(3600)).await;
     let waits = rig.history().await;
     assert!(!outline(&waits).contains("NodeSelected"), "{}", lines(&waits));
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    let started = history.iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::NodeSelected(_))));
-    assert!(started.unwrap().at >= "2026-01-01T01:05:00Z".parse().unwrap(), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    let started =
+        stream.recorded().iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::NodeSelected(_))));
+    assert!(started.unwrap().at >= "2026-01-01T01:05:00Z".parse().unwrap(), "{stream}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -374,12 +374,12 @@ async fn no_node_is_selected_outside_the_window() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_starts_at_not_before() {
     let rig = Rig::new(quick_world(17));
-    let (history, state) = rig.run(request_with(json!({ "notBefore": "2026-01-01T01:00:00Z" })), LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    let started = history.iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::UpdateAccepted(_))));
+    let stream =
+        rig.run_to_end(request_with(json!({ "notBefore": "2026-01-01T01:00:00Z" })), LIMIT).await.assert_completed();
+    let started =
+        stream.recorded().iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::UpdateAccepted(_))));
     let late = started.unwrap().at.duration_since("2026-01-01T01:00:00Z".parse().unwrap());
-    assert!((0..60).contains(&late.as_secs()), "{shown}");
+    assert!((0..60).contains(&late.as_secs()), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -397,22 +397,22 @@ async fn retry_and_rollback_of_an_ended_update_request_a_new_one() {
     let again = |update| AgainArgs { id: update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
     retry(again(rig.update), &*rig.log, &*rig.clock).await.unwrap();
     let retried = Rig { update: admitted(&rig, 2).await, ..rig.share() };
-    let (history, state) = retried.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert_eq!(types(&rig), [TARGET; 4], "{}", lines(&history));
-    assert_eq!(state.request.unwrap().why, Some(format!("retry of {}", rig.update)));
+
+    let stream = retried.until_end(LIMIT).await.assert_completed();
+    assert_eq!(types(&rig), [TARGET; 4], "{stream}");
+    assert_eq!(stream.state().request.as_ref().unwrap().why, Some(format!("retry of {}", rig.update)));
     assert!(
         retry(again(retried.update), &*rig.log, &*rig.clock).await.is_err(),
         "a completed update cannot be retried"
     );
 
     // Only the nodes that the second update changed are rolled back.
-    let changed = state.results.values().filter(|r| r.result == NodeResult::Updated).count();
+    let changed = stream.state().results.values().filter(|r| r.result == NodeResult::Updated).count();
     rollback(again(retried.update), &*rig.log, &*rig.clock).await.unwrap();
     let back = Rig { update: admitted(&rig, 3).await, ..rig.share() };
-    let (history, state) = back.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert_eq!(types(&rig).iter().filter(|t| *t == OLD).count(), changed, "{}", lines(&history));
+
+    let stream = back.until_end(LIMIT).await.assert_completed();
+    assert_eq!(types(&rig).iter().filter(|t| *t == OLD).count(), changed, "{stream}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -433,11 +433,11 @@ async fn retrying_a_restart_restarts_only_the_remaining_nodes() {
     let again = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
     retry(again, &*rig.log, &*rig.clock).await.unwrap();
     let retried = Rig { update: admitted(&rig, 2).await, ..rig.share() };
-    let (history, state) = retried.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+
+    let stream = retried.until_end(LIMIT).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
-    assert_eq!(truth.check(), [1; 4], "{}", lines(&history));
+    assert_eq!(truth.check(), [1; 4], "{stream}");
 }
 
 /// The node already has its original type, so the rollback has nothing to do for it.
@@ -637,9 +637,9 @@ async fn a_rollback_starts_immediately_or_in_the_window_as_requested() {
         if in_window {
             assert!(matches!(state.end, Some(End::Superseded(_))) && all_run(&rig), "{shown}");
             let back = Rig { update: admitted(&rig, 2).await, ..rig.share() };
-            let (history, state) = back.ended(LIMIT).await;
-            assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-            assert!(stops(&history).iter().all(|at| *at <= 601), "{}", lines(&history));
+
+            let stream = back.until_end(LIMIT).await.assert_completed();
+            assert!(stops(stream.recorded()).iter().all(|at| *at <= 601), "{stream}");
         } else {
             assert!(matches!(state.end, Some(End::Cancelled(_))), "{shown}");
             assert!(stops(&history).last().is_some_and(|at| (1800..2400).contains(at)), "{shown}");
@@ -683,14 +683,13 @@ async fn a_closed_window_suspends_the_current_node_and_its_timeout() {
     tokio::time::sleep(Duration::from_secs(1800)).await;
     let held = outline(&rig.history().await);
     assert!(held.trim_end().ends_with("StepDelayed esdb-1"), "{held}");
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!(types(&rig), [TARGET; 4], "{shown}");
-    for recorded in &history {
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(types(&rig), [TARGET; 4], "{stream}");
+    for recorded in stream.recorded() {
         let Body::Event(event) = &recorded.body else { panic!("{recorded:?}") };
         if matches!(**event, Event::ResignationRequested(_) | Event::InstanceStopRequested(_)) {
-            assert!(recorded.at.as_second() % 3600 <= 60, "at {}\n{shown}", recorded.at);
+            assert!(recorded.at.as_second() % 3600 <= 60, "at {}\n{stream}", recorded.at);
         }
     }
     stop.send(Stop::AtSafePoint).unwrap();
@@ -741,9 +740,9 @@ async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
     });
     assert_ne!(second.node, Some(node));
     rig.append(approval(answers).into(), 3).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert_eq!(types(&rig), [TARGET; 4], "{}", lines(&history));
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(types(&rig), [TARGET; 4], "{stream}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -767,8 +766,8 @@ async fn a_rollback_restores_per_node_instance_types() {
     let asked = AgainArgs { id: all.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
     rollback_when(asked, RollbackArgs::default(), &*rig.log, &*rig.clock).await.unwrap();
     let back = Rig { update: admitted(&rig, 3).await, ..rig.share() };
-    let (history, state) = back.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+
+    back.until_end(LIMIT).await.assert_completed();
     assert_eq!((types(&rig), truth.check()), (mixed.map(str::to_owned).to_vec(), vec![3; 4]));
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();

@@ -284,8 +284,8 @@ async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelle
     assert!(!outline(&obeyed).contains("CommandRefused"), "the cancellation is accepted\n{}", lines(&obeyed));
     next.append(Event::CancelRequested(CancelRequested::default()), 5).await;
     next.until("CommandRefused", 1).await;
-    let (new, state) = third.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&new));
+
+    third.until_end(LIMIT).await.assert_completed();
     assert!(all_run(&rig));
 }
 
@@ -495,8 +495,8 @@ async fn an_invalid_superseding_request_is_rejected_and_cancels_nothing() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     let new = another(&rig, 77);
     new.append(superseding(rig.update).into(), 5).await;
-    let (history, state) = new.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+
+    new.until_end(LIMIT).await.assert_completed();
     assert_eq!(superseded_by(&rig.history().await), []);
 }
 

@@ -84,16 +84,16 @@ async fn a_worker_applies_valid_waivers_before_planning_and_refuses_the_others()
     let (worker, _stop) = rig.spawn(0);
     rig.until("UpdatePlanned", 1).await;
     rig.append(waived("burstableType", 0, Some("late")), 20).await;
-    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
+
+    let stream = rig.until_end(Duration::from_secs(3600)).await.assert_completed();
     worker.abort();
-    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    let mut refused = refusals(&history);
+    let mut refused = refusals(stream.recorded());
     let late = refused.pop().unwrap();
     let expected = [(2, "notWaivable"), (3, "unknownCheck"), (4, "notSupported"), (5, "whyMissing")];
     assert_eq!(refused, expected.map(|(r, c)| (r, c.to_owned())));
     assert_eq!(late.1, "planned");
-    assert!(state.unanswered.is_empty());
-    let plan = state.plan.unwrap();
+    assert!(stream.state().unanswered.is_empty());
+    let plan = stream.state().plan.as_ref().unwrap();
     let check = plan.checks.iter().find(|c| c.code == "scheduledEvent" && c.waived_by.is_some()).expect("waived");
     assert_eq!((check.severity, check.why.as_deref()), (Some(Refuse), Some("the event requires a stop")));
     assert!(plan.checks.iter().any(|c| c.code == "ownMachine" && c.outcome == Some(CheckOutcome::Passed)));

@@ -17,8 +17,7 @@ impl Fleet {
     /// Resizes cluster `n`, and returns the request that undoes it.
     async fn resize(&self, n: usize) -> Value {
         self.request(n).await;
-        let (history, end) = self.ended(n).await;
-        assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
+        self.completed(n).await;
         json!({ "targetInstanceType": "m6i.large", "rollbackOf": self.rigs[n].update })
     }
 }

@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, lines, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
@@ -85,6 +85,10 @@ impl Fleet {
     async fn request(&self, n: usize) {
         let request = json!({ "cluster": format!("c{n}"), "targetInstanceType": "m6i.xlarge" });
         self.rigs[n].append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1 + n as u128).await;
+    }
+
+    async fn completed(&self, n: usize) -> Snapshot {
+        self.rigs[n].until_end(LIMIT).await.assert_completed()
     }
 
     async fn ended(&self, n: usize) -> (Vec<Recorded>, End) {
@@ -173,8 +177,7 @@ async fn an_unwritable_admission_stream_blocks_only_its_own_cluster() {
     store.tombstone("updatedCluster-c1").await;
     fleet.request(2).await;
     for n in [1, 2] {
-        let (history, end) = fleet.ended(n).await;
-        assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
+        fleet.completed(n).await;
     }
 }
 
@@ -188,8 +191,8 @@ async fn an_update_whose_stream_was_deleted_blocks_only_its_own_cluster() {
     deleted.until("InstanceStopped", 1).await;
     deleted.tombstone(deleted.update.stream().as_str()).await;
     fleet.request(1).await;
-    let (history, end) = fleet.ended(1).await;
-    assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
+
+    fleet.completed(1).await;
     // A new worker, which never saw the update, does not release the cluster either.
     let _next = fleet.spawn("w2", 2, Limits::default());
     tokio::time::sleep(Duration::from_secs(300)).await;
@@ -208,8 +211,7 @@ async fn a_deleted_admission_stream_is_read_again() {
     fleet.rigs[0].delete("updatedCluster-c0", Write::Delete).await;
     fleet.request(1).await;
     for n in [0, 1] {
-        let (history, end) = fleet.ended(n).await;
-        assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
+        fleet.completed(n).await;
     }
     fleet.request_again(0, 0x73).await.until_end(LIMIT).await.assert_completed();
 }
@@ -306,9 +308,9 @@ async fn a_worker_at_its_limit_starts_no_update_but_still_takes_one_over() {
     // The first worker crashes. The other has no free slot either, but takes over because a node may be down.
     first_worker.task.abort();
     fleet.rigs[0].until("WorkerAssigned", 2).await;
-    let (history, end) = fleet.ended(0).await;
-    assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
-    assert_eq!(assigned(&history)[1].reason, AssignedBecause::Silent);
+
+    let stream = fleet.completed(0).await;
+    assert_eq!(assigned(stream.recorded())[1].reason, AssignedBecause::Silent);
     drop(other);
 }
 
@@ -341,8 +343,8 @@ async fn after_consecutive_failures_no_update_starts_until_an_operator_reviews_t
         metadata: json!({}),
     };
     fleet.rigs[0].log.append(&REVIEW_STREAM.into(), Expected::NoStream, vec![reviewed]).await.unwrap();
-    let (history, end) = fleet.ended(1).await;
-    assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
+
+    fleet.completed(1).await;
 
     // A completed update resets the failure count, and the cluster of the cancelled request is free.
     let again = Rig { update: UpdateId(Uuid::from_u128(78)), ..fleet.rigs[2].share() };
