@@ -39,7 +39,9 @@ impl Checker {
     /// Whether the release of the reservation with this tag was requested. Used by an injected bug.
     pub fn wants_cancelled(&self, tag: &str) -> bool {
         let Some((update, revision)) = tag.split_once('@') else { return false };
-        let (update, revision): (Option<Uuid>, Option<u64>) = (update.parse().ok(), revision.parse().ok());
+        let update: Option<Uuid> = update.parse().ok();
+        let revision: Option<u64> = revision.parse().ok();
+
         let history = update.and_then(|update| self.histories.get(&update)).into_iter().flatten();
         history.into_iter().any(|e| e.kind == "CapacityReleaseRequested" && Some(e.revision) > revision)
     }

@@ -141,7 +141,11 @@ impl Checker {
         let holds = history.first().is_some_and(|request| request.text("strategy").contains("WithCapacity"));
         let turn = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
         let is_back = turn.into_iter().any(|e| e.kind == "InstanceStarted");
-        let (Call::StopInstance { instance }, true, false) = (call, holds, is_back) else { return };
+        let Call::StopInstance { instance } = call else { return };
+        if !holds || is_back {
+            return;
+        }
+
         let kind = (w.instance_type(n).to_owned(), w.zone_of(instance).unwrap_or_default());
         let since = self.free_at.get(&kind).copied();
         if since.is_none_or(|at| w.now().saturating_sub(at) > EC2_NOTICED_WITHIN) {
@@ -254,7 +258,8 @@ impl Checker {
             }
             // A start normally proves that the event store accepted its intent. It proves nothing while a recovery
             // start is allowed, because that needs no intent.
-            if let (Call::StartInstance { .. }, Some(update)) = (call, self.active)
+            if matches!(call, Call::StartInstance { .. })
+                && let Some(update) = self.active
                 && !self.may_recovery_start(me, now)
             {
                 self.is_served(me, update, now);

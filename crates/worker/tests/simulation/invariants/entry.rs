@@ -88,8 +88,8 @@ impl Entry {
 
     /// The planned members, if this is an `UpdatePlanned` event.
     pub fn planned(&self) -> impl Iterator<Item = &str> {
-        let members = self.list("members").filter(|_| self.kind == "UpdatePlanned");
-        members.filter_map(|member| member.get("node").and_then(Value::as_str))
+        let members = if self.kind == "UpdatePlanned" { Some(self.list("members")) } else { None };
+        members.into_iter().flatten().filter_map(|member| member.get("node").and_then(Value::as_str))
     }
 
     /// Whether the preflight check `code` failed with a finding that mentions `of`.
