@@ -35,6 +35,15 @@ pub(super) fn about_to_stop() -> Case {
     case
 }
 
+/// The intent to reboot esdb-1 has just been recorded.
+pub(super) fn about_to_reboot() -> Case {
+    let mut case = Case::selected_for(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
+    case.join_the_group();
+    case.suspend_the_group();
+    case.record_intent(task_started("reboot"));
+    case
+}
+
 /// The last node is updated, so only the group's resume precedes the end.
 pub(super) fn about_to_resume() -> Case {
     let mut case = suspended();
@@ -212,10 +221,7 @@ fn an_update_completes_if_an_operator_resumes_the_group_that_the_worker_could_no
 
 #[test]
 fn a_failed_read_of_the_group_blocks_a_due_reboot() {
-    let mut case = Case::selected_for(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
-    case.join_the_group();
-    case.suspend_the_group();
-    case.record_intent(task_started("reboot"));
+    let mut case = about_to_reboot();
     assert_eq!(step(&mut case), format!("reboot {}", id(0)));
 
     fail_the_read(&mut case, NOW);

@@ -3,10 +3,10 @@
 use esdb_rollout_core::aggregate::{Decision, GroupWatch, Hook, SideEffect};
 use esdb_rollout_core::domain::auto_scaling::{Group, GroupMember, ProcessNames, REQUIRED_PROCESSES};
 
-use super::auto_scaling::{about_to_resume, about_to_stop, resume_intent};
+use super::auto_scaling::{about_to_reboot, about_to_resume, about_to_stop, resume_intent};
 use super::canary::{resignation_intent, with_baseline};
 use super::case::{Case, GROUP, hook_intent, outline};
-use super::steps::{step_outline, task_started};
+use super::steps::step_outline;
 use super::*;
 
 /// A description of a change, and the change.
@@ -89,10 +89,7 @@ fn a_stop_needs_a_read_after_its_intent_that_shows_the_group_suspended() {
 
 #[test]
 fn a_reboot_needs_a_suspended_group_unless_the_instance_has_left_it() {
-    let mut case = Case::selected_for(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
-    case.join_the_group();
-    case.suspend_the_group();
-    case.record_intent(task_started("reboot"));
+    let mut case = about_to_reboot();
     let reboot = safe_decision(&mut case, "reboot i-0");
 
     for (member, expected) in [(0, vec!["S6"]), (2, vec![])] {
