@@ -21,16 +21,20 @@ async fn no_takeover_relies_on_an_observation_from_before_a_failed_read() {
     let request = json!({ "cluster": "c0", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 60 });
     rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
     rig.until("NodeSelected", 1).await;
+
     let (store_faults, _other) = fleet.spawn_with_faults("w1", 1);
     *store_faults.denied.lock().unwrap() = Some("clusterUpdate-");
     *store_faults.hidden.lock().unwrap() = Some("updateWorker-w0");
     tokio::time::sleep(Duration::from_secs(60)).await;
+
     *store_faults.unavailable.lock().unwrap() = Some("updateWorker-w0");
     *store_faults.denied.lock().unwrap() = None;
     tokio::time::sleep(Duration::from_secs(30)).await;
-    (*store_faults.hidden.lock().unwrap(), *store_faults.unavailable.lock().unwrap()) = (None, None);
-    let (history, end) = fleet.ended(0).await;
-    assert!(matches!(end, End::Completed(_)) && assigned(&history).len() == 1, "{}", lines(&history));
+
+    *store_faults.hidden.lock().unwrap() = None;
+    *store_faults.unavailable.lock().unwrap() = None;
+    let stream = fleet.completed(0).await;
+    assert_eq!(stream.count("WorkerAssigned"), 1);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -261,7 +261,7 @@ async fn conflicts_with_an_uncommitted_event_do_not_cause_a_busy_loop() {
     let first = fleet.spawn("w0", 0, MANY);
     fleet.request(0).await;
 
-    fleet.ended(0).await;
+    fleet.completed(0).await;
     first.shut_down().await;
     let (store_faults, _other) = fleet.spawn_with_faults("w1", 1);
     *store_faults.hidden.lock().unwrap() = Some("updatedCluster-");
@@ -285,7 +285,7 @@ async fn a_request_waits_for_the_release_of_an_update_that_has_ended() {
 
     fleet.rigs[0].until("NodeUpdated", 3).await;
     *store_faults.denied.lock().unwrap() = Some("updatedCluster-");
-    fleet.ended(0).await;
+    fleet.completed(0).await;
     let again = fleet.request_again(0, 0x75).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(again.history().await.len(), 1, "{}", lines(&again.history().await));
