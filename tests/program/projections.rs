@@ -307,9 +307,6 @@ async fn the_service_responds_as_recorded() {
         if NOT_REPLAYED.iter().any(|(c, _)| *c == case) {
             continue;
         }
-        if case == "disable" {
-            until_caught_up(&mut leader).await;
-        }
         let found = replay(&mut leader, &mut follower, case, &streams[0]).await;
         let mut found = found.unwrap_or_else(|status| refused(&status));
         let mut expected = match line.get("ok") {
@@ -367,21 +364,6 @@ async fn the_service_responds_as_recorded() {
         assert_eq!(found, expected, "{stream}");
     }
     cluster.wire.shutdown().await;
-}
-
-/// Waits until the projection has passed the system projections' events, as it had in the recording.
-async fn until_caught_up(leader: &mut ProjectionsClient<Channel>) {
-    let name = "up-state".to_owned();
-    let mode = Some(wire::statistics_req::options::Mode::Name(name));
-    let request = wire::StatisticsReq { options: Some(wire::statistics_req::Options { mode }) };
-    for _ in 0..200 {
-        let mut stream = leader.statistics(request.clone()).await.unwrap().into_inner();
-        if stream.message().await.unwrap().and_then(|response| response.details).is_some_and(|d| d.progress >= 100.0) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("the projection did not reach the end of the log");
 }
 
 /// Sends the request of a recorded case.

@@ -935,6 +935,22 @@ fn updated_source_code_inherits_old_states_unless_reset_first() {
     }
 }
 
+/// The server reports the progress that a projection had when it last ran.
+#[test]
+fn a_stopped_projection_keeps_its_progress_while_the_log_grows() {
+    let log = records(&recorded("completed"));
+    let (before, after) = log.split_at(log.len() / 2);
+    let mut catalog = Catalog::new();
+    catalog.create("states", UPDATE_STATE, false).unwrap();
+    catalog.advance(0, before);
+
+    catalog.disable("states", true).unwrap();
+    catalog.advance(before.len(), after);
+
+    let found = catalog.statistics("states").unwrap();
+    assert_eq!((found.status.as_str(), found.progress), ("Stopped", 100.0));
+}
+
 #[test]
 fn the_catalog_follows_the_servers_projection_lifecycle() {
     let log: Vec<Record> = records(&recorded("completed"));

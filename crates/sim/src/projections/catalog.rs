@@ -47,7 +47,7 @@ pub struct Statistics {
     pub position: String,
     /// The position when it was last stopped.
     pub checkpoint: String,
-    /// The progress in percent, or −1 before the first event.
+    /// The progress in percent when the projection last ran, or −1 before the first event.
     pub progress: f32,
     /// The number of partitions that have a state. It is at least 1, for the root partition.
     pub partitions: usize,
@@ -87,6 +87,8 @@ struct Entry {
     run: Result<Run, Fault>,
     /// The number of log records consumed.
     passed: usize,
+    /// The number of records in the log when the projection last ran.
+    log_len: usize,
     checkpoint: String,
     started_at: u64,
 }
@@ -251,7 +253,6 @@ impl Catalog {
     /// # Errors
     /// There is no such projection, or its source cannot be loaded.
     pub fn statistics(&mut self, name: &str) -> Result<Statistics, CatalogError> {
-        let log_len = self.log;
         let entry = self.entry(name)?;
         let run = match &entry.run {
             Ok(run) => Some(run),
@@ -270,10 +271,10 @@ impl Catalog {
         #[expect(clippy::cast_precision_loss, reason = "a percentage needs little precision")]
         let progress = if entry.system {
             100.0
-        } else if processed == 0 || log_len == 0 {
+        } else if processed == 0 {
             -1.0
         } else {
-            entry.passed.min(log_len) as f32 * 100.0 / log_len as f32
+            entry.passed as f32 * 100.0 / entry.log_len as f32
         };
 
         Ok(Statistics {
@@ -307,6 +308,7 @@ impl Catalog {
             self.categorised = self.log;
         }
         for (name, entry) in self.entries.iter_mut().filter(|(_, e)| e.processes_records()) {
+            entry.log_len = self.log;
             let end = if entry.reads_categories() { self.categorised } else { self.log };
             while entry.passed < end && entry.status == Status::Running {
                 let Some(record) = entry.passed.checked_sub(from).and_then(|at| records.get(at)) else { break };
@@ -344,6 +346,7 @@ impl Entry {
             version: 0,
             run,
             passed: 0,
+            log_len: 0,
             checkpoint,
             started_at: 0,
         }
