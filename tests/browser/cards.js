@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { DESKTOP, PHONE } from './browser.js';
+import { editStatus, restoreStatus } from './status.js';
 
 /** @typedef {import('playwright-core').Page} Page */
 /** @typedef {import('./cluster.js').Cluster} Cluster */
@@ -45,14 +46,12 @@ export async function assertRecordAndPresent(page, cluster) {
 
   /** @type {{ node?: object, firstNode?: object, update?: object, cluster?: object }} */
   let replaced = {};
-  await page.route('**/api/clusters', async (route) => {
-    const json = await (await route.fetch()).json();
+  await editStatus(page, (json) => {
     const [served] = json.clusters;
     for (const node of served.nodes) Object.assign(node, { version: undefined }, replaced.node);
     Object.assign(served.update.nodes[0], replaced.firstNode);
     Object.assign(served.update, replaced.update);
     Object.assign(served, replaced.cluster);
-    await route.fulfill({ json });
   });
 
   replaced = { node: { state: null, availability: 'down', needsAttention: true, instanceType: 'r6i.large' } };
@@ -80,5 +79,5 @@ export async function assertRecordAndPresent(page, cluster) {
   await page.locator('#nodes', { hasText: 'ex-leader' }).waitFor();
   assert.deepEqual(await records(), recorded);
   assert.doesNotMatch(await page.locator('#nodes-section').innerText(), /now:|in service/);
-  await page.unrouteAll({ behavior: 'wait' });
+  restoreStatus(page);
 }

@@ -12,6 +12,7 @@ import { assertFinishedResize, assertRecordAndPresent } from './cards.js';
 import { Cluster } from './cluster.js';
 import { assertPlan, assertRefusedPlan } from './plan.js';
 import { takeScreenshots } from './screenshots.js';
+import { editStatus, restoreStatus } from './status.js';
 
 /** @typedef {import('playwright-core').Page} Page */
 
@@ -38,10 +39,9 @@ async function assertLoadingStates(/** @type {Page} */ page, /** @type {Cluster}
   });
   let isLoading = true;
   // These are the responses of a worker that has not finished its first read of the event store.
-  await page.route('**/api/clusters', async (route) => {
+  await editStatus(page, async (json) => {
     await released;
-    if (!isLoading) return route.continue();
-    await route.fulfill({ json: { ...(await (await route.fetch()).json()), readAt: null } });
+    json.readAt = null;
   });
   await page.route('**/api/updates?*', (route) =>
     isLoading ? route.fulfill({ json: { complete: false, loading: true, updates: [] } }) : route.continue(),
@@ -55,6 +55,7 @@ async function assertLoadingStates(/** @type {Page} */ page, /** @type {Cluster}
   assert.equal(await page.getByRole('button', { name: 'New update…' }).count(), 0);
 
   isLoading = false;
+  restoreStatus(page);
   await page.getByRole('heading', { name: '3 of 3 nodes in service' }).waitFor();
   await page.getByRole('status').first().waitFor({ state: 'hidden' });
   assert.ok(await page.getByRole('button', { name: 'Download report' }).isHidden(), 'there is no update yet');
@@ -63,19 +64,17 @@ async function assertLoadingStates(/** @type {Page} */ page, /** @type {Cluster}
 /** Replaces the worker's findings about a paused update's cluster, and checks that the page adds none of its own. */
 async function assertServerVerdict(/** @type {Page} */ page) {
   const headline = 'sim: this machine cannot reach any node';
-  await page.route('**/api/clusters', async (route) => {
-    const json = await (await route.fetch()).json();
+  await editStatus(page, (json) => {
     const notices = [{ code: 'nodeUnreachable', severity: 'warning', message: markup('notice-text') }];
     Object.assign(json.clusters[0], { headline, notices, attention: 'alert' });
     Object.assign(json.clusters[0].update, { recommended: undefined, worker: 'replaced-worker' });
-    await route.fulfill({ json });
   });
   await page.locator('#about', { hasText: 'replaced-worker' }).waitFor();
   assert.equal(await page.locator('#cluster').textContent(), 'sim now: this machine cannot reach any node');
   assert.equal(await page.locator('#alerts').getAttribute('data-state'), 'failed');
   await assertShownAsText(page, 'notice-text', ['alerts']);
   assert.equal(await page.locator('#commands .first, #next:not(:empty)').count(), 0, 'the page promises to continue');
-  await page.unrouteAll({ behavior: 'wait' });
+  restoreStatus(page);
   await page.locator('#alerts').waitFor({ state: 'hidden' });
 }
 
@@ -159,17 +158,17 @@ async function assertResizeOptions(/** @type {Page} */ page) {
 async function assertApprovalHint(/** @type {Page} */ page) {
   const dialog = page.getByRole('dialog');
   for (const permission of ['steer', 'approve-others', 'approve']) {
-    await page.route('**/api/clusters', async (route) => {
-      const json = await (await route.fetch()).json();
-      await route.fulfill({ json: { ...json, you: `${permission}-user`, may: ['look', 'start', permission] } });
+    await editStatus(page, (json) => {
+      Object.assign(json, { you: `${permission}-user`, may: ['look', 'start', permission] });
     });
     await page.getByText(`signed in as ${permission}-user`).waitFor();
     await clickUntil(page.getByRole('button', { name: 'New update…' }), dialog);
     assert.ok(await dialog.getByLabel('Require approval').isChecked());
     assert.equal(await dialog.getByText('someone else must approve').isVisible(), permission !== 'approve', permission);
     await dialog.getByRole('button', { name: 'Close' }).click();
-    await page.unrouteAll({ behavior: 'wait' });
   }
+  restoreStatus(page);
+  await page.getByText('signed in as ada').waitFor();
 }
 
 /** Checks that a running update takes less than two screens of a phone, with one line for each waiver. */
@@ -180,11 +179,9 @@ async function assertPhone(/** @type {Page} */ page) {
   assert.equal(await page.locator('html').evaluate((e) => e.scrollWidth), PHONE.width);
   const bottom = await page.locator('#facts-section').evaluate((e) => e.getBoundingClientRect().bottom + scrollY);
   assert.ok(bottom < 2 * PHONE.height, `the update ends at ${bottom}`);
-  await page.route('**/api/clusters', async (route) => {
-    const json = await (await route.fetch()).json();
+  await editStatus(page, (json) => {
     const waiver = (/** @type {string} */ by, /** @type {number} */ n) => ({ check: 'spot', node: `esdb-${n}`, by });
     json.clusters[0].update.waivers = [waiver('ada', 1), waiver('bob', 2), waiver('ada', 3)];
-    await route.fulfill({ json });
   });
   const lines = page.locator('#remedy p', { hasText: 'waived' });
   await lines.first().waitFor();
@@ -192,7 +189,7 @@ async function assertPhone(/** @type {Page} */ page) {
     'Check spot on esdb-1, esdb-3 was waived by ada: no reason given.',
     'Check spot on esdb-2 was waived by bob: no reason given.',
   ]);
-  await page.unrouteAll({ behavior: 'wait' });
+  restoreStatus(page);
   await page.setViewportSize(DESKTOP);
 }
 
@@ -279,18 +276,16 @@ async function assertCopyableCommands(/** @type {Page} */ page) {
     ['second: check `voters`; the script printed esdb-rollout cancel 1', []],
   ];
   for (const [remedy, commands] of cases) {
-    await page.route('**/api/clusters', async (route) => {
-      const json = await (await route.fetch()).json();
+    await editStatus(page, (json) => {
       json.clusters[0].update.remedy = remedy;
-      await route.fulfill({ json });
     });
     await page.locator('#remedy', { hasText: remedy.slice(1, 6) }).waitFor();
     assert.deepEqual(await page.locator('#remedy .command code').allTextContents(), commands);
     const text = await page.locator('#remedy').innerText();
     assert.equal(text.split(loop).length - 1, commands.length, text);
     assert.ok(text.includes('esdb-rollout cancel 1'), text);
-    await page.unrouteAll({ behavior: 'wait' });
   }
+  restoreStatus(page);
 }
 
 test('an operator starts, pauses, resumes and rolls back an update', { timeout: 600_000 }, async (t) => {
@@ -319,6 +314,7 @@ test('an operator starts, pauses, resumes and rolls back an update', { timeout: 
     await assertPhone(page);
     await assertFinishedResize(page, cluster);
     await assertRecordAndPresent(page, cluster);
+    await page.unrouteAll({ behavior: 'wait' });
     await page.close();
   } catch (error) {
     t.diagnostic(`browser errors: ${JSON.stringify(errors)}\n${cluster.log}`);
