@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { launch } from './browser.js';
 import { Cluster, TIMEOUT_MS } from './cluster.js';
+import { editStatus, restoreStatus } from './status.js';
 
 /** Chromium opens at most this many connections to one host. */
 const CONNECTIONS_PER_HOST = 6;
@@ -45,11 +46,11 @@ test('the page shows whether it is live', { timeout: 600_000 }, async (t) => {
 
   await t.test('it says when it is read-only', async () => {
     assert.doesNotMatch(await page.locator('#source').innerText(), /read-only/);
-    await page.route('**/api/clusters', async (route) => {
-      await route.fulfill({ json: { ...(await (await route.fetch()).json()), may: ['look'] } });
+    await editStatus(page, (json) => {
+      json.may = ['look'];
     });
     await page.locator('#source', { hasText: 'read-only' }).waitFor();
-    await page.unrouteAll({ behavior: 'wait' });
+    restoreStatus(page);
   });
 
   await t.test('open tabs do not use up the connections', async () => {
