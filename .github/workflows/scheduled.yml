@@ -2,7 +2,8 @@
 name: scheduled
 on:
   schedule:
-    - cron: "17 3 * * *"
+    # Weekly, because a run takes hours, and a private repository pays for them.
+    - cron: "17 3 * * 1"
   workflow_dispatch:
 
 permissions:
