@@ -16,7 +16,8 @@ x-ec2: &ec2
 x-node: &node
   image: docker.kurrent.io/kurrent-lts/kurrentdb:26.0.3
   # Runs the server only while the node's instance is running.
-  entrypoint: [/follow-instance.sh, /opt/kurrentdb/KurrentDB]
+  # The published images name it kurrentd, and the vendor's public Dockerfile names it KurrentDB.
+  entrypoint: [/follow-instance.sh, /opt/kurrentdb/kurrentd:/opt/kurrentdb/KurrentDB]
   restart: unless-stopped
   stop_grace_period: 30s
   depends_on:

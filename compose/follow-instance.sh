@@ -3,8 +3,9 @@
 # receives SIGTERM when it leaves that state. It is restarted one second after any exit, because a node that truncates
 # its log after rejoining exits with code 0.
 #
-#     INSTANCE_NAME=esdb-1 follow-instance.sh COMMAND …
+#     INSTANCE_NAME=esdb-1 follow-instance.sh PROGRAM[:PROGRAM…] [ARGUMENT…]
 #
+# The command is the first PROGRAM that exists, with the arguments.
 # INSTANCE_NAME is the instance's `Name` tag, and AWS_ENDPOINT_URL_EC2 is the EC2 endpoint. A failed poll changes nothing.
 # moto stops an instance immediately and a start may follow within a second, so a type change between two polls counts as
 # a stop and a start. On AWS an instance is `stopping` until its processes exit; here it may be `stopped` slightly earlier.
@@ -17,6 +18,18 @@ ended=0
 trap 'ended=1' TERM INT
 
 say() { echo "$INSTANCE_NAME: $*" >&2; }
+
+# Prints the first of its arguments that is a program.
+first_program() {
+    local name
+    for name; do
+        type -P "$name" >/dev/null || continue
+        echo "$name"
+        return
+    done
+    say "found none of these programs: $*; add the image's server to the entrypoint in docker-compose.yml"
+    return 127
+}
 
 # Prints the instance's state and type (`running m6i.large`), or nothing unless EC2 returns exactly one instance.
 look() {
@@ -48,6 +61,10 @@ finish() {
     child=
 }
 
+IFS=: read -ra programs <<<"$1"
+program=$(first_program "${programs[@]}") || exit
+shift
+
 seen=
 again=0
 while ((!ended)); do
@@ -66,7 +83,7 @@ while ((!ended)); do
         again=$((SECONDS + 1))
     fi
     if [[ -z $child && $seen == running\ * ]] && ((SECONDS >= again && !ended)); then
-        begin "$seen" "$@"
+        begin "$seen" "$program" "$@"
     fi
     # Sleep in the background so that signals are handled immediately.
     sleep 0.2 &

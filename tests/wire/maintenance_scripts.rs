@@ -51,3 +51,8 @@ fn a_node_that_would_not_come_back_is_reported_with_its_fix() {
 fn a_release_can_be_made_and_used() {
     run("test_release");
 }
+
+#[test]
+fn a_container_finds_the_server_in_its_image() {
+    run("test_compose");
+}
