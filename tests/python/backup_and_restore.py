@@ -1,4 +1,4 @@
-"""Pastes the blocks of docs/how-to/back-up.md and restore.md into Bash, with the AWS CLI and moto as EC2.
+"""Pastes the blocks of docs/how-to/back-up.md and the restore pages into Bash, with the AWS CLI and moto as EC2.
 
 A snapshot of moto has no contents, so a restored volume is recognised by the ID of its snapshot. The blocks for the
 node run on temporary directories, with substitutes for the commands that need a device.
@@ -23,6 +23,7 @@ from moto.ec2.models.elastic_block_store import EBSBackend, Volume
 from moto.server import ThreadedMotoServer
 
 PAGES = Path(__file__).parents[2] / "docs/how-to"
+ROOT_PAGE = "restore-the-root-volume.md"
 REGION = "eu-west-1"
 DEVICE = "/dev/sdf"
 
@@ -59,10 +60,11 @@ class RestorePage(unittest.TestCase):
         undo_pages = [page.name for page in PAGES.glob("*.md") if "old_version" in variables(page.name)]
         self.assertNotEqual(undo_pages, [])
         for page in undo_pages:
-            self.assertEqual(variables("restore.md") & variables(page), set(), page)
+            self.assertEqual((variables("restore.md") | variables(ROOT_PAGE)) & variables(page), set(), page)
 
     def test_each_step_with_a_block_names_its_machine(self) -> None:
-        steps = re.split(r"\n\d+\. ", (PAGES / "restore.md").read_text())
+        pages = (PAGES / "restore.md").read_text() + (PAGES / ROOT_PAGE).read_text()
+        steps = re.split(r"\n\d+\. ", pages)
         for step in steps:
             if "```sh" in step:
                 self.assertRegex(step, "^On your machine" if "aws ec2" in step else "^On (your machine|the node)")
@@ -204,15 +206,15 @@ class BackupAndRestore(unittest.TestCase):
         instance = self.node("b", Size=1)
         before = attached()
         snapshot = self.ec2.create_snapshot(VolumeId=before["/dev/sda1"])["SnapshotId"]
-        values = with_values(block("restore.md", "free_device="), instance=instance, snapshot=snapshot)
+        values = with_values(block(ROOT_PAGE, "free_device="), instance=instance, snapshot=snapshot)
 
-        printed = self.output(values + block("restore.md", "--availability-zone"))
+        printed = self.output(values + block(ROOT_PAGE, "--availability-zone"))
         copy = attached()["/dev/sdp"]
         self.assertTrue(printed.endswith(f"Attached {copy}\n"), printed)
         [volume] = self.ec2.describe_volumes(VolumeIds=[copy])["Volumes"]
         self.assertEqual((volume["SnapshotId"], volume["AvailabilityZone"]), (snapshot, REGION + "b"))
 
-        self.output(f"{values}copy_volume={copy}\n" + block("restore.md", "delete-volume"))
+        self.output(f"{values}copy_volume={copy}\n" + block(ROOT_PAGE, "delete-volume"))
         self.assertEqual(attached(), before)
         self.assertNotIn(copy, [volume["VolumeId"] for volume in self.ec2.describe_volumes()["Volumes"]])
 
@@ -239,14 +241,14 @@ class DatabaseOnTheRootVolume(unittest.TestCase):
 
     def paste(self, script: str, directories: str = "db index") -> subprocess.CompletedProcess[str]:
         paths = " ".join(f"{self.node}/{name}" for name in directories.split())
-        values = block("restore.md", "partition=")
+        values = block(ROOT_PAGE, "partition=")
         values = with_values(values, backup_root=str(self.backup_root), directories=f"({paths})")
         command = ["bash", "-c", values + script]
         return subprocess.run(command, cwd=self.node, env={"PATH": os.defpath}, capture_output=True, text=True)
 
     def copy(self, directories: str = "db index", available_mib: int = 2048) -> subprocess.CompletedProcess[str]:
         df = f'df() {{ command df "$@" | sed "s/[0-9][0-9]*/{available_mib * 1024}/"; }}\n'
-        return self.paste(df + block("restore.md", "-delete"), directories)
+        return self.paste(df + block(ROOT_PAGE, "-delete"), directories)
 
     def files(self) -> dict[str, str]:
         return {str(file.relative_to(self.node)): file.read_text() for file in self.node.rglob("*") if file.is_file()}
@@ -258,7 +260,7 @@ class DatabaseOnTheRootVolume(unittest.TestCase):
     def test_the_copy_is_mounted_read_only_by_its_device(self) -> None:
         for file_system, options in [("ext4", "ro"), ("xfs", "ro,nouuid")]:
             substitutes = f'blkid() {{ echo {file_system}; }}; mount() {{ echo "$*"; }}; umount() {{ echo "$*"; }}\n'
-            pasted = self.paste(substitutes + block("restore.md", "blkid") + block("restore.md", "umount"))
+            pasted = self.paste(substitutes + block(ROOT_PAGE, "blkid") + block(ROOT_PAGE, "umount"))
             expected = f"-o {options} /dev/nvme1n1p1 {self.backup_root}\nOK\n{self.backup_root}\nOK\n"
             self.assertEqual((pasted.stdout, pasted.stderr), (expected, ""))
 
@@ -276,7 +278,7 @@ class DatabaseOnTheRootVolume(unittest.TestCase):
     def test_the_mark_of_an_undo_stays_until_an_unmarked_backup_is_complete(self) -> None:
         mark = self.node / "db/UPGRADED"
         mark.touch()
-        failed = self.paste("df() { echo 9999999; }; chown() { false; }\n" + block("restore.md", "-delete"))
+        failed = self.paste("df() { echo 9999999; }; chown() { false; }\n" + block(ROOT_PAGE, "-delete"))
         self.assertEqual((failed.stdout, self.files()["db/writer.chk"], mark.exists()), ("", "5", True))
         self.assertEqual((self.copy().stdout, mark.exists()), ("OK\n", False))
 
@@ -297,7 +299,7 @@ class DatabaseOnTheRootVolume(unittest.TestCase):
 
         # `find` could not delete the mount point.
         mounts = f"findmnt() {{ printf '%s\\n' / {self.node}/index/volume /run; }}\n"
-        self.assert_refused(self.paste(mounts + block("restore.md", "-delete")), "unmount the volume")
+        self.assert_refused(self.paste(mounts + block(ROOT_PAGE, "-delete")), "unmount the volume")
 
         # `find` would not empty the target of a link.
         (self.home / "link").symlink_to(self.node / "db")
