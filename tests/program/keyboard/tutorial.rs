@@ -23,7 +23,7 @@ const NET: &str = "127.0.10";
 const PORT: u16 = 2113;
 
 /// The sections that need only "Set up". Each starts on its own cluster, so that they run in parallel.
-const INDEPENDENT: [&str; 3] = ["Erase a stream", "Interrupt and continue", "Handle a failure"];
+const INDEPENDENT: [&str; 2] = ["Interrupt and continue", "Handle a failure"];
 
 struct Step<'a> {
     section: &'a str,
