@@ -154,8 +154,8 @@ fn preamble(store: &ChosenStore, access: &str) -> String {
         "\
 # Written by `esdb-rollout setup`. Check it with `esdb-rollout doctor`. All keys: docs/reference/configuration.md
 
-# No worker service is expected: `esdb-rollout apply` runs each update in the foreground.
-# Remove this line once you run `esdb-rollout worker` as a service.
+# No standing worker is expected: `esdb-rollout apply` runs each update in the foreground.
+# Remove this line once you have a standing worker (`esdb-rollout worker`).
 standing_worker = false
 
 # Where the history of updates is stored{location}.
