@@ -284,7 +284,9 @@ job_on_node() {
     config_editor=$(<"$directory/config.awk") json_reader=$(<"$directory/json.awk")
     local stop_before=$ssm_deadline
     local inputs=("${@:2}" address health_timeout healthy_seconds stop_before config_editor json_reader)
-    script=$(declare -p inputs "${inputs[@]}" && cat "$directory"/{{job,settings,membership,server,package}.sh,"$1"})
+    # The comments are left out, because Systems Manager accepts only 64 kB.
+    script=$(declare -p inputs "${inputs[@]}" &&
+        grep -hv '^ *#' "$directory"/{{job,settings,membership,server,package}.sh,"$1"})
     restarts_synchronously=yes
     shell_on_node '' <<<"bash -s <<'END_OF_JOB'
 $script
