@@ -15,6 +15,7 @@
 #   listening  "IP PORT" of the server's replication socket
 #   initializes  for how many seconds a server stays in that state after its start
 #   enabled/   a file for each enabled unit
+#   has-kurrent  exists once KurrentDB's package has created its user
 #   mounted    the mount point of the data volume, while it is mounted
 set -eu
 : "${SANDBOX:?}" "${DPKG_ROOT:?}"
@@ -50,7 +51,13 @@ advance_clock() {
 }
 
 uid_of() {
-    case $1 in eventstore | 901) echo 901 ;; kurrent | 902) echo 902 ;; *) echo "no such user: $1" >&2 && exit 1 ;; esac
+    case $1 in
+    eventstore | 901) echo 901 && return ;;
+    902) echo 902 && return ;;
+    kurrent) [ ! -e "$SANDBOX/has-kurrent" ] || { echo 902 && return; } ;;
+    esac
+    echo "$program: invalid user: '$1'" >&2
+    exit 1
 }
 
 reload() {
@@ -67,10 +74,34 @@ reload() {
 # Sets `value` to the last value of a directive in the loaded unit.
 directive() {
     value=''
-    while IFS='=' read -r key text; do [ "$key" != "$1" ] || value=$text; done <"$SANDBOX/loaded/$unit"
+    # shellcheck disable=SC2162 # A backslash continues the line.
+    while IFS='=' read key text; do [ "$key" != "$1" ] || value=$text; done <"$SANDBOX/loaded/$unit"
 }
 
-unit_environment() { sed -n 's/^Environment=//p' "$SANDBOX/loaded/$unit" | tr '\n' ' '; }
+# Sets `value` to all values of a directive that is a list. An empty value resets the list.
+list_directive() {
+    value=''
+    while read -r line; do
+        case $line in "$1=") value='' ;; "$1="*) value="$value ${line#*=}" ;; esac
+    done <"$SANDBOX/loaded/$unit"
+}
+
+manager_environment() {
+    [ ! -e "$units.conf" ] || sed -n 's/^DefaultEnvironment=//p' "$units.conf"
+}
+
+# Sets `environment` to the arguments of `env` for the unit's process, in the order of systemd.exec(5).
+process_environment() {
+    list_directive Environment
+    environment="$(manager_environment) $value"
+    list_directive EnvironmentFile
+    for pattern in $value; do
+        # shellcheck disable=SC2086 # It may have wildcards.
+        environment="$environment $(grep -hs '^[^#]' "$DPKG_ROOT"${pattern#-} | tr '\r\n' '  ')"
+    done
+    list_directive UnsetEnvironment
+    for name in $value; do environment="$environment env -u $name"; done
+}
 
 # An unmet condition skips the start without an error. A simple service starts successfully even if its program fails.
 start() {
@@ -84,8 +115,9 @@ start() {
     [ ! -e "$SANDBOX/running/$unit" ] || return 0
     directive User
     user=$(uid_of "$value")
+    process_environment
     directive ExecStart
-    fate=$(eval "env RUN_AS=$user $(unit_environment)" '"$DPKG_ROOT$value"' 2>>"$SANDBOX/journal") || fate='0 none'
+    fate=$(eval "env RUN_AS=$user $environment \"\$DPKG_ROOT\"$value" 2>>"$SANDBOX/journal") || fate='0 none'
     echo "$now $fate" >"$SANDBOX/running/$unit"
 }
 
@@ -103,7 +135,7 @@ systemctl() {
     [ "$1" != --quiet ] || { shift && exec >/dev/null; }
     for unit; do :; done
     unit=${unit%.service}
-    case $1 in show | cat | is-* | reset-failed) ;; *) step systemctl "$@" ;; esac
+    case $1 in show* | cat | is-* | reset-failed) ;; *) step systemctl "$@" ;; esac
     case $1 in
     daemon-reload) reload ;;
     start) start ;;
@@ -120,11 +152,12 @@ systemctl() {
     is-enabled) if [ -e "$SANDBOX/enabled/$unit" ]; then echo enabled; else echo disabled && exit 1; fi ;;
     is-active) properties && echo $ActiveState && [ $ActiveState = active ] ;;
     reset-failed) ;;
+    show-environment) manager_environment ;;
     show)
         properties
         case $3 in
         User) directive User && echo "$value" ;;
-        Environment) unit_environment ;;
+        Environment) list_directive Environment && echo "${value# }" ;;
         LoadState) echo $LoadState ;;
         *) printf '%s\n' MainPID=$MainPID NRestarts=$NRestarts ActiveState=$ActiveState ;;
         esac
@@ -170,7 +203,8 @@ change_owner() {
     esac
     case $from in '') return ;; :*) column=3 ;; *) column=2 ;; esac
     [ "$column$recursive" != 21 ] || step chown "$to" "${1#"$DPKG_ROOT"}"
-    from=$(uid_of "${from#:}") to=$(uid_of "${to#:}")
+    from=$(uid_of "${from#:}")
+    to=$(uid_of "${to#:}")
     for path; do
         awk -v path="${path#"$DPKG_ROOT"}" -v recursive="$recursive" -v c=$column -v from="$from" -v to="$to" \
             '($1 == path || (recursive && index($1, path "/") == 1)) && $c == from { $c = to } 1' \
@@ -213,6 +247,7 @@ maintainer_script() {
     step "$DPKG_MAINTSCRIPT_NAME" "$2" "$3"
     unit=$1
     case "$DPKG_MAINTSCRIPT_NAME $unit" in
+    'postinst kurrentdb') : >"$SANDBOX/has-kurrent" ;;
     'postinst eventstore') ln -s ../share/eventstore/eventstored "$DPKG_ROOT/usr/bin/" 2>/dev/null || true ;;
     'postrm eventstore') rm -f "$DPKG_ROOT/usr/bin/eventstored" ;;
     esac

@@ -3,10 +3,15 @@
 #
 # --what-if checks names and types, with the messages and exit codes of 23.10.5, 24.10.14 and 26.0.3. Without it, the
 # server opens its database, writes its options to SANDBOX/options, and prints for how many seconds it runs and in which
-# state.
+# state. From the release of 26.2.0, a cluster's node shuts down without a license, which --what-if does not notice.
 set -eu
 version=$1 name=$2 config=$DPKG_ROOT/etc/$2/$2.conf what_if='' format=Plain
 shift 2
+licensed=yes
+case $version in
+26.2.*-*) ;;
+26.2.*) "$PYTHON" -IS "${0%/*}/license_key.py" "$config" "$@" || licensed='' ;;
+esac
 while [ $# != 0 ]; do
     case $1 in --config) config=$2 ;; --what-if) what_if=1 ;; --version) what_if=version ;; esac
     [ "$1" != --log-console-format ] || format_option=$2
@@ -53,6 +58,7 @@ while IFS=': ' read -r key value; do
     esac
     case $key=$value in
     Db=*) database=$value ;;
+    ClusterSize=*) size=$value ;;
     StreamInfoCacheCapacity=*[!0-9]*) fatal "Invalid Configuration: Failed to convert configuration value at '$key'" ;;
     ChunkInitialReaderCount=*) echo 'This setting no longer has an effect.' >&2 ;;
     ChunkSize=0) fate='8 follower' ;;
@@ -76,6 +82,7 @@ awk -v user="$RUN_AS" '($2 ? $2 : $3) != user { exit 1 }' "$SANDBOX/owners" || f
 echo "${ip:-${old_ip:-127.0.0.1}} ${port:-1112}" >"$SANDBOX/listening"
 echo "$version" >>"$SANDBOX/opened"
 echo "$options" >"$SANDBOX/options"
+[ -n "$licensed" ] || [ "${KURRENTDB_CLUSTER_SIZE:-${size:-1}}" = 1 ] || fate='8 follower'
 [ ! -e "$SANDBOX/crashes-$version" ] || fate='8 follower'
 [ "${fate% *}" != 8 ] || echo '[ 7, 1,12:00:08.000,FTL] Host terminated unexpectedly.' >&2
 echo "$fate"

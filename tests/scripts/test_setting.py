@@ -34,6 +34,9 @@ EDITS = [
     ("Db: '/my data' # disk\n", "get", "db", "/my data\n"),
     ("Db:\n  /data\n", "get", "Db", "/data\n"),
     ("A:\n  Db: /data\n", "get", "Db", ""),
+    ("A: {AB: 1, b: 'x, y' , C: 3} # note\n", "get", "A:B", "x, y\n"),
+    ("A: {AB: 1}\n", "get", "A:B", ""),
+    ("A: >-\n  text\nB: 1\n", "get", "A", "text\n"),
 ]
 
 # The file, the setting, and why it cannot be set.

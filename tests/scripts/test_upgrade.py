@@ -11,6 +11,7 @@ from sandbox import BASE, CONFIG, SCRIPTS, Node, Result, write
 
 UPGRADE, MOVE = "upgrade-server.sh", "upgrade-to-kurrentdb.sh"
 OSS, EE = "eventstore-oss_23.10.5", "eventstoredb-ee_24.10.13"
+LICENSE = "Licensing:\n  LicenseKey: key\n"
 
 
 class Upgrade(unittest.TestCase):
@@ -49,12 +50,15 @@ class Upgrade(unittest.TestCase):
         for version in ["26.1.0", "26.2.0"]:
             self.assert_refused(node, node.run(UPGRADE, version=version), "upgrade it to 26.0 first")
         for version in ["26.0.3", "26.1.0", "26.1.1", "26.2.0", "26.2.1"]:
+            if version == "26.2.0":
+                node.config("kurrentdb").write_text(CONFIG + LICENSE)
             self.assert_upgrades(node, UPGRADE, "kurrentdb", version, HEALTHY_SECONDS="5")
         self.assertIn("an older server must not open", node.run(UPGRADE, version="26.1.1").last_line)
-        self.assert_upgrades(Node.running("kurrentdb_26.0.3"), UPGRADE, "kurrentdb", "26.2.0", HEALTHY_SECONDS="5")
 
     def test_release_candidate_does_not_count_as_the_release(self) -> None:
-        self.assert_upgrades(Node.running("kurrentdb_26.2.0-rc.1"), UPGRADE, "kurrentdb", "26.2.0", HEALTHY_SECONDS="5")
+        node = Node.running("kurrentdb_26.2.0-rc.1")
+        node.config("kurrentdb").write_text(CONFIG + LICENSE)
+        self.assert_upgrades(node, UPGRADE, "kurrentdb", "26.2.0", HEALTHY_SECONDS="5")
 
     def test_old_package_that_replaces_kurrentdb_is_not_started(self) -> None:
         node = Node.running(EE)

@@ -37,6 +37,12 @@ fn upgrades_succeed_or_leave_a_server() {
 
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_server_that_needs_a_license_is_installed_only_with_a_key() {
+    run("test_license");
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn scripts_that_are_killed_at_any_step_leave_a_server_and_can_be_repeated() {
     run("test_interruptions");
 }

@@ -15,7 +15,7 @@ find_major_version() {
 # Refuses a setting that the server would not take from the YAML file.
 check_other_sources() {
     local metrics=''
-    ! find_in "$(unit_settings)" "${setting//:/}" ||
+    ! find_in "$(unit_settings)" "$setting" ||
         fail "the unit $unit sets $setting, which overrides the configuration file; change it in the unit or its\
  EnvironmentFile"
     find_major_version

@@ -108,8 +108,20 @@ function search(from, to, path, parent,    n, first, wanted, matched, entries) {
     # Removing the only key of a section also removes the section.
     if (!parent || entries > 1) removed = matched
     if (name[matched] == wanted) { found = matched; return }
-    if (inline[matched] != "") refuse(matched, "has a value on the same line, instead of an indented section")
-    search(matched + 1, last_line(matched), substr(path, length(name[matched]) + 2), matched)
+    path = substr(path, length(name[matched]) + 2)
+    if (inline[matched] == "") search(matched + 1, last_line(matched), path, matched)
+    else if (ENVIRON["ACTION"] ~ /^(has|get)$/ && inline[matched] ~ /^[{][^][{}]*[}]$/) search_in_braces(matched, path)
+    else refuse(matched, "has a value on the same line, instead of an indented section")
+}
+
+# Searches a section that is written as {A: 1, B: 2} on line n. If it has the key, that line gets the key's value.
+function search_in_braces(n, key,    value) {
+    if (!match(tolower(inline[n]), "[{,] *[\"']?" tolower(key) "[\"']? *: *")) return
+    value = substr(inline[n], RSTART + RLENGTH)
+    match(value, /^("[^"]*"|'([^']|'')*'|[^,}]*)/)
+    inline[n] = substr(value, 1, RLENGTH)
+    sub(/ +$/, "", inline[n])
+    found = n
 }
 
 function spaces(count,    result) {
@@ -126,6 +138,7 @@ function get(    n, value) {
     n = inline[found] == "" ? first_content(found + 1, last_line(found)) : found
     if (!n) return
     value = inline[n]
+    if (value ~ /^[|>]-?$/ && last_line(found) == n + 1) { print substr(text[n + 1], indent[n + 1] + 1); return }
     if (n != last_line(found) || (n != found && kind[n] != "text") || value ~ /^[[{|>]|\\|.''./)
         refuse(found, "does not have a simple value")
     if (value ~ /^["']/) value = substr(value, 2, length(value) - 2)

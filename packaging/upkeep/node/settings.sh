@@ -13,34 +13,63 @@ edit_config() {
     FILE=$1 ACTION=$2 SETTING=$3 VALUE=${4:-} awk "$config_editor" <"$1"
 }
 
-# Prints the unit's directives, including those of its drop-ins, and then its environment files.
+# Reads a unit, and prints each directive on one line. An empty value removes the earlier ones of the same directive.
+effective_directives() {
+    awk '
+        /^[ \t]*[#;]/ { next }
+        { sub(/[ \t\r]+$/, ""); sub(/^[ \t]+/, ""); line = line $0 }
+        sub(/\\$/, " ", line) { next }
+        { sub(/[ \t]*=[ \t]*/, "=", line); lines[++count] = line }
+        line ~ /^[A-Za-z]+=$/ { for (i = 1; i <= count; i++) if (index(lines[i], line) == 1) lines[i] = "" }
+        { line = "" }
+        END { for (i = 1; i <= count; i++) print lines[i] }'
+}
+
+# unit_directives [FILE]: prints systemd's default environment, the unit's directives with those of its drop-ins, and
+# then its environment files. Leaves out the lines of FILE, which must be the unit's own file.
 unit_directives() {
     local directives pattern file
-    directives=$(systemctl cat "$unit")
+    directives=$(systemctl cat "$unit" |
+        awk 'FILENAME != "-" { omit[$0]++; next } omit[$0]-- <= 0' "${1:-/dev/null}" - | effective_directives)
     {
+        systemctl show-environment
         echo "$directives"
-        sed -nE 's/^\s*EnvironmentFile\s*=\s*-?//p' <<<"$directives" | while read -r pattern; do
-            compgen -G "$root$pattern" | while read -r file; do [ ! -f "$file" ] || awk 1 "$file"; done || true
+        sed -nE 's/^EnvironmentFile=-?//p' <<<"$directives" | while read -r pattern; do
+            compgen -G "$root$pattern" | while read -r file; do
+                [ ! -f "$file" ] || awk '{ sub(/[ \t]*=[ \t]*/, "="); print }' "$file"
+            done || true
         done
     } | grep -vE '^\s*[#;]'
 }
 
-# Prints the table of the unit's variables and options. Their keys have no separators, not even between sections.
+# unit_settings [FILE]: prints the table of the variables and options in `unit_directives`. In their names, only a colon
+# or two underscores separate sections. Options override KURRENTDB_ variables, which override EVENTSTORE_ variables.
 unit_settings() {
-    unit_directives | awk -v source="the unit $unit" '{
+    unit_directives "$@" | awk -v source="the unit $unit" '
+    sub(/^UnsetEnvironment=/, "") { gsub(/["\047]/, ""); for (i = 1; i <= NF; i++) unset[$i "="]; next }
+    {
         rest = " " $0
-        while (match(tolower(rest), /[ \t"\047=]((eventstore|kurrentdb)_[a-z0-9_]+=|--[a-z0-9-]+=?)/)) {
-            key = tolower(substr(rest, RSTART + 1, RLENGTH - 1))
+        while (match(tolower(rest), /[ \t"\047=]((eventstore|kurrentdb)_[a-z0-9_]+=|--?[a-z][a-z0-9_:-]*=?)/)) {
+            names[++count] = substr(rest, RSTART + 1, RLENGTH - 1)
             value = rest = substr(rest, RSTART + RLENGTH)
-            is_option = key ~ /^--/
-            sub(/^(eventstore|kurrentdb)/, "", key)
-            gsub(/[-_=]/, "", key)
-            sub(/^ *["\047]?/, "", value)
-            sub(/["\047 \r].*/, "", value)
-            line = key "\t" source "\t" value "\n"
-            if (is_option) options = options line; else printf "%s", line
+            if (names[count] !~ /=$/) sub(/^[ \t]*/, "", value)
+            sub(/^["\047]/, "", value)
+            sub(/["\047 \t\r].*/, "", value)
+            values[count] = value
         }
-    } END { printf "%s", options }'
+    }
+    END {
+        for (i = 1; i <= count; i++) {
+            if (names[i] in unset) continue
+            key = tolower(names[i])
+            rank = key ~ /^-/ ? 3 : key ~ /^kurrentdb/ ? 2 : 1
+            sub(/^-*(eventstore|kurrentdb)(_+|:)/, "", key)
+            gsub(/__/, ":", key)
+            gsub(/[-_=]/, "", key)
+            tables[rank] = tables[rank] key "\t" source "\t" values[i] "\n"
+        }
+        printf "%s%s%s", tables[1], tables[2], tables[3]
+    }'
 }
 
 # read_json FILE: prints the table of one file. Without its zero bytes, UTF-16 is readable too.
@@ -71,7 +100,9 @@ json_settings() {
     if (($1 == 24)); then
         sed -n 's/^eventstore://p' <<<"$table"
     else
-        sed '/^kurrentdb:/d; /^$/d; s/^eventstore://' <<<"$table"
+        # Outside the section KurrentDB, a key may also be spelled like a variable or an option.
+        sed '/^kurrentdb:/d; /^$/d; s/^eventstore://' <<<"$table" |
+            awk -F '\t' -v OFS='\t' '{ print } $1 ~ /[-_]/ { gsub(/__/, ":", $1); gsub(/[-_]/, "", $1); print }'
         sed -n 's/^kurrentdb://p' <<<"$table"
     fi
 }

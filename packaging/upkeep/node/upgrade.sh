@@ -30,15 +30,18 @@ choose_package() {
     [[ $old_version == 24.10.* ]] || fail "$old_version is installed; upgrade it to 24.10 with upgrade-server.sh first"
 }
 
-# Refuses if the upgrade would replace a packaged file that the operator has edited.
+# Refuses if the upgrade would replace a packaged file that the operator has edited. Sets `discarded_unit` to the unit's
+# file, if its edits apply now and may be discarded.
 check_edited_files() {
     local file copy
+    discarded_unit=''
     while read -r file; do
         case $file in
         *.service)
             [ "$discard_unit_edits" = yes ] ||
                 fail "the upgrade would discard your edits of $file; copy them to a drop-in (systemctl edit $unit),\
  then set DISCARD_UNIT_EDITS=yes in the command's environment"
+            [ -f "$units/$unit.service" ] || discarded_unit=$root$file
             ;;
         /usr/share/*/metricsconfig.json | /usr/share/*/logconfig.json | /usr/share/*/kestrelsettings.json)
             # The server prefers a copy in its configuration directory, and KurrentDB also reads EventStoreDB's.
@@ -68,7 +71,7 @@ check_settings_are_kept() {
 }
 
 # find_setting SETTING: sets `found_value` to what the new server will use, given a unit like the old one.
-find_setting() { find_in "$from_unit" "${1//:/}" || find_in_files "$new_major" "$new_json" "$1"; }
+find_setting() { find_in "$from_unit" "$1" || find_in_files "$new_major" "$new_json" "$1"; }
 
 crosses_24_2() { is_older "$old_version" 24.2 && ! is_older "$version" 24.2; }
 
@@ -103,6 +106,20 @@ check_certificate() {
         [[ $usages == *'Client Authentication'* || ${relaxed,,} == true ]] || missing+=' clientAuth'
     fi
     [ -z "$missing" ] || fail "nodes of $version would reject the certificate $file; reissue it with:$missing"
+}
+
+# From the release of 26.2.0 on, a cluster's node shuts down without a license, and --what-if does not check that.
+# Only the vendor's server can tell whether a key is valid. No message may contain the key.
+check_license() {
+    ! is_older "$version" 26.2 || return 0
+    is_older "$old_version" 26.2 || [[ $old_version == 26.2.0[-~][a-z]* ]] || return 0
+    local from_unit fix="set Licensing:LicenseKey in $config"
+    from_unit=$(unit_settings "$discarded_unit")
+    find_setting Licensing:LicenseKey
+    [[ ${found_value,,} =~ ^([[:space:]]*|null|~)$ ]] || return 0
+    ! find_in "$from_unit" Licensing:LicenseKey || fix+=" ($found_in overrides it with a blank value)"
+    find_setting ClusterSize
+    [ "$found_value" = 1 ] || fail "$version would shut down without a license; $fix, or stay on 26.0 or 26.1"
 }
 
 # add_path PATH: adds a path that exists to `paths`, both as the server opens it and with its links resolved.
@@ -217,6 +234,7 @@ prepare() {
     check_settings_are_kept
     check_tcp_clients
     check_certificate
+    check_license
     program_link=$(readlink "$root/usr/bin/$program" || true)
     remember program_link
     cp -p "$config" "$job/old.conf"
