@@ -41,6 +41,12 @@ fn sample_for_a_document() -> Spec {
     spec
 }
 
+fn without(spec: &Spec, option: &str) -> Spec {
+    let mut fields = json!(spec);
+    fields.as_object_mut().unwrap().remove(option);
+    serde_json::from_value(fields).unwrap()
+}
+
 fn names(object: &Value) -> impl Iterator<Item = &str> {
     object.as_object().unwrap().keys().map(String::as_str)
 }
@@ -50,6 +56,18 @@ fn every_option_survives_a_stored_request() {
     let spec = Spec::with_every_option();
     let history = history_of("UpdateRequested", request_with(&spec));
     assert_eq!(history.update().spec(), &spec, "see `Spec::put` and `Spec::take`");
+}
+
+/// An older worker ignores an unknown field, but rejects an unknown strategy. It may run a rollback as a plain resize.
+#[test]
+fn every_option_changes_the_name_of_the_strategy() {
+    let spec = Spec::with_every_option();
+    let strategy = &request_with(&spec)["strategy"];
+
+    for name in names(&json!(spec)).filter(|name| !["operation", "rollbackOf"].contains(name)) {
+        let other = request_with(&without(&spec, name));
+        assert_ne!(&other["strategy"], strategy, "`Spec::put` gives {name} no strategy name of its own");
+    }
 }
 
 #[test]
@@ -83,11 +101,8 @@ fn every_option_survives_the_status_document() {
 #[test]
 fn the_status_describes_every_option() {
     let spec = Spec::with_every_option();
-    let fields = json!(spec);
-    for name in names(&fields).filter(|name| *name != "operation") {
-        let mut without = fields.clone();
-        without.as_object_mut().unwrap().remove(name);
-        assert_ne!(options(&serde_json::from_value(without).unwrap()), options(&spec), "`options` omits {name}");
+    for name in names(&json!(spec)).filter(|name| *name != "operation") {
+        assert_ne!(options(&without(&spec, name)), options(&spec), "`options` omits {name}");
     }
 }
 

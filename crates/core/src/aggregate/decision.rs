@@ -84,6 +84,7 @@ pub struct Execution {
 }
 
 /// A side effect of a task, a hook, a capacity reservation, an Auto Scaling group or a canary.
+// Each `match` that classifies or audits an effect names every variant, so that a new one cannot skip a safety rule.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum SideEffect {
@@ -119,7 +120,18 @@ pub enum SideEffect {
 impl SideEffect {
     /// Whether this effect starts a task that may take its node out of service.
     pub fn starts_the_task(&self) -> bool {
-        matches!(self, Self::Reboot(_) | Self::RunTask(_))
+        match self {
+            Self::Reboot(_) | Self::RunTask(_) => true,
+            Self::StartScavenge { .. }
+            | Self::StopScavenge { .. }
+            | Self::RunHook(_)
+            | Self::Reserve(_)
+            | Self::Release(_)
+            | Self::SuspendGroup { .. }
+            | Self::ResumeGroup { .. }
+            | Self::SetPriority(..)
+            | Self::Resign(_) => false,
+        }
     }
 }
 

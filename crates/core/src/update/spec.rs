@@ -210,6 +210,18 @@ impl Spec {
         }
     }
 
+    /// What a rollback inherits from this spec. It names each field, so that a new one must be decided here.
+    pub(crate) fn inherited_by_rollback(&self) -> Self {
+        Self {
+            operation: self.operation.clone(),
+            hold_capacity: self.hold_capacity,
+            probe: self.probe,
+            // The previous types have served, so they need no trial as the leader.
+            canary: None,
+            rolls_back: None,
+        }
+    }
+
     /// Converts from the released types.
     pub fn of(strategy: Strategy, task: Option<Task>) -> Self {
         let (probing, task) = task.map(Task::parted).unwrap_or_default();
@@ -261,8 +273,8 @@ impl Spec {
         }
     }
 
-    /// Writes the spec into a request's JSON. Each option changes the strategy name, so that a worker too old to
-    /// support it rejects the request.
+    /// Writes the spec into a request's JSON. Each option but `rollbackOf` changes the strategy name, so that a worker
+    /// too old to support it rejects the request.
     pub fn put(&self, data: &mut Value) {
         // The task has the capacity and the probe.
         let Self { operation, hold_capacity: _, probe: _, canary, rolls_back } = self;

@@ -102,10 +102,27 @@ impl Update {
                 let listed = signals.reservations.listed.as_ref().map(|(at, listed)| (*at, &**listed));
                 if self.spec.hold_capacity { audit_capacity(action, &self.state, listed, now) } else { Ok(()) }
             }
-            Decision::Execute(execution) if execution.effect.starts_the_task() => {
+            Decision::Execute(execution) => self.audit_effect(execution, inputs, now),
+            Decision::Record(_) | Decision::Observe(_) | Decision::Wait(_) | Decision::Done(_) => Ok(()),
+        }
+    }
+
+    fn audit_effect(&self, execution: &Execution, inputs: &Inputs<'_>, now: Moment) -> Result<(), Vec<Violation>> {
+        let Inputs { observed, signals, .. } = inputs;
+        match execution.effect {
+            // These may take the node out of service, so they must pass the rules of a stop.
+            SideEffect::Reboot(_) | SideEffect::RunTask(_) => {
                 audit_task(&execution.node, execution.intent, &self.state, observed, now)
             }
-            Decision::Execute(execution) => {
+            SideEffect::StartScavenge { .. }
+            | SideEffect::StopScavenge { .. }
+            | SideEffect::RunHook(_)
+            | SideEffect::Reserve(_)
+            | SideEffect::Release(_)
+            | SideEffect::SuspendGroup { .. }
+            | SideEffect::ResumeGroup { .. }
+            | SideEffect::SetPriority(..)
+            | SideEffect::Resign(_) => {
                 let holds_lease = self.state.holder.as_ref().is_some_and(|holder| holder.incarnation == observed.me);
                 let is_due = matches!(signals.attempts.status(execution.intent, now), EffectStatus::Due(_));
                 if holds_lease && is_due {
@@ -114,7 +131,6 @@ impl Update {
                 let found = "this worker does not hold the update's lease, or the intent is not due".to_owned();
                 Err(vec![Violation { rule: "S4", found }])
             }
-            Decision::Record(_) | Decision::Observe(_) | Decision::Wait(_) | Decision::Done(_) => Ok(()),
         }
     }
 }

@@ -95,7 +95,7 @@ impl<'a> Recent<'a> {
             window: None,
             ..request.clone()
         };
-        let spec = Spec { rolls_back: None, canary: None, ..resize.update.spec().clone() };
+        let spec = resize.update.spec().inherited_by_rollback();
         Some(KeptNodes { types: kept, request, spec })
     }
 

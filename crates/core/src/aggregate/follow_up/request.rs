@@ -79,7 +79,7 @@ impl FollowUp {
             resumes: None,
             ..inherited(original, instruction, format!("rollback of {}", resize.id))
         };
-        let spec = Spec { rolls_back: Some(resize.id), canary: None, ..resize.update.spec().clone() };
+        let spec = Spec { rolls_back: Some(resize.id), ..resize.update.spec().inherited_by_rollback() };
         Ok(Self { request, spec, withdraws: None })
     }
 

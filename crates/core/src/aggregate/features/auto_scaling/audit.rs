@@ -13,24 +13,46 @@ impl Update {
         signals: &Signals,
     ) -> Result<(), Vec<Violation>> {
         let found = match decision {
-            Decision::Call(action)
-                if matches!(action.call, Call::StopInstance { .. } | Call::RebootInstance { .. }) =>
-            {
-                self.unconfirmed_group(signals)
-            }
-            Decision::Execute(execution) => match &execution.effect {
-                SideEffect::ResumeGroup { group, processes } => self.foreign_process(group, processes.as_slice()),
-                effect if effect.starts_the_task() && signals.setup.spec.disruption() != Disruption::None => {
-                    self.unconfirmed_group(signals)
-                }
-                _ => None,
-            },
-            _ => None,
+            Decision::Call(action) => self.audit_group_call(&action.call, signals),
+            Decision::Execute(execution) => self.audit_group_effect(&execution.effect, signals),
+            Decision::Record(_) | Decision::Observe(_) | Decision::Wait(_) | Decision::Done(_) => None,
         };
 
         match found {
             Some(found) => Err(vec![Violation { rule: "S6", found }]),
             None => Ok(()),
+        }
+    }
+
+    fn audit_group_call(&self, call: &Call, signals: &Signals) -> Option<String> {
+        match call {
+            Call::StopInstance { .. } | Call::RebootInstance { .. } => self.unconfirmed_group(signals),
+            Call::SetPriority { .. }
+            | Call::Resign { .. }
+            | Call::ModifyType { .. }
+            | Call::StartInstance { .. }
+            | Call::Tag { .. }
+            | Call::Untag { .. } => None,
+        }
+    }
+
+    fn audit_group_effect(&self, effect: &SideEffect, signals: &Signals) -> Option<String> {
+        match effect {
+            SideEffect::Reboot(_) | SideEffect::RunTask(_) => {
+                if signals.setup.spec.disruption() == Disruption::None {
+                    return None;
+                }
+                self.unconfirmed_group(signals)
+            }
+            SideEffect::ResumeGroup { group, processes } => self.foreign_process(group, processes.as_slice()),
+            SideEffect::StartScavenge { .. }
+            | SideEffect::StopScavenge { .. }
+            | SideEffect::RunHook(_)
+            | SideEffect::Reserve(_)
+            | SideEffect::Release(_)
+            | SideEffect::SuspendGroup { .. }
+            | SideEffect::SetPriority(..)
+            | SideEffect::Resign(_) => None,
         }
     }
 

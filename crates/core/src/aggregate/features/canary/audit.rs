@@ -16,7 +16,20 @@ impl Update {
         watch: &ClusterWatch,
         now: Moment,
     ) -> Result<(), Vec<Violation>> {
-        let Decision::Execute(Execution { node, effect: SideEffect::Resign(_), .. }) = decision else { return Ok(()) };
+        let Decision::Execute(Execution { node, effect, .. }) = decision else { return Ok(()) };
+        match effect {
+            SideEffect::Resign(_) => {}
+            SideEffect::Reboot(_)
+            | SideEffect::RunTask(_)
+            | SideEffect::StartScavenge { .. }
+            | SideEffect::StopScavenge { .. }
+            | SideEffect::RunHook(_)
+            | SideEffect::Reserve(_)
+            | SideEffect::Release(_)
+            | SideEffect::SuspendGroup { .. }
+            | SideEffect::ResumeGroup { .. }
+            | SideEffect::SetPriority(..) => return Ok(()),
+        }
 
         let epoch = match self.canary_election() {
             Some(election) if self.state.in_hand.is_none() => Some(election.epoch),
