@@ -112,6 +112,17 @@ mod tests {
         }
     }
 
+    /// The event store's adapter then refuses it.
+    #[test]
+    fn an_event_without_optional_detail_stays_whole() {
+        let order = vec!["esdb-1"; 11_000];
+        let plan = json!({ "voters": 3, "members": [], "order": order, "checks": [], "digest": "e" });
+
+        let data = NewEntry::from(Event::read("UpdatePlanned", plan).unwrap()).within_limits().data().unwrap();
+        assert!(!is_readable(&data));
+        assert_eq!(data["order"], json!(order));
+    }
+
     #[test]
     fn a_long_message_is_cut() {
         let parked = within_limits("UpdateParked", json!({ "code": "a", "found": ":,".repeat(9_000), "remedy": "b" }));

@@ -535,6 +535,18 @@ mod tests {
         );
     }
 
+    /// A node with a later epoch than the leader's has records that the cluster did not keep.
+    #[test]
+    fn refreshes_in_a_later_epoch_than_the_leaders_do_not_count() {
+        let (mut watch, node, now) = watched(NodeState::Follower, 5, 0);
+        let own = entry(2, NodeState::Follower, 4, 19_000, 99);
+        let view = View { server: own.address.clone(), members: vec![own] };
+        watch.absorb(&node, now, Answer::View { view, live: Some(true) });
+
+        let found = level(watch.node(&node).unwrap(), watch.samples(), Duration::from_secs(5), now);
+        assert_eq!(found, Err(NotCaughtUp::Confirming { refreshes: 1, span: Duration::ZERO }));
+    }
+
     /// A worker that was suspended may poll the node first, when its leader samples are still stale.
     #[test]
     fn measurements_before_a_polling_gap_do_not_count() {

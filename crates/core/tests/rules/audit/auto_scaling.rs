@@ -268,3 +268,16 @@ fn a_recovery_suspension_needs_a_recent_read_of_an_unprotected_group() {
     protected.suspended = REQUIRED_PROCESSES.map(str::to_owned).into();
     assert!(permit.processes(&protected, NOW, NOW).is_none(), "the group already protects its members");
 }
+
+/// Another worker may have ended the update and resumed the group, and a later update may have stopped another node.
+#[test]
+fn a_worker_that_is_cut_off_suspends_a_group_only_for_its_own_stopped_node() {
+    let mut case = suspended();
+    case.stop_the_node();
+    let polls = case.with_inputs(|update, inputs| update.decide(inputs, NOW).polls);
+    let permit = &polls.groups.unwrap().permits[GROUP];
+
+    let stopped = |n| [instance::instance(id(n), "a.old".into(), InstanceState::Stopped)];
+    assert!(permit.has_no_leader((0, 3), false, &stopped(0)));
+    assert!(!permit.has_no_leader((0, 3), false, &stopped(2)));
+}

@@ -156,3 +156,33 @@ fn no_leader_resigns_for_a_canary_in_the_quiet_period_after_a_takeover() {
     case.scenario.took_over_at = Some(ago(TAKE_OVER_QUIET.as_secs()));
     assert_eq!(case.next_step(), "ElectionPriorityRequested");
 }
+
+#[test]
+fn a_leader_keeps_its_priority_while_no_other_voter_could_take_over() {
+    let leader = || after(LEADER, &[selected(LEADER)]);
+
+    assert_next_steps(vec![
+        ("the cluster is healthy", leader().later(1), "PriorityLoweringRequested"),
+        ("another voter is unreachable", leader().unreachable_for(2, 30).later(1), "delay voterNotReady"),
+    ]);
+}
+
+/// Only a new process starts with its configured priority.
+#[test]
+fn a_lowered_priority_does_not_count_as_restored_while_the_same_process_runs() {
+    let caught_up_in = |process: u128| {
+        let mut facts = untagged(until(0, "CaughtUp"));
+        facts.splice(1..1, lowering());
+        let scenario = after(0, &facts).with_field(STOP, "process", json!(Uuid::from_u128(50))).with_field(
+            "CaughtUp",
+            "instanceIdOfProcess",
+            json!(Uuid::from_u128(process)),
+        );
+        Scenario { has: "a.new", ..scenario }.later(1)
+    };
+
+    assert_next_steps(vec![
+        ("a new process", caught_up_in(1), "PriorityRestored, NodeUpdated"),
+        ("the same process", caught_up_in(50), "wait priorityAwaited"),
+    ]);
+}

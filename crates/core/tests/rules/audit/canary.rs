@@ -440,3 +440,28 @@ fn the_priority_of_another_voter_is_restored_before_that_of_the_canary_is_raised
     record_call(&mut case, (fact, change), 1, accepted());
     assert_eq!(step(&mut case), "ElectionPriorityRequested esdb-3 0");
 }
+
+#[test]
+fn a_canary_fails_only_on_the_third_failed_health_check() {
+    let mut case = leading();
+    case.configure(Hook::WhileOut, "alarm");
+    case.record(&[("HealthChanged", json!({ "command": "alarm", "healthy": false }))]);
+    case.signals.health.observe(NOW, name(0), &CommandReport::default());
+
+    for failures in 1..=3 {
+        case.fail_the_health_check();
+        let next = step(&mut case);
+        assert_eq!(next.contains("CanaryFailed"), failures == 3, "after {failures} failures: {next}");
+    }
+}
+
+/// `apply` would otherwise wait for a cleanup that no worker will do.
+#[test]
+fn an_update_that_has_ended_has_no_pending_cleanup() {
+    let mut case = with_baseline();
+    case.record(&[priority_intent(1)]);
+    assert!(case.fold().has_pending_cleanup());
+
+    case.cancel();
+    assert!(!case.fold().has_pending_cleanup());
+}

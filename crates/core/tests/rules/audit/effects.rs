@@ -1,12 +1,12 @@
 //! Tests of `Update::audit`. Each takes a decision that was safe, and changes the facts before its execution.
 
-use esdb_rollout_core::aggregate::{Decision, GroupWatch, Hook, SideEffect};
+use esdb_rollout_core::aggregate::{Decision, GroupWatch, Hook, Inputs, SideEffect};
 use esdb_rollout_core::domain::auto_scaling::{Group, GroupMember, ProcessNames, REQUIRED_PROCESSES};
 
 use super::auto_scaling::{about_to_reboot, about_to_resume, about_to_stop, resume_intent};
 use super::canary::{resignation_intent, with_baseline};
 use super::case::{Case, GROUP, hook_intent, outline};
-use super::steps::step_outline;
+use super::steps::{delayed, step_outline};
 use super::*;
 
 /// A description of a change, and the change.
@@ -127,4 +127,22 @@ fn a_blocked_call_is_recorded_as_a_delay_only_once_it_has_lasted() {
 
     assert_eq!(step_after(2), "wait lastLookObjects");
     assert_eq!(step_after(3), "StepDelayed lastLookObjects");
+}
+
+#[test]
+fn an_outage_of_the_event_store_is_recorded_only_once_it_has_ended() {
+    let step = |heartbeats_fail_since| {
+        let mut case = about_to_stop();
+        case.scenario.intent.as_mut().unwrap().first_sent = ago(3);
+        case.record(&[delayed("lastLookObjects")]);
+        case.with_inputs(|update, inputs| {
+            let mut inputs = Inputs::new(inputs.observed.clone(), inputs.signals);
+            inputs.store_outage = Some((ago(60), ago(30)));
+            inputs.heartbeats_fail_since = heartbeats_fail_since;
+            step_outline(&update.after_failed_audit("stop", "S1", &inputs, NOW))
+        })
+    };
+
+    assert_eq!(step(None), "StepDelayed storeAway");
+    assert_eq!(step(Some(ago(60))), "wait lastLookObjects");
 }

@@ -45,3 +45,17 @@ fn an_address_needs_a_host() {
         assert_eq!(text.parse::<Address>(), Err(format!("expected host:port, found `{text}`")));
     }
 }
+
+#[test]
+fn a_projection_is_reported_as_stopped_although_the_previous_leader_no_longer_listed_it() {
+    let previous = ProcessId(Uuid::from_u128(2));
+    let next = ProcessId(Uuid::from_u128(3));
+    let orders = |status: &str| BTreeMap::from([("orders".to_owned(), status.to_owned())]);
+
+    let mut watch = valid().observations(None);
+    watch.absorb_projections(previous, orders("Running"));
+    watch.absorb_projections(previous, BTreeMap::new());
+    watch.absorb_projections(next, orders("Stopped"));
+
+    assert_eq!(Vec::from_iter(watch.stopped_projections()), ["orders"]);
+}

@@ -155,3 +155,25 @@ fn a_repeated_check_delays_the_next_node_and_parks_only_if_it_keeps_failing() {
     assert_eq!(next(delayed_by("surveying"), timeout, unanswered), "delay surveying");
     assert_eq!(next(delayed_by("surveying"), timeout + 1, unanswered), "continue");
 }
+
+/// Earlier releases gave a task the digest of a restart, but never a resize.
+#[test]
+fn a_resize_is_rejected_with_the_digest_of_a_restart() {
+    let with_digest_of = |spec: Spec| {
+        let plan = requested().later(1).assess(spec).plan.unwrap();
+        requested().with_field("UpdateRequested", "planDigest", json!(plan.digest)).later(1).surveyed()
+    };
+
+    assert_next_steps(vec![
+        ("its own digest", with_digest_of(resize()), "UpdateAccepted, UpdatePlanned"),
+        ("that of a restart", with_digest_of(Spec::new(Operation::Restart)), "UpdateRejected"),
+    ]);
+}
+
+#[test]
+fn a_plan_does_not_offer_to_update_a_stopped_replica_that_is_not_selected() {
+    let stopped = requested_for(&[0]).down_for(REPLICA, 60).later(1).with_state(REPLICA, InstanceState::Stopped);
+
+    let remedy = failure(&stopped.assess(resize()), "memberDown").unwrap();
+    assert!(remedy.contains("the update runs without it"), "{remedy}");
+}

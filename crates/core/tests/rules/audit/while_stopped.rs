@@ -1,5 +1,6 @@
 //! Tests the decisions from a node's stop intent until its instance runs again.
 
+use esdb_rollout_core::aggregate::RecoveryStart;
 use esdb_rollout_core::domain::instance::HOLD_TAG;
 use esdb_rollout_core::update::limits::{EC2_CALL_TIMEOUT, HELD_MAX};
 
@@ -141,4 +142,22 @@ fn a_replica_that_cannot_start_is_left_stopped_only_if_a_cancellation_does_not_h
         ("cancelled, and its instance was stopped before", replica("stopped").then(&[cancel()]).later(1), GIVE_UP),
         ("a rollback of the voters is waiting", replica("running").then(&[rollback()]).later(1), GIVE_UP),
     ]);
+}
+
+/// Without that authorization, the node would stay stopped for as long as the event store is unavailable.
+#[test]
+fn only_the_return_of_its_own_instance_ends_a_recovery_start() {
+    let state = fold(&with_its_instance_stopped().history());
+    let confirmed = |n: usize, state: InstanceState| InstanceSeen {
+        times: 2,
+        ..InstanceSeen::first(instance::instance(id(n), "a.old".into(), state), NOW)
+    };
+
+    let mut recovery = RecoveryStart::default();
+    recovery.note_return(&state, &confirmed(0, InstanceState::Stopped));
+    recovery.note_return(&state, &confirmed(2, InstanceState::Running));
+    assert!(!recovery.spent);
+
+    recovery.note_return(&state, &confirmed(0, InstanceState::Running));
+    assert!(recovery.spent);
 }
