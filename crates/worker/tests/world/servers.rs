@@ -96,6 +96,11 @@ async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
         ("23.10.5.0", Some("24.10.14"), None, false),
         ("26.0.1", Some("26.0.3"), None, false),
         ("26.0.3", Some("26.1.0"), None, false),
+        ("26.0.3", Some("26.2.2"), None, false),
+        ("26.1.2", None, Some("26.2"), false),
+        ("25.1.4", Some("26.0.3"), None, true),
+        ("25.1.4", Some("26.2.2"), None, true),
+        ("26.1.2", Some("26.3.0"), None, true),
         ("24.10.14", Some("latest"), None, false),
         ("26.2.3", None, None, false),
     ] {

@@ -51,9 +51,10 @@ impl ServerVersion {
         self.line >= (25, 1)
     }
 
-    /// Whether an upgrade to `target` builds secondary indexes. A new release line may change their format, which
-    /// 26.1 does not.
+    /// Whether an upgrade to `target` builds secondary indexes. A new release line may change their format, but
+    /// 26.1 and 26.2 migrate the indexes of 26.0 and later in place.
     pub(crate) fn upgrade_builds_secondary_indexes(self, target: Self) -> bool {
-        target.has_secondary_indexes() && target.line > self.line && (self.line, target.line) != ((26, 0), (26, 1))
+        let migrates_in_place = self.line >= (26, 0) && target.line <= (26, 2);
+        target.has_secondary_indexes() && target.line > self.line && !migrates_in_place
     }
 }
