@@ -578,6 +578,38 @@ async fn an_external_start_is_reported_as_an_external_change() {
     }
 }
 
+/// EC2 can return an instance to `stopped` between two polls, so that only its state reason shows why.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_start_that_is_never_seen_pending_quotes_the_state_reason() {
+    let texts = async |reason: &str| {
+        let faults = vec![Fault::FallsBackToStopped { node: None, reason: reason.into(), times: u32::MAX }];
+        let rig = Rig::new(WorldConfig { faults, ec2_start: Duration::ZERO, ..world(31) });
+        rig.append(request(TARGET).into(), 1).await;
+        let _worker = rig.spawn(0);
+
+        let stream = rig.read_after("UpdateParked").await;
+        let state = stream.state();
+        let failures = &state.in_hand.as_ref().unwrap().failed_starts;
+        assert!(failures.iter().all(|failed| failed.code == "startDidNotHappen" && failed.again), "{failures:?}");
+
+        let lines = stream.lines();
+        let delay = lines.lines().find(|line| line.contains("StepDelayed") && line.contains("startFailed")).unwrap();
+        let parked = state.parked.as_ref().unwrap();
+        (failures.len(), [delay.to_owned(), format!("{}; {}", parked.found, parked.remedy)])
+    };
+
+    let (starts, with_cause) = texts("Client.InternalError").await;
+    for text in with_cause {
+        assert!(text.contains("KMS key of the instance's volumes (Client.InternalError)"), "{text}");
+        assert!(text.contains("allow the worker's role") && !text.contains("modify-instance-attribute"), "{text}");
+    }
+
+    let (starts_after_a_stop, [delay, alert]) = texts("Client.UserInitiatedShutdown").await;
+    assert!(!delay.contains("UserInitiatedShutdown"), "{delay}");
+    assert!(!alert.contains("UserInitiatedShutdown") && alert.contains("modify-instance-attribute"), "{alert}");
+    assert_eq!(starts, starts_after_a_stop);
+}
+
 fn stopped_node(w: &World) -> usize {
     (0..w.node_count()).find(|n| w.instance_state(*n) == InstanceState::Stopped).expect("a stopped instance")
 }

@@ -316,12 +316,35 @@ impl NodeContext<'_> {
     }
 
     fn cannot_start(&self, last: &FailedStart) -> String {
-        format!("{} cannot start as {}: {}", self.current.instance, last.instance_type, why_no_start(&last.code))
+        format!("{} cannot start as {}: {}", self.current.instance, last.instance_type, self.why_start_failed(last))
+    }
+
+    /// EC2's state reason after a start that no poll saw as `pending`, unless it describes a stop. It may be older than
+    /// that start, so it is only quoted, and decides nothing.
+    fn reason_to_quote(&self, last: &FailedStart) -> Option<&str> {
+        if last.code != reason::START_DID_NOT_HAPPEN {
+            return None;
+        }
+
+        let state_reason = self.description()?.instance.state_reason.as_deref()?;
+        if stopped_by(state_reason).is_some() {
+            return None;
+        }
+        Some(state_reason)
+    }
+
+    fn why_start_failed(&self, last: &FailedStart) -> String {
+        let why = why_no_start(&last.code);
+        match self.reason_to_quote(last) {
+            Some(state_reason) => format!("{why}; EC2's last reason: {}", why_no_start(state_reason)),
+            None => why,
+        }
     }
 
     fn failed_start_remedy(&self, last: &FailedStart) -> String {
         let id = &self.current.instance;
-        let cause = match repair_of_start(&last.code) {
+        let code = self.reason_to_quote(last).unwrap_or(&last.code);
+        let cause = match repair_of_start(code) {
             Some(repair) => format!("{repair}; changing the type will not help"),
             None => format!(
                 "fix the cause, or change the instance's type and start it: `aws ec2 modify-instance-attribute \
@@ -338,7 +361,10 @@ impl NodeContext<'_> {
     fn failed_start_detail(&self, last: &FailedStart) -> String {
         let id = &self.current.instance;
         let tried = &last.instance_type;
-        let mut detail = format!("{id} failed to start as {tried}: {}", why_no_start(&last.code));
+        let mut detail = format!("{id} failed to start as {tried}: {}", self.why_start_failed(last));
+        if let Some(repair) = self.reason_to_quote(last).and_then(repair_of_start) {
+            detail += &format!("; {repair}");
+        }
 
         let later = self.current.return_types.iter().skip_while(|listed| *listed != tried).skip(1);
         let later: Vec<&str> = later.map(InstanceType::as_str).collect();
