@@ -69,7 +69,7 @@ impl HeartbeatUrl {
 
     /// Sends one ping and returns a description of the response.
     async fn ping(&self) -> Result<String, NotTaken> {
-        send(self.client.get(&self.url), host(&self.url), None).await
+        send(self.client.get(&self.url), host(&self.url), None, |_| false).await
     }
 }
 

@@ -91,6 +91,15 @@ fn secret_address(file: &Path) -> Result<String, NotTaken> {
 const PERMANENT_ERRORS: [StatusCode; 4] =
     [StatusCode::BAD_REQUEST, StatusCode::GONE, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
+/// Whether the body of PagerDuty's 400 blames the key. Unlike the message, the key can be corrected.
+fn blames_routing_key(body: &str) -> bool {
+    let body = body.to_lowercase();
+    body.contains("routing key") || body.contains("routing_key")
+}
+
+/// Tells from the body of a 400 that the receiver has rejected its key, rather than the message.
+type KeyTest = fn(&str) -> bool;
+
 /// What is sent for one message.
 struct Delivery {
     /// Empty if the service does not use this kind of message.
@@ -163,7 +172,12 @@ impl HttpReceiver {
 impl Receiver for HttpReceiver {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
         let Delivery { requests, host, secret } = self.delivery(message)?;
-        let answers = join_all(requests.into_iter().map(|request| send(request, &host, secret.as_deref()))).await;
+        let blames_key: KeyTest = match self.service {
+            Service::PagerDuty { .. } => blames_routing_key,
+            Service::Webhook { .. } | Service::Slack { .. } | Service::Teams { .. } => |_| false,
+        };
+        let sends = requests.into_iter().map(|request| send(request, &host, secret.as_deref(), blames_key));
+        let answers = join_all(sends).await;
 
         // If one request needs a retry, all are sent again. That is safe because each request names its incident.
         let worst = answers.into_iter().min_by_key(|answer| match answer {
@@ -186,7 +200,12 @@ impl Receiver for HttpReceiver {
     }
 }
 
-pub(super) async fn send(request: RequestBuilder, to: &str, secret: Option<&str>) -> Result<String, NotTaken> {
+pub(super) async fn send(
+    request: RequestBuilder,
+    to: &str,
+    secret: Option<&str>,
+    blames_key: KeyTest,
+) -> Result<String, NotTaken> {
     // Even an invalid request is retried, because its URL or secret may come from a file that is read again.
     let failed = |error| NotTaken::later(format!("{to}: {}", error_chain(error)));
     let (client, request) = request.build_split();
@@ -197,7 +216,7 @@ pub(super) async fn send(request: RequestBuilder, to: &str, secret: Option<&str>
     }
 
     let response = client.execute(request).await.map_err(failed)?;
-    classify(response, to, &secrets).await
+    classify(response, to, &secrets, blames_key).await
 }
 
 /// Every configured part of a request that may be secret, as it is sent and as its receiver may decode it.
@@ -231,20 +250,22 @@ async fn start_of(mut response: Response) -> String {
 }
 
 /// Classifies a response as a success, a temporary error or a permanent error.
-async fn classify(response: Response, from: &str, secrets: &[String]) -> Result<String, NotTaken> {
+async fn classify(response: Response, from: &str, secrets: &[String], blames_key: KeyTest) -> Result<String, NotTaken> {
     let status = response.status();
     let after = retry_after(&response);
     let moved = match redirect_target(&response) {
         Some(target) => format!(" with a redirect to {}: configure the new URL", host(target)),
         None => String::new(),
     };
-    let excerpt = excerpt(&plain(start_of(response).await.trim()), secrets);
+    let body = start_of(response).await;
+    let excerpt = excerpt(&plain(body.trim()), secrets);
     let excerpt = if excerpt.is_empty() { excerpt } else { format!(": {excerpt}") };
     let found = format!("{from} responded {status}{moved}{excerpt}");
 
+    let is_key_rejected = status == StatusCode::BAD_REQUEST && blames_key(&body);
     if status.is_success() {
         Ok(found)
-    } else if PERMANENT_ERRORS.contains(&status) {
+    } else if PERMANENT_ERRORS.contains(&status) && !is_key_rejected {
         Err(NotTaken::Never(found))
     } else {
         Err(NotTaken::Later { found, after })
@@ -275,12 +296,45 @@ mod tests {
         assert!(error.contains("4 MiB"), "{error}");
     }
 
+    /// The bodies are PagerDuty's, as its users have reported them.
+    #[tokio::test]
+    async fn only_pagerdutys_rejection_of_its_key_is_retried() {
+        let message = Message::test("prod".into(), jiff::Timestamp::UNIX_EPOCH);
+        let key_file = tempfile::NamedTempFile::new().unwrap();
+        // The quoted response has the key removed, and with this key also the words that identify the error.
+        std::fs::write(&key_file, "routing_key").unwrap();
+
+        let invalid = |error: &str| {
+            format!(r#"{{"status":"invalid event","message":"Event object is invalid","errors":["{error}"]}}"#)
+        };
+        for (body, names_the_key) in [
+            ("Invalid routing key".to_owned(), true),
+            (invalid("Length of 'routing_key' is incorrect (should be 32 characters)"), true),
+            (invalid("'payload.severity' is missing or blank"), false),
+        ] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url = format!("http://{}", listener.local_addr().unwrap());
+            let response = (StatusCode::BAD_REQUEST, body.clone());
+            let router = axum::Router::new().fallback(async move || response);
+            tokio::spawn(async { axum::serve(listener, router).await });
+
+            let pagerduty = Service::PagerDuty { key_file: key_file.path().to_owned(), url: Some(url.clone()) };
+            let webhook = Service::Webhook { url, headers: BTreeMap::new(), secret_file: None };
+            for (service, is_retried) in [(pagerduty, names_the_key), (webhook, false)] {
+                let client = Client::builder().no_proxy().build().unwrap();
+                let error = HttpReceiver { client, service }.take(&message).await.unwrap_err();
+                assert!(error.to_string().contains("400 Bad Request"), "{error}");
+                assert_eq!(matches!(error, NotTaken::Later { .. }), is_retried, "{body}");
+            }
+        }
+    }
+
     #[tokio::test]
     async fn only_a_rejection_of_the_message_itself_is_permanent() {
         let answered = async |status: u16| {
             let to = "https://elsewhere.example.com/topsecret";
             let response = axum::http::Response::builder().status(status).header("location", to).body("").unwrap();
-            classify(response.into(), "a", &[]).await
+            classify(response.into(), "a", &[], blames_routing_key).await
         };
         for status in [200, 202, 204] {
             assert!(answered(status).await.is_ok(), "{status}");
