@@ -72,6 +72,31 @@ fn another_account_with_the_same_addresses_is_refused() {
 }
 
 #[test]
+fn an_indented_profile_is_reported_without_its_secret() {
+    let fixture = configured();
+    let node = fixture.node(1);
+    let setup = ["setup", &node, "--config", "other.toml"];
+    let secret = "  aws_secret_access_key = topsecret";
+    let unparsable = "aws-config on line 2: Expected a property definition";
+    let check = |invocation: Invocation<'_>, code, cause| {
+        let outcome = invocation.outcome();
+        assert!(!outcome.1.contains("topsecret"), "{}", outcome.1);
+        assert_outcome(outcome, code, &[cause, "indent"]);
+    };
+
+    // The configuration has a region, so only the credentials need the profile.
+    check(with_profile(&fixture, secret, &["doctor"]), 1, unparsable);
+
+    fixture.write(FILE, fixture.read(FILE).replace("region = \"eu-west-1\"", "profile = \"default\""));
+    let continued = format!("region = eu-west-1\n  [profile prod]\n{secret}");
+    for (settings, code_of_apply, cause) in [(secret, 9, unparsable), (&continued, 2, "region continues")] {
+        for (line, code) in [(&setup[..], 2), (&["doctor"], 1), (&APPLY, code_of_apply)] {
+            check(with_profile(&fixture, settings, line).env_remove("AWS_REGION"), code, cause);
+        }
+    }
+}
+
+#[test]
 fn a_slow_clock_is_noticed_and_is_not_in_the_digest() {
     let fixture = configured();
     let later = altered_ec2(&fixture, |headers, body| {

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 use super::AwsConfig;
 use super::credentials::CredentialsCache;
-use super::credentials_error::{LIST_PROFILES, Unavailable, undefined_profile};
+use super::credentials_error::{CORRECT_THE_FILE, LIST_PROFILES, Unavailable, undefined_profile};
 use super::date_header::DateHeader;
 use super::fleet::{CALL_TIME, CONNECT_TIME, fleet_error};
 use super::profile::{self, ProfileCredentials};
@@ -80,18 +80,13 @@ impl Ec2Clients {
         let source = with_ca_bundle(&config, source).await?;
         let shared = load(&config, &source).await;
 
-        let Some(region) = shared.region() else {
-            if let Some(name) = profile::name_if_undefined(config.profile.as_deref()).await {
-                let message = format!("{}; {LIST_PROFILES}", undefined_profile(&name));
-                return Err(fleet_error("LoadConfiguration", "NoCredentials", message));
-            }
-            return Err(fleet_error(
-                "LoadConfiguration",
-                "NoRegion",
-                "no AWS region is configured, and the metadata service did not provide one; set it in the cluster's `aws` section, in AWS_REGION or in \
-                 the profile",
-            ));
-        };
+        let Some(region) = shared.region() else { return Err(why_no_region(&config).await) };
+        // In a profile, indented lines become part of the preceding value. They may have secrets, so none is quoted.
+        if config.region.is_none() && region.as_ref().trim().contains('\n') {
+            let message = "the AWS region continues on a second line; in AWS's configuration files, remove the \
+                indentation of the lines after `region`";
+            return Err(fleet_error("LoadConfiguration", "BadRegion", message));
+        }
 
         let endpoint = ec2_endpoint(&config, &shared);
         // A custom endpoint may use any region name.
@@ -148,6 +143,22 @@ impl Ec2Clients {
     }
 }
 
+async fn why_no_region(config: &AwsConfig) -> FleetError {
+    if let Some(cause) = profile::load_error().await {
+        let error = fleet_error("LoadConfiguration", "BadProfile", format!("{cause}; {CORRECT_THE_FILE}"));
+        // Like the two errors below, whose class determines the exit code.
+        return FleetError { class: CallClass::Unauthenticated, ..error };
+    }
+    if let Some(name) = profile::name_if_undefined(config.profile.as_deref()).await {
+        let message = format!("{}; {LIST_PROFILES}", undefined_profile(&name));
+        return fleet_error("LoadConfiguration", "NoCredentials", message);
+    }
+
+    let message = "no AWS region is configured, and the metadata service did not provide one; set it in the cluster's \
+        `aws` section, in AWS_REGION or in the profile";
+    fleet_error("LoadConfiguration", "NoRegion", message)
+}
+
 /// Makes every client trust the CA bundle, including those that fetch credentials.
 pub(super) async fn with_ca_bundle(config: &AwsConfig, source: Source) -> Result<Source, FleetError> {
     Ok(match ca_bundle::http_client(config).await? {
@@ -169,7 +180,10 @@ pub(super) fn own_credentials(config: AwsConfig, source: Source) -> CredentialsC
             };
             match loaded {
                 Ok(credentials) => Ok(credentials),
-                Err(error) => Err(Unavailable::of(&error, profile::in_use(config).await)),
+                Err(error) => match profile::load_error().await {
+                    Some(cause) => Err(Unavailable::unreadable_profiles(cause)),
+                    None => Err(Unavailable::of(&error, profile::in_use(config).await)),
+                },
             }
         }
     })

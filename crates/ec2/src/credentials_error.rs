@@ -17,6 +17,8 @@ use crate::domain::words::shell_word;
 use crate::ports::CallClass;
 
 const CHECK_THE_SOURCES: &str = "check the profile, the role and the environment";
+pub(super) const CORRECT_THE_FILE: &str =
+    "correct that file, in which profiles and their settings must not be indented";
 pub(super) const CHECK_THE_HELPER: &str =
     "a `credential_process` may be waiting for input: answer it, or end that process";
 
@@ -46,6 +48,10 @@ impl Unavailable {
             _ => None,
         };
         Self { code, cause, remedy: remedy.unwrap_or_else(|| CHECK_THE_SOURCES.into()) }
+    }
+
+    pub(super) fn unreadable_profiles(cause: String) -> Self {
+        Self { code: "NoCredentials", cause, remedy: CORRECT_THE_FILE.into() }
     }
 
     pub(super) fn still_loading() -> Self {

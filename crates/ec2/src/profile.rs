@@ -9,6 +9,7 @@ use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvid
 
 use super::AwsConfig;
 use super::credentials_error::undefined_profile;
+use super::fleet;
 
 /// The most profiles that are followed through `source_profile`, which may form a cycle.
 const CHAIN_MAX: usize = 16;
@@ -36,22 +37,30 @@ pub(super) struct ProfileSource {
     pub kind: ProfileKind,
 }
 
-/// Returns `None` if the files cannot be read, which the SDK reports when it loads the credentials.
-async fn load(selected: Option<&str>) -> Option<ProfileSet> {
+/// The error names the file and the line. It never quotes that line, which may have a secret.
+async fn load(selected: Option<&str>) -> Result<ProfileSet, String> {
     let files = Default::default();
     let selected = selected.map(|name| name.to_owned().into());
-    profile::load(&Default::default(), &Default::default(), &files, selected).await.ok()
+    profile::load(&Default::default(), &Default::default(), &files, selected).await.map_err(|error| {
+        let lines = fleet::chain(&error);
+        Vec::from_iter(lines.lines().map(str::trim)).join(" ")
+    })
+}
+
+/// Why the files cannot be read. The SDK ignores that when it looks for a region.
+pub(super) async fn load_error() -> Option<String> {
+    load(None).await.err()
 }
 
 pub(super) async fn ca_bundle(selected: Option<&str>) -> Option<PathBuf> {
-    let profiles = load(selected).await?;
+    let profiles = load(selected).await.ok()?;
     profiles.get("ca_bundle").filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
 /// The name of the selected profile, and the kinds of source that it uses. Empty if the files cannot be read.
 async fn kinds(selected: Option<&str>) -> Vec<ProfileSource> {
     use ProfileKind::{Helper, Login, Mfa, Other, Sso, Undefined};
-    let Some(profiles) = load(selected).await else {
+    let Ok(profiles) = load(selected).await else {
         return Vec::new();
     };
     let name = profiles.selected_profile();
@@ -96,7 +105,7 @@ pub(super) async fn in_use(config: &AwsConfig) -> Option<ProfileSource> {
 }
 
 /// The name of the selected profile, if no file defines it. Returns `None` if the files cannot be read,
-/// so that the SDK reports the real error.
+/// which [`load_error`] reports.
 pub(super) async fn name_if_undefined(selected: Option<&str>) -> Option<String> {
     let sources = kinds(selected).await;
     sources.into_iter().find(|source| source.kind == ProfileKind::Undefined).map(|source| source.name)

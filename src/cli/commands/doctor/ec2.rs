@@ -30,6 +30,7 @@ pub(super) async fn connect(cluster: &Cluster, settings: &Settings, findings: &m
     };
     let fix = match error.code.as_str() {
         "BadCaBundle" => "correct that setting or the file",
+        "BadProfile" => "correct the line that the error names",
         // If the file sets an invalid region, the configuration checks have already reported it.
         _ if cluster.aws.region.is_some() => return None,
         "NoCredentials" => "correct `aws.profile` or AWS_PROFILE",

@@ -82,7 +82,9 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
             }
             Err(error) => match (error.code.as_str(), &cluster.aws.region) {
                 ("NoRegion", _) => ("no AWS region is set in AWS_REGION or the profile".to_owned(), SET_REGION),
-                ("NoCredentials" | "BadCaBundle", _) => return Err(Failure::usage(plain(&error.message))),
+                ("NoCredentials" | "BadCaBundle" | "BadProfile", _) => {
+                    return Err(Failure::usage(plain(&error.message)));
+                }
                 ("BadRegion", Some(region)) => (format!("`{region}` is not an AWS region"), SET_REGION),
                 _ => (error.message, SET_REGION),
             },
