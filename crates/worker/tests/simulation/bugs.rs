@@ -79,6 +79,8 @@ pub enum Bug {
     ActsWhilePaused,
     /// Treats a responsive node as unresponsive, and reboots it.
     RebootsAResponsiveNode,
+    /// Reboots an unresponsive node again every minute.
+    KeepsRebooting,
     /// Ends the update after a failure, although the request says to wait for an operator.
     DoesNotHold,
     /// Leaves updated nodes unchanged in a rollback.
@@ -257,6 +259,7 @@ impl Bug {
         (Bug::RefusesItsOwnAdvice, "advice"),
         (Bug::IgnoresTheCancellation, "cancel"),
         (Bug::RebootsAResponsiveNode, "reboot"),
+        (Bug::KeepsRebooting, "bounded"),
         (Bug::DoesNotHold, "hold"),
         (Bug::ForgetsTheRollback, "rollback"),
         (Bug::TreatsAServerErrorAsARefusal, "S6"),
@@ -628,6 +631,14 @@ impl Bug {
             Bug::RebootsAResponsiveNode => {
                 let mut s = asked(seed, json!({ "onSilentNode": "reboot" }));
                 s.first_answer_timeout = Duration::from_secs(60);
+                s
+            }
+            Bug::KeepsRebooting => {
+                let mut s = asked(seed, json!({ "onSilentNode": "reboot" }));
+                s.first_answer_timeout = 60 * SECOND;
+                s.heal_at = 420 * SECOND;
+                s.acts = vec![(5 * SECOND, Act::Breaks(LastingFault::Node(3, Damage::NeverBoots)))];
+                s.ends_within = Duration::ZERO;
                 s
             }
             Bug::DoesNotHold | Bug::OmitsBackticks => {
@@ -1075,17 +1086,17 @@ impl Bug {
                 tokio::spawn(async move {
                     sleep(Duration::from_secs(3)).await;
                     // The response to the retry is not needed.
-                    drop(again.stop_without_bug(later).await);
+                    drop(again.fleet_call(later).await);
                 });
             }
             Bug::StopsAnUnrelatedInstance => {
                 return ports
-                    .stop_without_bug(Call::StopInstance { instance: InstanceId("i-0000000000000beef".into()) })
+                    .fleet_call(Call::StopInstance { instance: InstanceId("i-0000000000000beef".into()) })
                     .await;
             }
             Bug::CallsTooLate => sleep(Duration::from_secs(7)).await,
             Bug::TreatsAServerErrorAsARefusal => {
-                let done = ports.stop_without_bug(call).await?;
+                let done = ports.fleet_call(call).await?;
                 let refusal = FleetError {
                     call: "StopInstances".into(),
                     class: CallClass::Terminal,
@@ -1097,7 +1108,24 @@ impl Bug {
             }
             _ => {}
         }
-        ports.stop_without_bug(call).await
+        ports.fleet_call(call).await
+    }
+
+    /// Repeats a reboot in the background.
+    pub fn repeat_reboot(self, ports: &FaultyPorts, call: &Call) {
+        if self != Bug::KeepsRebooting {
+            return;
+        }
+
+        let ports = ports.clone();
+        let call = call.clone();
+        tokio::spawn(async move {
+            loop {
+                sleep(60 * SECOND).await;
+                // The checker counts the reboots that take effect, so the response is not needed.
+                drop(ports.fleet_call(call.clone()).await);
+            }
+        });
     }
 
     /// Changes a group's description so that the worker's suspend and resume intents appear to have taken effect.

@@ -6,6 +6,7 @@ mod bug_queries;
 mod calls;
 mod canary;
 mod data_loss;
+mod disruptions;
 mod down_members;
 mod drift;
 mod entry;

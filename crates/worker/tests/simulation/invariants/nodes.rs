@@ -89,6 +89,8 @@ pub(super) struct NodeTruth {
     pub(super) unfenced_since: Option<Duration>,
     pub(super) other_tag_since: Option<Duration>,
     pub(super) stops: u32,
+    /// When an update stopped or rebooted it, since its last external stop.
+    pub(super) disrupted_at: Vec<Duration>,
     pub(super) replacement: Option<verdicts::Replacement>,
 }
 
@@ -202,6 +204,8 @@ impl Checker {
                 if truth.stop_called.take().is_some() {
                     truth.ours = true;
                     stopped = true;
+                } else {
+                    truth.disrupted_at.clear();
                 }
             }
             if instance == InstanceState::Terminated {
@@ -244,6 +248,9 @@ impl Checker {
                 let for_ = std::mem::take(&mut self.nodes[n].startable_for).as_secs();
                 let what = format!("{} was startable for {for_} s in total, and is still stopped", self.names[n]);
                 self.violation("S6", now, what);
+            }
+            if stopped {
+                self.count_disruption(now, n);
             }
             if stopped && n < self.voters {
                 let ours: Vec<&str> =

@@ -80,12 +80,16 @@ impl Checker {
                 format!("{id} does not uniquely identify this node update of {}", self.names[n]),
             );
         }
+        if !self.command_leaves_nodes_serving {
+            self.count_disruption(now, n);
+        }
         self.begins(now, COMMAND, n, id)
     }
 
     /// Records that EC2 has rebooted an instance.
     pub fn rebooted(&mut self, w: &World, instance: &InstanceId) {
         let Some(n) = self.of_instance(&instance.0) else { return };
+        self.count_disruption(w.now(), n);
         if self.last_of(n, &["TaskStarted", "InstanceRebootRequested"]).is_some_and(|e| e.kind == "TaskStarted") {
             self.arrives(w.now(), REBOOT, n);
             let run = self.begins(w.now(), REBOOT, n, String::new());

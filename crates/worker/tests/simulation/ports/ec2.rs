@@ -24,7 +24,8 @@ use crate::preconditions::{CREDENTIALS_LAST, Hazard};
 use crate::scenario::{EC2_CODES, FaultKind, Side, UNKNOWN_OUTCOME_CODES};
 
 impl FaultyPorts {
-    async fn fleet_call(&self, call: Call) -> Result<Done, FleetError> {
+    /// Makes a mutating call with the scenario's faults, and without any injected bug.
+    pub async fn fleet_call(&self, call: Call) -> Result<Done, FleetError> {
         let fleet = self.fleet.clone();
         let name = match &call {
             Call::StopInstance { .. } => "StopInstances",
@@ -155,10 +156,6 @@ impl FaultyPorts {
         let now = self.shared.cluster.with(|w| w.now());
         self.shared.checker(|c| c.ec2_fails(now, call));
     }
-
-    pub async fn stop_without_bug(&self, call: Call) -> Result<Done, FleetError> {
-        self.fleet_call(call).await
-    }
 }
 
 impl wrapper::FleetWrapper for FaultyPorts {
@@ -282,7 +279,11 @@ impl wrapper::FleetWrapper for FaultyPorts {
     }
 
     async fn reboot(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        self.fleet_call(Call::RebootInstance { instance: id.clone() }).await
+        let call = Call::RebootInstance { instance: id.clone() };
+        if let Some(bug) = self.shared.bug {
+            bug.repeat_reboot(self, &call);
+        }
+        self.fleet_call(call).await
     }
 
     async fn tag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
