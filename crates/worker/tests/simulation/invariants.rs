@@ -100,6 +100,8 @@ pub struct Violation {
 #[derive(Debug)]
 pub struct Checker {
     voters: usize,
+    /// Whether the cluster is its own event store.
+    is_own_store: bool,
     runs: Vec<runs::Run>,
     restarts: Vec<restarts::Restarts>,
     polls: Vec<hooks::Poll>,
@@ -206,6 +208,7 @@ impl Checker {
         let count = world.node_count();
         Checker {
             voters: world.config().voters,
+            is_own_store: false,
             runs: Vec::new(),
             restarts: vec![Default::default(); count],
             polls: Vec::new(),
@@ -318,6 +321,7 @@ impl Checker {
             }
         }
         self.observe_store_leader(cluster.now(), store);
+        self.is_own_store = std::ptr::eq(cluster, store);
         self.observe_groups(cluster);
         self.observe_nodes(cluster);
         self.observe_processes(cluster);

@@ -15,7 +15,7 @@ impl Checker {
         for n in 0..self.nodes.len() {
             if w.instance_state(n) != InstanceState::Running
                 && !self.nodes[n].stopped_externally
-                && !self.cannot_start(n)
+                && !self.cannot_start(w, n)
             {
                 let what = format!("{} is not running", self.names[n]);
                 self.violation("S6", now, what);

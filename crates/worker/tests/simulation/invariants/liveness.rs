@@ -46,7 +46,7 @@ impl Checker {
     }
 
     /// Whether a lasting fault fails every start of node `n`, which the update has tried and has not given up.
-    pub(super) fn cannot_start(&self, n: usize) -> bool {
+    pub(super) fn cannot_start(&self, w: &World, n: usize) -> bool {
         if self.current_node() != Some(n) || !self.nodes[n].start_failed {
             return false;
         }
@@ -54,9 +54,21 @@ impl Checker {
         let stop = self.last_of(n, &["InstanceStopRequested"]);
         let last_type = stop.and_then(|e| e.list("returnTypes").last()).or(member.map(|m| &m["oldType"]));
         self.lasting.iter().any(|fault| match fault {
-            LastingFault::SoldOut(t) => last_type.is_some_and(|last| last == t),
+            LastingFault::SoldOut(t) if last_type.is_some_and(|last| last == t) => true,
+            // A fallback needs a recorded intent.
+            LastingFault::SoldOut(t) => w.instance_type(n) == *t && self.store_needs(w, n),
             fault => *fault == LastingFault::Node(n, Damage::NeverStarts),
         })
+    }
+
+    /// Whether lasting faults of other voters leave the event store no quorum without voter `n`.
+    fn store_needs(&self, w: &World, n: usize) -> bool {
+        let is_lost = |m: usize| {
+            let hangs = self.lasting.contains(&LastingFault::Node(m, Damage::VolumeHangs));
+            hangs || self.is_broken(m) && !super::responds(w, m)
+        };
+        let working = (0..self.voters).filter(|m| *m != n && !is_lost(*m)).count();
+        self.is_own_store && n < self.voters && 2 * working <= self.voters
     }
 
     /// Whether an update that can never finish may leave its tag or a changed priority on node `n`.

@@ -244,7 +244,7 @@ impl Checker {
                     format!("{} was stopped by the update, and has not been started for {waited} s", self.names[n]);
                 self.violation("S6", now, what);
             }
-            if self.nodes[n].startable_for > STARTED_WITHIN_TOTAL && !self.cannot_start(n) {
+            if self.nodes[n].startable_for > STARTED_WITHIN_TOTAL && !self.cannot_start(w, n) {
                 let for_ = std::mem::take(&mut self.nodes[n].startable_for).as_secs();
                 let what = format!("{} was startable for {for_} s in total, and is still stopped", self.names[n]);
                 self.violation("S6", now, what);
