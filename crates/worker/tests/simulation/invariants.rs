@@ -199,6 +199,8 @@ pub struct Checker {
     led_last: Option<ProcessId>,
     /// Each step of the wall clock: its time, and the offset in seconds from then on.
     clock_offset: Vec<(Duration, i64)>,
+    /// Each sleep of a worker's machine.
+    sleeps: Vec<(Incarnation, std::ops::Range<Duration>)>,
     /// When a capacity reservation was last unused, by instance type and zone.
     free_at: BTreeMap<(String, String), Duration>,
 }
@@ -272,6 +274,7 @@ impl Checker {
             leader_writer: Vec::new(),
             led_last: None,
             clock_offset: vec![(Duration::ZERO, 0)],
+            sleeps: Vec::new(),
             free_at: BTreeMap::new(),
         }
     }

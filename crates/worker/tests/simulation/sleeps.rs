@@ -93,6 +93,7 @@ impl FaultyPorts {
         if sleeps.current().is_none() && sleeps.causes.insert(event_types) {
             sleeps.periods.push(Instant::now()..Instant::now() + lasts);
             self.life.pause(lasts);
+            self.shared.checker(|c| c.sleeps(self.life.incarnation, now..now + lasts));
             self.shared.note(format_args!("{} sleeps for {lasts:?}", who(self.life.incarnation)));
         }
     }

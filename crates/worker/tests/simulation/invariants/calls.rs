@@ -1,6 +1,7 @@
 //! Checks each mutating call against its intent (S4) and the plan (S5), and passes it to the other rules.
 
 use std::fmt::Display;
+use std::ops::Range;
 use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::{Incarnation, ProcessId};
@@ -179,6 +180,32 @@ impl Checker {
         }
     }
 
+    pub fn sleeps(&mut self, who: Incarnation, period: Range<Duration>) {
+        self.sleeps.push((who, period));
+    }
+
+    /// Whether a call follows its intent in time. A worker cannot measure the part of its sleep that a backward step of
+    /// the wall clock cancels out.
+    pub(super) fn is_call_in_time(&self, me: Incarnation, sent: Duration, now: Duration) -> bool {
+        let mut age = now.saturating_sub(sent);
+        for (_, sleep) in self.sleeps.iter().filter(|(who, _)| *who == me) {
+            let sleep = sleep.start.max(sent)..sleep.end.min(now);
+            let slept = sleep.end.saturating_sub(sleep.start);
+            age = age.saturating_sub(slept.min(self.clock_set_back(&sleep)));
+        }
+        age <= ACT_WINDOW + Duration::from_millis(20)
+    }
+
+    /// How far the steps in this period have set the wall clock back in total.
+    fn clock_set_back(&self, period: &Range<Duration>) -> Duration {
+        let offset_at = |at: Duration| {
+            let last_step = self.clock_offset.iter().rfind(|(since, _)| *since <= at);
+            last_step.map_or(0, |(_, offset)| *offset)
+        };
+        let seconds = offset_at(period.start) - offset_at(period.end);
+        Duration::from_secs(seconds.try_into().unwrap_or_default())
+    }
+
     /// S4: a call must follow the caller's own recorded intent, once and in time, or be a recovery start.
     fn check_intent(
         &mut self,
@@ -200,7 +227,7 @@ impl Checker {
                     why.push("another worker recorded its intent".into());
                 }
                 match self.sent.get(&e.id) {
-                    Some((first, _)) if now.saturating_sub(*first) <= ACT_WINDOW + Duration::from_millis(20) => {}
+                    Some((first, _)) if self.is_call_in_time(me, *first, now) => {}
                     Some((first, _)) => {
                         why.push(format!("its intent was sent {:.1} s ago", now.saturating_sub(*first).as_secs_f64()));
                     }

@@ -8,7 +8,7 @@ use esdb_rollout_sim::world::World;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{ACT_WINDOW, Checker, Entry, operation, who};
+use super::{Checker, Entry, operation, who};
 
 /// The kinds of run other than hooks.
 pub(super) const COMMAND: &str = "command";
@@ -112,10 +112,7 @@ impl Checker {
     /// Checks that the caller itself sent the intent within the last five seconds. With `once`, the intent must not
     /// have been used for another call.
     pub(super) fn needs_intent(&mut self, now: Duration, me: Incarnation, what: &str, e: Option<Entry>, once: bool) {
-        let in_time = |e: &Entry| {
-            let sent = self.sent.get(&e.id);
-            sent.is_some_and(|(at, _)| now.saturating_sub(*at) <= ACT_WINDOW + Duration::from_millis(20))
-        };
+        let in_time = |e: &Entry| self.sent.get(&e.id).is_some_and(|(at, _)| self.is_call_in_time(me, *at, now));
         let why = match e {
             None => "no open intent is recorded",
             Some(e) if e.incarnation != Some(me.0) => "another worker recorded its intent",
