@@ -17,6 +17,9 @@ const QUORUM_NOTICED_WITHIN: Duration = Duration::from_secs(25);
 /// A shorter outage of a member is never recorded.
 const BLIP: Duration = Duration::from_secs(3);
 
+/// A process that started less than this long ago may not list the other members as alive yet.
+const JUST_STARTED: Duration = Duration::from_secs(10);
+
 #[derive(Debug, Default)]
 pub(super) struct OutageTruth {
     /// Each period in which a node did not respond: the node, the start, and the end.
@@ -180,7 +183,18 @@ impl Checker {
         Duration::try_from(at.duration_since(START)).ok().filter(|at| !self.was_unreachable(n, *at))
     }
 
+    /// Whether no worker reaches node `n`, and every peer that one does reach has just started.
+    fn has_only_new_witnesses(&self, n: usize, at: Duration) -> bool {
+        let is_reachable = |m: &usize| self.nodes[*m].responsive_since.is_some() && !self.was_unreachable(*m, at);
+        let witnesses: Vec<usize> = (0..self.nodes.len()).filter(is_reachable).collect();
+        let is_new = |m: &usize| self.restarts[*m].process_began.is_some_and(|began| at < began + JUST_STARTED);
+        self.was_unreachable(n, at) && !witnesses.is_empty() && witnesses.iter().all(is_new)
+    }
+
     fn untrue_of_member_down(&self, n: usize, entry: &Entry) -> Option<&'static str> {
+        if self.has_only_new_witnesses(n, entry.at) {
+            return None;
+        }
         let Some(since) = self.exact_time(entry, "since") else {
             return self.periods_of(n).next().is_none().then_some("it has always responded");
         };
