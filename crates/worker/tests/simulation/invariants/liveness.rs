@@ -28,8 +28,8 @@ const PARKED_FOR: Duration = minutes(5);
 
 #[derive(Debug, Default)]
 pub(super) struct LivenessTruth {
-    /// When the operator was last told to act.
-    told_at: Duration,
+    /// When the operator was last told to act, or else when these rules began to apply.
+    told_at: Option<Duration>,
     /// Since when nothing has justified the wait of a cancelled update.
     may_end_since: Option<Duration>,
     parked_since: Option<Duration>,
@@ -112,7 +112,9 @@ impl Checker {
         let has_broken_voter = (0..self.voters).any(|n| self.is_broken(n));
 
         let truth = &mut self.liveness;
-        truth.told_at = if has_alert { now } else { truth.told_at.max(progressed_at) };
+        // Until the repair, workers crash, and each new process counts its blocked hour from the start.
+        let told_at = if has_alert { now } else { truth.told_at.unwrap_or(now).max(progressed_at) };
+        truth.told_at = Some(told_at);
         set(&mut truth.may_end_since, is_cancelled && !is_awaited && has_store, now);
         set(&mut truth.parked_since, is_cancelled && is_awaited && is_parked && has_alert, now);
         let lasts = |since: Option<Duration>, limit| since.is_some_and(|since| now - since > limit);
@@ -123,7 +125,7 @@ impl Checker {
                 now,
                 "the update was cancelled, has no node to wait for, and has not ended".into(),
             );
-        } else if now - truth.told_at > ALERTS_WITHIN {
+        } else if now - told_at > ALERTS_WITHIN {
             self.violation("alert", now, "the update has made no progress for 65 minutes, without an alert".into());
         }
         self.liveness.is_stuck || !self.violations.is_empty()
