@@ -69,7 +69,9 @@ pub fn draw(s: &mut Scenario) {
         1 if s.request.get("fallbackTypes").is_none() => Some(Sequel::SecondResize),
         _ => None,
     };
-    if r.percent(20) && s.request.get("window").is_none() {
+    // A request with a schedule rightly waits while the clock is wrong, and this fault is never repaired.
+    let keeps_stepping = s.acts.iter().any(|(_, act)| matches!(act, Act::ClockKeepsStepping(..)));
+    if r.percent(20) && s.request.get("window").is_none() && !keeps_stepping {
         s.request["window"] = every_other_minute();
     }
     s.undo = Some(Undo { at, times, sequel, in_window: s.request.get("window").is_some() });
