@@ -5,11 +5,13 @@ use std::time::Duration;
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
+use esdb_rollout_core::update::action::Call;
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
 use super::{Checker, DESCRIBED_WITHIN, operation, set, verdicts};
+use crate::lasting::LastingFault;
 
 /// A hung node refuses no connection, so a worker notices only when a poll times out or the last response expires.
 const HANG_NOTICED_WITHIN: Duration = Duration::from_secs(4);
@@ -26,6 +28,12 @@ const START_RETRIED_WITHIN: Duration = Duration::from_secs(180 + 375);
 /// everything for up to five minutes, and other faults get no extra time. In 1000 seeds the typical time was 8 s and
 /// the longest 274 s.
 const STARTED_WITHIN_TOTAL: Duration = Duration::from_secs(300 + 180);
+
+/// How long a worker waits for the effect of a start that got no response.
+const LOST_START_SETTLES_IN: Duration = Duration::from_secs(30);
+
+/// A worker gives up a type after this many such starts.
+const LOST_STARTS_MAX: u32 = 10;
 
 /// The true state of one node.
 #[derive(Clone, Debug, Default)]
@@ -54,6 +62,8 @@ pub(super) struct NodeTruth {
     pub(super) startable_since: Option<Duration>,
     /// The total time since the stop during which the product was free to start it.
     pub(super) startable_for: Duration,
+    /// How many starts since the stop lacked capacity, without the worker getting that response.
+    pub(super) lost_refusals: u32,
     /// Whether a start was refused, fell back to `stopped` or had an unknown outcome, since the product stopped it.
     pub(super) start_failed: bool,
     /// When the product made a stop call that is still in flight.
@@ -124,6 +134,17 @@ impl Checker {
         node.begins(process);
         node.priority_disputed |= node.lowered_at.is_some();
         (node.priority, node.priority_set_at) = (to, Some(now));
+    }
+
+    /// Records that a worker gets no usable response to a call.
+    pub fn response_is_lost(&mut self, w: &World, call: &Call) {
+        if let Call::StartInstance { instance } = call
+            && let Some(n) = self.of_instance(&instance.0)
+        {
+            let is_sold_out =
+                |fault: &LastingFault| matches!(fault, LastingFault::SoldOut(t) if w.instance_type(n) == *t);
+            self.nodes[n].lost_refusals += u32::from(self.lasting.iter().any(is_sold_out));
+        }
     }
 
     pub fn is_ours(&self, n: usize) -> bool {
@@ -230,6 +251,7 @@ impl Checker {
             // While the old type and the target are both sold out, only the interval between the starts is limited.
             if !truth.ours {
                 truth.startable_for = Duration::ZERO;
+                truth.lost_refusals = 0;
             } else if startable
                 && self.worker_can_act
                 && !(self.sold_out.len() > 1 && self.sold_out.contains(w.instance_type(n)))
@@ -244,7 +266,8 @@ impl Checker {
                     format!("{} was stopped by the update, and has not been started for {waited} s", self.names[n]);
                 self.violation("S6", now, what);
             }
-            if self.nodes[n].startable_for > STARTED_WITHIN_TOTAL && !self.cannot_start(w, n) {
+            let allowance = LOST_START_SETTLES_IN * self.nodes[n].lost_refusals.min(LOST_STARTS_MAX);
+            if self.nodes[n].startable_for > STARTED_WITHIN_TOTAL + allowance && !self.cannot_start(w, n) {
                 let for_ = std::mem::take(&mut self.nodes[n].startable_for).as_secs();
                 let what = format!("{} was startable for {for_} s in total, and is still stopped", self.names[n]);
                 self.violation("S6", now, what);

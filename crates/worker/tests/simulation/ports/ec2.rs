@@ -100,6 +100,9 @@ impl FaultyPorts {
                 if !matches!(fault, CallFault::None) {
                     ports.ec2_fails(Some(&what));
                 }
+                if matches!(fault, CallFault::Late(_) | CallFault::ResponseLost(..)) {
+                    ports.shared.cluster.with(|w| ports.shared.checker(|c| c.response_is_lost(w, &what)));
+                }
                 fault
             })
             .await;
