@@ -2,6 +2,7 @@
 //! are recorded.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use uuid::Uuid;
 
@@ -107,6 +108,18 @@ impl Driver {
     pub(super) fn restart_probe_interval(&mut self) {
         if let Some(running) = &mut self.probes.running {
             running.unrecorded_from = self.worker.clock.wall();
+        }
+    }
+
+    /// Empties the measured interval if it was closed after a clock jump of `gain`, and so may include a machine
+    /// suspend. That happens if the decision that the jump has voided also stopped the probe.
+    pub(super) fn discard_probe_interval_across(&mut self, gain: Duration) {
+        let wall = self.worker.clock.wall();
+        if self.probes.running.is_none()
+            && let Some(interval) = &mut self.signals.probe.interval
+            && wall.duration_since(interval.measured_until).unsigned_abs() < gain
+        {
+            *interval = ProbeInterval::new(wall, wall);
         }
     }
 

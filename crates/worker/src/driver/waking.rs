@@ -21,6 +21,9 @@ impl Driver {
         self.signals.attempts.expire();
         self.reading.invalidate();
 
+        let (ClockJump::Adjustment(gain) | ClockJump::Suspend(gain)) = jump;
+        self.discard_probe_interval_across(gain);
+
         match jump {
             ClockJump::Adjustment(gain) => self.repeat_polls(gain).await,
             ClockJump::Suspend(slept) => self.forget_observations(slept),
