@@ -21,6 +21,10 @@ use crate::update::state::InHand;
 /// Backoff before a task is retried after a transient refusal.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 
+/// The maximum number of runs of a task that takes its node down, if the outcome of each is unknown. More than two
+/// suggest that the task itself ends the worker, or that EC2's response is always lost.
+const DISRUPTIVE_RUNS_MAX: u32 = 3;
+
 /// The current node's task, while it has not ended.
 #[derive(Clone, Copy)]
 pub(in crate::aggregate) struct OpenTask<'a> {
@@ -157,9 +161,18 @@ impl DecisionContext<'_> {
         self.end_task(task, RunEnd::not_started().with_output(vec![why.to_owned()]))
     }
 
-    /// The outcome is unknown. The task is run again with the same id, unless the update is cancelled.
+    /// Whether the current run is repeated, with the same id, if its outcome is unknown.
+    pub(in crate::aggregate) fn may_run_again(&self) -> bool {
+        if self.is_cancelled_or_rolling_back() {
+            return false;
+        }
+        let runs = self.update.task.interruptions + 1;
+        runs < DISRUPTIVE_RUNS_MAX || !self.takes_nodes_down()
+    }
+
+    /// The end of a run whose outcome is unknown.
     pub(in crate::aggregate) fn interrupted(&self, why: &str) -> RunEnd {
-        let code = if self.is_cancelled_or_rolling_back() { reason::OUTCOME_UNKNOWN } else { reason::INTERRUPTED };
+        let code = if self.may_run_again() { reason::INTERRUPTED } else { reason::OUTCOME_UNKNOWN };
         RunEnd::new(Outcome::Unknown, Some(code.into())).with_output(vec![why.to_owned()])
     }
 

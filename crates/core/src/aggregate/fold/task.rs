@@ -20,6 +20,8 @@ pub(in crate::aggregate) struct TaskState {
     pub restart: Option<PendingRestart>,
     /// Whether any run for the current node may have started.
     pub may_have_run: bool,
+    /// How many runs for the current node have ended with an unknown outcome, and were to be repeated.
+    pub interruptions: u32,
     pub last_runs: BTreeMap<NodeName, LastRun>,
     pub scavenge: ScavengeState,
 }
@@ -57,6 +59,7 @@ impl TaskState {
                 self.run = None;
                 self.restart = None;
                 self.may_have_run = false;
+                self.interruptions = 0;
             }
             (Some(Event::TaskStarted(e)), extension) => {
                 let terms = if let Some(Extension::TaskStarted(fields)) = extension { fields.terms() } else { None };
@@ -103,6 +106,10 @@ impl TaskState {
         }
 
         self.may_have_run = true;
+        if ended.code.as_deref() == Some(reason::INTERRUPTED) {
+            self.interruptions += 1;
+        }
+
         let declared = result.and_then(|result| result.restart_pending);
         self.restart = declared.map(|declared| PendingRestart { declared, since: seen, serving: None });
 

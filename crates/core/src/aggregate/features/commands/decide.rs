@@ -1,5 +1,6 @@
 //! A configured command as the task of a node. The command runs at least once. After a worker crash it runs again with
-//! the same id, but only when the first run is certain to have exited.
+//! the same id, but only when the first run is certain to have exited. A command that restarts its node is tried three
+//! times at most.
 
 use std::time::Duration;
 
@@ -62,7 +63,7 @@ impl DecisionContext<'_> {
 
     fn await_orphaned_command(&self, name: &str, node: &NodeName, run: &TaskRun, until: jiff::Timestamp) -> Decision {
         let until = until.strftime("%H:%M:%S");
-        let runs_again = run.ended.is_none() && !self.is_cancelled_or_rolling_back();
+        let runs_again = run.ended.is_none() && self.may_run_again();
         let again = if runs_again { "; it is then run again with the same id" } else { "" };
         self.await_command_exit(format!(
             "a previous worker may have started {name} on {node}, and it may run until {until} UTC{again}"
