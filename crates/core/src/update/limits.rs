@@ -99,6 +99,11 @@ pub const CAPACITY_RETRY_AFTER: Duration = Duration::from_secs(20);
 /// any time.
 pub const START_RETRY_MAX: Duration = Duration::from_secs(5 * 60);
 
+/// The maximum number of restarts to restore the original type of a node that does not rejoin. The second one covers a
+/// passing fault. Each is followed by a wait of [`FIRST_ANSWER_TIMEOUT`], so a third would delay the alert beyond an
+/// hour.
+pub(crate) const ROLLBACK_RESTARTS_MAX: usize = 2;
+
 /// How long a condition that normally clears within seconds may last before it is recorded as a delay. The longest
 /// measured election took 17 s.
 pub const LASTING: Duration = Duration::from_secs(60);

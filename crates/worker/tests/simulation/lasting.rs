@@ -28,6 +28,8 @@ pub enum Damage {
     NeverStarts,
     /// Its volume hangs, also after a restart.
     VolumeHangs,
+    /// Its server exits at every start with the target type.
+    FailsWithTargetType,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +55,8 @@ impl LastingFault {
             // EC2 refuses to stop a pending instance, which is then not damaged.
             Self::Node(n, Damage::Stopped | Damage::NeverStarts) => drop(w.stop_instances(&[w.instance_of(n).clone()])),
             Self::Node(n, Damage::Terminated) => terminate(w, n),
-            Self::Node(_, Damage::NeverBoots | Damage::VolumeHangs) | Self::SoldOut(_) => {}
+            Self::Node(_, Damage::NeverBoots | Damage::VolumeHangs | Damage::FailsWithTargetType)
+            | Self::SoldOut(_) => {}
         }
     }
 
@@ -61,13 +64,14 @@ impl LastingFault {
     pub fn persist(self, w: &mut World) {
         match self {
             Self::Node(n, Damage::NeverBoots) => w.shutdown(n),
+            Self::Node(n, Damage::FailsWithTargetType) if w.instance_type(n) == TARGET => w.shutdown(n),
             Self::Node(n, Damage::VolumeHangs) => w.hang_volume(n),
             Self::Node(n, Damage::NeverStarts) => {
                 let reason = "Client.InvalidSnapshot.NotFound".to_owned();
                 w.add_fault(Fault::FallsBackToStopped { node: Some(n), reason, times: u32::MAX });
             }
             Self::SoldOut(t) => w.sell_out(t, true),
-            Self::Node(_, Damage::Killed | Damage::Stopped | Damage::Terminated)
+            Self::Node(_, Damage::Killed | Damage::Stopped | Damage::Terminated | Damage::FailsWithTargetType)
             | Self::Unreachable(_)
             | Self::Replaced { .. } => {}
         }

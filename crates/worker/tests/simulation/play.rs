@@ -405,6 +405,7 @@ impl Play {
         for (cue, delay, act) in std::mem::take(&mut self.scenario.cued) {
             let has_come = match cue {
                 Cue::Crash => self.crashed,
+                Cue::Park => self.is_recorded("UpdateParked"),
                 Cue::Suspension => self.is_recorded("GroupSuspended"),
                 Cue::Superseded => self.is_recorded("UpdateSuperseded"),
                 Cue::Adoption => {
@@ -724,6 +725,11 @@ impl Play {
             Act::SellsOut(t) => {
                 self.shared.checker(|c| c.sold_out.insert(t));
                 self.shared.cluster.with(|w| w.sell_out(t, true));
+            }
+            Act::RefusesTypeChanges(times) => {
+                let action = "ModifyInstanceAttribute".into();
+                let fault = Fault::CallFails { action, code: "UnauthorizedOperation".into(), times };
+                self.shared.cluster.with(|w| w.add_fault(fault));
             }
             Act::ProvisionsSlowly(time) => self.shared.cluster.with(|w| w.set_provisioning_time(time)),
             Act::HangVolume(n) => self.shared.cluster.with(|w| w.hang_volume(n)),

@@ -61,6 +61,8 @@ pub enum Act {
     OperatorUntags(usize),
     /// Other customers take all EC2 capacity of this type, including any that is freed, until the repair.
     SellsOut(&'static str),
+    /// EC2 refuses this many type changes.
+    RefusesTypeChanges(u32),
     /// New reservations are pending for this long, until the repair. Those for a sold-out type then fail.
     ProvisionsSlowly(Duration),
     /// The node's volume hangs while its sockets stay open. If another voter is down, the event store has a leader but
@@ -106,6 +108,8 @@ pub enum Cue {
     Crash,
     /// The second node's stop or task is announced.
     SecondNode,
+    /// An update has parked.
+    Park,
     /// The suspension of an Auto Scaling group is recorded.
     Suspension,
     /// An update has ended as superseded.

@@ -117,6 +117,8 @@ struct Setup {
     starting: bool,
     /// Whether the updated replica is set back to its old type, and an operator later accepts that.
     reverted: bool,
+    /// How often EC2 refuses to restore the type of a follower that does not rejoin, after an operator has cancelled.
+    refusals: Option<u32>,
     /// Whether an operator then types `rollback` several times.
     undone: bool,
     /// Whether the first of two workers is in another account, and each precondition in turn blocks the last node.
@@ -221,6 +223,7 @@ fn setups() -> Vec<Setup> {
             misleading: None,
             starting: false,
             reverted: false,
+            refusals: None,
             undone: false,
             hazards: false,
             denial: None,
@@ -293,6 +296,8 @@ fn setups() -> Vec<Setup> {
     let steps = Setup { steps: true, ..resize };
     all.push(Setup { hooks: true, capacity: true, group: true, ..steps });
     all.push(Setup { canary: Some(Canary::Passes), apply: Some(Apply::Repeated), ..steps });
+    all.push(Setup { refusals: Some(1), hooks: true, capacity: true, group: true, ..resize });
+    all.extend([None, Some(Apply::Repeated)].map(|apply| Setup { refusals: Some(2), apply, ..resize }));
     all
 }
 
@@ -344,6 +349,7 @@ impl Case {
             misleading,
             starting,
             reverted,
+            refusals,
             undone,
             hazards,
             denial,
@@ -379,6 +385,7 @@ impl Case {
         let options = options + &replica.map(|damage| format!("+replica{damage:?}")).unwrap_or_default();
         let options = options + &misleading.map(|fault| format!("+replica{fault:?}")).unwrap_or_default();
         let options = options + &denial.map(|denial| format!("+denies{denial:?}")).unwrap_or_default();
+        let options = options + &refusals.map(|times| format!("+refusals{times}")).unwrap_or_default();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
         let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
         let apply = apply.map(|apply| format!("+apply{apply:?}")).unwrap_or_default();
@@ -489,6 +496,16 @@ impl Case {
             crate::reverted::add(&mut s, Duration::from_secs(if self.setup.apply.is_some() { 0 } else { 58 }));
             s.cued.push((Cue::SecondNode, Duration::from_secs(360), Act::Command(Command::Resume)));
         }
+        if let Some(times) = self.setup.refusals {
+            s.first_answer_timeout = Duration::from_secs(60);
+            let fault = lasting::LastingFault::Node(0, lasting::Damage::FailsWithTargetType);
+            s.acts.push((Duration::ZERO, Act::Breaks(fault)));
+            let after_park = |seconds, act| (Cue::Park, Duration::from_secs(seconds), act);
+            s.cued.push(after_park(0, Act::RefusesTypeChanges(times)));
+            s.cued.push(after_park(1, Act::Command(Command::Cancel)));
+            // By then an update without a bound has broken the rule `bounded`, and one with a bound has parked again.
+            s.cued.push(after_park(600, Act::OperatorStops(0)));
+        }
         if self.setup.undone {
             s.undo = Some(crate::undo::Undo { times: 4, ..Default::default() });
         }
@@ -558,6 +575,14 @@ impl Case {
         // The node is started with its previous type, unless a crash keeps it stopped until the denial ends.
         if self.setup.denial.is_some() && played.verdict == "UpdateFailed storeLost" {
             return None;
+        }
+        if let Some(times) = self.setup.refusals {
+            // After two refusals, the last stop is the operator's. A crash may lose a refusal, and so save a stop.
+            let most = 2 + times;
+            let least = if self.crash.is_some() { most - 1 } else { most };
+            let is_restored = played.trace.contains("NodeRolledBack esdb-1 type=m6i.large");
+            let is_right = is_restored && (least..=most).contains(&played.stops[0]) && played.stops[1..] == [0, 0];
+            return (command.is_none() && !is_right).then(|| format!("not restored, or {:?} stops", played.stops));
         }
         if self.setup.undone {
             // The rule `undo` judges the types.

@@ -78,6 +78,7 @@ impl Update {
         let no_failover = self.cannot_fail_over().map(|(found, check)| format!("{found}; {check}"));
         let added = AddedFacts {
             refusal: self.current.refusal.as_ref(),
+            restarts: self.current.restarts,
             no_failover: no_failover.as_deref(),
             due_canary: self.due_canary(),
             nodes_use_tls: inputs.nodes_use_tls,

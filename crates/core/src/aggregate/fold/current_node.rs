@@ -4,7 +4,9 @@ use super::Folded;
 use crate::aggregate::{Extension, Hook, Refusal, StopFields, TaskFields, Update};
 use crate::domain::disk::Disk;
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::update::event::{Event, InstanceStopRequested, TaskStarted};
+use crate::update::lifecycle::Restarts;
 use crate::update::old_streams::disk_by_text;
 use crate::update::state::{State, Step};
 
@@ -12,6 +14,7 @@ use crate::update::state::{State, Step};
 pub(in crate::aggregate) struct CurrentNodeFacts {
     /// Why the instance was last not stopped or not tagged, unless an older worker recorded it.
     pub refusal: Option<Refusal>,
+    pub restarts: Restarts,
     disk_before: Option<(NodeName, Disk)>,
     /// Whether the node's drain or reservation was undone while the update waited, so that it must pass those gates
     /// again.
@@ -34,6 +37,7 @@ impl CurrentNodeFacts {
         } else if undoes_the_preparation(folded) {
             self.is_unprepared = true;
         }
+        self.count_restarts(folded, state);
 
         match (folded.event, folded.extension) {
             (Some(Event::NodeSelected(_)), _) => *self = Self::default(),
@@ -55,6 +59,30 @@ impl CurrentNodeFacts {
                     _ => disk_by_text(node, observed),
                 };
                 self.disk_before = disk.map(|disk| (node.clone(), disk));
+            }
+            _ => {}
+        }
+    }
+
+    fn count_restarts(&mut self, folded: Folded<'_>, state: &State) {
+        let has_run = state.in_hand.as_ref().is_some_and(|current| current.started_type.is_some());
+        let restarts = &mut self.restarts;
+
+        match (folded.event, folded.extension) {
+            (Some(Event::InstanceStartFailed(_)), _) => restarts.failures_since_stop += 1,
+            (Some(Event::InstanceStopped(_)), _) if has_run => {
+                restarts.count += 1;
+                restarts.failures_since_stop = 0;
+            }
+            // The instance may have been stopped and started between two polls. Any other refusal disrupts nothing.
+            (_, Some(Extension::Refused(refusal))) if has_run && refusal.code == reason::UNANSWERED => {
+                restarts.count += 1;
+            }
+            (Some(Event::ForeignChangeSeen(e)), _) if has_run && e.what == reason::INSTANCE_STOPPED => {
+                restarts.failures_since_stop = 0;
+            }
+            (Some(Event::RetryRequested(_)), _) if state.granting.contains(&folded.recorded.revision) => {
+                *restarts = Restarts::default();
             }
             _ => {}
         }

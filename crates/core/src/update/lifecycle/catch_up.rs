@@ -228,7 +228,8 @@ impl NodeContext<'_> {
     }
 
     fn park_for_catch_up_problem(&self, seen: &InstanceSeen, problem: CatchUpProblem) -> Proposal {
-        let CatchUpProblem { code, found, remedy } = problem;
+        let CatchUpProblem { code, mut found, remedy } = problem;
+        found += &self.failed_restoration(seen);
         if code != Code::DATA_LOST
             && let Some(remedy) = self.unplanned_voter_remedy()
         {

@@ -14,7 +14,7 @@ use super::super::safety::Scene;
 use super::super::spec::{Operation, Spec};
 use super::super::state::{InHand, State, Step, round_ms};
 use super::parking::parked;
-use super::{Proposal, Waiting, waiting_for};
+use super::{Proposal, Restarts, Waiting, waiting_for};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ec2::{in_its_words, readable_message};
 use crate::domain::ids::{InstanceId, InstanceType, NodeName};
@@ -108,6 +108,7 @@ impl<'a> UpdateContext<'a> {
 pub(super) struct NodeContext<'a> {
     pub current: &'a InHand,
     pub update: UpdateContext<'a>,
+    pub restarts: Restarts,
     /// Why the node must not resign again, if its resignations have restarted other voters.
     pub no_failover: Option<&'a str>,
     pub nodes_use_tls: bool,

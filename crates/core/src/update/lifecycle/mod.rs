@@ -9,7 +9,8 @@
 //!    is tagged (`fencing_tag.rs`). A leader's priority is lowered, and it resigns (`leadership.rs`).
 //! 3. `in_service.rs` decides the stop, and `stop.rs` follows it. The type is changed, and the instance is started
 //!    (`start.rs`). If that fails, the fallback types are tried, and finally the old type.
-//! 4. The node responds again (`unresponsive.rs`) and catches up (`catch_up.rs`).
+//! 4. The node responds again (`unresponsive.rs`) and catches up (`catch_up.rs`). If it does not, a cancellation or a
+//!    rollback restarts it with its old type (`rollback_restart.rs`).
 //! 5. The tag is removed, and the node is recorded as updated, rolled back or failed (`outcome.rs`).
 //!
 //! A reboot, command or scavenge replaces step 3 (`task.rs`). `external_changes.rs` handles changes made outside the
@@ -38,6 +39,7 @@ mod replaced;
 mod replica;
 mod request;
 mod result_check;
+mod rollback_restart;
 mod select;
 mod start;
 mod steps;
@@ -72,7 +74,7 @@ pub(crate) use end::unwanted_end;
 pub use external_changes::describe_change;
 pub use preflight::left_to_do;
 pub(crate) use preflight::{disrupts_a_node, held_by_checks_for};
-pub(crate) use proposal::{AddedFacts, Halt, Proposal};
+pub(crate) use proposal::{AddedFacts, Halt, Proposal, Restarts};
 pub use request::cancelled_before_plan;
 pub(crate) use select::start_types;
 pub use task::is_put_off;
@@ -134,7 +136,7 @@ fn next_step(
     observed: &Observed<'_>,
     now: Moment,
 ) -> Proposal {
-    let AddedFacts { refusal, no_failover, nodes_use_tls, .. } = added;
+    let AddedFacts { refusal, restarts, no_failover, nodes_use_tls, .. } = added;
     let Some(holder) = &state.holder else {
         return wait(state, Code::NOT_ASSIGNED, "no worker is assigned to the update", vec![]);
     };
@@ -147,7 +149,7 @@ fn next_step(
     if let Some(current) = &state.in_hand
         && let Some(update) = update
     {
-        let node = NodeContext { current, update, no_failover, nodes_use_tls };
+        let node = NodeContext { current, update, restarts, no_failover, nodes_use_tls };
         let next = node.propose();
         // Recovering a node comes before acknowledging commands: the event store may refuse the append or be
         // unavailable, and the commands are already in effect.

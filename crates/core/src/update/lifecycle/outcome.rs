@@ -122,7 +122,7 @@ impl NodeContext<'_> {
                 return self.node_rolled_back(running_type, reason::ROLLED_BACK, remedy);
             }
             // A node whose rollback was cancelled stays as it is.
-            if self.state.cancelled.is_some() && current.failed_starts.is_empty() {
+            if self.state.cancelled.is_some() && self.last_failure(&running_type).is_none() {
                 return self.node_updated(running_type);
             }
             return self.rollback_failure(&running_type);
@@ -136,6 +136,14 @@ impl NodeContext<'_> {
 
         let (code, remedy) = self.why_not_changed(&running_type);
         self.node_rolled_back(running_type, code, remedy)
+    }
+
+    /// The last failed start, apart from the earlier attempts at a type that a later stop has applied after all.
+    fn last_failure(&self, running_type: &InstanceType) -> Option<&FailedStart> {
+        if let Some(latest) = self.failures_since_stop().last() {
+            return Some(latest);
+        }
+        self.current.failed_starts.iter().rfind(|failed| failed.instance_type != *running_type)
     }
 
     fn node_updated(&self, instance_type: InstanceType) -> Event {
@@ -172,7 +180,7 @@ impl NodeContext<'_> {
         let instance = &self.current.instance;
         let wanted = &self.current.wanted_type;
         let id = self.observed.update;
-        let why = match self.current.failed_starts.last() {
+        let why = match self.last_failure(running_type) {
             Some(failed) => failed.code.as_str(),
             None => "it was started before its type was changed",
         };
@@ -195,7 +203,7 @@ impl NodeContext<'_> {
     /// The code and remedy for a node that is running with a type other than the requested one.
     fn why_not_changed(&self, running_type: &InstanceType) -> (&str, String) {
         let again = self.try_again();
-        if let Some(FailedStart { instance_type: tried, code, .. }) = self.current.failed_starts.last() {
+        if let Some(FailedStart { instance_type: tried, code, .. }) = self.last_failure(running_type) {
             let instance = &self.current.instance;
             let found = format!("{instance} failed to start as {tried} ({code}), and returned as {running_type}");
             let advice = if lacks_capacity(code) {

@@ -11,12 +11,22 @@ use crate::domain::ids::NodeName;
 pub(crate) struct AddedFacts<'a> {
     /// The last refusal in the stream.
     pub refusal: Option<&'a Refusal>,
+    pub restarts: Restarts,
     /// Why the leader must not resign again, if its resignations have restarted other voters.
     pub no_failover: Option<&'a str>,
     /// The voter that must pass as the leader before the update continues.
     pub due_canary: Option<&'a NodeName>,
     /// Whether the nodes are reached over HTTPS.
     pub nodes_use_tls: bool,
+}
+
+/// What has happened to the current node since it was first started again.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Restarts {
+    /// How often the update has stopped it again, or may have. A `retry` resets this.
+    pub count: usize,
+    /// How many of its failed starts have followed its latest stop, even an external one.
+    pub failures_since_stop: usize,
 }
 
 /// The next step. Every state has one.

@@ -92,6 +92,12 @@ impl NodeContext<'_> {
         self.current.failed_starts.iter().filter(move |failed| failed.instance_type == *instance_type)
     }
 
+    /// The failed starts since the instance last stopped. The others belong to earlier stops of the same node.
+    pub(super) fn failures_since_stop(&self) -> &[FailedStart] {
+        let failures = &self.current.failed_starts;
+        &failures[failures.len().saturating_sub(self.restarts.failures_since_stop)..]
+    }
+
     /// Whether a permanent error should still be retried, because EC2 may have based it on the state before this
     /// update's stop and type change.
     fn refusal_may_be_stale(&self, instance_type: &InstanceType) -> bool {
@@ -102,15 +108,17 @@ impl NodeContext<'_> {
 
     /// The instance's current type, if attempts to change it to the `last` type keep failing. After the first failed
     /// attempt, and after every second one from then on, the instance is started once with its current type. This
-    /// applies even if that type was set externally.
+    /// applies even if that type was set externally. Each stop counts its own attempts.
     fn unchangeable_type(&self, last: &InstanceType) -> Option<&InstanceType> {
         let current_type = &self.description()?.instance.instance_type;
-        let latest_failure = self.current.failed_starts.last()?;
+        let failures = self.failures_since_stop();
+        let latest_failure = failures.last()?;
         if current_type == last || latest_failure.instance_type != *last {
             return None;
         }
 
-        let is_odd_attempt = self.failed_as(last).count() % 2 == 1;
+        let attempts = failures.iter().filter(|failed| failed.instance_type == *last).count();
+        let is_odd_attempt = attempts % 2 == 1;
         is_odd_attempt.then_some(current_type)
     }
 

@@ -2,23 +2,21 @@
 //! then takes the first of these steps that applies:
 //!
 //! 1. Reboot the instance, if the request allows that.
-//! 2. Restart the instance with its original type, if the change is no longer wanted.
+//! 2. Restart the instance with its original type, if the change is no longer wanted (`rollback_restart.rs`).
 //! 3. Park.
 
 use std::time::Duration;
 
 use super::super::event::*;
-use super::super::limits::{PERSON_AFTER, START_RETRY_MAX};
+use super::super::limits::PERSON_AFTER;
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::plan::allows_a_stop;
 use super::super::safety;
 use super::super::state::{NODE_NOT_REACHED, State, Step};
-use super::fencing_tag::TagStatus;
 use super::intent::IntentStatus;
 use super::parking::is_parked_for;
 use super::{NodeContext, Proposal, record};
-use crate::domain::catch_up::level;
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
@@ -132,7 +130,10 @@ impl NodeContext<'_> {
         let silence = lasting(since);
         let tried = self.attempted_recovery();
         let why = self.last_poll_error();
-        let found = format!("{node} did not respond within {silence}, although its instance is running{tried}{why}");
+        let unrestored = self.failed_restoration(seen);
+        let found = format!(
+            "{node} did not respond within {silence}, although its instance is running{tried}{why}{unrestored}"
+        );
         self.parked(Code::NODE_SILENT, found, &self.unresponsive_remedy(seen))
     }
 
@@ -291,57 +292,6 @@ impl NodeContext<'_> {
         self.current.started_type.is_some()
     }
 
-    /// Whether a node that does not rejoin should be stopped again and started with its original type.
-    pub(super) fn needs_rollback_restart(&self, seen: &InstanceSeen) -> bool {
-        if !self.is_abandoned() || self.state.broken.is_some() || seen.instance.state != InstanceState::Running {
-            return false;
-        }
-
-        // A type that was set externally is kept, and a restart with the original type is tried only once.
-        let running_type = &seen.instance.instance_type;
-        let was_tried = *running_type == self.current.old_type && self.current.rebooted;
-        if self.is_external_type(running_type) || was_tried {
-            return false;
-        }
-
-        let is_backing_off = self.current.stop_refused.is_some() && self.time_in_step() < START_RETRY_MAX;
-        !is_backing_off && allows_a_stop(self.cluster.plan, &self.current.node)
-    }
-
-    /// Requests the stop after which the instance is started with its original type.
-    pub(super) fn stop_for_rollback(&self, seen: &InstanceSeen) -> Proposal {
-        if let Some(next) = self.takeover_quiet_period() {
-            return next;
-        }
-        if let Some(next) = self.blocked_by_own_instance(&self.current.node) {
-            return next;
-        }
-
-        let samples = self.observed.watch.samples();
-        let has_caught_up =
-            self.track().is_some_and(|track| level(track, samples, self.cluster.max_delay, self.now).is_ok());
-        if self.current.step == Step::Stopping && has_caught_up {
-            return self.not_stopped(reason::TURNED_BACK, "");
-        }
-        if let Some(first) = safety::stop_blockers(&self.cluster, &self.current.node).first() {
-            return self.blocked(first, "waiting to roll back the node");
-        }
-
-        match self.tag_status(seen) {
-            TagStatus::InPlace => self.request_stop(seen),
-            TagStatus::Missing => {
-                let id = &seen.instance.id;
-                let found = format!("{id} no longer has this update's tag, and cannot be stopped without it");
-                let remedy = format!(
-                    "find out who removed the tag, then stop the instance, and the update starts it with its original \
-                     type: `aws ec2 stop-instances --instance-ids {id}`"
-                );
-                self.parked(Code::FENCE_MISSING, found, &remedy)
-            }
-            TagStatus::Unconfirmed => self.await_tag_confirmation(),
-        }
-    }
-
     /// The remedy for an unresponsive node.
     fn unresponsive_remedy(&self, seen: &InstanceSeen) -> String {
         if let Some(remedy) = self.unplanned_voter_remedy() {
@@ -363,20 +313,5 @@ impl NodeContext<'_> {
         format!(
             "check the node's log and that its data volume is mounted, then start its process if it has exited; or {or}"
         )
-    }
-
-    /// Suggests the rollback command, if this update has changed the instance's type.
-    pub(super) fn rollback_hint(&self, seen: &InstanceSeen) -> Option<String> {
-        if self.current.rolling_back || self.is_abandoned() {
-            return None;
-        }
-        let running_type = &seen.instance.instance_type;
-        let old = &self.current.old_type;
-        if running_type == old || self.is_external_type(running_type) {
-            return None;
-        }
-
-        let id = self.observed.update;
-        Some(format!("roll back the whole update, starting with this node (to {old}): `esdb-rollout rollback {id}`"))
     }
 }

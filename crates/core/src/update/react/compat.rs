@@ -9,14 +9,14 @@ use crate::update::action::Action;
 use crate::update::event::Number;
 use crate::update::event::{CancelRequested, Event, Reason};
 use crate::update::lifecycle::{
-    AddedFacts, Proposal, Verdict, Waiting, describe_change, disrupts_a_node, held_by_checks_for, node_and_step,
-    propose, start_types,
+    AddedFacts, Proposal, Restarts, Verdict, Waiting, describe_change, disrupts_a_node, held_by_checks_for,
+    node_and_step, propose, start_types,
 };
 use crate::update::observed::Observed;
 use crate::update::old_streams::refusal_by_text;
 use crate::update::plan::ResolvedSpec;
 use crate::update::spec::Spec;
-use crate::update::state::State;
+use crate::update::state::{State, Step};
 
 /// The next step. Every state has one.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,9 +45,25 @@ fn spec(state: &State) -> ResolvedSpec {
     state.request.as_ref().map(|request| Spec::from(request.strategy).into()).unwrap_or_default()
 }
 
+/// Estimates the restarts, which [`State`] does not count, from the failed attempts to restore the original type.
+fn restarts(state: &State) -> Restarts {
+    let Some(current) = &state.in_hand else { return Restarts::default() };
+    let failures = &current.failed_starts;
+    if current.started_type.is_none() {
+        return Restarts { count: 0, failures_since_stop: failures.len() };
+    }
+
+    let is_after_a_failure = matches!(current.step, Step::StartFailed | Step::Starting);
+    Restarts {
+        count: failures.iter().filter(|failed| failed.instance_type == current.old_type).count(),
+        failures_since_stop: if is_after_a_failure { failures.len() } else { 0 },
+    }
+}
+
 /// Decides the next step.
 pub fn react(state: &State, observed: &Observed<'_>, now: Moment) -> Next {
-    released(propose(state, &spec(state), AddedFacts::default(), observed, now))
+    let added = AddedFacts { restarts: restarts(state), ..AddedFacts::default() };
+    released(propose(state, &spec(state), added, observed, now))
 }
 
 /// Whether `next` selects, tags, demotes or stops a node that is in service.
