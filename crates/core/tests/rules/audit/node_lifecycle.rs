@@ -154,6 +154,31 @@ fn a_refused_stop_for_a_rollback_parks_and_is_retried_after_a_backoff() {
     assert_eq!(next_after(&scenario, START_RETRY_MAX.as_secs()), "InstanceStopRequested");
 }
 
+/// The released `react` has no count of the restarts, and estimates it.
+#[test]
+fn each_restart_for_a_rollback_tries_the_type_change_again_until_it_has_failed_twice() {
+    let stopped = until(0, "InstanceStopped").pop().unwrap();
+    let mut scenario = unresponsive_and_cancelled();
+    let started = json!({ "type": "a.new", "returnTicket": true });
+    let change = json!({ "type": "a.old" });
+    let refusal = json!({ "type": "a.old", "code": "UnauthorizedOperation", "again": false });
+
+    for next in ["InstanceStopRequested", "UpdateParked nodeSilent"] {
+        scenario.instance_state = InstanceState::Stopped;
+        append(&mut scenario, 0, &[stop_intent(1, &["a.new", "a.old"]), stopped.clone()]);
+        assert_eq!(next_after(&scenario, 60), "TypeModificationRequested");
+
+        scenario.instance_state = InstanceState::Running;
+        let restart = [
+            ("TypeModificationRequested", change.clone()),
+            ("InstanceStartFailed", refusal.clone()),
+            ("InstanceStarted", started.clone()),
+        ];
+        append(&mut scenario, 0, &restart);
+        assert_eq!(next_after(&scenario, 60), next);
+    }
+}
+
 #[test]
 fn an_expired_stop_for_a_rollback_is_not_retried_if_the_node_has_caught_up() {
     let mut scenario = unresponsive_and_cancelled();

@@ -13,6 +13,7 @@ mod missing_nodes;
 mod outages;
 mod preconditions;
 mod recovery;
+mod repetition;
 mod restarts;
 mod scavenges;
 mod silent_boot;
