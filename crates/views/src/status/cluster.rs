@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::aggregate::{Activity, History, Outage};
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
-use crate::domain::ids::{ClusterName, InstanceId, NodeName};
+use crate::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::domain::words::count;
@@ -152,12 +152,24 @@ impl Status {
 }
 
 pub(crate) fn start_command(poll: Option<&ClusterPoll>, state: &State, instances: &[&str]) -> String {
-    let region = poll.and_then(|poll| poll.region.as_ref()).map(|region| format!(" --region {region}"));
-    format!(
-        "aws ec2 start-instances{} --instance-ids {}",
-        region.unwrap_or_else(|| state.region_option()),
-        instances.join(" ")
-    )
+    format!("aws ec2 start-instances{} --instance-ids {}", region_option(poll, state), instances.join(" "))
+}
+
+pub(crate) fn type_change_command(
+    poll: Option<&ClusterPoll>,
+    state: &State,
+    instance: &str,
+    instance_type: &InstanceType,
+) -> String {
+    let region = region_option(poll, state);
+    format!("aws ec2 modify-instance-attribute{region} --instance-id {instance} --instance-type Value={instance_type}")
+}
+
+fn region_option(poll: Option<&ClusterPoll>, state: &State) -> String {
+    match poll.and_then(|poll| poll.region.as_ref()) {
+        Some(region) => format!(" --region {region}"),
+        None => state.region_option(),
+    }
 }
 
 /// What the headline and the cluster's notices are derived from.

@@ -11,7 +11,7 @@ use crate::aggregate::{Activity, CanarySelected, CurrentNode, History, Service, 
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
-use crate::status::cluster::{QUORUM_LOST, Status, VOTER_DOWN};
+use crate::status::cluster::{QUORUM_LOST, Status, VOTER_DOWN, start_command, type_change_command};
 use crate::status::nodes::absence::Absence;
 use crate::status::nodes::current_node;
 use crate::status::progress::Progress;
@@ -205,8 +205,19 @@ fn is_stopped(current: &CurrentNode<'_>) -> bool {
     current.activity == Activity::Restarting
 }
 
-fn start_command(current: &CurrentNode<'_>, state: &State, heard: &Heard) -> String {
-    crate::status::cluster::start_command(heard.poll.as_ref(), state, &[current.instance.as_str()])
+/// How to start the current node by hand. Without the event store, the worker cannot fall back to the previous type.
+fn manual_start(current: &CurrentNode<'_>, state: &State, heard: &Heard) -> String {
+    let poll = heard.poll.as_ref();
+    let instance = current.instance.as_str();
+    let mut advice = format!("start it manually: `{}`", start_command(poll, state, &[instance]));
+
+    if let Some(node) = &state.in_hand
+        && node.wanted_type != node.old_type
+    {
+        let restore = type_change_command(poll, state, instance, &node.old_type);
+        advice += &format!("; if EC2 refuses the new type, restore the previous one, and start it again: `{restore}`");
+    }
+    advice
 }
 
 /// A problem with the lease holder.
@@ -261,11 +272,9 @@ fn store_denial(situation: Situation<'_>, under_way: Option<CurrentNode<'_>>, er
         .to_owned();
     if let Some(current) = under_way.filter(is_stopped) {
         let node = current.node;
-        let start = start_command(&current, situation.state, situation.heard);
-        remedy += &format!(
-            ". The worker starts {node} automatically after a minute; if it is still not running, start it \
-             manually: `{start}`"
-        );
+        let start = manual_start(&current, situation.state, situation.heard);
+        remedy +=
+            &format!(". The worker starts {node} automatically after a minute; if it is still not running, {start}");
     }
 
     Why::of(Code::STORE_AWAY, detail).remedy(remedy)
@@ -298,9 +307,9 @@ fn store_outage_with_nodes(situation: Situation<'_>, under_way: Option<CurrentNo
     let remedy = match under_way.filter(is_stopped) {
         Some(current) => format!(
             "{repair}. The worker starts {} automatically after 10 s without a leader, or after a minute \
-             without writes; if it is still not running, start it manually: `{}`",
+             without writes; if it is still not running, {}",
             current.node,
-            start_command(&current, state, heard)
+            manual_start(&current, state, heard)
         ),
         None => repair.to_owned(),
     };
@@ -319,8 +328,8 @@ fn unknown_state(history: &History, heard: &Heard, lasted: &str) -> Option<Why> 
     let unavailable = format!("the event store has been unreachable or unavailable for {lasted}");
     if let Some(current) = possibly_stopped(history, heard) {
         let detail = format!("{unavailable}, and the update was about to take {} out of service", current.node);
-        let start = start_command(&current, history.state(), heard);
-        let remedy = format!("{CHECK_THE_STORE}. If {} stays stopped, start it manually: `{start}`", current.node);
+        let start = manual_start(&current, history.state(), heard);
+        let remedy = format!("{CHECK_THE_STORE}. If {} stays stopped, {start}", current.node);
         return Some(Why::of(Code::STORE_AWAY, detail).remedy(remedy));
     }
     if has_no_response(heard) {

@@ -19,6 +19,7 @@ mod scavenges;
 mod silent_boot;
 mod sleeps;
 mod slow_store;
+mod sold_out_without_store;
 mod verdicts;
 mod waiting;
 mod workloads;
