@@ -166,6 +166,8 @@ pub(crate) enum CliCommand {
         nodes: sim::AddedSimArgs,
         #[command(flatten)]
         aws: sim::AwsArgs,
+        #[command(flatten)]
+        instances: sim::InstanceArgs,
     },
     /// Block node updates on a cluster until a given time
     Freeze(freeze::FreezeArgs),

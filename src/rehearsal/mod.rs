@@ -30,9 +30,13 @@ use uuid::Uuid;
 pub use commands::UPGRADE;
 pub use compat::{run, run_with};
 pub use credentials::{Folder, Renewal, Secrets, WORKER};
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) use external_ec2::ExternalEc2;
 pub use minimum_waits::Waits;
 pub use report::{NodeReport, RehearsalVerdict, Report, Writes};
 pub use side_events::{Aside, Asides};
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) use simulated_cluster::Ec2Source;
 pub(crate) use simulated_cluster::known_faults;
 pub use simulated_cluster::{
     ACCESS_KEY_ID, BadWish, CLUSTER, Ec2Of, NODE_PORT, REGION, SECRET_ACCESS_KEY, START_TYPE, Stage, StageError,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::credentials::{Folder, Secrets};
-use super::external_ec2;
+use super::external_ec2::ExternalEc2;
 use crate::domain::ids::{Address, ClusterName, InstanceType, NodeName};
 use crate::esdb::{AdminConfig, StoreConfig};
 use crate::ports::{Clock, Fleet, FleetError, SystemClock};
@@ -233,15 +233,15 @@ pub struct Stage {
     pub world: SimWorld,
     /// The nodes' addresses, voters first.
     pub addresses: Vec<Address>,
-    /// The explicit mappings, if the nodes share one IP address.
+    /// The explicit mappings, if the nodes' addresses do not identify their instances.
     pub(super) nodes: BTreeMap<NodeName, NodeMapping>,
     /// The region of the instances.
     region: String,
-    /// The EC2 endpoint.
-    ec2_url: String,
+    /// The EC2 endpoint, or `None` for that of the AWS SDK.
+    ec2_url: Option<String>,
     wire: WireCluster,
     secrets: Option<Secrets>,
-    /// The task that polls an external EC2 emulator, if one is used.
+    /// The task that polls an external EC2, if one is used.
     follower: JoinSet<()>,
 }
 
@@ -258,6 +258,24 @@ pub enum Ec2Of {
         /// The emulator's endpoint.
         url: String,
     },
+}
+
+/// The EC2 that holds the instances. Unlike the released [`Ec2Of`], it can be AWS itself.
+pub(crate) enum Ec2Source {
+    /// The simulator, served at this address, or on a free port of 127.0.0.1 if `None`.
+    BuiltIn(Option<SocketAddr>),
+    External(ExternalEc2),
+}
+
+impl From<Ec2Of> for Ec2Source {
+    fn from(ec2: Ec2Of) -> Self {
+        match ec2 {
+            Ec2Of::World(at) => Self::BuiltIn(at),
+            Ec2Of::Foreign { fleet, region, url } => {
+                Self::External(ExternalEc2 { fleet, region, url: Some(url), instances: None })
+            }
+        }
+    }
 }
 
 impl Stage {
@@ -337,6 +355,15 @@ impl Stage {
         ec2: Ec2Of,
         hardening: Hardening,
     ) -> Result<Stage, StageError> {
+        Stage::open_with(wishes, addresses, ec2.into(), hardening).await
+    }
+
+    pub(crate) async fn open_with(
+        wishes: &Wishes,
+        addresses: Vec<Address>,
+        ec2: Ec2Source,
+        hardening: Hardening,
+    ) -> Result<Stage, StageError> {
         let config = world_config(wishes, addresses.clone())?;
         let (secrets, security) = match &wishes.tls {
             None => (None, None),
@@ -354,21 +381,29 @@ impl Stage {
         world.begin_at(SystemClock::start().wall().as_second());
         let world = SimWorld::new(world);
 
+        let is_bound_by_id = matches!(&ec2, Ec2Source::External(external) if external.instances.is_some());
         let mut follower = JoinSet::new();
         let (wire, region, ec2_url) = match ec2 {
-            Ec2Of::World(at) => {
+            Ec2Source::BuiltIn(at) => {
                 let wire = serve_with(world.clone(), at, options).await.map_err(StageError::Serve)?;
                 let at = wire.ec2_endpoint().ok_or_else(|| StageError::Serve(io::Error::other("no EC2 endpoint")))?;
-                (wire, REGION.to_owned(), format!("http://{at}"))
+                (wire, REGION.to_owned(), Some(format!("http://{at}")))
             }
-            Ec2Of::Foreign { fleet, region, url } => {
-                let ids = external_ec2::instances(&world, &*fleet).await?;
+            Ec2Source::External(external) => {
+                let region = external.region.clone();
+                let url = external.url.clone();
+                let following = external.bind(&world).await?;
                 let wire = serve_nodes(world.clone(), options).await.map_err(StageError::Serve)?;
-                follower.spawn(external_ec2::follow(world.clone(), fleet, ids));
+                follower.spawn(following);
                 (wire, region, url)
             }
         };
-        Ok(Stage { world, addresses, nodes: BTreeMap::new(), region, ec2_url, wire, secrets, follower })
+
+        let mut stage = Stage { world, addresses, nodes: BTreeMap::new(), region, ec2_url, wire, secrets, follower };
+        if is_bound_by_id {
+            stage.map_nodes();
+        }
+        Ok(stage)
     }
 
     /// Whether EC2 is the built-in simulator.
@@ -378,7 +413,8 @@ impl Stage {
 
     /// Returns the URL of the EC2 endpoint.
     pub fn ec2_url(&self) -> &str {
-        &self.ec2_url
+        // Every public constructor sets it.
+        self.ec2_url.as_deref().unwrap_or_default()
     }
 
     /// Returns the connection string for using the cluster as the event store.
@@ -424,15 +460,15 @@ impl Stage {
         let files = self.secret_file_keys(user);
         let has_group = self.world.with(|w| !w.groups().is_empty());
         let group = if has_group { "auto_scaling_groups = \"suspend\"\n" } else { "" };
+        let endpoint = self.ec2_url.as_ref().map(|url| format!(", endpoint = \"{url}\"")).unwrap_or_default();
         let nodes = self.node_sections();
 
         format!(
             "[store]\nconnection = \"{}\"\n{files}\n[clusters.{CLUSTER}]\nseeds = [{}]\nvoters = {voters}\ntls = {tls}\n{files}\
-             {group}aws = {{ region = \"{}\", endpoint = \"{}\" }}\n{nodes}",
+             {group}aws = {{ region = \"{}\"{endpoint} }}\n{nodes}",
             self.connection(),
             seeds.join(", "),
             self.region,
-            self.ec2_url,
         )
     }
 
@@ -460,8 +496,10 @@ impl Stage {
     /// Returns the environment variables that point the AWS SDK and CLI at this EC2. Access keys are included only for the
     /// built-in simulator, because those of an external emulator are unknown.
     pub fn environment(&self) -> BTreeMap<&'static str, String> {
-        let mut environment =
-            BTreeMap::from([("AWS_REGION", self.region.clone()), ("AWS_ENDPOINT_URL_EC2", self.ec2_url.clone())]);
+        let mut environment = BTreeMap::from([("AWS_REGION", self.region.clone())]);
+        if let Some(url) = &self.ec2_url {
+            environment.insert("AWS_ENDPOINT_URL_EC2", url.clone());
+        }
         if self.ec2_is_ours() {
             environment.insert("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID.to_owned());
             environment.insert("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY.to_owned());

@@ -2,25 +2,27 @@
 
 mod shell;
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::builder::Resettable;
+use clap::{ArgGroup, Args};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::app::failure::Failure;
 use crate::cli::args::simulator::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
 pub use crate::cli::compat::entry_points::{run_sim as run, run_sim_with as run_with};
 use crate::cli::output::print::{note, print, print_screen};
-use crate::domain::ids::{Address, InstanceType};
+use crate::domain::ids::{Address, InstanceId, InstanceType};
 use crate::domain::inspection::ScheduledEvent;
 use crate::ec2::{AwsConfig, Ec2Fleet};
 use crate::exit::Exit;
 use crate::ports::{Clock, SystemClock};
 use crate::rehearsal::{
-    CLUSTER, Ec2Of, Folder, NODE_PORT, REGION, Secrets, Stage, StageError, VERSION, WORKER, Wishes,
+    CLUSTER, Ec2Source, ExternalEc2, Folder, NODE_PORT, REGION, Secrets, Stage, StageError, VERSION, WORKER, Wishes,
 };
 use crate::sim::wire::Hardening;
 use crate::views::quoted;
@@ -66,7 +68,7 @@ pub struct SimArgs {
     /// Use an external EC2 emulator (moto, LocalStack); nodes are matched to its instances by IP address
     #[arg(long, value_name = "URL", conflicts_with_all = ["ec2_ip", "ec2_port"])]
     pub ec2_endpoint: Option<String>,
-    /// Region of the instances at --ec2-endpoint
+    /// Region of the instances of --ec2-endpoint or --ec2-instances
     #[arg(long, value_name = "REGION", default_value = REGION, requires = "ec2_endpoint")]
     pub ec2_region: String,
     /// Fault to inject, or `list` to describe them all; repeatable
@@ -117,6 +119,18 @@ pub struct AwsArgs {
     shell: bool,
 }
 
+/// The option of `sim` for instances that already exist.
+// The released `SimArgs` can be parsed without this struct, so its `--ec2-region` cannot refer to this option itself.
+#[derive(Args, Clone, Debug, Default)]
+#[command(group = ArgGroup::new("external_ec2").args(["ec2_endpoint", "ec2_instances"]).multiple(true))]
+#[command(mut_arg("ec2_region", |region| region.requires(Resettable::Reset).requires("external_ec2")))]
+pub(crate) struct InstanceArgs {
+    /// Make the nodes follow these instances, one for each node, on AWS or at --ec2-endpoint. Updates really stop them
+    #[arg(long, value_name = "ID,…", value_delimiter = ',', value_parser = instance_id)]
+    #[arg(conflicts_with_all = ["ec2_ip", "ec2_port", "retire", "shell", "auto_scaling_group"])]
+    pub ec2_instances: Option<Vec<InstanceId>>,
+}
+
 fn after_help() -> String {
     format!(
         "\
@@ -131,6 +145,9 @@ your configuration nor your AWS credentials. The nodes also serve streams over H
 With --tls, the nodes enforce the permissions of a secure 23.10.5 server: priorities, resignations and statistics need
 $ops or $admins, and reading $all needs $admins unless it is granted to another user. Private keys never leave the
 process, and passwords are generated for each run.
+
+With --ec2-instances, the nodes stay on this machine, and each runs while its instance does. An update then stops and
+resizes those instances with your AWS credentials, without checking what runs on them. Use only empty instances.
 
 Faults (see `--fault list`): {}.
 
@@ -154,7 +171,12 @@ With TLS, and a worker with minimal permissions:
 }
 
 /// Serves a simulated cluster until SIGTERM or SIGINT, or until its shell exits.
-pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -> Result<Exit, Failure> {
+pub(crate) async fn execute(
+    args: &SimArgs,
+    added: AddedSimArgs,
+    aws: AwsArgs,
+    instances: InstanceArgs,
+) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
         print_screen(&faults())?;
         return Ok(Exit::Completed);
@@ -169,15 +191,17 @@ pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
 
     let wishes = wishes(args, aws);
     let addresses = addresses(args.base_ip, args.port, args.nodes.saturating_add(args.replicas))?;
-    let ec2 = match &args.ec2_endpoint {
-        None => Ec2Of::World(Some(SocketAddr::from((args.ec2_ip, args.ec2_port)))),
-        Some(url) => external_ec2(url, &args.ec2_region).await?,
+    let has_own_ec2 = args.ec2_endpoint.is_none() && instances.ec2_instances.is_none();
+    let ec2 = if has_own_ec2 {
+        Ec2Source::BuiltIn(Some(SocketAddr::from((args.ec2_ip, args.ec2_port))))
+    } else {
+        Ec2Source::External(external_ec2(args, instances.ec2_instances, addresses.len()).await?)
     };
     let hardening =
         Hardening { gossip_for_users_alone: added.hardened, no_admin_page: added.hardened, no_gossip_on_http: false };
-    let stage = Stage::open_hardened_at(&wishes, addresses.clone(), ec2, hardening)
+    let stage = Stage::open_with(&wishes, addresses.clone(), ec2, hardening)
         .await
-        .map_err(|error| stage_failure(error, args, &addresses))?;
+        .map_err(|error| stage_failure(error, &addresses, has_own_ec2.then_some(args.ec2_ip)))?;
     set_initial_state(&stage, aws)?;
 
     let config = stage.config_file(&args.tls_user);
@@ -247,21 +271,24 @@ fn write_config(path: &Path, config: &str) -> Result<(), Failure> {
     })
 }
 
-fn stage_failure(error: StageError, args: &SimArgs, nodes: &[Address]) -> Failure {
+/// `ec2_ip` is the address of the built-in EC2, if that is used.
+fn stage_failure(error: StageError, nodes: &[Address], ec2_ip: Option<Ipv4Addr>) -> Failure {
     match error {
         StageError::Wish(error) => Failure::usage(error),
         StageError::Instances(text) => Failure::usage(text),
-        StageError::Ec2(error) => Failure::unreachable(error).during("describing the instances at --ec2-endpoint"),
-        StageError::Serve(error) if error.kind() == ErrorKind::AddrNotAvailable => missing_addresses(args, nodes),
+        StageError::Ec2(error) => Failure::unreachable(error).during("describing the nodes' instances"),
+        StageError::Serve(error) if error.kind() == ErrorKind::AddrNotAvailable => missing_addresses(nodes, ec2_ip),
         other @ StageError::Serve(_) => Failure::other(other),
     }
 }
 
 /// The error for addresses that this machine lacks. Of the loopback addresses, a Mac has only 127.0.0.1.
-fn missing_addresses(args: &SimArgs, nodes: &[Address]) -> Failure {
+fn missing_addresses(nodes: &[Address], ec2_ip: Option<Ipv4Addr>) -> Failure {
     let mut missing: Vec<Ipv4Addr> = nodes.iter().filter_map(|node| node.host.parse().ok()).collect();
-    if args.ec2_endpoint.is_none() && !missing.contains(&args.ec2_ip) {
-        missing.push(args.ec2_ip);
+    if let Some(ip) = ec2_ip
+        && !missing.contains(&ip)
+    {
+        missing.push(ip);
     }
     missing.retain(|ip| TcpListener::bind((*ip, 0)).is_err());
 
@@ -295,11 +322,38 @@ fn retire(stage: &Stage, number: usize) -> Result<(), Failure> {
     })
 }
 
-/// Connects to an external EC2 emulator.
-async fn external_ec2(url: &str, region: &str) -> Result<Ec2Of, Failure> {
-    let config = AwsConfig { region: Some(region.to_owned()), endpoint: Some(url.to_owned()), ..AwsConfig::default() };
+/// Connects to the EC2 of `--ec2-endpoint`, or else to that of the AWS SDK.
+async fn external_ec2(
+    args: &SimArgs,
+    instances: Option<Vec<InstanceId>>,
+    nodes: usize,
+) -> Result<ExternalEc2, Failure> {
+    if let Some(ids) = &instances {
+        let distinct = BTreeSet::from_iter(ids).len();
+        if distinct < ids.len() {
+            return Err(Failure::usage("--ec2-instances repeats an ID; give each node its own instance"));
+        }
+        if distinct != nodes {
+            return Err(Failure::usage(format!(
+                "--ec2-instances: expected {nodes} IDs, one for each node, found {distinct}; set --nodes and --replicas to match"
+            )));
+        }
+    }
+
+    let region = args.ec2_region.clone();
+    let url = args.ec2_endpoint.clone();
+    let config = AwsConfig { region: Some(region.clone()), endpoint: url.clone(), ..AwsConfig::default() };
     let fleet = Ec2Fleet::connect(config).await.map_err(Failure::usage)?;
-    Ok(Ec2Of::Foreign { fleet: Box::new(fleet), region: region.to_owned(), url: url.to_owned() })
+    Ok(ExternalEc2 { fleet: Box::new(fleet), region, url, instances })
+}
+
+/// Validates one ID of `--ec2-instances`.
+fn instance_id(text: &str) -> Result<InstanceId, String> {
+    let id = text.trim();
+    match id.strip_prefix("i-") {
+        Some(digits) if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_hexdigit()) => Ok(InstanceId::from(id)),
+        _ => Err("expected an ID such as i-0123456789abcdef0".to_owned()),
+    }
 }
 
 /// Validates the value of `--tls-user`.

@@ -204,7 +204,7 @@ pub async fn run_sim(args: &sim::SimArgs) -> Result<Exit, Failure> {
 /// Like [`run_sim`], with optional node hardening.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub async fn run_sim_with(args: &sim::SimArgs, added: sim::AddedSimArgs) -> Result<Exit, Failure> {
-    sim::execute(args, added, sim::AwsArgs::default()).await
+    sim::execute(args, added, sim::AwsArgs::default(), sim::InstanceArgs::default()).await
 }
 
 /// Returns the id lookup for a `status` command that names no update and no cluster, if several clusters are

@@ -138,7 +138,11 @@ impl Today {
                 return Err(Self::command().error(clap::error::ErrorKind::InvalidSubcommand, message));
             }
             #[cfg(all(feature = "esdb", feature = "ec2"))]
-            CliCommand::Sim { args, nodes, aws } => {
+            CliCommand::Sim { args, nodes, aws, instances } => {
+                if instances.ec2_instances.is_some() {
+                    let message = "--ec2-instances is available only through `cli::wire::program`";
+                    return Err(Self::command().error(clap::error::ErrorKind::UnknownArgument, message));
+                }
                 added.sim = nodes;
                 added.aws = aws;
                 Verb::Released(Command::Sim(args))
@@ -189,7 +193,9 @@ impl Today {
             Verb::Released(Command::Rollback(args)) => CliCommand::Rollback { args, when: added.rollback },
             Verb::Released(Command::Worker(args)) => CliCommand::Worker { args, serve: added.worker },
             Verb::Released(Command::Rehearse(args)) => CliCommand::Rehearse { args, extras: added.rehearse },
-            Verb::Released(Command::Sim(args)) => CliCommand::Sim { args, nodes: added.sim, aws: added.aws },
+            Verb::Released(Command::Sim(args)) => {
+                CliCommand::Sim { args, nodes: added.sim, aws: added.aws, instances: sim::InstanceArgs::default() }
+            }
             Verb::Released(Command::Status(args)) => CliCommand::Status(args),
             Verb::Released(Command::Watch(args)) => CliCommand::Watch(args),
             Verb::Released(Command::History(args)) => CliCommand::History(args),

@@ -166,7 +166,7 @@ pub(super) async fn execute(
         CliCommand::Init(args) => admin_commands::init(&args, config, &clock).await,
         CliCommand::Grant(args) => admin_commands::grant(&args, config).await,
         CliCommand::Rehearse { args, extras } => rehearse::execute(&args, &extras).await,
-        CliCommand::Sim { args, nodes, aws } => sim::execute(&args, nodes, aws).await,
+        CliCommand::Sim { args, nodes, aws, instances } => sim::execute(&args, nodes, aws, instances).await,
         CliCommand::Freeze(args) => freeze::clock::freeze_and_compare(args, &settings, log().await?, &clock).await,
         CliCommand::Thaw(args) => freeze::thaw(args, config, log().await?, &clock).await,
         CliCommand::Notify(args) => notify::execute(&args, &settings, &clock).await,
