@@ -78,6 +78,40 @@ jobs:
           target/python/bin/pip install --quiet -r tests/python/requirements.txt
           target/python/bin/python tests/terraform/run.py
 
+  acceptance:
+    name: The acceptance test, on the vendor's servers and the simulator
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - uses: hashicorp/setup-terraform@b9cd54a3c349d3f38e8881555d616ced269862dd # v3.1.2
+        with:
+          terraform_version: 1.15.5
+          terraform_wrapper: false # The script reads Terraform's output and exit codes
+      - name: Build
+        id: build
+        run: |
+          cargo test --locked --test acceptance --no-run
+          python3 -m venv target/python
+          target/python/bin/pip install --quiet -r tests/python/requirements.txt
+      - name: KurrentDB 26.0
+        run: tests/acceptance/docker.sh 26.0
+      - name: EventStoreDB 24.10
+        if: ${{ !cancelled() && steps.build.outcome == 'success' }}
+        run: tests/acceptance/docker.sh 24.10
+      - name: The simulator with TLS
+        if: ${{ !cancelled() && steps.build.outcome == 'success' }}
+        run: tests/acceptance/simulated.sh --tls
+      - name: The simulator with five voters
+        if: ${{ !cancelled() && steps.build.outcome == 'success' }}
+        run: tests/acceptance/simulated.sh --voters 5
+      - name: The script for AWS, against moto
+        if: ${{ !cancelled() && steps.build.outcome == 'success' }}
+        run: target/python/bin/python tests/acceptance/test_aws_script.py
+
   dependencies:
     name: Advisories, licenses and sources of the dependencies
     runs-on: ubuntu-24.04
