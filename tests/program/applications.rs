@@ -68,10 +68,7 @@ fn a_shared_store_is_announced_and_the_manuals_filter_hides_it() {
     assert_outcome(resize.outcome(), 0, &["The probe writes to the cluster"]);
     fixture.run_retrying(&["probe", "--for", "1"]);
     fixture.run_ok(&["resume", "--after-failures"]);
-    let Ok(python) = std::env::var("ESDB_ROLLOUT_PYTHON") else {
-        assert!(std::env::var_os("CI").is_none(), "CI needs ESDB_ROLLOUT_PYTHON");
-        return eprintln!("skipped the filter: set ESDB_ROLLOUT_PYTHON to an interpreter with kurrentdbclient");
-    };
+    let Some(python) = crate::support::tools::python() else { return };
     let categories = |read: &str| {
         let script = format!(
             "import kurrentdbclient\nclient = kurrentdbclient.KurrentDBClient('esdb+discover://{}?Tls=false')\n{read}\n\

@@ -7,6 +7,7 @@
 //! ENA support nor CPU options.
 
 mod auto_scaling;
+mod instances_by_id;
 
 use std::path::Path;
 use std::process::Stdio;
@@ -14,20 +15,13 @@ use std::process::Stdio;
 use serde_json::Value;
 
 use crate::fixture::{EC2_PORT, Fixture, REPOSITORY, wait_until};
-use crate::processes::required_in_ci;
+use crate::support::tools::python;
 
 const NODES: [&str; 4] = ["esdb-1", "esdb-2", "esdb-3", "esdb-4"];
 
-fn python() -> Option<String> {
-    std::env::var("ESDB_ROLLOUT_PYTHON").ok()
-}
-
-/// Starts moto as the fixture's EC2, or returns `None` if no Python interpreter is configured.
+/// Starts moto as the fixture's EC2, or returns `None` if it is not installed.
 fn start_moto() -> Option<Fixture> {
-    let Some(python) = python() else {
-        eprintln!("NOT RUN against moto: set ESDB_ROLLOUT_PYTHON to an interpreter with tests/python/requirements.txt");
-        return None;
-    };
+    let python = python()?;
     let mut fixture = Fixture::new();
     let (script, ip) = (format!("{REPOSITORY}/compose/ec2.py"), format!("{}.100", fixture.net));
     fixture.servers.push(fixture.program(&python, &[&script, "-H", &ip, "-p", &EC2_PORT.to_string()]).spawn("moto"));
@@ -101,7 +95,7 @@ fn an_update_completes_with_moto_as_ec2() {
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn the_manual_restores_a_backup_or_leaves_the_old_volume_attached() {
-    let Some(python) = required_in_ci("ESDB_ROLLOUT_PYTHON") else { return };
+    let Some(python) = python() else { return };
     Fixture::new().program(&python, &[&format!("{REPOSITORY}/tests/python/backup_and_restore.py")]).run_ok();
 }
 

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use crate::fixture::process::Invocation;
 use crate::fixture::{Fixture, REPOSITORY};
+use crate::support::tools;
 
 pub mod invariants;
 
@@ -20,10 +21,7 @@ mod rust_example;
 const KILL_POINTS: &[&str] = &["InstanceStopRequested", "ResignationRequested"];
 
 fn python(fixture: &Fixture, line: &[&str]) -> Option<String> {
-    let Ok(python) = std::env::var("ESDB_ROLLOUT_PYTHON") else {
-        eprintln!("skipped the Python client: set ESDB_ROLLOUT_PYTHON to an interpreter with esdbclient");
-        return None;
-    };
+    let python = tools::python()?;
     let uri = connection(fixture).replace("tls", "Tls");
     Some(example(fixture, &python, "python/start_update.py", &uri).args(line).run_ok())
 }
@@ -208,23 +206,12 @@ fn line_by_line(command: impl Fn(&Fixture) -> Invocation<'_>) {
     );
 }
 
-/// Reads an environment variable. If it is unset, the test is skipped locally and fails in CI.
-pub fn required_in_ci(variable: &str) -> Option<String> {
-    let value = std::env::var(variable).ok();
-    if value.is_none() {
-        assert!(std::env::var_os("CI").is_none(), "{variable} is not set");
-        eprintln!("skipped: {variable} is not set");
-    }
-    value
-}
-
 fn connection(fixture: &Fixture) -> String {
     format!("esdb://{}?tls=false", [1, 2, 3].map(|number| fixture.node(number)).join(","))
 }
 
 fn node_example(package: &str) {
-    let Some(modules) = required_in_ci("ESDB_ROLLOUT_NODE_MODULES") else { return };
-    let modules = std::path::absolute(modules).unwrap().display().to_string();
+    let Some(modules) = tools::node_modules() else { return };
     line_by_line(|fixture| {
         let command = example(fixture, "node", "node/update.js", &connection(fixture));
         command.env("NODE_PATH", &modules).env("CLIENT", package)
@@ -243,7 +230,7 @@ fn the_node_example_works_with_the_older_package() {
 
 #[test]
 fn the_python_example_works() {
-    let Some(interpreter) = required_in_ci("ESDB_ROLLOUT_PYTHON") else { return };
+    let Some(interpreter) = tools::python() else { return };
     line_by_line(|fixture| example(fixture, &interpreter, "python/start_update.py", &connection(fixture)));
 }
 

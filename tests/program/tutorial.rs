@@ -7,7 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 
 use crate::fixture::{EC2_PORT, Fixture, PROGRAM};
-use crate::processes::required_in_ci;
+use crate::support::tools;
 
 const SCRIPTS: &str = include_str!("../../docs/how-to/patch.md");
 const INSTALL: &str = include_str!("../../docs/install.md");
@@ -40,7 +40,7 @@ fn the_installed_program_runs_a_script_and_reports_its_failure() {
 
 /// The commands that configure the manual's patch, and the command that runs the patch.
 fn packaged_patch() -> Option<(String, String)> {
-    let python = required_in_ci("ESDB_ROLLOUT_PYTHON")?;
+    let python = tools::python()?;
     let aws_cli = Path::new(&python).parent().unwrap().display();
     let (_, section) = SCRIPTS.split_once("# Patch the operating system").unwrap();
     let block =

@@ -2,6 +2,7 @@
 #![allow(dead_code, reason = "each test binary uses a part")]
 
 pub mod recorded;
+pub mod tools;
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

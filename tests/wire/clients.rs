@@ -1,5 +1,5 @@
 //! Tests of unmodified clients against the simulated cluster: the official Rust client, an HTTP client, and the
-//! official Python and Node.js clients, located by `ESDB_ROLLOUT_PYTHON` and `ESDB_ROLLOUT_NODE_MODULES`.
+//! official Python and Node.js clients.
 #![cfg(feature = "esdb")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "any unexpected variant fails the test")]
 
@@ -326,20 +326,11 @@ async fn port_in_use_is_named_in_the_error() {
     assert!(error.to_string().contains(&name) && error.to_string().contains("choose other ports"), "{error}");
 }
 
-/// Runs a client in another language against a new cluster. A missing client skips the test, except in CI.
-async fn official_client(variable: &str, what: &str, line: &[&str]) {
-    let Some(program) = std::env::var_os(variable) else {
-        assert!(std::env::var_os("CI").is_none(), "{variable} is not set; it must point to {what}");
-        eprintln!("skipped: {variable} is not set; it must point to {what}");
-        return;
-    };
+/// Runs a client in another language against a new cluster.
+async fn official_client(command: &mut tokio::process::Command, line: &[&str]) {
     let cluster = Cluster::start(config(VERSION)).await;
     let hosts: Vec<_> = cluster.addresses[..3].iter().map(ToString::to_string).collect();
-    let mut command = tokio::process::Command::new(if variable == NODE { "node".into() } else { program.clone() });
     command.args(line).arg(hosts.join(",")).kill_on_drop(true);
-    if variable == NODE {
-        command.env("NODE_PATH", program);
-    }
     let output = timeout(Duration::from_secs(90), command.output()).await.expect("an end").expect("a run");
     assert!(
         output.status.success(),
@@ -350,14 +341,10 @@ async fn official_client(variable: &str, what: &str, line: &[&str]) {
     cluster.wire.shutdown().await;
 }
 
-/// The environment variable that names a Python interpreter with the official clients installed.
-const PYTHON: &str = "ESDB_ROLLOUT_PYTHON";
-/// The environment variable that names the `node_modules` directory with the official Node.js clients.
-const NODE: &str = "ESDB_ROLLOUT_NODE_MODULES";
-
 async fn python(library: &str) {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/python/official_client.py");
-    official_client(PYTHON, "a Python with the official clients", &[script, library]).await;
+    let Some(python) = crate::support::tools::python() else { return };
+    official_client(&mut tokio::process::Command::new(python), &[script, library]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -372,7 +359,8 @@ async fn the_python_client_kurrentdbclient_works() {
 
 async fn node(package: &str) {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/official_client.js");
-    official_client(NODE, "the Node.js clients", &[script, package]).await;
+    let Some(modules) = crate::support::tools::node_modules() else { return };
+    official_client(tokio::process::Command::new("node").env("NODE_PATH", modules), &[script, package]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

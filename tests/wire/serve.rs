@@ -825,12 +825,9 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
     words.map(|word| ["_bucket", "_count"].iter().find_map(|part| word.strip_suffix(part)).unwrap_or(word)).collect()
 }
 
-/// Runs `promtool`, if `ESDB_ROLLOUT_PROMTOOL` has its path.
+/// Runs `promtool`, if it is installed.
 fn promtool(line: &[&str], input: &str) {
-    let Some(tool) = std::env::var_os("ESDB_ROLLOUT_PROMTOOL") else {
-        eprintln!("skipped promtool: ESDB_ROLLOUT_PROMTOOL is not set");
-        return;
-    };
+    let Some(tool) = crate::support::tools::promtool() else { return };
     let piped =
         |command: &mut Command| command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut running = piped(Command::new(tool).args(line)).expect("promtool runs");
