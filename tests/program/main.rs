@@ -1,6 +1,7 @@
 //! Tests that run the binary in separate processes, or that call EC2 through the AWS SDK. This test binary needs the
 //! `ec2` feature.
 
+mod acceptance;
 mod access;
 mod applications;
 mod apply;
