@@ -19,7 +19,7 @@ use crate::domain::ids::{NodeName, Revision};
 use crate::update::state::{End, State};
 
 /// The `by` of the pauses and resumptions that `apply` requests.
-pub const BY_APPLY: &str = "apply";
+pub const BY_APPLY: &str = crate::update::state::BY_APPLY;
 
 /// How far a command takes its update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -72,6 +72,7 @@ pub fn draw(s: &mut Scenario) {
         supersede_without_capacity(s, r.millis(20_000, 90_000));
         s.heal_at += Duration::from_secs(200);
     }
+    crate::pauses::draw(s);
     s.acts.sort_by_key(|(at, _)| *at);
     s.steered = true;
 }

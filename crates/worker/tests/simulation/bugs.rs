@@ -77,6 +77,8 @@ pub enum Bug {
     StopsAStartingVoter,
     /// Ignores a pause.
     ActsWhilePaused,
+    /// Takes an operator's pause for that of an earlier `apply`, and lifts it.
+    LiftsAnOperatorsPause,
     /// Treats a responsive node as unresponsive, and reboots it.
     RebootsAResponsiveNode,
     /// Reboots an unresponsive node again every minute.
@@ -252,6 +254,7 @@ impl Bug {
         (Bug::DoesNotWaitForTheApproval, "gate"),
         (Bug::BeginsOutsideTheWindow, "window"),
         (Bug::ActsWhilePaused, "L3"),
+        (Bug::LiftsAnOperatorsPause, "pause"),
         (Bug::OverlooksAFailedReplica, "replica"),
         (Bug::StopsAStartingVoter, "starting"),
         (Bug::IgnoresThePeers, "verdict"),
@@ -628,6 +631,11 @@ impl Bug {
                 s.heal_at = Duration::from_secs(200);
                 s
             }
+            Bug::LiftsAnOperatorsPause => {
+                let mut s = Scenario { applies: 1, heal_at: Duration::from_secs(200), ..asked(seed, json!({})) };
+                crate::pauses::pause_after_apply(&mut s, 3 * SECOND);
+                s
+            }
             Bug::RebootsAResponsiveNode => {
                 let mut s = asked(seed, json!({ "onSilentNode": "reboot" }));
                 s.first_answer_timeout = Duration::from_secs(60);
@@ -713,6 +721,9 @@ impl Bug {
 
     /// Alters an event that the session of an `apply` reads.
     pub fn session_reads(self, event: &mut StoredEvent) {
+        if self == Bug::LiftsAnOperatorsPause && ["PauseRequested", "UpdatePaused"].contains(&&*event.event_type) {
+            event.data["by"] = json!("apply");
+        }
         if self == Bug::SucceedsBeforeTheCleanup && event.event_type == "UpdatePlanned" {
             event.data["hooks"] = json!({});
         }

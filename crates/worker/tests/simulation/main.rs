@@ -19,6 +19,7 @@ mod misleading;
 mod on_call;
 mod operator;
 mod parallel;
+mod pauses;
 mod play;
 mod policy;
 mod ports;

@@ -41,6 +41,20 @@ pub fn paused(history: &[Entry]) -> bool {
     says == Some(true)
 }
 
+/// Whether an operator has paused the update, and no operator has resumed it or rolled it back since. It does not matter
+/// how a worker responded, or what `apply` requested.
+fn paused_by_an_operator(history: &[Entry]) -> bool {
+    let back = rollback_revision(history);
+    let mut newest_first = history.iter().rev().filter(|e| e.text("by") != "apply");
+    let is_paused = newest_first.find_map(|e| match e.kind.as_str() {
+        "RollbackRequested" if back == Some(e.revision) => Some(false),
+        "PauseRequested" if e.data.is_object() => Some(true),
+        "ResumeRequested" => Some(false),
+        _ => None,
+    });
+    is_paused == Some(true)
+}
+
 /// Whether the update is on hold after a failure, with no operator decision since.
 fn held(history: &[Entry]) -> bool {
     let hold = history.first().is_some_and(|e| e.text("onFailure") == "hold");
@@ -108,6 +122,9 @@ pub fn check(
     };
     if begins && paused(history) {
         broken.push(("L3", "while paused".into()));
+    }
+    if begins && paused_by_an_operator(history) {
+        broken.push(("pause", "an operator has paused the update, and none has resumed it".into()));
     }
     if (begins || entry.kind == "UpdateFailed") && held(history) {
         broken.push(("hold", "no operator has decided about the failure".into()));

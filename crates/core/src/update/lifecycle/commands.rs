@@ -71,7 +71,7 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
             let remedy = format!("to pause the rollback: `esdb-rollout pause {id}`");
             refuse(Code::ROLLING_BACK, "a rollback was requested after this pause", "", &remedy)
         }
-        Event::PauseRequested(_) if state.paused.is_some() => {
+        Event::PauseRequested(pause) if !pause.takes_effect(state.paused.as_ref()) => {
             refuse(Code::ALREADY_PAUSED, "the update is already paused", "", "no action is needed")
         }
         Event::PauseRequested(pause) => Some(UpdatePaused { by: pause.by.clone(), why: pause.why.clone() }.into()),

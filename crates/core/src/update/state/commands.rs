@@ -8,6 +8,18 @@ use super::{Recorded, State, UNANSWERED_HELD, UnansweredCommand};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 
+/// The `by` of the pauses and resumptions that `apply` requests.
+pub(crate) const BY_APPLY: &str = "apply";
+
+impl PauseRequested {
+    /// Whether this command pauses an update whose pause is `current`. An operator's pause replaces one by `apply`, which
+    /// the next `apply` would lift. No other pause is replaced.
+    pub(crate) fn takes_effect(&self, current: Option<&UpdatePaused>) -> bool {
+        let Some(current) = current else { return true };
+        current.by.as_deref() == Some(BY_APPLY) && self.by.as_deref() != Some(BY_APPLY)
+    }
+}
+
 impl State {
     /// Applies a command. If too many are pending, only a cancellation takes effect.
     pub(super) fn command(&mut self, recorded: &Recorded, command: &Event) {

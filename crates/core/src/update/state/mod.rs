@@ -22,6 +22,7 @@ use crate::domain::reason;
 use crate::domain::time::Moment;
 
 pub use codes::*;
+pub(crate) use commands::BY_APPLY;
 pub use current_node::*;
 pub(crate) use queries::RefusedHolder;
 pub use recorded::*;

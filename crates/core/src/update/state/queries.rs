@@ -160,7 +160,7 @@ impl State {
         for pending in &self.unanswered {
             let follows_rollback = self.rollback_at.is_none_or(|rollback_at| pending.revision > rollback_at);
             match pending.command.as_deref() {
-                Ok(Event::PauseRequested(pause)) if follows_rollback && paused.is_none() => {
+                Ok(Event::PauseRequested(pause)) if follows_rollback && pause.takes_effect(paused.as_ref()) => {
                     paused = Some(UpdatePaused { by: pause.by.clone(), why: pause.why.clone() });
                 }
                 Ok(Event::ResumeRequested(_)) => paused = None,

@@ -84,6 +84,29 @@ fn a_recovery_pauses_a_parked_update_only_if_a_standing_worker_holds_it() {
     assert_eq!(held_by_another(false), Decision::StopWorker);
 }
 
+/// A repeated `apply` would otherwise lift its own pause, and continue an update that an operator has paused too.
+#[test]
+fn only_a_pause_by_apply_is_replaced_and_only_by_an_operator() {
+    for (first, second, holder) in [("apply", "bob", "bob"), ("bob", "apply", "bob"), ("ann", "bob", "ann")] {
+        for is_acknowledged in [false, true] {
+            let mut case = Case::planned();
+            case.record(&[("PauseRequested", json!({ "by": first }))]);
+            if is_acknowledged {
+                case.record(&[("UpdatePaused", json!({ "by": first }))]);
+            }
+            case.record(&[("PauseRequested", json!({ "by": second }))]);
+
+            let update = case.fold();
+            let pause = update.state().expected_pause().unwrap();
+            assert_eq!(pause.by.as_deref(), Some(holder), "{first}, then {second}");
+            if is_acknowledged {
+                let answer = esdb_rollout_core::update::react::answer_command(update.state()).unwrap();
+                assert_eq!(matches!(answer, Event::UpdatePaused(_)), holder == second, "{first}, then {second}");
+            }
+        }
+    }
+}
+
 /// `watch` starts no worker that would acknowledge the pause.
 #[test]
 fn a_pending_pause_delays_the_exit_from_a_parked_update_except_for_watch() {
