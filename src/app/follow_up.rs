@@ -62,10 +62,17 @@ impl Resolved {
             return Err(Failure::refused(format!(
                 "cannot check whether this would overwrite a later resize: {failure}"
             ))
-            .with_remedy(format!("to do it on purpose: `{}`", new.spec.apply_command(&new.request))));
+            .with_remedy(new.overwrite_remedy()));
         }
         warn(&format!("cannot check whether another update does this already: {failure}"));
         Ok(alone)
+    }
+
+    /// A command whose meaning depends on no other update than `subject`.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub fn of_one(subject: Tracked, meaning: Meaning) -> Self {
+        let resolution = Resolution { subject: subject.update, meaning, is_guess: false, only_cancels: false };
+        Self { resolution, recent: vec![subject.clone()], subject }
     }
 
     /// Resolves a rollback that names no update, among the updates of `clusters`.
@@ -92,6 +99,21 @@ impl Resolved {
     /// One of the recent updates.
     pub fn update(&self, id: UpdateId) -> &Tracked {
         self.recent.iter().find(|tracked| tracked.update == id).unwrap_or(&self.subject)
+    }
+
+    /// The update that the command continues, or else its subject.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub fn affected(&self) -> &Tracked {
+        match self.resolution.meaning {
+            Meaning::Continue { update, .. } => self.update(update),
+            _ => &self.subject,
+        }
+    }
+
+    /// The last resize that changed a node, unless it has been rolled back.
+    pub fn undoable_resize(&self) -> Option<&Tracked> {
+        let id = self.query(|recent, _| recent.undoable_resize().map(|resize| resize.id))?;
+        Some(self.update(id))
     }
 
     /// Evaluates a query of the recent updates and the subject.
@@ -148,8 +170,21 @@ impl Resolved {
         } else {
             "changed no node's instance type, so there is nothing to roll back".to_owned()
         };
-        let advice = kept.map(|kept| format!("\n{}", kept_nodes::advice(&kept))).unwrap_or_default();
-        format!("update {} {found}{advice}", self.subject.update)
+
+        let mut lines = vec![format!("update {} {found}", self.subject.update)];
+        // The user may mean that resize, but only its id selects it.
+        if !self.subject.as_recent().changed_a_node()
+            && let Some(resize) = self.undoable_resize()
+            && resize.cluster() == self.subject.cluster()
+        {
+            let id = resize.update;
+            lines.push(format!(
+                "The last resize that changed a node is update {id}. To roll it back{}: esdb-rollout rollback {id}",
+                resize.state().rollback_target()
+            ));
+        }
+        lines.extend(kept.as_ref().map(kept_nodes::advice));
+        lines.join("\n")
     }
 
     /// The error for a refusal.

@@ -6,7 +6,7 @@ use crate::aggregate::{Operation, Spec};
 use crate::app::request::Submission;
 use crate::app::sizes;
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::{is_same_request, only_needs_to_end, unfinished_update};
+use crate::app::unfinished::{Replacement, is_same_request, only_needs_to_end, unfinished_update};
 use crate::app::validation::KnownCommands;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::{self, Code};
@@ -35,6 +35,39 @@ pub(crate) async fn make_plan(
     clock: &Arc<dyn Clock>,
     extra_check: impl Future<Output = Option<Reason>>,
 ) -> (OperationPlan, Vec<sizes::Size>) {
+    let subject = PlanSubject { submission, spec, replacement: Replacement::Supersede };
+    build_plan(subject, commands, target, log, clock, extra_check).await
+}
+
+/// Builds the plan that `rollback` and `retry` show.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) async fn plan_follow_up(
+    follow_up: &crate::aggregate::follow_up::FollowUp,
+    commands: &KnownCommands,
+    target: PlanTarget<'_>,
+    log: &dyn EventLog,
+    clock: &Arc<dyn Clock>,
+) -> OperationPlan {
+    let submission = Submission { request: follow_up.request.clone(), waivers: Vec::new() };
+    let subject = PlanSubject { submission: &submission, spec: &follow_up.spec, replacement: Replacement::CancelFirst };
+    let (plan, _) = build_plan(subject, commands, target, log, clock, async { None }).await;
+    plan
+}
+
+struct PlanSubject<'a> {
+    submission: &'a Submission,
+    spec: &'a Spec,
+    replacement: Replacement,
+}
+
+async fn build_plan(
+    PlanSubject { submission, spec, replacement }: PlanSubject<'_>,
+    commands: &KnownCommands,
+    target: PlanTarget<'_>,
+    log: &dyn EventLog,
+    clock: &Arc<dyn Clock>,
+    extra_check: impl Future<Output = Option<Reason>>,
+) -> (OperationPlan, Vec<sizes::Size>) {
     let Submission { request, waivers } = submission;
     let PlanTarget { cluster, neighbours } = target;
     let name = &request.cluster;
@@ -50,11 +83,19 @@ pub(crate) async fn make_plan(
     let mut refused = preview.refused;
     if let Some(busy) = refused.iter_mut().find(|reason| reason.code == reason::CLUSTER_BUSY) {
         match unfinished_update(log, &**clock, name).await {
-            Ok(Some(old)) if only_needs_to_end(&old) => busy.remedy = remedy_for_cancelled(old.update),
-            Ok(Some(same)) if is_same_request(&same, request, spec.spec()) => {
-                busy.remedy = remedy_for_same_request(same.update, spec.operation());
+            Ok(Some(other)) => {
+                if let Some(start) = other.scheduled_start(&**clock) {
+                    busy.found += &format!(", and starts {start}");
+                }
+                if only_needs_to_end(&other) {
+                    busy.remedy = remedy_for_cancelled(other.update);
+                } else if replacement == Replacement::CancelFirst {
+                    busy.remedy = remedy_without_supersede(other.update);
+                } else if is_same_request(&other, request, spec.spec()) {
+                    busy.remedy = remedy_for_same_request(other.update, spec.operation());
+                }
             }
-            Ok(_) => {}
+            Ok(None) => {}
             // The general remedy also applies to the same request.
             Err(error) => tracing::debug!(%error, "cannot read the unfinished update"),
         }
@@ -89,6 +130,13 @@ pub(crate) async fn make_plan(
 fn remedy_for_cancelled(update: UpdateId) -> String {
     format!(
         "update {update} is cancelled; without a standing worker, finish that: `esdb-rollout apply --update {update}`"
+    )
+}
+
+fn remedy_without_supersede(update: UpdateId) -> String {
+    format!(
+        "first check its status: `esdb-rollout status {update}`; then wait for it or cancel it, and repeat this \
+         command: `esdb-rollout cancel {update}`"
     )
 }
 

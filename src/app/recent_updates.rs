@@ -75,15 +75,17 @@ pub(super) async fn admitted(
         updates.push(tracked);
     }
 
-    // Without an id, the operator may mean the resize before the unfinished update.
-    let is_ended_resize = |tracked: &Tracked| tracked.as_recent().is_resize() && tracked.as_recent().has_ended();
-    let is_started_resize = |tracked: &Tracked| tracked.as_recent().is_resize() && !tracked.state().order.is_empty();
-    let mut is_subject_read = named.is_some() || updates.last().is_some_and(is_started_resize);
+    // Without an id, the operator may mean the resize before an update that has changed nothing.
+    let may_be_meant = |tracked: &Tracked| {
+        let update = tracked.as_recent();
+        update.is_resize() && if update.has_ended() { update.changed_a_node() } else { update.has_started() }
+    };
+    let mut is_subject_read = named.is_some();
     let mut earlier = 0;
     while earlier < EARLIER
         && let Some((update, read)) = reads.next().await
     {
-        if updates.last().is_some_and(is_ended_resize) {
+        if updates.last().is_some_and(may_be_meant) {
             is_subject_read = true;
         }
         if is_subject_read {

@@ -82,12 +82,6 @@ pub(crate) fn action_for(
     by: Option<String>,
     why: Option<String>,
 ) -> Result<SteeringAction, SteeringError> {
-    let confirm = |pending: Option<Revision>| match pending {
-        Some(pending) if answers == Some(pending) => Ok(pending),
-        Some(pending) => Err(SteeringError::WrongRevision(pending)),
-        None => Err(SteeringError::NothingPending),
-    };
-
     let event: Event = match command {
         SteeringCommand::Rollback => {
             let verb = Verb::Rollback { of: Some(id), in_window: false };
@@ -95,7 +89,7 @@ pub(crate) fn action_for(
         }
         SteeringCommand::Retry => {
             if state.end.is_none() {
-                confirm(state.retryable_revision())?;
+                confirm(state.retryable_revision(), answers)?;
             }
             return Ok(SteeringAction::Resolve(Instruction { verb: Verb::Retry(id), by, why }));
         }
@@ -103,10 +97,29 @@ pub(crate) fn action_for(
         SteeringCommand::Pause => PauseRequested { by, why }.into(),
         SteeringCommand::Resume => ResumeRequested { by, why }.into(),
         SteeringCommand::Cancel => CancelRequested { superseded_by: None, by, why }.into(),
-        SteeringCommand::Approve => {
-            let answers = confirm(state.awaited.as_ref().map(|awaited| awaited.revision))?;
-            ApprovalGranted { answers, check: None, node: None, until: None, by, why }.into()
-        }
+        SteeringCommand::Approve => approval(state, answers, by, why)?,
     };
     Ok(SteeringAction::Append(event))
+}
+
+/// The event that grants the pending approval, which `answers` must name.
+pub(crate) fn approval(
+    state: &State,
+    answers: Option<Revision>,
+    by: Option<String>,
+    why: Option<String>,
+) -> Result<Event, SteeringError> {
+    if state.end.is_some() {
+        return Err(SteeringError::Ended);
+    }
+    let answers = confirm(state.awaited.as_ref().map(|awaited| awaited.revision), answers)?;
+    Ok(ApprovalGranted { answers, check: None, node: None, until: None, by, why }.into())
+}
+
+fn confirm(pending: Option<Revision>, answers: Option<Revision>) -> Result<Revision, SteeringError> {
+    match pending {
+        Some(pending) if answers == Some(pending) => Ok(pending),
+        Some(pending) => Err(SteeringError::WrongRevision(pending)),
+        None => Err(SteeringError::NothingPending),
+    }
 }

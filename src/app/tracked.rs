@@ -1,6 +1,7 @@
 //! Reads updates from the event store, and keeps them current.
 
 use futures::{Stream, StreamExt};
+use jiff::tz::TimeZone;
 
 use crate::aggregate::History;
 use crate::aggregate::follow_up::RecentUpdate;
@@ -11,8 +12,10 @@ use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::PlannedMember;
 use crate::update::state::State;
+use crate::update::window::{in_words, is_open, next_opening};
 use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
+use crate::views::update_state::UpdateState;
 use crate::worker::{is_deleted, read_entries};
 
 /// Maximum number of update streams that one caller reads at a time, because the event store has other clients.
@@ -82,6 +85,23 @@ impl Tracked {
     /// The progress that the stream alone shows.
     pub fn progress(&self, clock: &dyn Clock) -> Progress {
         self.account(&Heard::default(), clock).progress.progress
+    }
+
+    /// When the update starts, such as `Sat 2 Jan 02:00 (UTC), in 22 hours`, if it waits only for its start time or
+    /// its first window.
+    pub fn scheduled_start(&self, clock: &dyn Clock) -> Option<String> {
+        if self.account(&Heard::default(), clock).progress.state() != UpdateState::Scheduled {
+            return None;
+        }
+
+        let request = self.state().request.as_ref()?;
+        let now = clock.wall();
+        let earliest = request.not_before.map_or(now, |start| start.max(now));
+        let start = match &request.window {
+            Some(window) if !is_open(window, earliest) => next_opening(window, earliest)?,
+            Some(_) | None => earliest.to_zoned(TimeZone::UTC),
+        };
+        Some(in_words(&start, now))
     }
 
     /// Builds the current status. `heard` holds observations from outside the update's stream, such as heartbeats.

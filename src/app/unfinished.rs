@@ -17,6 +17,14 @@ use crate::worker::{heir, read_without_leader};
 /// How many updates are searched for the latest plan.
 const RECENT_UPDATES: usize = 4;
 
+/// How the user of a command can replace an unfinished update that is in its way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Replacement {
+    Supersede,
+    /// `rollback` and `retry` have no `--supersede`.
+    CancelFirst,
+}
+
 /// Reads an update. If the event store has no leader, the update is read from the nodes that still respond. This is
 /// needed because the update may itself have stopped the node that the event store is missing.
 pub(crate) async fn read_even_without_leader(

@@ -1,5 +1,6 @@
 //! Everyday tasks in an interactive shell on a pseudo-terminal, without a standing worker.
 
+mod consent;
 mod doctor;
 mod follow_up_rules;
 mod healthy;
@@ -160,7 +161,10 @@ fn one_command_resizes_with_an_approval_and_one_undoes_that() {
     let question = "Roll back, and run the update here?";
     terminal.abandons("rollback", question);
     let shown = terminal.runs("rollback").asks(question);
-    assert_shows(&shown, &["m6i.xlarge → m6i.large", "freezes", "Without an answer in 30 s, nothing is changed."]);
+    assert_shows(
+        &shown,
+        &["m6i.xlarge → m6i.large", "freezes", "Without an answer in 15 minutes, nothing is changed."],
+    );
     assert!(terminal.types("y\n").asks(question).contains("only `yes` confirms"));
     terminal.types("no\n").exits(2);
     terminal.runs("rollback").confirms(question).asks("Approve?");
@@ -211,9 +215,9 @@ fn one_command_rolls_back_after_apply_was_killed_at_its_question() {
     let mut terminal = Terminal::open();
     terminal.runs(RESIZE).confirms("Apply this plan?").asks("Approve?");
     terminal.kills();
-    // The lease expires while this question does.
-    terminal.runs("approve").until(&[CONFIRM]);
-    assert!(terminal.exits(2).contains("no answer within 30 s"));
+    // The lease expires while this question does. A session leader may be a script, so it has less time.
+    terminal.types("script -qec 'exec esdb-rollout approve' /dev/null\n").until(&[CONFIRM]);
+    assert_shows(&terminal.until(&[READY]), &["no answer within 30 s", "--answers", "exit 2"]);
     terminal.runs("rollback").confirms(RUN_HERE).exits(0);
     assert_eq!((terminal.events("ApprovalGranted").len(), terminal.resized()), (0, 0));
     assert!(terminal.runs("rollback").exits(2).contains("already rolled back"));

@@ -42,7 +42,8 @@ const CONCURRENT_CLUSTERS: usize = 6;
 /// Options of `list`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Updates that need attention are listed below the table, with the reason. So are active change freezes.
+Updates that need attention are listed below the table, with the reason. So are the start times of scheduled updates,
+and active change freezes.
 
 If the user can read $all, the list includes requests that no worker has picked up yet. It also includes requests that
 were rejected because another update was active, if they are among the event store's last 10000 events. Use `status ID`
@@ -338,10 +339,15 @@ pub(crate) fn screen(accounts: &[Account], form: Form, offer: bool, now: Timesta
     screen
 }
 
-/// An update's lines below the table: its task's failure, its alerts, and the next steps.
+/// An update's lines below the table: its start time, its task's failure, its alerts, and the next steps.
 fn attention_lines(account: &Account, form: Form, offer: bool) -> Vec<Text> {
     let problem = account.problem();
     let mut lines = Vec::new();
+    if account.progress.state() == UpdateState::Scheduled
+        && let Some(why) = &account.progress.waiting
+    {
+        lines.push(why.text());
+    }
     if problem.is_some()
         && let Some(failure) = &account.progress.task_failure
     {

@@ -53,7 +53,8 @@ not been run. A --run command and its arguments are validated against [commands]
 is missing, the plan warns that they were not validated.
 
 The last line is the command that starts exactly this plan. Its --plan-digest makes `start` fail if the operation or
-its arguments differ, or if members, roles, instance types or check findings have changed.
+its arguments differ, or if members, roles, instance types or check findings have changed. With --not-before or
+--supersede, no digest is added, because that update is planned only when it starts.
 
 {FROM_HELP}
 
@@ -166,9 +167,16 @@ pub(crate) async fn show(
             if is_ready
                 && let Some(digest) = &view.digest
                 && view.has_work()
-                && let Some(line) = start_line(typed, next, digest)
             {
-                screen.push_all(["", "To start exactly this plan:", &format!("  {line}")]);
+                // An election before such a request is planned would change the digest, and get it rejected.
+                let (heading, digest) = if request.not_before.is_some() || request.supersedes.is_some() {
+                    ("To request this update, which is planned again when it starts:", None)
+                } else {
+                    ("To start exactly this plan:", Some(digest.as_str()))
+                };
+                if let Some(line) = start_line(typed, next, digest) {
+                    screen.push_all(["", heading, &format!("  {line}")]);
+                }
             }
             print_screen(&screen)
         }
@@ -209,8 +217,9 @@ pub(crate) fn screen(plan: &OperationPlan, sizes: &[sizes::Size], verbose: bool)
     screen
 }
 
-/// Turns the arguments of `plan` into the `start` or `apply` command that runs exactly that plan.
-fn start_line(typed: &[String], next: &str, digest: &str) -> Option<String> {
+/// Turns the arguments of `plan` into the `start` or `apply` command for that request. A `digest` replaces any that
+/// the user has given.
+fn start_line(typed: &[String], next: &str, digest: Option<&str>) -> Option<String> {
     let takes_value = |word: &String| ["--config", "--store"].contains(&word.as_str());
     let subcommand =
         typed.iter().enumerate().position(|(at, word)| at > 0 && word == "plan" && !takes_value(&typed[at - 1]))?;
@@ -222,6 +231,7 @@ fn start_line(typed: &[String], next: &str, digest: &str) -> Option<String> {
         match option {
             _ if at == subcommand => line.push(next.into()),
             "--strict" | "--verbose" => {}
+            "--plan-digest" if digest.is_none() => line.push(word.clone()),
             "--output" | "--plan-digest" => {
                 if !word.contains('=') {
                     words.next();
@@ -241,7 +251,9 @@ fn start_line(typed: &[String], next: &str, digest: &str) -> Option<String> {
         }
     }
 
-    line.extend(["--plan-digest".into(), digest.into()]);
+    if let Some(digest) = digest {
+        line.extend(["--plan-digest".into(), digest.into()]);
+    }
     Some(line.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "))
 }
 
@@ -305,8 +317,9 @@ mod tests {
 
     #[test]
     fn the_start_command_repeats_the_options_of_plan() {
-        let line =
-            |typed: &[&str]| start_line(&typed.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>(), "start", "9f86");
+        let line = |typed: &[&str]| {
+            start_line(&typed.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>(), "start", Some("9f86"))
+        };
         let typed = [
             "./x",
             "--config",
@@ -325,5 +338,8 @@ mod tests {
         assert_eq!(secret, "x start --store 'esdb://…@b:1' --plan-digest 9f86");
         assert!(!line(&["x", "plan", "--store=esdb://a:secret@b:1"]).unwrap().contains("secret"));
         assert_eq!(line(&["another-program"]), None);
+
+        let own_digest = ["x", "plan", "--plan-digest", "1", "--strict"].map(str::to_owned);
+        assert_eq!(start_line(&own_digest, "start", None).unwrap(), "x start --plan-digest 1");
     }
 }

@@ -13,6 +13,7 @@ use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::supersede::{is_planned_later, lasting_refusals};
 use crate::app::tracked::Tracked;
+use crate::app::unfinished::Replacement;
 use crate::app::validation::{KnownCommands, validate};
 use crate::app::waiting_requests::is_initialized;
 use crate::cli::args::duration::duration;
@@ -21,10 +22,10 @@ use crate::cli::args::output::JSON_HELP;
 use crate::cli::args::request::{FROM_HELP, RequestArgs};
 pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::follow::response::{announce_after_response, refusal, report_response};
+use crate::cli::follow::response::{Delays, announce_after_response, refusal, report_response};
 use crate::cli::follow::{Follow, follow_with, show_account};
 use crate::cli::output::format::Output;
-use crate::cli::output::keyboard::Keyboard;
+use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, print};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::waiting_requests::unattended;
@@ -142,19 +143,19 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
         confirm_past_start(&submission.request, keyboard, clock.wall()).await?;
     }
 
-    let mut delays = Vec::from_iter(not_yet(&submission.request, clock.wall()));
+    let mut delays = Delays { start: not_yet(&submission.request, clock.wall()), freeze: None };
     let update = submit(&submission, &spec, log, clock).await?;
     if args.output == Output::Table {
         ignore_broken_pipe(print(&update.to_string()))?;
     }
     if let Ok(Some(freeze)) = frozen(log, &cluster, clock.wall()).await {
-        delays.push(plain(&format!("no node will be updated yet: {}", freeze.told(&cluster, clock.wall()))));
+        delays.freeze = Some(plain(&format!("no node will be updated yet: {}", freeze.told(&cluster, clock.wall()))));
     }
 
     if args.wait {
         let StartArgs { timeout, stay, output, .. } = args;
         let polls = ClusterPolls { config, clients: None, clock };
-        let announcing = Box::pin(announce_after_response(&delays, log, clock, update));
+        let announcing = Box::pin(announce_after_response(&delays, log, clock, config, update));
         return tokio::select! {
             biased;
             never = announcing.then(|()| std::future::pending()) => never,
@@ -163,11 +164,9 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     }
 
     let response = if initialized {
-        report_response(&delays, log, clock, config, update).await
+        report_response(&delays, Replacement::Supersede, log, clock, config, update).await
     } else {
-        for delay in &delays {
-            note(delay);
-        }
+        delays.note(None);
         note(&format!("update requested. Follow it with: esdb-rollout watch {update}"));
         Ok(())
     };
@@ -194,7 +193,7 @@ async fn confirm_past_start(request: &UpdateRequested, keyboard: &Keyboard, now:
     }
 
     let context = format!("That was {}. Today is {} (UTC).", ago(start, now), now.strftime("%Y-%m-%d"));
-    if keyboard.offer(&Screen::of_lines([context]), "Start the update anyway?").await {
+    if keyboard.confirm(&Screen::of_lines([context]), "Start the update anyway?").await == Consent::Given {
         return Ok(());
     }
     Err(Failure::refused("nothing was started").with_remedy("correct the start time, or omit it"))

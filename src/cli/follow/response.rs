@@ -8,12 +8,12 @@ use crate::app::failure::Failure;
 use crate::app::queue::queue_wait;
 use crate::app::start::{await_response, rejection};
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::unfinished_update;
+use crate::app::unfinished::{Replacement, unfinished_update};
 use crate::cli::output::busy;
 use crate::cli::output::print::{form, note};
 use crate::config::Config;
 use crate::domain::ids::UpdateId;
-use crate::domain::reason::{CLUSTER_BUSY, NOT_BEFORE, NOT_BEGUN};
+use crate::domain::reason::{CLUSTER_BUSY, FAILURES_IN_A_ROW, NOT_BEFORE, NOT_BEGUN, WAITS_FOR_ROOM};
 use crate::ports::{Clock, EventLog};
 use crate::update::event::{Reason, UpdateRequested};
 use crate::views::plain;
@@ -31,13 +31,36 @@ const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The released target, which JSON logs show and `RUST_LOG` filters on.
 const LOG_TARGET: &str = "esdb_rollout::cli::commands::start";
 
+/// Why a new request will not start at once.
+pub(crate) struct Delays {
+    /// Its start time, or its first window.
+    pub start: Option<String>,
+    pub freeze: Option<String>,
+}
+
+impl Delays {
+    /// Prints them. A request that waits for the updates of other clusters, or for a review, cannot be promised a time.
+    pub fn note(&self, wait_reason: Option<&Why>) {
+        let is_queued = wait_reason.is_some_and(|why| why.code == WAITS_FOR_ROOM || why.code == FAILURES_IN_A_ROW);
+        match &self.start {
+            Some(_) if is_queued => note("the update cannot start while it is queued, even if its time has come"),
+            Some(start) => note(start),
+            None => {}
+        }
+        if let Some(freeze) = &self.freeze {
+            note(freeze);
+        }
+    }
+}
+
 /// Waits for the worker's response to a request, and prints it with the command to run next. Unless the request was
 /// rejected, it first prints the `delays` of its start.
 ///
 /// # Errors
 /// The request was rejected.
 pub(crate) async fn report_response(
-    delays: &[String],
+    delays: &Delays,
+    replacement: Replacement,
     log: &dyn EventLog,
     clock: &dyn Clock,
     config: &Config,
@@ -52,26 +75,14 @@ pub(crate) async fn report_response(
             Ok(tracked) => tracked,
             Err(_) if !remaining.is_zero() => continue,
             Err(error) => {
-                note_delays(delays);
+                delays.note(None);
                 let follow = how_to_follow(update);
                 note(&format!("update requested, but cannot check whether a worker picked it up: {error}. {follow}"));
                 return Ok(());
             }
         };
 
-        let wait_reason = async {
-            match queue_wait(log, clock, config, update, tracked.state()).await? {
-                None => supersede_wait(log, clock, update, tracked.state()).await,
-                Some(why) => Ok(Some(why)),
-            }
-        };
-        // The request is stored, so a failure to read other streams is not an error.
-        let wait_reason = wait_reason.await.unwrap_or_else(|error| {
-            tracing::debug!(target: LOG_TARGET, %error, "cannot determine what the update is waiting for");
-            None
-        });
-        let wait_reason = wait_reason.filter(|why| why.code != NO_WORKER && why.code != NOT_BEGUN);
-
+        let wait_reason = wait_reason(&tracked, log, clock, config).await;
         let has_response = tracked.state().plan.is_some() || tracked.state().end.is_some();
         if has_response || wait_reason.is_some() || remaining.is_zero() {
             break (tracked, wait_reason);
@@ -79,12 +90,26 @@ pub(crate) async fn report_response(
     };
 
     if let Some(reasons) = rejection(tracked.state()) {
-        return Err(rejected(&tracked, reasons, log, clock).await);
+        return Err(rejected(&tracked, reasons, replacement, log, clock).await);
     }
-    note_delays(delays);
+    delays.note(wait_reason.as_ref());
     let waiting = describe_wait(&tracked, wait_reason, clock);
     note(&describe_response(update, &tracked, waiting));
     Ok(())
+}
+
+/// What a request waits for according to other streams: the queue, or the update that it supersedes.
+async fn wait_reason(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock, config: &Config) -> Option<Why> {
+    let wait_reason = match queue_wait(log, clock, config, tracked.update, tracked.state()).await {
+        Ok(None) => supersede_wait(log, clock, tracked.update, tracked.state()).await,
+        queued => queued,
+    };
+    // The request is stored, so a failure to read other streams is not an error.
+    let wait_reason = wait_reason.unwrap_or_else(|error| {
+        tracing::debug!(target: LOG_TARGET, %error, "cannot determine what the update is waiting for");
+        None
+    });
+    wait_reason.filter(|why| why.code != NO_WORKER && why.code != NOT_BEGUN)
 }
 
 /// Says what a request without a plan waits for. A `wait_reason` from other streams takes precedence over its own.
@@ -118,33 +143,34 @@ fn how_to_follow(update: UpdateId) -> String {
     format!("Follow it with: esdb-rollout watch {update}")
 }
 
-fn note_delays(delays: &[String]) {
-    for delay in delays {
-        note(delay);
-    }
-}
-
 /// Says why an update will not start at once, unless a worker rejects it.
 pub(crate) async fn announce_after_response(
-    delays: &[String],
+    delays: &Delays,
     log: &dyn EventLog,
     clock: &dyn Clock,
+    config: &Config,
     update: UpdateId,
 ) {
-    if delays.is_empty() {
+    if delays.start.is_none() && delays.freeze.is_none() {
         return;
     }
 
-    // Following the update reports a read error.
-    let response = await_response(log, clock, update, RESPONSE_TIMEOUT).await;
-    let is_rejected = response.is_ok_and(|tracked| rejection(tracked.state()).is_some());
-    if !is_rejected {
-        note_delays(delays);
+    match await_response(log, clock, update, RESPONSE_TIMEOUT).await {
+        Ok(tracked) if rejection(tracked.state()).is_some() => {}
+        Ok(tracked) => delays.note(wait_reason(&tracked, log, clock, config).await.as_ref()),
+        // Following the update reports a read error.
+        Err(_) => delays.note(None),
     }
 }
 
 /// The error for a request that a worker has rejected.
-async fn rejected(tracked: &Tracked, reasons: &[Reason], log: &dyn EventLog, clock: &dyn Clock) -> Failure {
+async fn rejected(
+    tracked: &Tracked,
+    reasons: &[Reason],
+    replacement: Replacement,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Failure {
     let request = tracked.state().request.as_ref();
     let context = format!("update {} was rejected", tracked.update);
     if let ([only], Some(UpdateRequested { cluster, .. })) = (reasons, request)
@@ -152,7 +178,7 @@ async fn rejected(tracked: &Tracked, reasons: &[Reason], log: &dyn EventLog, clo
         // The stored reason is the fallback if the other update has just ended, or cannot be read.
         && let Ok(Some(other)) = Box::pin(unfinished_update(log, clock, cluster)).await
     {
-        let busy = busy::refusal(cluster, &other, &[], clock);
+        let busy = busy::refusal(cluster, &other, &[], replacement, clock);
         // A log needs the code. At a terminal, a second id would be taken for the other update's.
         return if std::io::stderr().is_terminal() { busy } else { busy.during(CLUSTER_BUSY).during(context) };
     }

@@ -3,7 +3,7 @@
 use super::terminal::shown_id;
 use crate::app::failure::Failure;
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::only_needs_to_end;
+use crate::app::unfinished::{Replacement, only_needs_to_end};
 use crate::domain::ids::ClusterName;
 use crate::ports::Clock;
 use crate::views::overview::Overview;
@@ -12,24 +12,35 @@ use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 
 /// The `other` update and its state, any `details`, and the next command.
-pub(crate) fn refusal(cluster: &ClusterName, other: &Tracked, details: &[String], clock: &dyn Clock) -> Failure {
+pub(crate) fn refusal(
+    cluster: &ClusterName,
+    other: &Tracked,
+    details: &[String],
+    replacement: Replacement,
+    clock: &dyn Clock,
+) -> Failure {
     let id = shown_id(other.update);
     let progress = other.account(&Heard::default(), clock).progress;
     let owner = progress.by.as_ref().map_or("the".to_owned(), |by| format!("{by}'s"));
     let mut lines = vec![format!("{cluster} is busy: {owner} {} {} ({id})", progress.what(), state(other, &progress))];
+    lines.extend(other.scheduled_start(clock).map(|start| format!("That update starts {start}.")));
     lines.extend_from_slice(details);
 
     if only_needs_to_end(other) {
         lines.push("Nothing was changed.".to_owned());
         lines.push(format!("Next: finish the cancellation: esdb-rollout apply --update {id}"));
     } else {
-        lines.push(format!("Nothing was changed. {}", how_to_replace(other, &id)));
+        lines.push(format!("Nothing was changed. {}", how_to_replace(other, &id, replacement)));
         lines.push(format!("Next: esdb-rollout status {id}"));
     }
     Failure::refused(Vec::from_iter(lines.iter().map(|line| plain(line))).join("\n"))
 }
 
-fn how_to_replace(other: &Tracked, id: &str) -> String {
+fn how_to_replace(other: &Tracked, id: &str, replacement: Replacement) -> String {
+    if replacement == Replacement::CancelFirst {
+        return format!("To replace it, run `esdb-rollout cancel {id}`, and then repeat this command.");
+    }
+
     // Only one replacement can be pending.
     if other.state().holder.is_none()
         && let Some(request) = &other.state().request

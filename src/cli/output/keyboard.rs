@@ -16,8 +16,12 @@ use crate::cli::output::console;
 use crate::cli::output::print::{note, note_screen};
 use crate::views::screen::Screen;
 
-/// The time limit of an offer. A shell may hold the rest of a pasted block, which this process cannot detect.
-const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time limit of a question that its command can succeed without. A shell may hold the rest of a pasted block, which
+/// this process cannot detect.
+const OFFER_LIMIT: TimeLimit = TimeLimit { duration: Duration::from_secs(30), text: "30 s" };
+
+/// The time limit of a question without which its command fails. It is enough to read a plan and to ask a colleague.
+const CONFIRMATION_LIMIT: TimeLimit = TimeLimit { duration: Duration::from_secs(15 * 60), text: "15 minutes" };
 
 /// The terminal is polled, because a blocking read would outlive its question and consume the next line.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -25,10 +29,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest line that a terminal delivers.
 const MAX_LINE: usize = 4096;
 
-/// The result of most offers that get no answer.
-pub(crate) const NOTHING_IS_CHANGED: &str = "nothing is changed";
-
 pub(crate) const ONLY_YES: &str = "only `yes` confirms";
+
+struct TimeLimit {
+    duration: Duration,
+    text: &'static str,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
@@ -51,7 +57,7 @@ impl Answer {
     }
 }
 
-/// The outcome of an offer.
+/// The outcome of a question with a time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Consent {
     Given,
@@ -111,32 +117,37 @@ impl Keyboard {
     }
 
     /// Whether this process leads the terminal's session, as the command of `ssh -t` does. No shell has started it.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub fn leads_the_session(&self) -> bool {
         rustix::termios::tcgetsid(&self.0).is_ok_and(is_this_process)
     }
 
-    /// Prints `context` and the time limit, and asks. Prints nothing if input is pending.
-    pub async fn offer(&self, context: &Screen, question: &str) -> bool {
-        self.answer_to_offer(context, question, NOTHING_IS_CHANGED).await == Consent::Given
+    /// Asks a question without whose `yes` the command fails. A session leader may be a script, so it waits less long.
+    pub async fn confirm(&self, context: &Screen, question: &str) -> Consent {
+        let limit = if self.leads_the_session() { OFFER_LIMIT } else { CONFIRMATION_LIMIT };
+        self.ask_within(limit, context, question, "nothing is changed").await
     }
 
-    /// Like [`Self::offer`]. Also distinguishes a declined offer from an unanswered one, whose result
-    /// `if_unanswered` announces.
-    pub async fn answer_to_offer(&self, context: &Screen, question: &str, if_unanswered: &str) -> Consent {
+    /// Asks a question that the command can succeed without. `if_unanswered` announces what it does then.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub async fn offer(&self, context: &Screen, question: &str, if_unanswered: &str) -> Consent {
+        self.ask_within(OFFER_LIMIT, context, question, if_unanswered).await
+    }
+
+    /// Prints `context` and the time limit, and asks. Prints nothing if input is pending.
+    async fn ask_within(&self, limit: TimeLimit, context: &Screen, question: &str, if_unanswered: &str) -> Consent {
         if !self.is_idle() {
             return Consent::Unanswered;
         }
 
         note_screen(context);
-        note(&format!("Without an answer in {} s, {if_unanswered}.", OFFER_TIMEOUT.as_secs()));
+        note(&format!("Without an answer in {}, {if_unanswered}.", limit.text));
         loop {
-            match tokio::time::timeout(OFFER_TIMEOUT, self.ask_once(question)).await {
+            match tokio::time::timeout(limit.duration, self.ask_once(question)).await {
                 Ok(Answer::AlmostYes) => {}
                 Ok(Answer::Yes) => return Consent::Given,
                 Ok(Answer::No | Answer::Other) => return Consent::Declined,
                 Err(_) => {
-                    note(&format!("no answer within {} s", OFFER_TIMEOUT.as_secs()));
+                    note(&format!("no answer within {}", limit.text));
                     return Consent::Unanswered;
                 }
             }

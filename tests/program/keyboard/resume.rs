@@ -81,13 +81,18 @@ fn after_a_kill_it_says_whether_the_update_is_paused() {
     terminal.stops_the_replica().kills();
     wait_until("the lease to expire", 90, || terminal.fixture.outcome(&["status"]).1.contains("noWorker"));
     let not_paused = terminal.declines_resume(RUN_HERE, 0);
-    // The kill may come before or after the stop is recorded.
-    let lines =
-        Vec::from_iter(not_paused.lines().filter(|line| !line.contains("NOT RUNNING") && !line.starts_with(' ')));
-    insta::assert_snapshot!("not_paused", lines.join("\n"));
+    insta::assert_snapshot!("not_paused", not_paused);
 
     terminal.fixture.run_ok(&["pause"]);
     let declined = terminal.declines_resume(RESUME_HERE, 2);
-    assert_shows(&declined, &["Paused: ", "stays paused", "to bring esdb-4 back: esdb-rollout apply --recover"]);
+    assert_shows(
+        &declined,
+        &[
+            "Paused: ",
+            "esdb-4 was out of service",
+            "stays paused",
+            "to bring esdb-4 back: esdb-rollout apply --recover",
+        ],
+    );
     assert_eq!(terminal.resumptions(), 1);
 }

@@ -2,6 +2,7 @@
 
 use esdb_rollout::ports::{Clock, SystemClock};
 use jiff::SignedDuration;
+use regex_lite::Regex;
 
 use super::{Terminal, assert_shows};
 use crate::fixture::screen::{masked, of_command};
@@ -22,7 +23,9 @@ fn a_window_is_announced_only_for_a_request_that_is_not_rejected() {
     wait_until("the window's delay", 60, || terminal.fixture.outcome(&["status"]).1.contains("scheduled"));
 
     let second = format!("start --strategy reboot {window}");
-    insta::assert_snapshot!("busy", masked(&of_command(&terminal.runs(&second).exits(3))));
+    let busy = masked(&of_command(&terminal.runs(&second).exits(3)));
+    let opening = Regex::new(r"starts \w+ \d+ .* \(UTC\), in \d+ \w+").unwrap();
+    insta::assert_snapshot!("busy", opening.replace(&busy, "starts [date]"));
     let followed = terminal.runs(&format!("{second} --wait")).exits(3);
     assert!(!followed.contains("window opens"), "{followed}");
 }
@@ -37,7 +40,7 @@ fn only_a_person_is_asked_about_a_start_time_that_passed_over_a_day_ago() {
     let mistyped = start(25);
     let mut terminal = Terminal::open();
     terminal.fixture.run_retrying(&["init"]);
-    assert_shows(&terminal.runs(&mistyped).asks(question), &["That was 25h ago", "Without an answer in 30 s"]);
+    assert_shows(&terminal.runs(&mistyped).asks(question), &["That was 25h ago", "Without an answer in 15 minutes"]);
     assert!(terminal.types("no\n").exits(3).contains("nothing was started"));
     assert!(!terminal.fixture.outcome(&["list"]).1.contains("m6i.xlarge"));
     terminal.runs(&mistyped).confirms(question).exits(TIMED_OUT);

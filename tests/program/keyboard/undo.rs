@@ -51,7 +51,7 @@ fn a_rollback_that_is_interrupted_and_repeated_goes_back() {
 
     // A request without a plan is cancelled, and no older resize takes its place.
     let request = terminal.fixture.run_ok(&["start", "--target-type", "m6i.xlarge"]);
-    terminal.runs("rollback").exits(0);
+    terminal.runs("rollback").confirms("Cancel it?").exits(0);
     assert!(terminal.fixture.run_ok(&["history", request.trim()]).contains("CancelRequested"));
     terminal.runs("rollback").exits(2);
 }
@@ -82,7 +82,7 @@ fn a_new_update_is_shown_with_the_real_types_before_it_is_stored() {
     terminal.fixture.world().with(|world| world.shutdown(0));
     wait_until("gossip to report it", 60, || terminal.fixture.outcome(&["status"]).1.contains("DOWN"));
     assert!(terminal.runs("rollback").asks(ROLL_BACK).contains("esdb-1 is DOWN"));
-    assert_shows(&terminal.exits(2), &["no answer", &resize[..8], "--yes"]);
+    terminal.types("no\n").exits(2);
     assert_eq!(terminal.latest(), restart);
 }
 
@@ -206,7 +206,8 @@ fn a_scheduled_update_is_neither_cancelled_nor_started_unasked() {
     assert!(terminal.events("CancelRequested").is_empty());
 
     let shown = terminal.runs(&format!("rollback {resize}")).exits(3);
-    assert_shows(&shown, &["clusterBusy", "--supersede cancels that update", "freezes apply"]);
+    assert_shows(&shown, &["clusterBusy", "2099", "esdb-rollout cancel", "--supersede cancels", "freezes apply"]);
+    assert!(!shown.contains("adding `--supersede"), "`rollback` has no such option:\n{shown}");
     terminal.follows(&shown).confirms("Apply this plan?").exits(0);
     assert_eq!(terminal.resized(), 0);
 

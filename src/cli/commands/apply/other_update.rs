@@ -7,9 +7,10 @@ use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::request_differences::differences;
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::{is_same_request, only_needs_to_end, recover_command};
+use crate::app::unfinished::{Replacement, is_same_request, only_needs_to_end, recover_command};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::busy;
+use crate::cli::output::keyboard::Consent;
 use crate::cli::output::print::{form, note};
 use crate::cli::output::status::show_next_steps;
 use crate::exit::Exit;
@@ -40,7 +41,7 @@ impl Apply<'_> {
             Some(keyboard) => tokio::select! {
                 biased;
                 () = self.interrupted() => return Ok(Some(interrupted(NOTHING_STARTED))),
-                answer = keyboard.offer(&context, "Finish that cancellation first?") => answer,
+                consent = keyboard.confirm(&context, "Finish that cancellation first?") => consent == Consent::Given,
             },
             None => self.args.yes,
         };
@@ -100,6 +101,6 @@ impl Apply<'_> {
             let known = last_known(update, node);
             details.push(format!("As last recorded, {known}. To bring it back: {}", recover_command(&self.cluster)));
         }
-        busy::refusal(&self.cluster, unfinished, &details, self.foreground.clock())
+        busy::refusal(&self.cluster, unfinished, &details, Replacement::Supersede, self.foreground.clock())
     }
 }

@@ -13,12 +13,12 @@ use crate::views::screen::Form;
 use crate::views::trouble::{Account, Heard};
 use crate::views::{plain, steps};
 
-/// At a keyboard, an offer to run the update replaces the steps.
+/// At a keyboard, an offer to run the update replaces it.
 #[must_use]
 #[derive(Default)]
 pub(crate) struct Advice {
-    pub findings: Vec<String>,
-    pub steps: Vec<String>,
+    findings: Vec<String>,
+    steps: Vec<String>,
 }
 
 impl Advice {

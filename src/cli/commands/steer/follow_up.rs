@@ -14,9 +14,10 @@ use crate::app::kept_nodes::advice_in_advance;
 use crate::app::names::update_id;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
+use crate::app::unfinished::Replacement;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::follow::response::report_response;
+use crate::cli::follow::response::{Delays, report_response};
 use crate::cli::named::{self, ShortId};
 use crate::cli::output::print::{form, note, note_screen, print};
 use crate::cli::queries::heard::{has_only_apply, of_worker};
@@ -56,7 +57,8 @@ pub(crate) const ROLLBACK_HELP: &str = concat!(
     "\
 If the resize is running, each updated node returns to its previous type, one at a time and with the same safety
 checks. The update then ends as rolled back. Prints the command's revision to a pipe, and waits up to 10 s for the
-worker's response. Exits with code 3 if the worker rejects the command. A request that has no plan yet is cancelled.
+worker's response. Exits with code 3 if the worker rejects the command. A resize that has not started is cancelled. At a
+keyboard and without an ID, it asks first.
 
 The rollback starts immediately, even if the update is paused or its maintenance window is closed. With --in-window,
 the update instead ends with every node running, and a new update rolls the nodes back during the same window.
@@ -245,7 +247,7 @@ pub(crate) fn describe(FollowUp { request, spec, .. }: &FollowUp) -> String {
 }
 
 /// Prints the id of a follow-up that was just submitted, and waits for a worker's response.
-pub(crate) async fn report_follow_up(
+async fn report_follow_up(
     resolved: &Resolved,
     follow_up: &FollowUp,
     update: UpdateId,
@@ -254,20 +256,16 @@ pub(crate) async fn report_follow_up(
 ) -> Result<(), Failure> {
     let request = &follow_up.request;
     let replaces = request.supersedes.map(|old| format!("; update {old} ends first, with every node running"));
-    let later = not_yet(request, clock.wall()).map(|when| format!("; {when}"));
     ignore_broken_pipe(print(&update.to_string()))?;
-    note(&format!(
-        "a new update was requested: {}{}{}",
-        describe(follow_up),
-        replaces.unwrap_or_default(),
-        later.unwrap_or_default()
-    ));
+    note(&format!("a new update was requested: {}{}", describe(follow_up), replaces.unwrap_or_default()));
 
+    let delays = Delays { start: not_yet(request, clock.wall()), freeze: None };
     let subject = resolved.subject.state();
     if subject.end.is_some() && has_only_apply(log, clock, subject).await {
+        delays.note(None);
         note(&format!("to run it: esdb-rollout apply --update {update}"));
     } else {
-        report_response(&[], log, clock, &Config::default(), update).await?;
+        report_response(&delays, Replacement::CancelFirst, log, clock, &Config::default(), update).await?;
     }
 
     note_what_is_kept(resolved);

@@ -27,6 +27,14 @@ pub(super) fn with_state(state: &str, tracked: &Tracked, clock: &dyn Clock) -> S
     Screen::of_lines([line.then(Text::id(tracked.update)).then(")")])
 }
 
+/// The line of `status` that says who paused the update, and why.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) fn pause(tracked: &Tracked) -> Option<Text> {
+    let mut state = tracked.state().clone();
+    state.paused = Some(state.expected_pause()?);
+    crate::views::why::held_by_a_person(tracked.update, &state).map(|why| why.text())
+}
+
 fn effect(tracked: &Tracked, command: &Event) -> &'static str {
     let update = tracked.history.update();
     match command {

@@ -71,6 +71,9 @@ const LOG_TARGET: &str = "esdb_rollout::cli::commands::command";
 Prints the command's revision to a pipe, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
 rejects the command.
 
+An interrupted `apply` pauses its update too, but the next `apply` lifts that pause. It never lifts yours, so pause such
+an update to keep a repeated job from continuing it.
+
 Example:
   esdb-rollout pause ID --why 'month-end run'")]
 pub struct PauseArgs {

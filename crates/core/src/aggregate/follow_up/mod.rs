@@ -47,7 +47,8 @@ pub struct Resolution {
     pub meaning: Meaning,
     /// Whether the subject is only the latest resize, which an operator must confirm.
     pub is_guess: bool,
-    /// Whether a rollback without an id would only cancel its subject, although the operator may mean an ended resize.
+    /// Whether a rollback without an id would only end its subject, which is no resize or has not started. The operator
+    /// may mean an ended resize.
     pub only_cancels: bool,
 }
 
@@ -107,23 +108,8 @@ pub fn resolve(instruction: &Instruction, recent: Recent<'_>, now: Timestamp) ->
 
     let appends_without_an_id =
         matches!(instruction.verb, Verb::Rollback { of: None, .. }) && matches!(meaning, Meaning::Append(_));
-    let only_cancels = appends_without_an_id && may_mean_an_ended_resize(subject, recent, now);
-    Ok(Resolution { subject: id, meaning, is_guess, only_cancels })
-}
-
-/// Whether a rollback without an id may be meant for an ended resize, rather than for the unfinished `subject`.
-fn may_mean_an_ended_resize(subject: RecentUpdate<'_>, recent: Recent<'_>, now: Timestamp) -> bool {
-    if !subject.is_resize() {
-        return true;
-    }
-    is_scheduled(subject, now) && recent.undoable_resize().is_some()
-}
-
-/// Whether an update waits for its start time or its first window.
-fn is_scheduled(update: RecentUpdate<'_>, now: Timestamp) -> bool {
-    let Some(request) = &update.state().request else { return false };
-    let is_closed = request.window.as_ref().is_some_and(|window| !window::is_open(window, now));
-    update.state().order.is_empty() && (is_closed || request.not_before > Some(now))
+    let has_nothing_to_undo = !subject.is_resize() || !subject.has_started();
+    Ok(Resolution { subject: id, meaning, is_guess, only_cancels: appends_without_an_id && has_nothing_to_undo })
 }
 
 /// The subject of a rollback without an id, and whether it is a guess. An undo stands for the resize that it undoes.
@@ -179,7 +165,7 @@ fn already_does(existing: RecentUpdate<'_>, follow_up: &FollowUp, now: Timestamp
 
 fn submit(follow_up: FollowUp, subject: RecentUpdate<'_>, recent: Recent<'_>) -> Result<Meaning, Refusal> {
     match overwrite(subject.id, &follow_up.request, &follow_up.spec, recent) {
-        Some(reason) => Err(Refusal::Overwrites(reason)),
+        Some(reason) => Err(Refusal::Overwrites(Reason { remedy: follow_up.overwrite_remedy(), ..reason })),
         None => Ok(Meaning::Submit(Box::new(follow_up))),
     }
 }

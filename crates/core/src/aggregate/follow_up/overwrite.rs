@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Recent, RecentUpdate, requests_type};
+use super::{FollowUp, Recent, RecentUpdate, requests_type};
 use crate::aggregate::Spec;
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::reason::Code;
@@ -24,8 +24,25 @@ pub fn overwrite(earlier: UpdateId, request: &UpdateRequested, spec: &Spec, rece
         Code::OVERWRITES_LATER_RESIZE,
         format!("this would overwrite a later resize: {}", changes.join("; ")),
         format!("the types that update {} left", earlier.id),
-        format!("to do it on purpose: `{}`", spec.apply_command(request)),
+        remedy(&spec.apply_command(request)),
     ))
+}
+
+impl FollowUp {
+    /// How to make this change although it may overwrite a later resize. The command keeps the start time, which a
+    /// follow-up has only if it is still to come.
+    #[doc(hidden)]
+    pub fn overwrite_remedy(&self) -> String {
+        let command = self.spec.apply_command(&self.request);
+        match self.request.not_before {
+            Some(start) => remedy(&format!("{command} --not-before {start}")),
+            None => remedy(&command),
+        }
+    }
+}
+
+fn remedy(command: &str) -> String {
+    format!("to do it on purpose: `{command}`")
 }
 
 /// Describes what `request` would overwrite. For each node, only the latest of the `later` resizes counts.

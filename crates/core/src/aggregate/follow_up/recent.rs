@@ -42,6 +42,12 @@ impl<'a> RecentUpdate<'a> {
         state.end.is_some() || is_withdrawn
     }
 
+    /// Whether it has selected a node.
+    #[doc(hidden)]
+    pub fn has_started(self) -> bool {
+        !self.state().order.is_empty()
+    }
+
     /// Whether it is a resize that was not rejected, or an undo that has a plan.
     pub fn is_resize(self) -> bool {
         let state = self.state();
@@ -56,6 +62,12 @@ impl<'a> RecentUpdate<'a> {
 
     fn left_a_node_changed(self) -> bool {
         self.state().left_changed().next().is_some()
+    }
+
+    /// Whether it left a node changed, or had one to restore when it was rolled back.
+    #[doc(hidden)]
+    pub fn changed_a_node(self) -> bool {
+        self.left_a_node_changed() || (self.has_started() && self.state().rolls_back())
     }
 
     /// Whether it was rolled back while it ran, and so needs no undo.
@@ -106,17 +118,21 @@ impl<'a> Recent<'a> {
 
     /// The latest resize or undo that has ended.
     pub(super) fn latest_resize(self) -> Option<RecentUpdate<'a>> {
+        self.latest_resize_that(|_| true)
+    }
+
+    fn latest_resize_that(self, matches: fn(RecentUpdate<'a>) -> bool) -> Option<RecentUpdate<'a>> {
         let mut last_of_cluster = BTreeMap::new();
-        for resize in self.0.iter().filter(|update| update.is_resize() && update.has_ended()) {
+        for resize in self.0.iter().filter(|update| update.is_resize() && update.has_ended() && matches(**update)) {
             last_of_cluster.insert(resize.cluster(), *resize);
         }
         // The list is ordered only within each cluster, so the time of the request decides between clusters.
         last_of_cluster.into_values().max_by_key(|resize| resize.state().requested_at)
     }
 
-    /// The latest resize that has ended, unless it has left nothing to roll back.
+    /// The latest resize that has ended and changed a node, unless it has been rolled back.
     pub fn undoable_resize(self) -> Option<RecentUpdate<'a>> {
-        let latest = self.latest_resize()?;
+        let latest = self.latest_resize_that(RecentUpdate::changed_a_node)?;
         let resize = self.get(latest.original())?;
         (resize.left_a_node_changed() && !self.is_rolled_back(resize)).then_some(resize)
     }

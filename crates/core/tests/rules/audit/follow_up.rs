@@ -154,16 +154,23 @@ fn a_rollback_without_an_id_undoes_the_last_resize_despite_a_later_reboot() {
     assert!(matches!(&rollback, Meaning::Submit(undo) if undo.spec.rolls_back == Some(UPDATE)), "{rollback:?}");
 }
 
-/// `--yes` would otherwise cancel the reboot, although the operator may mean an earlier resize.
+/// `--yes` would otherwise cancel that update, although the operator may mean an earlier resize.
 #[test]
-fn a_rollback_without_an_id_reports_that_it_only_cancels_a_running_reboot() {
+fn a_rollback_without_an_id_reports_that_it_only_cancels_a_reboot_or_a_resize_that_has_not_started() {
     let only_cancels = |running: &Case| {
-        let updates = [partial_resize().fold(), running.fold()];
+        let updates = [running.fold()];
         let instruction = Instruction { verb: Verb::Rollback { of: None, in_window: false }, by: None, why: None };
         resolve(&instruction, Recent(&with_ids(&updates)), jiff::Timestamp::UNIX_EPOCH).unwrap().only_cancels
     };
 
-    let mut running = later_resize();
+    let mut queued = Case::planned();
+    queued.scenario.events.truncate(1);
+    assert!(only_cancels(&queued), "a queued resize has nothing to roll back");
+
+    let mut running = Case::planned();
+    assert!(only_cancels(&running), "a resize that has selected no node has nothing to roll back");
+
+    running.stop_the_node();
     assert!(!only_cancels(&running), "a running resize is rolled back");
 
     running.request(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));

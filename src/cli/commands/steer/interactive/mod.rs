@@ -1,42 +1,42 @@
-//! The control commands at a keyboard. Each stores its command as it does for a script, and offers to run the update if
-//! no other process would. None asks more than one question. `approve`, `resume` of a paused update, and a `retry` or
-//! `rollback` that requests a new update ask before they store anything.
+//! The control commands at a keyboard. They have one flow: resolve, show, ask, check again, record, run.
+//!
+//! `approve`, `resume` of a paused update, and a `retry` or `rollback` that the user may not mean go through all of it,
+//! in [`Control::ask_and_record`]. The others record first, as they do for a script, and then [offer](Control::offer) to
+//! run the update. None asks more than one question.
 //!
 //! If the user accepts, the dispatcher runs the session of `apply --update`.
 
+mod commands;
 mod follow_up;
 mod plan;
 mod preview;
+mod recheck;
 mod refusals;
-mod resume;
+mod runner;
 
-use crate::app::admissions::recent_admissions;
+use crate::aggregate::follow_up::Meaning;
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
-use crate::app::steer::SteeringCommand;
+use crate::app::follow_up::Resolved;
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::only_needs_to_end;
+use crate::app::unfinished::{only_needs_to_end, recover_command, superseded_update};
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::commands::steer::advice::Advice;
-use crate::cli::commands::steer::{self, is_apply_gone};
-use crate::cli::output::display::approval_screen;
-use crate::cli::output::keyboard::{Consent, Keyboard, NOTHING_IS_CHANGED};
+use crate::cli::commands::steer::follow_up::{carry_out, submit_follow_up};
+use crate::cli::commands::steer::headline;
+use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, note_screen};
-use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
 use crate::config::Settings;
-use crate::domain::ids::{ClusterName, Revision, UpdateId};
-use crate::foreground::is_paused_by_an_operator;
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog};
-use crate::update::event::ApprovalGranted;
+use crate::update::event::Event;
+use crate::views::current_node::last_known;
+use crate::views::plain;
 use crate::views::screen::Screen;
-use crate::views::trouble::Heard;
-use crate::worker::session::Heartbeats;
 
 /// The released target, which JSON logs show and `RUST_LOG` filters on.
 const LOG_TARGET: &str = "esdb_rollout::cli::commands::control";
-
-const YES_ACCEPTS: &str = "--yes accepts this offer without a question.";
 
 /// An update that the user has agreed to run in this process. The command for it is stored.
 pub(crate) struct Accepted {
@@ -54,173 +54,181 @@ pub(crate) struct Control<'a> {
     pub clock: &'a dyn Clock,
 }
 
+/// What a command asks before it records anything.
+struct Question {
+    screen: Screen,
+    /// The start of the question, such as `Roll back prod`.
+    action: String,
+    /// Whether `yes` also runs the update in this process.
+    runs_here: bool,
+    if_declined: Failure,
+    if_unanswered: Silence,
+}
+
+/// What a command does if its question gets no answer.
+enum Silence {
+    Fail(Failure),
+    /// Record the command without running the update, as in a script. The text announces that.
+    Record(&'static str),
+}
+
 impl Control<'_> {
-    /// Stores `resume`, `cancel` or `approve`, and offers to run the update.
-    pub async fn steer(
+    /// Asks about the command that was `shown`, and records it unless something has changed meanwhile. `current`
+    /// resolves it once more. Returns the update if this process is to run it.
+    async fn ask_and_record(
         &self,
-        id: UpdateId,
-        steering: SteeringCommand,
-        answers: Option<u64>,
+        shown: &Resolved,
+        question: Question,
+        current: impl Future<Output = Result<Resolved, Failure>>,
         asked: ByAndWhy,
     ) -> Result<Option<Accepted>, Failure> {
-        let Self { log, clock, .. } = *self;
-        let advice = steer::store(id, steering, answers.map(Revision), asked.clone(), log, clock).await?;
-        Ok(self.offer(id, asked, advice).await)
+        let active = self.active_update(shown).await;
+        let consent = self.ask(shown, &question, &active).await;
+        let current = match (consent, question.if_unanswered) {
+            (Consent::Declined, _) => Err(question.if_declined),
+            (Consent::Unanswered, Silence::Fail(failure)) => Err(failure),
+            (Consent::Given, _) | (Consent::Unanswered, Silence::Record(_)) => {
+                Box::pin(current).await.and_then(|current| recheck::unless_changed(shown, current))
+            }
+        };
+        let current = match current {
+            Ok(current) => current,
+            Err(failure) => {
+                let Some(recovery) = self.recovery(&active).await else { return Err(failure) };
+                return Err(failure.with_remedy(recovery));
+            }
+        };
+
+        // A worker or another `apply` may have taken the update over during the question.
+        let cluster = if question.runs_here { self.cluster_to_run(&current).await } else { None };
+        let Some(cluster) = cluster else {
+            let (_, advice) = carry_out(&current, self.log, self.clock).await?;
+            advice.show();
+            return Ok(None);
+        };
+
+        let update = self.record_to_run(&current).await?;
+        if consent == Consent::Given {
+            return Ok(Some(Accepted { update, cluster, asked }));
+        }
+        if let Meaning::Append(command) = &current.resolution.meaning {
+            headline::show(&current.subject, command, self.clock);
+        }
+        self.leave_unattended(update, consent, &active).await;
+        Ok(None)
     }
 
-    /// Offers to run an update whose command is stored, if that is the only step left. Otherwise prints the advice.
+    async fn ask(&self, shown: &Resolved, question: &Question, active: &Tracked) -> Consent {
+        let mut screen = question.screen.clone();
+        screen.push_all(node_left_down(active));
+
+        // "Run the update" would suggest the opposite of a cancellation.
+        let text = if question.runs_here && !shown.resolution.only_cancels {
+            screen.push(risk(&shown.subject));
+            format!("{}, and run the update here?", question.action)
+        } else {
+            format!("{}?", question.action)
+        };
+        match question.if_unanswered {
+            Silence::Fail(_) => self.keyboard.confirm(&screen, &text).await,
+            Silence::Record(outcome) => self.keyboard.offer(&screen, &text, outcome).await,
+        }
+    }
+
+    /// Records a command for an update that no other process runs.
+    async fn record_to_run(&self, resolved: &Resolved) -> Result<UpdateId, Failure> {
+        let Self { log, clock, .. } = *self;
+        let subject = resolved.subject.update;
+        match &resolved.resolution.meaning {
+            Meaning::Submit(follow_up) => submit_follow_up(follow_up, log, clock).await,
+            Meaning::Append(command @ (Event::ApprovalGranted(_) | Event::ResumeRequested(_))) => {
+                append_command(log, clock, subject, command).await.map(|_| subject)
+            }
+            // The update may refuse these, or the user has to be told what they do.
+            _ => carry_out(resolved, log, clock).await.map(|(update, _)| update),
+        }
+    }
+
+    /// Offers to run an update whose command is recorded, if that is the only step left. Otherwise prints the advice.
     async fn offer(&self, update: UpdateId, asked: ByAndWhy, advice: Advice) -> Option<Accepted> {
-        let Some((tracked, cluster)) = self.runnable(update).await else {
+        let Some((recorded, cluster)) = self.runnable(update).await else {
             advice.show();
             return None;
         };
 
-        let mut context = Screen::of_lines(advice.findings);
+        let active = self.active_update(&recorded).await;
+        let mut screen = Screen::of_lines(node_left_down(&active));
         if self.yes {
-            context.push(risk(&tracked));
-            note_screen(&context);
+            screen.push(risk(&recorded.subject));
+            note_screen(&screen);
             return Some(Accepted { update, cluster, asked });
         }
 
-        context
-            .push_all(["No worker is running it. It can run here, or wait for `apply` or a worker.", risk(&tracked)]);
-        match self.keyboard.answer_to_offer(&context, "Run the update here?", "it is not run here").await {
-            Consent::Given => return Some(Accepted { update, cluster, asked }),
-            Consent::Declined => {}
-            Consent::Unanswered => note(YES_ACCEPTS),
+        screen.push("No worker is running it. It can run here, or wait for `apply` or a worker.");
+        screen.push(risk(&recorded.subject));
+        let consent = self.keyboard.offer(&screen, "Run the update here?", "it is not run here").await;
+        if consent == Consent::Given {
+            return Some(Accepted { update, cluster, asked });
         }
-        note_how_to_run(update);
+        self.leave_unattended(update, consent, &active).await;
         None
     }
 
-    /// The update and its cluster, if running it is the only step left, and the user can be asked.
-    async fn runnable(&self, update: UpdateId) -> Option<(Tracked, ClusterName)> {
+    /// The update and its cluster, if it falls to this process to run it, and the user can be asked.
+    async fn runnable(&self, update: UpdateId) -> Option<(Resolved, ClusterName)> {
         let tracked = or_no_offer(Tracked::read(self.log, self.clock, update).await)?;
-        if tracked.state().end.is_some() {
-            return None;
-        }
-
-        let cluster = self.cluster_without_a_worker(&tracked).await?;
-        let heard = of_worker(self.log, self.clock, tracked.state()).await;
-        if !self.only_needs_to_run(&tracked, &cluster, &heard).await {
-            return None;
-        }
+        let recorded = Resolved::of_one(tracked, Meaning::Continue { update, resume: None });
+        let cluster = self.cluster_to_run(&recorded).await?;
 
         let can_confirm = self.yes || self.keyboard.is_idle();
-        can_confirm.then_some((tracked, cluster))
+        can_confirm.then_some((recorded, cluster))
     }
 
-    /// Whether an unfinished update waits for nothing but a process to run it. `heard` is about its lease holder.
-    async fn only_needs_to_run(&self, tracked: &Tracked, cluster: &ClusterName, heard: &Heard) -> bool {
-        let state = tracked.state();
-        if state.holder.is_some() {
-            return is_apply_gone(heard) && tracked.account(heard, self.clock).only_needs_apply();
+    /// Says what to do about an update whose command is recorded, and that the user has not agreed to run.
+    async fn leave_unattended(&self, update: UpdateId, consent: Consent, active: &Tracked) {
+        if consent == Consent::Unanswered {
+            note("--yes accepts this offer without a question.");
         }
-        if state.cancelled.is_some() || is_paused_by_an_operator(state) {
-            return false;
+        note(&format!("To run it: esdb-rollout apply --update {update}"));
+        if let Some(recovery) = self.recovery(active).await {
+            note(&format!("Or, {recovery}"));
         }
-
-        let Some(request) = &state.request else { return false };
-        self.can_start(cluster, request.supersedes).await
     }
 
-    /// Whether a request that no worker has picked up would start now. False if a read fails.
-    async fn can_start(&self, cluster: &ClusterName, supersedes: Option<UpdateId>) -> bool {
-        let Some(admissions) = or_no_offer(recent_admissions(self.log, cluster, 1).await) else { return false };
-        let Some(active) = admissions.active else { return true };
-
-        let Some(active) = or_no_offer(Tracked::read(self.log, self.clock, active).await) else { return false };
-        if active.state().end.is_some() {
-            return true;
-        }
-
-        supersedes == Some(active.update) && self.is_left_by_its_apply(&active).await
+    /// The update that may have a node out of service: the one that the command affects, or one that it supersedes.
+    async fn active_update(&self, resolved: &Resolved) -> Tracked {
+        let affected = resolved.affected();
+        let superseded = or_no_offer(superseded_update(self.log, self.clock, affected).await).flatten();
+        superseded.unwrap_or_else(|| affected.clone())
     }
 
-    /// The update's cluster, if it is configured here, and no standing worker is configured or was heard recently.
-    async fn cluster_without_a_worker(&self, tracked: &Tracked) -> Option<ClusterName> {
-        let cluster = &tracked.state().request.as_ref()?.cluster;
-        if self.settings.standing_worker || !self.settings.config.clusters.contains_key(cluster) {
-            return None;
+    /// How to bring back a node that `active` has out of service, unless a standing worker is doing that.
+    async fn recovery(&self, active: &Tracked) -> Option<String> {
+        // The event store may need that node, so an older read is better than none.
+        let current = or_no_offer(Tracked::read(self.log, self.clock, active.update).await);
+        let active = current.as_ref().unwrap_or(active);
+        let node = active.history.update().node_out_of_service()?;
+        let recovery = plain(&format!("to bring {node} back: {}", recover_command(active.cluster()?)));
+
+        let heard = of_worker(self.log, self.clock, active.state()).await;
+        if heard.silent.is_some() || current.is_none() {
+            return Some(recovery);
         }
-
-        let has_no_worker =
-            Heartbeats::new(Some(cluster.clone()), self.clock.now()).finds_none_recently(self.log).await;
-        has_no_worker.then(|| cluster.clone())
-    }
-
-    async fn is_left_by_its_apply(&self, tracked: &Tracked) -> bool {
-        is_apply_gone(&of_worker(self.log, self.clock, tracked.state()).await)
-    }
-
-    /// Asks whether to do `action`, and in the same question whether to run the update.
-    async fn confirm(&self, action: &str, mut shown: Screen, tracked: &Tracked, runs_here: bool) -> Consent {
-        if !runs_here {
-            return self.keyboard.answer_to_offer(&shown, &format!("{action}?"), NOTHING_IS_CHANGED).await;
-        }
-        shown.push(risk(tracked));
-        self.keyboard.answer_to_offer(&shown, &format!("{action}, and run the update here?"), NOTHING_IS_CHANGED).await
-    }
-
-    /// `approve` without `--answers`: shows the pending approval, and grants exactly that one.
-    pub async fn approve(&self, update: UpdateId, asked: ByAndWhy) -> Result<Option<Accepted>, Failure> {
-        let Self { log, clock, settings, .. } = *self;
-        let mut tracked = Tracked::read(log, clock, update).await?;
-        let state = tracked.state();
-
-        let mut confirmed = None;
-        let mut cluster_to_run = None;
-        if let Some(awaited) = state.requested_approval()
-            && state.end.is_none()
-        {
-            let is_last_step = state.parked.is_none() && !is_paused_by_an_operator(state);
-            if let Some(cluster) = self.cluster_without_a_worker(&tracked).await
-                && is_last_step
-                && self.is_left_by_its_apply(&tracked).await
-            {
-                cluster_to_run = Some(cluster);
-            }
-
-            let poll = ClusterPolls { config: &settings.config, clients: Some(settings), clock }.during(&tracked).await;
-            let account = tracked.account_with(&Heard::default(), poll.as_ref(), clock);
-            let shown = approval_screen(&tracked, &account, clock.wall());
-            match self.confirm("Approve", shown, &tracked, cluster_to_run.is_some()).await {
-                Consent::Given => confirmed = Some(awaited.revision),
-                Consent::Declined => return Err(Failure::usage("not confirmed, so nothing was approved")),
-                // The error below has the command that needs no answer.
-                Consent::Unanswered => {}
-            }
-        }
-
-        // Any new event may have changed who runs the update, or what it waits for.
-        if let Some(answers) = confirmed
-            && let Some(cluster) = cluster_to_run
-            && tracked.catch_up(log, clock).await? == 0
-        {
-            let ByAndWhy { by, why } = asked.clone();
-            let granted = ApprovalGranted { answers, check: None, node: None, until: None, by, why };
-            append_command(log, clock, update, &granted.into()).await?;
-            return Ok(Some(Accepted { update, cluster, asked }));
-        }
-
-        let advice = steer::store(update, SteeringCommand::Approve, confirmed, asked, log, clock).await?;
-        advice.show();
-        Ok(None)
+        // The lease of an `apply` that has just been killed has not expired yet.
+        heard.is_foreground().then(|| format!("if its `apply` has been killed, {recovery}"))
     }
 }
 
-fn note_how_to_run(update: UpdateId) {
-    note(&format!("To run it: esdb-rollout apply --update {update}"));
-}
-
-fn changed_during_the_question() -> Failure {
-    Failure::usage("the update has changed during the question, so this command did nothing")
-        .with_remedy("repeat the command")
-}
-
-/// A read that only an offer needs does not change the command's result.
+/// A read that only a question needs does not change the command's result.
 fn or_no_offer<T>(read: Result<T, Failure>) -> Option<T> {
     read.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "cannot prepare the question")).ok()
+}
+
+/// Names the node that the update has out of service, according to its stream.
+fn node_left_down(tracked: &Tracked) -> Option<String> {
+    let update = tracked.history.update();
+    let node = update.node_out_of_service()?;
+    Some(plain(&format!("As last recorded, {}.", last_known(update, node))))
 }
 
 /// What to know before this process runs the update.

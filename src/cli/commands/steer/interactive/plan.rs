@@ -6,8 +6,7 @@ use std::time::Duration;
 use super::{Control, or_no_offer};
 use crate::aggregate::follow_up::FollowUp;
 use crate::app::failure::Failure;
-use crate::app::plan::{PlanTarget, make_plan};
-use crate::app::request::Submission;
+use crate::app::plan::{PlanTarget, plan_follow_up};
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::unfinished_update;
 use crate::app::validation::KnownCommands;
@@ -28,12 +27,11 @@ impl Control<'_> {
             let name = &follow_up.request.cluster;
             let handle = self.connect(name).await?;
             let target = PlanTarget { cluster: &handle, neighbours: &neighbours(&self.settings.config, name) };
-            let submission = Submission { request: follow_up.request.clone(), waivers: Vec::new() };
             let commands = KnownCommands::of_client(self.settings);
             let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
 
-            let ((plan, _), unfinished) = tokio::join!(
-                make_plan(&submission, &follow_up.spec, &commands, target, self.log, &clock, async { None }),
+            let (plan, unfinished) = tokio::join!(
+                plan_follow_up(follow_up, &commands, target, self.log, &clock),
                 unfinished_update(self.log, self.clock, name)
             );
             Ok((plan, or_no_offer(unfinished).flatten()))

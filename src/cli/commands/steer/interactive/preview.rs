@@ -10,7 +10,7 @@ use crate::app::tracked::Tracked;
 use crate::app::validation::KnownCommands;
 use crate::app::waiting_requests::queued_notices;
 use crate::cli::commands::steer::follow_up::{RetryStage, describe, start_without_waiting};
-use crate::cli::commands::steer::headline::subject;
+use crate::cli::commands::steer::headline::{pause, subject};
 use crate::cli::output::print::note_screen;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::domain::ids::ClusterName;
@@ -30,16 +30,14 @@ pub(super) struct Preview {
     pub has_refusals: bool,
 }
 
-/// `is_alone` says that no standing worker would run a new update.
-///
 /// # Errors
 /// The plan of a new update is refused. It has then been printed.
-pub(super) async fn of(control: &Control<'_>, resolved: &Resolved, is_alone: bool) -> Result<Preview, Failure> {
+pub(super) async fn of(control: &Control<'_>, resolved: &Resolved) -> Result<Preview, Failure> {
     let subject = &resolved.subject;
     let heading = |tracked: &Tracked| tracked.account(&Heard::default(), control.clock).short_heading();
     let mut screen = heading(subject);
     match &resolved.resolution.meaning {
-        Meaning::Submit(follow_up) => return of_new_update(control, resolved, follow_up, is_alone).await,
+        Meaning::Submit(follow_up) => return of_new_update(control, resolved, follow_up).await,
         Meaning::Continue { update, .. } if *update != subject.update => {
             screen.push_all(["", "This resumes its rollback."]);
             screen.append(heading(resolved.update(*update)));
@@ -54,6 +52,7 @@ pub(super) async fn of(control: &Control<'_>, resolved: &Resolved, is_alone: boo
         Meaning::Append(_) => screen.push("This cancels it, and undoes nothing."),
         Meaning::Refuse(_) => {}
     }
+    screen.push_all(pause(resolved.affected()));
     Ok(Preview { screen, has_refusals: false })
 }
 
@@ -61,8 +60,9 @@ pub(super) async fn of(control: &Control<'_>, resolved: &Resolved, is_alone: boo
 fn cancellation(resolved: &Resolved, clock: &dyn Clock) -> Screen {
     let why = if resolved.subject.as_recent().is_resize() { "has not started" } else { "is no resize" };
     let mut screen = Screen::of_lines([format!("This update {why}, so `rollback` would cancel it, and undo nothing.")]);
-    if let Some(id) = resolved.query(|recent, _| recent.undoable_resize().map(|resize| resize.id)) {
-        let resize = resolved.update(id);
+    screen.push_all(resolved.subject.scheduled_start(clock).map(|start| format!("It would start {start}.")));
+    if let Some(resize) = resolved.undoable_resize() {
+        let id = resize.update;
         screen.push(Text::from("Earlier: ").then(mention(resize, clock)));
         screen.push(format!("To roll that back{}: esdb-rollout rollback {id}", resize.state().rollback_target()));
     }
@@ -78,14 +78,10 @@ enum Planned {
     RefusedHere(Screen),
 }
 
-async fn of_new_update(
-    control: &Control<'_>,
-    resolved: &Resolved,
-    follow_up: &FollowUp,
-    is_alone: bool,
-) -> Result<Preview, Failure> {
+async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &FollowUp) -> Result<Preview, Failure> {
     let clock = control.clock;
     let request = &follow_up.request;
+    let is_alone = control.is_alone(&request.cluster).await;
     let undoes_subject = follow_up.spec.rolls_back == Some(resolved.subject.update);
     let mut screen = if undoes_subject { later_updates(resolved, clock) } else { Screen::default() };
     let verb = if undoes_subject { "Roll back " } else { "Retry " };

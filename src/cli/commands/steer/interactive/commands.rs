@@ -1,0 +1,102 @@
+//! `resume`, `approve` and `cancel` at a keyboard. Each appends one command to an unfinished update.
+
+use super::recheck::changed_during_the_question;
+use super::{Accepted, Control, Question, Silence};
+use crate::aggregate::follow_up::Meaning;
+use crate::app::failure::Failure;
+use crate::app::follow_up::Resolved;
+use crate::app::steer::{SteeringCommand, SteeringError, approval};
+use crate::app::tracked::Tracked;
+use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::commands::steer::{self, explain, headline};
+use crate::cli::output::display::approval_screen;
+use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::domain::ids::{Revision, UpdateId};
+use crate::update::event::ResumeRequested;
+use crate::views::trouble::Heard;
+
+impl Control<'_> {
+    /// Records a command without a question, and offers to run the update.
+    pub async fn steer(
+        &self,
+        update: UpdateId,
+        command: SteeringCommand,
+        answers: Option<u64>,
+        asked: ByAndWhy,
+    ) -> Result<Option<Accepted>, Failure> {
+        let advice = steer::store(update, command, answers.map(Revision), asked.clone(), self.log, self.clock).await?;
+        Ok(self.offer(update, asked, advice).await)
+    }
+
+    /// Asks first if it would run a paused update, because a recorded `resume` lets any later worker continue.
+    pub async fn resume(&self, update: UpdateId, asked: ByAndWhy) -> Result<Option<Accepted>, Failure> {
+        // Each of these may be a script, which relies on the command being recorded.
+        if self.yes || self.keyboard.leads_the_session() || !self.keyboard.is_idle() {
+            return self.steer(update, SteeringCommand::Resume, None, asked).await;
+        }
+        let Some(shown) = self.resumption(update, &asked).await? else {
+            return self.steer(update, SteeringCommand::Resume, None, asked).await;
+        };
+        if self.cluster_to_run(&shown).await.is_none() {
+            // No offer may follow, because declining it would not restore the pause.
+            steer::store(update, SteeringCommand::Resume, None, asked, self.log, self.clock).await?.show();
+            return Ok(None);
+        }
+
+        let mut screen = headline::with_state("Paused", &shown.subject, self.clock);
+        screen.push_all(headline::pause(&shown.subject));
+        let question = Question {
+            screen,
+            action: "Resume".to_owned(),
+            runs_here: true,
+            if_declined: Failure::usage("not confirmed, so the update stays paused"),
+            if_unanswered: Silence::Record("it is resumed, but not run"),
+        };
+        let current = async { self.resumption(update, &asked).await?.ok_or_else(changed_during_the_question) };
+        self.ask_and_record(&shown, question, current, asked.clone()).await
+    }
+
+    /// Resolves `resume`, if the update is paused. A cancelled update ignores its pause.
+    async fn resumption(&self, update: UpdateId, asked: &ByAndWhy) -> Result<Option<Resolved>, Failure> {
+        let tracked = Tracked::read(self.log, self.clock, update).await?;
+        let state = tracked.state();
+        if state.expected_pause().is_none() || state.cancelled.is_some() || state.end.is_some() {
+            return Ok(None);
+        }
+
+        let ByAndWhy { by, why } = asked.clone();
+        Ok(Some(Resolved::of_one(tracked, Meaning::Append(ResumeRequested { by, why }.into()))))
+    }
+
+    /// `approve` without `--answers`: shows the pending approval, and grants exactly that one.
+    pub async fn approve(&self, update: UpdateId, asked: ByAndWhy) -> Result<Option<Accepted>, Failure> {
+        let Self { log, clock, settings, .. } = *self;
+        let tracked = Tracked::read(log, clock, update).await?;
+        let Some(gate) = tracked.state().requested_approval().map(|awaited| awaited.revision) else {
+            // It fails, and says why.
+            return self.steer(update, SteeringCommand::Approve, None, asked).await;
+        };
+        let shown = approval_of(tracked, gate, &asked)?;
+
+        let tracked = &shown.subject;
+        let runs_here = self.cluster_to_run(&shown).await.is_some();
+        let poll = ClusterPolls { config: &settings.config, clients: Some(settings), clock }.during(tracked).await;
+        let account = tracked.account_with(&Heard::default(), poll.as_ref(), clock);
+        let question = Question {
+            screen: approval_screen(tracked, &account, clock.wall()),
+            action: "Approve".to_owned(),
+            runs_here,
+            if_declined: Failure::usage("not confirmed, so nothing was approved"),
+            // That error has the command that needs no answer.
+            if_unanswered: Silence::Fail(explain(SteeringError::WrongRevision(gate), tracked)),
+        };
+        let current = async { approval_of(Tracked::read(log, clock, update).await?, gate, &asked) };
+        self.ask_and_record(&shown, question, current, asked.clone()).await
+    }
+}
+
+fn approval_of(tracked: Tracked, gate: Revision, asked: &ByAndWhy) -> Result<Resolved, Failure> {
+    let ByAndWhy { by, why } = asked.clone();
+    let granted = approval(tracked.state(), Some(gate), by, why).map_err(|error| explain(error, &tracked))?;
+    Ok(Resolved::of_one(tracked, Meaning::Append(granted)))
+}

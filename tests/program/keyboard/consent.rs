@@ -1,0 +1,80 @@
+//! No command ends or continues an update against what another operator has asked for.
+
+use super::{RESIZE, RESUME_HERE, Terminal, assert_shows};
+use crate::fixture::process::{assert_outcome, send_signal};
+use crate::fixture::{FILE, wait_until};
+
+const CHANGED: [&str; 1] = ["changed during the question"];
+
+#[test]
+fn a_rollback_without_an_id_asks_before_it_ends_a_resize_that_has_not_started() {
+    let mut terminal = Terminal::open();
+    terminal.fixture.run_retrying(&["init"]);
+    terminal.fixture.run_ok(&["freeze", "--until", "1h"]);
+    terminal.fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--gates", "afterFirst", "--by", "bob"]);
+
+    // It is queued.
+    assert_shows(&terminal.runs("rollback").asks("Cancel it?"), &["by bob", "has not started", "in 15 minutes"]);
+    terminal.types("no\n").exits(2);
+    terminal.runs("rollback --yes").exits(2);
+    assert_shows(&terminal.types("esdb-rollout rollback\n(exit 42)").exits(2), &["not confirmed", "--yes"]);
+    terminal.types("\n").exits(42);
+
+    // It is frozen, and starts during the question.
+    let _worker = terminal.fixture.worker();
+    wait_until("the plan", 60, || !terminal.events("UpdatePlanned").is_empty());
+    terminal.runs("rollback").asks("Cancel it?");
+    terminal.fixture.run_ok(&["thaw"]);
+    wait_until("the first node", 60, || !terminal.events("NodeSelected").is_empty());
+    assert_shows(&terminal.types("yes\n").exits(2), &CHANGED);
+    assert_eq!((terminal.events("CancelRequested").len(), terminal.events("RollbackRequested").len()), (0, 0));
+}
+
+#[test]
+fn a_repeated_job_does_not_lift_an_operators_pause() {
+    let job = ["apply", "--target-type", "m6i.xlarge", "--nodes", "esdb-1,esdb-4", "--yes"];
+    let mut terminal = Terminal::open();
+    terminal.runs(&job.join(" ")).until(&["stopping"]);
+    send_signal(terminal.fixture.read("pid").trim().parse().unwrap(), "TERM");
+    terminal.exits(130);
+
+    let pause = terminal.fixture.outcome(&["pause", "--by", "bob", "--why", "incident"]);
+    assert_outcome(pause, 0, &["the command is stored"]);
+    assert_outcome(terminal.fixture.outcome(&job), 7, &["paused by bob: incident"]);
+    terminal.fixture.run_ok(&["apply", "--recover"]);
+    assert_eq!(terminal.events("UpdatePaused").last().unwrap()["data"]["by"], "bob");
+    assert_outcome(terminal.fixture.outcome(&job), 7, &["paused by bob: incident"]);
+    assert_eq!(terminal.resized(), 1);
+
+    assert_shows(&terminal.runs("resume").asks(RESUME_HERE), &["paused by bob: incident"]);
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_late_yes_neither_lifts_a_pause_nor_runs_what_a_worker_has_taken_over() {
+    let mut terminal = Terminal::open();
+    terminal.runs(&format!("{RESIZE} --yes")).exits(7);
+    let resize = terminal.latest();
+    let approve = "Approve, and run the update here?";
+    terminal.runs("approve").asks(approve);
+    terminal.fixture.run_ok(&["pause"]);
+    assert_shows(&terminal.types("yes\n").exits(2), &CHANGED);
+    assert!(terminal.events("ApprovalGranted").is_empty());
+    terminal.runs("cancel --yes").exits(0);
+
+    // A colleague requests the same rollback, and pauses it.
+    let roll_back = "Roll back, and run the update here?";
+    terminal.runs("rollback").asks(roll_back);
+    terminal.fixture.run_ok(&["rollback", &resize]);
+    let undo = terminal.latest();
+    terminal.fixture.run_ok(&["pause", &undo]);
+    assert_shows(&terminal.types("yes\n").exits(2), &CHANGED);
+    assert!(!terminal.fixture.run_ok(&["history", &undo]).contains("ResumeRequested"));
+    terminal.fixture.run_ok(&["cancel", &undo]);
+
+    terminal.runs(&format!("rollback {resize}")).asks(roll_back);
+    terminal.fixture.write(FILE, terminal.fixture.configuration());
+    let _worker = terminal.fixture.worker();
+    wait_until("the worker", 60, || terminal.fixture.run_ok(&["history", &undo]).contains("UpdateCancelled"));
+    assert_shows(&terminal.types("yes\n").exits(0), &["a new update was requested", "esdb-rollout watch"]);
+}
