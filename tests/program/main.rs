@@ -28,6 +28,7 @@ mod printed_commands;
 mod processes;
 mod projections;
 mod rehearse;
+mod schedule;
 mod service;
 mod setup;
 mod shapes;
