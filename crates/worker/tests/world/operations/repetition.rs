@@ -170,7 +170,7 @@ async fn a_node_that_does_not_catch_up_is_restarted_only_twice() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recovery_starts_count_as_restarts() {
     let rig = Rig::new(quick_world(3));
-    let calls = &[(Kind::Append, "")];
+    let calls = &[(Kind::Append, "clusterUpdate-")];
     let denies = Arc::new(Denies { on: AtomicBool::new(false), calls, clock: rig.clock.clone(), until: Duration::MAX });
     let resize = FailedResize::unresponsive(tapped(&rig, denies.clone())).await;
 
