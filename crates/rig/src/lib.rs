@@ -149,8 +149,8 @@ impl Rig {
     pub async fn append(&self, event: Event, id: u128) {
         let command = encode_command(&event, Uuid::from_u128(id), json!({})).unwrap();
         for _ in 0..50 {
-            let history = self.history().await;
-            let last = history.last().map(|r| r.revision);
+            let stream = self.read().await;
+            let last = stream.recorded().last().map(|r| r.revision);
             if self.log.append(&self.update.stream(), Expected::after(last), vec![command.clone()]).await.is_ok() {
                 return;
             }

@@ -57,11 +57,9 @@ impl Rig {
         self.until_end(limit).await.released()
     }
 
-    /// The update's events, as the released `decode` reads them.
+    /// [`Self::read`], for a test of the released fold.
     pub async fn history(&self) -> Vec<Recorded> {
-        let mut history = Vec::new();
-        self.read_on(&mut history).await;
-        history
+        self.read().await.recorded().to_vec()
     }
 
     /// Appends the update's new events to `history`, and returns whether there were any.
@@ -90,7 +88,7 @@ impl Rig {
     }
 
     /// Adds the new events to `snapshot`, and returns whether there were any.
-    async fn refresh(&self, snapshot: &mut Snapshot) -> bool {
+    pub async fn refresh(&self, snapshot: &mut Snapshot) -> bool {
         let new = self.read_from(snapshot.next_revision()).await;
         let has_grown = !new.is_empty();
         snapshot.history.extend(new);

@@ -4,14 +4,14 @@ use std::fmt;
 use std::ops::Deref;
 
 use esdb_rollout_core::aggregate::{Extension, History};
-use esdb_rollout_core::update::event::Event;
+use esdb_rollout_core::update::event::{Event, UpdateCancelled, UpdateCompleted, UpdateFailed, UpdateRejected};
 use esdb_rollout_core::update::react::verdict_word;
-use esdb_rollout_core::update::state::{Body, Recorded, State, fold};
+use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
 use esdb_rollout_views::timeline::Line;
 use esdb_rollout_views::trouble::{Account, Heard};
 use serde_json::{Value, json};
 
-use super::{Rig, lines};
+use super::{Rig, lines, outline};
 
 /// Dereferences to the update's [`History`], and displays as its timeline.
 pub struct Snapshot {
@@ -24,9 +24,9 @@ impl Snapshot {
         Self { rig: rig.share(), history: History::default() }
     }
 
-    /// The number of events of this type. Panics if there is no such type.
+    /// The events of this type, in order. Panics if there is no such type.
     #[track_caller]
-    pub fn count(&self, event_type: &str) -> usize {
+    pub fn of_type(&self, event_type: &str) -> Vec<&Recorded> {
         let is_known = Event::TYPES.contains(&event_type) || Extension::TYPES.contains(&event_type);
         assert!(is_known, "{event_type} is not an event type: see docs/reference/events.md");
 
@@ -35,7 +35,27 @@ impl Snapshot {
             Body::Newer { type_name } => type_name == event_type && self.extension(recorded.revision).is_some(),
             Body::Unreadable { .. } => false,
         };
-        self.recorded().iter().filter(has_type).count()
+        self.recorded().iter().filter(has_type).collect()
+    }
+
+    /// The number of events of this type.
+    #[track_caller]
+    pub fn count(&self, event_type: &str) -> usize {
+        self.of_type(event_type).len()
+    }
+
+    /// When each event of this type was recorded.
+    #[track_caller]
+    pub fn times_of(&self, event_type: &str) -> Vec<jiff::Timestamp> {
+        self.of_type(event_type).iter().map(|recorded| recorded.at).collect()
+    }
+
+    /// The events of the released types, in order.
+    pub fn events(&self) -> impl DoubleEndedIterator<Item = &Event> {
+        self.recorded().iter().filter_map(|recorded| match &recorded.body {
+            Body::Event(event) => Some(&**event),
+            Body::Newer { .. } | Body::Unreadable { .. } => None,
+        })
     }
 
     /// The added event types and fields, in order.
@@ -61,6 +81,38 @@ impl Snapshot {
         self
     }
 
+    /// How the update ended. Panics if it has not.
+    #[track_caller]
+    pub fn expect_end(&self) -> &End {
+        let Some(end) = &self.state().end else { self.fail("the update has not ended") };
+        end
+    }
+
+    #[track_caller]
+    pub fn expect_completed(&self) -> &UpdateCompleted {
+        let End::Completed(completed) = self.expect_end() else { self.fail("the update did not complete") };
+        completed
+    }
+
+    #[track_caller]
+    pub fn expect_failed(&self) -> &UpdateFailed {
+        let End::Failed(failed) = self.expect_end() else { self.fail("the update did not fail") };
+        failed
+    }
+
+    /// Unlike the verdict `cancelled`, this does not accept a superseded update.
+    #[track_caller]
+    pub fn expect_cancelled(&self) -> &UpdateCancelled {
+        let End::Cancelled(cancelled) = self.expect_end() else { self.fail("the update was not cancelled") };
+        cancelled
+    }
+
+    #[track_caller]
+    pub fn expect_rejected(&self) -> &UpdateRejected {
+        let End::Rejected(rejected) = self.expect_end() else { self.fail("the request was not rejected") };
+        rejected
+    }
+
     /// The JSON status, derived from the stream alone.
     pub fn status(&self) -> Value {
         json!(Account::in_history(self.rig.update, self, &Heard::default(), self.rig.clock.wall()))
@@ -74,6 +126,11 @@ impl Snapshot {
     /// The events as [`lines`] formats them. Unlike the timeline, that text does not depend on the views' wording.
     pub fn lines(&self) -> String {
         lines(self.recorded())
+    }
+
+    /// The type and node of each event of a released type, one on each line.
+    pub fn outline(&self) -> String {
+        outline(self.recorded())
     }
 
     pub fn into_history(self) -> History {

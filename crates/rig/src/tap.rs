@@ -149,7 +149,7 @@ impl AdminWrapper for Tapped<dyn ClusterAdmin> {
     }
     async fn process_start(&self, n: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
         let reported = self.intercept(Kind::Node, &n.host, self.inner.process_start(n)).await?;
-        Ok(reported.filter(|_| !self.tap.hides_processes()))
+        Ok(if self.tap.hides_processes() { None } else { reported })
     }
 }
 

@@ -37,6 +37,7 @@ impl Rig {
     pub fn watch_truth(&self) -> Truth {
         let found = Arc::new(Mutex::new(Vec::new()));
         let stops = Arc::new(Mutex::new(vec![0; self.world.with(|w| w.node_count())]));
+
         let world = self.world.clone();
         let sink = found.clone();
         let counts = stops.clone();
@@ -48,11 +49,13 @@ impl Rig {
                     let voters = w.config().voters;
                     let now = w.now().as_secs_f64();
                     let states: Vec<InstanceState> = (0..w.node_count()).map(|n| w.instance_state(n)).collect();
+
                     let down = states[..voters].iter().filter(|s| **s != InstanceState::Running).count();
                     let mut sink = sink.lock().unwrap();
                     if down > 1 {
                         sink.push(format!("S1 at {now:.1}: {down} voters are not running"));
                     }
+
                     for (n, state) in states.iter().enumerate() {
                         let running = *state == InstanceState::Running;
                         if was_running[n] && !running && led == Some(n) {
