@@ -7,19 +7,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::{History, Spec};
+use esdb_rollout_core::aggregate::Spec;
 use esdb_rollout_core::domain::auto_scaling::{GroupAccess, InstanceRefresh, ScheduledAction};
 use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::instance::{HOLD_TAG, InstanceState};
-use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, CheckWaived, RetryRequested, RollbackRequested};
 use esdb_rollout_core::update::plan::Waiver;
-use esdb_rollout_core::update::react::verdict_word;
 use esdb_rollout_rig::access::Access;
-use esdb_rollout_rig::{Rig, lines, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::world::{GroupSettings, World};
-use esdb_rollout_worker::{Neighbours, Stop, preview_for, read_history, resolve_spec};
+use esdb_rollout_worker::{Neighbours, Stop, preview_for, resolve_spec};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -68,46 +66,44 @@ impl Resize {
 
     async fn of(data: serde_json::Value, access: GroupAccess, prepare: impl FnOnce(&mut World)) -> Self {
         let rig = cluster(prepare);
-        let (id, event_type) = (uuid::Uuid::from_u128(1), "UpdateRequested".into());
-        let event = NewEvent { id, event_type, data, metadata: json!({}) };
+        let id = uuid::Uuid::from_u128(1);
+        let event = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
         rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
         if access == GroupAccess::Refuse {
-            let (check, why) = (Some("autoScalingGroup".into()), Some("the owner suspends it".into()));
-            let waiver = CheckWaived { answers: Revision(0), check, node: None, until: None, by: None, why };
+            let waiver = CheckWaived {
+                answers: Revision(0),
+                check: Some("autoScalingGroup".into()),
+                node: None,
+                until: None,
+                by: None,
+                why: Some("the owner suspends it".into()),
+            };
             rig.append(waiver.into(), 99).await;
         }
+
         let (_, _stop) = rig.spawn_with(rig.worker(0), Arc::new(Access(access)));
         Self { rig, _stop }
     }
 
-    async fn history(&self) -> History {
-        loop {
-            match read_history(&*self.rig.log, self.rig.update, Moment::default()).await {
-                Ok(history) => return history,
-                Err(_) => sleep(Duration::from_millis(100)).await,
-            }
-        }
-    }
-
     /// Waits, then checks the verdict or park code, the number of resized nodes, and the suspended processes. Also
     /// checks that every instance runs.
-    async fn expect(&self, wait: Duration, status: &str, resized: usize, suspended: &[&str]) -> History {
+    async fn expect(&self, wait: Duration, status: &str, resized: usize, suspended: &[&str]) -> Snapshot {
         sleep(wait).await;
-        let history = self.history().await;
-        let parked = history.state().parked.as_ref().map(|parked| parked.code.as_str());
-        let found = self.rig.world.with(|w| {
-            let count = |is: &dyn Fn(usize) -> bool| (0..4).filter(|n| is(*n)).count();
-            let running = count(&|n| w.instance_state(n) == InstanceState::Running);
-            (running, count(&|n| w.instance_type(n) == "m6i.xlarge"), w.groups()[GROUP].suspended.clone())
-        });
-        let expected = (4, resized, suspended.iter().map(|process| (*process).to_owned()).collect());
-        let story = lines(history.recorded());
-        assert_eq!((parked.unwrap_or(verdict_word(history.state())), found), (status, expected), "{story}");
-        history
+        let stream = self.rig.read().await;
+        let parked = stream.state().parked.as_ref().map(|parked| parked.code.as_str());
+        assert_eq!(parked.unwrap_or(stream.verdict()), status);
+
+        let expected: BTreeSet<String> = suspended.iter().map(|process| (*process).to_owned()).collect();
+        assert_eq!(self.rig.world.with(|w| group(w).suspended.clone()), expected);
+
+        let states = self.rig.world.with(|w| [0, 1, 2, 3].map(|n| w.instance_state(n)));
+        assert_eq!(states, [InstanceState::Running; 4]);
+        assert_eq!(self.rig.world.with(|w| (0..4).filter(|n| w.instance_type(*n) == "m6i.xlarge").count()), resized);
+        stream
     }
 
     async fn retry(&self) {
-        let answers = self.history().await.state().parked_at.unwrap();
+        let answers = self.rig.read().await.state().parked_at.unwrap();
         let retry = RetryRequested { answers, check: None, node: None, until: None, by: None, why: None };
         self.rig.append(retry.into(), 100 + u128::from(answers.0)).await;
     }
@@ -119,9 +115,9 @@ const OURS: [&str; 5] = ["AZRebalance", "HealthCheck", "InstanceRefresh", "Repla
 async fn only_the_processes_that_the_update_suspended_are_resumed() {
     let by_owner = ["HealthCheck", "ScheduledActions"];
     let resize = Resize::start(GroupAccess::Suspend, |w| suspend(w, &by_owner)).await;
-    let history = resize.expect(10 * MINUTE, "completed", 4, &by_owner).await;
+    let stream = resize.expect(10 * MINUTE, "completed", 4, &by_owner).await;
     // An older worker treats an unknown event as an invalid history, and then stops no node.
-    let position = |name: &str| lines(history.recorded()).find(name).unwrap();
+    let position = |name: &str| stream.lines().find(name).unwrap();
     assert!(position("GroupObserved") < position("NodeSelected"));
 }
 
@@ -157,6 +153,7 @@ async fn without_the_permission_to_suspend_no_node_is_stopped_until_the_owner_su
 async fn a_lift_while_a_node_is_stopped_is_undone_and_stops_the_update() {
     let hold = |w: &mut World| _ = w.facts_mut().instances[3].details.tags.insert(HOLD_TAG.into(), "1".into());
     let resize = Resize::start(GroupAccess::Suspend, hold).await;
+
     resize.rig.until("InstanceStopped", 1).await;
     resize.rig.world.with(|w| {
         suspend(w, &[]);
@@ -164,9 +161,10 @@ async fn a_lift_while_a_node_is_stopped_is_undone_and_stops_the_update() {
     });
     resize.expect(3 * MINUTE, "groupSuspensionLifted", 1, &OURS).await;
     resize.retry().await;
+
     // Resuming now would terminate the member that was marked.
-    let history = resize.expect(15 * MINUTE, "groupNotResumed", 4, &OURS).await;
-    assert!(history.state().parked.as_ref().unwrap().found.contains("set-instance-health"));
+    let stream = resize.expect(15 * MINUTE, "groupNotResumed", 4, &OURS).await;
+    assert!(stream.state().parked.as_ref().unwrap().found.contains("set-instance-health"));
     resize.rig.world.with(|w| w.set_member_health(3, true));
     resize.expect(MINUTE, "completed", 4, &[]).await;
 }
@@ -190,15 +188,16 @@ async fn a_lift_stops_a_canarys_elections_and_parks_with_the_priority_restored()
         let mut request = request();
         request["canary"] = json!({ "seconds": 10 });
         let resize = Resize::of(request, GroupAccess::Suspend, |w| group(w).load_balancer = false).await;
-        let position = |history: &History, name: &str| lines(history.recorded()).rfind(name);
-        while lines(resize.history().await.recorded()).matches(event).count() < count {
+        while resize.rig.read().await.lines().matches(event).count() < count {
             sleep(Duration::from_millis(100)).await;
         }
+
         resize.rig.world.with(|w| suspend(w, &[]));
-        let history = resize.expect(5 * MINUTE, "groupSuspensionLifted", 2, &OURS).await;
-        let (story, lifted) = (lines(history.recorded()), position(&history, "GroupSuspensionLifted"));
-        assert!(position(&history, "ElectionRequested") < lifted, "{story}");
-        assert!(position(&history, "ElectionPriorityRestored") < story.find("UpdateParked"), "{story}");
+        let stream = resize.expect(5 * MINUTE, "groupSuspensionLifted", 2, &OURS).await;
+        let lines = stream.lines();
+        assert!(lines.rfind("ElectionRequested") < lines.rfind("GroupSuspensionLifted"), "{stream}");
+        assert!(lines.rfind("ElectionPriorityRestored") < lines.find("UpdateParked"), "{stream}");
+
         resize.rig.world.with(|w| w.set_member_health(0, true));
         resize.retry().await;
         resize.expect(15 * MINUTE, "completed", 4, &[]).await;
@@ -224,14 +223,15 @@ async fn a_lift_that_the_worker_may_not_undo_alerts_and_stops_no_further_node() 
     resize.rig.until("InstanceStopped", 1).await;
     resize.rig.world.with(|w| suspend(w, &[]));
     sleep(10 * MINUTE).await;
-    let history = resize.history().await;
-    let story = lines(history.recorded());
-    assert_eq!(story.matches("InstanceStopRequested").count(), 1, "{story}");
+
+    let stream = resize.rig.read().await;
+    let lines = stream.lines();
+    assert_eq!(lines.matches("InstanceStopRequested").count(), 1, "{lines}");
     assert!(
-        story.contains("suspend it again at once: `aws autoscaling suspend-processes --region eu-west-1"),
-        "{story}"
+        lines.contains("suspend it again at once: `aws autoscaling suspend-processes --region eu-west-1"),
+        "{lines}"
     );
-    assert!(!story.contains("GroupSuspendRequested"), "{story}");
+    assert!(!lines.contains("GroupSuspendRequested"), "{lines}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -260,8 +260,9 @@ async fn a_lift_just_before_the_stop_prevents_it() {
     // The stop intent is committed, but its acknowledgement has not reached the worker yet.
     let is_announced = |w: &mut World| w.committed_from(0).any(|record| record.event_type == "InstanceStopRequested");
     resize.rig.world.until(|w| is_announced(w).then(|| suspend(w, &[]))).await;
-    let history = resize.expect(2 * MINUTE, "groupSuspensionLifted", 0, &[]).await;
-    assert!(!history.update().node_is_out_of_service());
+    let stream = resize.expect(2 * MINUTE, "groupSuspensionLifted", 0, &[]).await;
+    assert!(!stream.update().node_is_out_of_service());
+
     resize.retry().await;
     resize.expect(MINUTE, "groupNotSuspended", 0, &[]).await;
     resize.rig.world.with(|w| suspend(w, &BY_OWNER));
@@ -278,6 +279,7 @@ async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
         (|w| w.freeze(3), "is unhealthy in target group esdb-prod", "cancelled"),
         (|w| deny(w, "ResumeProcesses"), "AccessDenied", "completed"),
     ];
+
     for (fault, reason, verdict) in faults {
         let resize = Resize::start(GroupAccess::Suspend, |_| {}).await;
         resize.rig.until("CaughtUp", 4).await;
@@ -286,15 +288,18 @@ async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
             // The load balancer needs a while to notice.
             deny(w, "DescribeTargetHealth");
         });
+
         sleep(MINUTE).await;
         resize.rig.world.with(|w| w.facts_mut().denied.remove("DescribeTargetHealth"));
         resize.expect(10 * MINUTE, "groupNotResumed", 4, &OURS).await;
+
         match verdict {
-            "cancelled" => _ = resize.rig.append(CancelRequested::default().into(), 2).await,
+            "cancelled" => resize.rig.append(CancelRequested::default().into(), 2).await,
             _ => resize.retry().await,
         }
-        let history = resize.expect(3 * MINUTE, verdict, 4, &OURS).await;
-        let [warning] = history.update().warnings() else { panic!("{:?}", history.update().warnings()) };
+
+        let stream = resize.expect(3 * MINUTE, verdict, 4, &OURS).await;
+        let [warning] = stream.update().warnings() else { panic!("{:?}", stream.update().warnings()) };
         assert!(warning.message.contains(reason) && warning.message.ends_with(&(OURS.join(" ") + "`")), "{warning:?}");
     }
 }
@@ -306,11 +311,12 @@ async fn no_voter_is_stopped_once_another_is_leaving_its_group() {
         let resize = Resize::start(access, |w| suspend(w, &BY_OWNER)).await;
         // The replica is done, and the intent to stop the first voter is committed.
         let intents = |w: &World| w.committed_from(0).filter(|e| e.event_type == "InstanceStopRequested").count();
-        let leader = resize.rig.world.until(|w| w.leader().filter(|_| intents(w) == 2));
+        let leader = resize.rig.world.until(|w| if intents(w) == 2 { w.leader() } else { None });
         let leader = tokio::time::timeout(5 * MINUTE, leader).await.unwrap();
         resize.rig.world.with(|w| w.set_lifecycle_state(leader, LEAVING));
-        let history = resize.expect(5 * MINUTE, "autoScalingLeaving", 1, &BY_OWNER).await;
-        assert!(!history.update().node_is_out_of_service());
+        let stream = resize.expect(5 * MINUTE, "autoScalingLeaving", 1, &BY_OWNER).await;
+        assert!(!stream.update().node_is_out_of_service());
+
         resize.retry().await;
         resize.expect(5 * MINUTE, "autoScalingLeaving", 1, &BY_OWNER).await;
         resize.rig.world.with(|w| w.set_lifecycle_state(leader, "InService"));
@@ -326,10 +332,12 @@ async fn a_leaving_voter_blocks_the_stops_of_a_rollback_but_not_a_start() {
     resize.expect(5 * MINUTE, "autoScalingLeaving", 2, &BY_OWNER).await;
     resize.rig.append(RollbackRequested::default().into(), 2).await;
     sleep(5 * MINUTE).await;
-    let history = resize.history().await;
+
+    let stream = resize.rig.read().await;
     let has_new_type = resize.rig.world.with(|w| (0..3).any(|n| w.instance_type(n) == "m6i.xlarge"));
-    let parked = history.state().parked.as_ref().map(|parked| parked.code.as_str());
-    assert_eq!((parked, has_new_type), (Some("autoScalingLeaving"), true), "{}", lines(history.recorded()));
+    let parked = stream.state().parked.as_ref().map(|parked| parked.code.as_str());
+    assert_eq!(parked, Some("autoScalingLeaving"), "{stream}");
+    assert!(has_new_type, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -358,6 +366,7 @@ async fn the_plan_reports_each_problem_of_a_group() {
         suspend(w, suspended);
         w.set_member_health(1, false);
     }
+
     // The access, the change, the waived check, the checks that refuse the plan, and the warnings.
     let rows: [(GroupAccess, Change, &str, &str, &str); 24] = [
         (Suspend, |w| w.set_lifecycle_state(1, LEAVING), "", "autoScalingLeaving", ""),
@@ -391,6 +400,7 @@ async fn the_plan_reports_each_problem_of_a_group() {
         (Suspend, |w| group(w).launch_type = "m6i.large".into(), "", "", "autoScalingLaunchType"),
         (Suspend, |w| deny(w, "DescribeTargetHealth"), "", "", "autoScalingHealth"),
     ];
+
     let names =
         |codes: BTreeSet<&str>| Vec::from_iter(codes.into_iter().filter(|c| c.starts_with("autoScaling"))).join(" ");
     for (row, (access, change, waived, refusing, warning)) in rows.into_iter().enumerate() {
@@ -398,14 +408,16 @@ async fn the_plan_reports_each_problem_of_a_group() {
             group(w).launch_type = "m6i.xlarge".into();
             change(w);
         });
+
         let spec = resolve_spec(&Spec::default(), &"prod".into(), &Access(access));
         let waiver =
             Waiver { revision: Revision(1), check: waived.into(), node: None, until: None, by: None, why: None };
-        let (handle, request) =
-            (rig.worker(0).clusters[&"prod".into()].clone(), serde_json::from_value(request()).unwrap());
+        let handle = rig.worker(0).clusters[&"prod".into()].clone();
+        let request = serde_json::from_value(request()).unwrap();
         let found = preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[waiver])
             .await
             .assessment;
+
         let refused = names(found.reasons.iter().map(|reason| reason.code.as_str()).collect());
         let warned = names(found.warnings().map(|check| check.code.as_str()).collect());
         assert_eq!((&*refused, &*warned), (refusing, warning), "row {row}: {:#?}", found.checks);

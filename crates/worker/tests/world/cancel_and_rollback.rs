@@ -6,8 +6,8 @@ use std::time::Duration;
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::instance::{HOLD_TAG, InstanceState};
 use esdb_rollout_core::update::event::*;
-use esdb_rollout_core::update::state::{Body, End, State, fold};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_core::update::state::State;
+use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::Fault;
 use esdb_rollout_views::why::held_by_a_person;
 use esdb_rollout_worker::Stop;
@@ -23,6 +23,7 @@ fn unresponsive_with_new_type(seed: u64, node: usize) -> Rig {
     let mut config = quick_world(seed);
     config.offered_types.push(("r6i.large".into(), "x86_64".into()));
     config.faults.push(Fault::StaysSilent { node, for_: None });
+
     let rig = Rig::new(config);
     let world = rig.world.clone();
     tokio::spawn(async move {
@@ -51,12 +52,12 @@ fn types(rig: &Rig) -> Vec<String> {
 
 async fn until_parked(rig: &Rig) -> UpdateParked {
     for _ in 0..20_000 {
-        if let Some(parked) = fold(&rig.history().await).parked {
-            return parked;
+        if let Some(parked) = &rig.read().await.state().parked {
+            return parked.clone();
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    panic!("the update did not park\n{}", lines(&rig.history().await));
+    panic!("the update did not park\n{}", rig.read().await);
 }
 
 fn result_of(state: &State, node: &str) -> Option<NodeResult> {
@@ -72,19 +73,23 @@ async fn cancel_and_rollback_restore_the_old_type_of_an_unresponsive_node() {
         let truth = rig.watch_truth();
         rig.append(request(TARGET).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
+
         let parked = until_parked(&rig).await;
-        let names_it = parked.remedy.contains(&format!("esdb-rollout rollback {}", rig.update));
-        assert!(parked.code == "nodeSilent" && names_it, "{parked:?}");
+        assert_eq!(parked.code, "nodeSilent");
+        assert!(parked.remedy.contains(&format!("esdb-rollout rollback {}", rig.update)), "{parked:?}");
+
         let asked: Event =
             if rolls_back { RollbackRequested::default().into() } else { CancelRequested::default().into() };
         rig.append(asked, 2).await;
-        let (history, state) = rig.ended(LIMIT).await;
-        let shown = lines(&history);
-        let Some(End::Cancelled(end)) = &state.end else { panic!("{shown}") };
-        assert_eq!((end.not_running.len(), state.broken.as_deref()), (0, None), "{shown}");
-        assert_eq!(types(&rig)[node], OLD, "{shown}");
-        assert_eq!(result_of(&state, &format!("esdb-{}", node + 1)), Some(NodeResult::RolledBack), "{shown}");
-        assert!(!rolls_back || types(&rig) == [OLD; 4], "{shown}");
+
+        let stream = rig.until_end(LIMIT).await;
+        let end = stream.expect_cancelled();
+        assert_eq!(end.not_running.len(), 0, "{stream}");
+        assert_eq!(stream.state().broken.as_deref(), None, "{stream}");
+        assert_eq!(types(&rig)[node], OLD, "{stream}");
+        assert_eq!(result_of(stream.state(), &format!("esdb-{}", node + 1)), Some(NodeResult::RolledBack), "{stream}");
+        assert!(!rolls_back || types(&rig) == [OLD; 4], "{stream}");
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
         truth.check();
@@ -104,19 +109,22 @@ async fn cancelling_a_restart_stops_and_starts_an_unresponsive_node_once_more() 
     let (worker, stop) = rig.spawn(0);
     until_parked(&rig).await;
     rig.append(CancelRequested::default().into(), 2).await;
+
     // That start does not help, and the worker does not repeat it. After a manual stop, it starts the instance again.
     rig.until("InstanceStopped", 2).await;
     let parked = until_parked(&rig).await;
     assert!(parked.remedy.contains("aws ec2 stop-instances --region eu-west-1 --instance-ids"), "{parked:?}");
+
     rig.world.with(|w| {
         w.cease_faults();
         let id = w.instance_of(3).clone();
         w.stop_instances(&[id]).unwrap();
     });
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(&state.end, Some(End::Cancelled(end)) if end.not_running.is_empty()), "{shown}");
-    assert_eq!(outline(&history).matches("InstanceStopRequested").count(), 2, "{shown}");
+
+    let stream = rig.until_end(LIMIT).await;
+    assert!(stream.expect_cancelled().not_running.is_empty(), "{stream}");
+    assert_eq!(stream.count("InstanceStopRequested"), 2, "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -133,6 +141,7 @@ async fn resize_manually(rig: &Rig, node: usize, to: &str) {
     while rig.world.with(|w| w.instance_state(node)) != InstanceState::Stopped {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     tokio::time::sleep(Duration::from_secs(60)).await;
     rig.world.with(|w| {
         let id = w.instance_of(node).clone();
@@ -151,31 +160,33 @@ async fn a_type_that_an_operator_sets_on_an_unresponsive_node_is_kept_even_if_it
         let (worker, stop) = rig.spawn(0);
         until_parked(&rig).await;
         resize_manually(&rig, 3, to).await;
+
         if cancelled {
             tokio::time::sleep(Duration::from_secs(5)).await;
             rig.append(CancelRequested::default().into(), 2).await;
-            rig.ended(LIMIT).await;
+            rig.until_end(LIMIT).await;
         } else {
             rig.until("UpdatePaused", 1).await;
         }
-        let history = rig.history().await;
-        let (state, shown) = (fold(&history), lines(&history));
-        assert_eq!(
-            (types(&rig)[3].as_str(), rig.world.with(|w| w.instance_state(3))),
-            (to, InstanceState::Running),
-            "{shown}"
-        );
-        assert_eq!(result_of(&state, "esdb-4"), Some(NodeResult::RolledBack), "{shown}");
-        let stopped = |f: &ForeignChangeSeen| to == OLD && f.what == "instanceStopped";
-        let changed = |f: &ForeignChangeSeen| f.what == "instanceType" && f.found == to;
-        let is_expected = |e: &Event| matches!(e, Event::ForeignChangeSeen(f) if stopped(f) || changed(f));
-        let reported = history.iter().any(|r| matches!(&r.body, Body::Event(event) if is_expected(event)));
-        assert!(reported, "{shown}");
+
+        let stream = rig.read().await;
+        assert_eq!(types(&rig)[3], to, "{stream}");
+        assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running, "{stream}");
+        assert_eq!(result_of(stream.state(), "esdb-4"), Some(NodeResult::RolledBack), "{stream}");
+
+        let is_reported = stream.events().any(|event| match event {
+            Event::ForeignChangeSeen(change) if change.what == "instanceStopped" => to == OLD,
+            Event::ForeignChangeSeen(change) if change.what == "instanceType" => change.found == to,
+            _ => false,
+        });
+        assert!(is_reported, "{stream}");
+
         if !cancelled {
             rig.append(CancelRequested::default().into(), 2).await;
-            rig.ended(LIMIT).await;
+            rig.until_end(LIMIT).await;
         }
-        assert_eq!(types(&rig)[3], to, "{shown}");
+        assert_eq!(types(&rig)[3], to, "{stream}");
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
         truth.check();
@@ -203,10 +214,12 @@ async fn an_update_with_an_unresponsive_node_can_be_superseded() {
     until_parked(&rig).await;
     let next = another(&rig, 77);
     next.append(request_with(json!({ "supersedes": rig.update })).into(), 2).await;
-    let (history, state) = next.ended(LIMIT).await;
-    let shown = format!("{}\n{}", lines(&rig.history().await), lines(&history));
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
+
+    let next_stream = next.until_end(LIMIT).await;
+    let shown = format!("{}\n{}", rig.read().await.lines(), next_stream.lines());
+    assert_eq!(next_stream.verdict(), "completed", "{shown}");
     assert_eq!(types(&rig), ["m6i.2xlarge"; 4], "{shown}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -220,20 +233,22 @@ async fn a_rollback_is_superseded_only_by_a_request_that_covers_its_nodes() {
         let (worker, stop) = rig.spawn(0);
         rig.until("NodeUpdated", 2).await;
         rig.append(RollbackRequested::default().into(), 2).await;
+
         let next = another(&rig, 78);
         next.append(request_with(json!({ "supersedes": rig.update, "nodes": nodes })).into(), 3).await;
-        let (_, state) = next.ended(LIMIT).await;
-        let (history, _) = rig.ended(LIMIT).await;
-        let shown = lines(&history);
+
+        let next_stream = next.until_end(LIMIT).await;
+        let stream = rig.until_end(LIMIT).await;
         if rejected {
-            let Some(End::Rejected(end)) = &state.end else { panic!("{:?}\n{shown}", state.end) };
+            let end = next_stream.expect_rejected();
             assert_eq!(end.reasons[0].code, "supersedesRollback", "{end:?}");
             assert!(end.reasons[0].remedy.contains(&format!("esdb-rollout cancel {}", rig.update)), "{end:?}");
-            assert_eq!(types(&rig), [OLD; 4], "{shown}");
+            assert_eq!(types(&rig), [OLD; 4], "{stream}");
         } else {
-            assert!(matches!(state.end, Some(End::Completed(_))), "{:?}\n{shown}", state.end);
-            assert_eq!(types(&rig), ["m6i.2xlarge"; 4], "{shown}");
+            assert_eq!(next_stream.verdict(), "completed", "{:?}\n{stream}", next_stream.state().end);
+            assert_eq!(types(&rig), ["m6i.2xlarge"; 4], "{stream}");
         }
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }
@@ -246,22 +261,27 @@ async fn a_rollback_of_a_paused_update_starts_immediately_and_can_itself_be_paus
     let rig = Rig::new(quick_world(85));
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("NodeUpdated", 2).await;
     rig.append(PauseRequested::default().into(), 2).await;
     rig.until("UpdatePaused", 1).await;
+
     rig.append(RollbackRequested::default().into(), 3).await;
     rig.until("NodeRolledBack", 1).await;
     rig.append(PauseRequested::default().into(), 4).await;
     rig.until("UpdatePaused", 2).await;
     tokio::time::sleep(Duration::from_secs(3600)).await;
-    let held = rig.history().await;
-    assert!(fold(&held).end.is_none(), "{}", lines(&held));
-    let reported = held_by_a_person(rig.update, &fold(&held)).and_then(|why| why.remedy);
+
+    let held = rig.read().await;
+    assert!(held.state().end.is_none(), "{held}");
+    let reported = held_by_a_person(rig.update, held.state()).and_then(|why| why.remedy);
     assert_eq!(reported, Some(format!("to continue: `esdb-rollout resume {}`", rig.update)));
+
     rig.append(ResumeRequested::default().into(), 5).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Cancelled(_))), "{}", lines(&history));
-    assert_eq!(types(&rig), [OLD; 4], "{}", lines(&history));
+    let stream = rig.until_end(LIMIT).await;
+    stream.expect_cancelled();
+    assert_eq!(types(&rig), [OLD; 4], "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }

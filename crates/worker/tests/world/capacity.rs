@@ -11,9 +11,8 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{CallClass, Expected, Fleet, FleetError, NewEvent};
 use esdb_rollout_core::update::event::{CancelRequested, Event, ResumeRequested, UpdateRequested};
-use esdb_rollout_core::update::state::{Body, End};
 use esdb_rollout_core::update::task::Task;
-use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::world::World;
 use serde_json::json;
 use uuid::Uuid;
@@ -50,7 +49,8 @@ fn take_freed_capacity(rig: &Rig) -> tokio::task::JoinHandle<()> {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_starts_despite_a_capacity_shortage_and_no_reservation_is_left() {
     let rig = Rig::new(quick_world(401));
-    let (truth, others) = (rig.watch_truth(), take_freed_capacity(&rig));
+    let truth = rig.watch_truth();
+    let others = take_freed_capacity(&rig);
     submit(&rig, request(NEW)).await;
     let (worker, _stop) = rig.spawn(0);
 
@@ -59,9 +59,10 @@ async fn a_node_starts_despite_a_capacity_shortage_and_no_reservation_is_left() 
     assert_eq!(truth.check(), [1; 4], "{shown}");
     assert!(!shown.contains("InstanceStartFailed"), "{shown}");
     assert_eq!(rig.world.with(|w| w.reservations()), [], "{shown}");
-    let count = |event_type: &str| stream.count(event_type);
+
     // Each node occupies the first reservation for its old type itself, and other nodes in its zone may occupy one too.
-    assert!((12..=16).contains(&count("CapacityRequested")) && count("CapacityReleased") == 4, "{shown}");
+    assert!((12..=16).contains(&stream.count("CapacityRequested")), "{shown}");
+    assert_eq!(stream.count("CapacityReleased"), 4, "{shown}");
     worker.abort();
     others.abort();
 }
@@ -73,6 +74,7 @@ async fn without_a_reservation_the_same_shortage_keeps_a_node_down() {
     let others = take_freed_capacity(&rig);
     rig.append(request(NEW).into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
+
     rig.until("InstanceStartFailed", 4).await;
     assert!(rig.world.with(|w| is_down(w)));
     worker.abort();
@@ -88,15 +90,17 @@ async fn a_node_without_reserved_capacity_is_not_stopped_and_the_update_parks() 
         rig.world.with(|w| w.sell_out(sold_out, true));
         submit(&rig, request(NEW)).await;
         let (worker, _stop) = rig.spawn(0);
+
         rig.until("UpdateParked", 1).await;
-        let shown = lines(&rig.history().await);
+        let shown = rig.read().await.lines();
         assert!(shown.contains(&format!(
             "esdb-4 is not stopped, because EC2 has no capacity reserved for it; cannot reserve {sold_out}"
         )));
+
         rig.append(CancelRequested::default().into(), 2).await;
-        let (history, _) = rig.ended(LIMIT).await;
-        assert_eq!(truth.check(), [0; 4], "{}", lines(&history));
-        assert_eq!(rig.world.with(|w| w.reservations()), [], "{}", lines(&history));
+        let stream = rig.until_end(LIMIT).await;
+        assert_eq!(truth.check(), [0; 4], "{stream}");
+        assert_eq!(rig.world.with(|w| w.reservations()), [], "{stream}");
         worker.abort();
     }
 }
@@ -107,10 +111,12 @@ async fn a_fallback_type_is_reserved_if_the_target_type_has_no_capacity() {
     rig.world.with(|w| w.sell_out(NEW, true));
     submit(&rig, UpdateRequested { fallback_types: Some(vec!["m6i.2xlarge".into()]), ..request(NEW) }).await;
     let (worker, _stop) = rig.spawn(0);
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))) && !shown.contains("InstanceStartFailed"), "{shown}");
-    assert!(state.types.values().all(|t| t.as_str() == "m6i.2xlarge"), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await;
+    let shown = stream.lines();
+    assert_eq!(stream.verdict(), "completed", "{shown}");
+    assert!(!shown.contains("InstanceStartFailed"), "{shown}");
+    assert!(stream.state().types.values().all(|t| t.as_str() == "m6i.2xlarge"), "{shown}");
     worker.abort();
 }
 
@@ -119,23 +125,28 @@ async fn a_fallback_type_is_reserved_if_the_target_type_has_no_capacity() {
 async fn a_pending_reservation_is_awaited_and_a_failed_one_leads_to_the_fallback_type() {
     const FALLBACK: &str = "m6i.2xlarge";
     let rig = Rig::new(quick_world(405));
+
     rig.world.with(|w| {
         w.set_provisioning_time(Duration::from_secs(100));
         w.sell_out(NEW, true);
     });
-    let (fallback_types, nodes) = (Some(vec![FALLBACK.into()]), Some(vec!["esdb-2".into()]));
+    let fallback_types = Some(vec![FALLBACK.into()]);
+    let nodes = Some(vec!["esdb-2".into()]);
     submit(&rig, UpdateRequested { fallback_types, nodes, ..request(NEW) }).await;
     let (worker, _stop) = rig.spawn(0);
+
     while !rig.world.with(|w| is_down(w)) {
         let pending = rig.world.with(|w| w.reservations()).into_iter().filter(|r| r.state == ReservationState::Pending);
-        assert!(pending.count() <= 1 && rig.world.with(|w| w.now()) < LIMIT, "{}", lines(&rig.history().await));
+        assert!(pending.count() <= 1 && rig.world.with(|w| w.now()) < LIMIT, "{}", rig.read().await);
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
+
     let held = rig.world.with(|w| [OLD, FALLBACK].map(|t| w.free_places(t, "eu-west-1b")));
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
+    let stream = rig.until_end(LIMIT).await;
+    let shown = stream.lines();
     assert_eq!(held, [2, 1], "the stopped node has freed the reservation that it used: {shown}");
-    assert!(matches!(state.end, Some(End::Completed(_))) && shown.contains("is pending"), "{shown}");
+    assert_eq!(stream.verdict(), "completed", "{shown}");
+    assert!(shown.contains("is pending"), "{shown}");
     assert_eq!(rig.world.with(|w| (w.instance_type(1).to_owned(), w.reservations())), (FALLBACK.into(), vec![]));
     worker.abort();
 }
@@ -152,11 +163,14 @@ async fn reservations_that_fail_or_stay_pending_send_an_alert_and_none_is_left_a
         });
         submit(&rig, UpdateRequested { nodes: Some(vec!["esdb-2".into()]), ..request(NEW) }).await;
         let (worker, _stop) = rig.spawn(0);
+
         rig.until("UpdateParked", 1).await;
         rig.append(CancelRequested::default().into(), 2).await;
-        let (history, _) = rig.ended(LIMIT).await;
-        let shown = lines(&history);
-        assert!(shown.contains(reason) && truth.check() == [0; 4], "{shown}");
+
+        let stream = rig.until_end(LIMIT).await;
+        let shown = stream.lines();
+        assert!(shown.contains(reason), "{shown}");
+        assert_eq!(truth.check(), [0; 4], "{shown}");
         assert_eq!(rig.world.with(|w| w.reservations()), [], "{shown}");
         worker.abort();
     }
@@ -178,7 +192,7 @@ async fn a_reservation_that_is_lost_after_the_selection_delays_the_stop() {
         w.sell_out(NEW, true);
     });
     tokio::time::sleep(Duration::from_secs(120)).await;
-    assert_eq!(truth.check(), [0; 4], "{}", lines(&rig.history().await));
+    assert_eq!(truth.check(), [0; 4], "{}", rig.read().await);
 
     rig.world.with(|w| w.sell_out(NEW, false));
     rig.until_end(LIMIT).await.assert_completed();
@@ -193,6 +207,7 @@ async fn a_manually_resized_node_falls_back_to_its_current_type() {
         let rig = Rig::new(quick_world(404));
         submit(&rig, UpdateRequested { fallback_types, dwell_seconds: Some(20.0), ..request(NEW) }).await;
         let (worker, _stop) = rig.spawn(0);
+
         rig.until("NodeUpdated", 1).await;
         let n = rig.world.with(|w| (w.leader().unwrap() + 1) % 3);
         let id = rig.world.with(|w| w.instance_of(n).clone());
@@ -206,10 +221,9 @@ async fn a_manually_resized_node_falls_back_to_its_current_type() {
         }
 
         let stream = rig.until_end(LIMIT).await.assert_completed();
-        let types = stream.recorded().iter().find_map(|recorded| {
-            let Body::Event(event) = &recorded.body else { return None };
-            let Event::InstanceStopRequested(stop) = &**event else { return None };
-            (stop.instance == id).then(|| stop.return_types.clone())
+        let types = stream.events().find_map(|event| match event {
+            Event::InstanceStopRequested(stop) if stop.instance == id => Some(stop.return_types.clone()),
+            _ => None,
         });
         assert_eq!(types, Some(vec![NEW.into(), MANUAL_TYPE.into()]), "{stream}");
         worker.abort();

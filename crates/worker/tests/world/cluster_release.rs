@@ -9,7 +9,7 @@ use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_core::ports::{AppendError, Appended, EventLog, Expected, NewEvent};
 use esdb_rollout_core::update::event::{Admission, AdmissionEvent, CancelRequested, UpdateRequested};
 use esdb_rollout_rig::logs::LoggedErrors;
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::Write;
 use esdb_rollout_worker::advance_checkpoint;
 use tokio::time::{sleep, timeout};
@@ -68,7 +68,7 @@ async fn no_lease_is_taken_on_an_update_that_was_cancelled_after_its_admission()
     appends.change_to(&["UpdateReleased"]).await;
     appends.change_to(&[]).await;
 
-    assert_eq!(outline(&rig.history().await), WITHDRAWN, "an event follows the end");
+    assert_eq!(rig.read().await.outline(), WITHDRAWN, "an event follows the end");
     assert!(is_released(&rig).await, "the cluster stays locked");
 }
 
@@ -87,7 +87,7 @@ async fn a_withdrawn_request_that_two_commands_find_ends_once() {
     let (failing, _) = FailingAppends::of(&rig, &[CHECKPOINT]);
     for command in [failing.worker(0), rig.worker(1)] {
         timeout(Duration::from_secs(5), advance_checkpoint(&command)).await.expect_err("it follows the log");
-        assert_eq!(outline(&rig.history().await), WITHDRAWN, "the request did not end exactly once");
+        assert_eq!(rig.read().await.outline(), WITHDRAWN, "the request did not end exactly once");
     }
 }
 
@@ -144,7 +144,7 @@ async fn an_update_stops_no_further_node_once_an_operator_has_released_its_clust
     rig.log.append(&cluster.admission_stream(), Expected::after(admitted), vec![release]).await.unwrap();
     sleep(Duration::from_secs(60)).await;
 
-    let history = rig.history().await;
-    let stops = outline(&history).matches("InstanceStopRequested").count();
-    assert_eq!(stops, 1, "the update continued after the release\n{}", lines(&history));
+    let stream = rig.read().await;
+    let stops = stream.count("InstanceStopRequested");
+    assert_eq!(stops, 1, "the update continued after the release\n{stream}");
 }

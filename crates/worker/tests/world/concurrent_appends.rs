@@ -111,9 +111,12 @@ fn winner(what: &str, stream: &StreamName, outcomes: &[Result<Appended, AppendEr
 async fn exactly_one_of_two_workers_appends_each_kind_of_fact() {
     let store = Store::new(1);
     let mut wins = [0, 0];
+
     for (number, fact) in facts().iter().enumerate() {
-        let (update, what) = (update(number), fact.type_name());
+        let update = update(number);
+        let what = fact.type_name();
         let last = store.requested(update).await;
+
         // The fact and the worker name are the same. Only the incarnations differ, as after a restart.
         let events = [encoded(update, fact, last, &writer("w1", 1)), encoded(update, fact, last, &writer("w1", 2))];
         assert_eq!(events[0].data, events[1].data);
@@ -126,7 +129,8 @@ async fn exactly_one_of_two_workers_appends_each_kind_of_fact() {
         let stored = store.stored(&stream).await;
         let ids: Vec<Uuid> = stored.iter().map(|e| e.id).collect();
         assert_eq!(ids, [last.1, events[won].id], "{what}: the winner's event is stored");
-        assert_eq!((&stored[1].data, &stored[1].metadata), (&events[won].data, &events[won].metadata), "{what}");
+        assert_eq!(stored[1].data, events[won].data, "{what}");
+        assert_eq!(stored[1].metadata, events[won].metadata, "{what}");
 
         // A retry has the same outcome, for the loser too.
         let again = store.race(&stream, Some(last.0), &events[0], &events[1]).await;
@@ -139,12 +143,15 @@ async fn exactly_one_of_two_workers_appends_each_kind_of_fact() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_retried_append_returns_the_same_result_even_after_later_appends() {
     let store = Store::new(2);
-    let (mine, others) = (writer("w1", 1), writer("w2", 2));
+    let mine = writer("w1", 1);
+    let others = writer("w2", 2);
     for (number, fact) in facts().iter().enumerate() {
-        let (update, what) = (update(number), fact.type_name());
+        let update = update(number);
+        let what = fact.type_name();
         let stream = update.stream();
         let last = store.requested(update).await;
         let event = encoded(update, fact, last, &mine);
+
         // Encoding the fact again, as after a lost response, gives the same id.
         assert_eq!(encoded(update, fact, last, &mine).id, event.id, "{what}");
         assert_eq!(store.race(&stream, Some(last.0), &event, &event).await, [WON, WON], "{what}: on both connections");
@@ -162,7 +169,8 @@ async fn a_retried_append_returns_the_same_result_even_after_later_appends() {
 async fn without_the_incarnation_in_the_id_both_appends_would_appear_to_succeed() {
     let store = Store::new(3);
     for (number, fact) in facts().iter().enumerate() {
-        let (update, what) = (update(number), fact.type_name());
+        let update = update(number);
+        let what = fact.type_name();
         let stream = update.stream();
         let last = store.requested(update).await;
         let without = |writer: &Writer| {
@@ -170,7 +178,9 @@ async fn without_the_incarnation_in_the_id_both_appends_would_appear_to_succeed(
             let nobody = Incarnation(Uuid::nil());
             NewEvent { id: fact_id(&stream, last.0.next(), what, nobody, &event.data), ..event }
         };
-        let (one, other) = (without(&writer("w1", 1)), without(&writer("w2", 2)));
+
+        let one = without(&writer("w1", 1));
+        let other = without(&writer("w2", 2));
         assert_ne!(one.metadata, other.metadata);
         assert_eq!(store.race(&stream, Some(last.0), &one, &other).await, [WON, WON], "{what}");
         assert_eq!(store.stored(&stream).await.len(), 2, "{what}: only one event is stored");
@@ -188,9 +198,11 @@ async fn exactly_one_of_two_workers_admits_and_releases_an_update() {
         (AdmissionEvent::UpdateAdmitted(admission.clone()), None, Revision(0)),
         (AdmissionEvent::UpdateReleased(admission), Some(Revision(0)), Revision(1)),
     ];
+
     for (event, last, revision) in steps {
         let encode = |w: &Writer| encode_admission(&cluster, &event, last, w, at()).unwrap();
-        let (one, other) = (encode(&writer("w1", 1)), encode(&writer("w1", 2)));
+        let one = encode(&writer("w1", 1));
+        let other = encode(&writer("w1", 2));
         let outcomes = store.race(&stream, last, &one, &other).await;
         let won = winner(&one.event_type, &stream, &outcomes, &Appended { last: revision });
         let stored = store.stored(&stream).await;

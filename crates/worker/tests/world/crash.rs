@@ -1,16 +1,16 @@
 //! Crashes the worker at each append and each call of an update in turn. A new process with the same name continues.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use esdb_rollout_core::domain::catch_up::DataKept;
 use esdb_rollout_core::domain::ids::WorkerName;
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::update::event::Event;
-use esdb_rollout_core::update::state::{Body, End};
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 
 use esdb_rollout_rig::bomb::{Bomb, When, mined};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 
 /// Intents, delays and assignments may be recorded again after a crash. Every other event is recorded once.
 fn may_repeat(line: &str) -> bool {
@@ -24,30 +24,31 @@ async fn crashes_at(at: usize, when: When) -> bool {
     rig.append(request("m6i.xlarge").into(), 1).await;
     let bomb = Bomb::new(at, when);
     let (worker, _stop) = mined(&rig, &bomb).spawn(0);
+
     tokio::select! {
         () = bomb.gone.notified() => {}
         // The update finished before it reached this crash point, so all crash points have been tested.
-        _ = rig.ended(Duration::from_secs(3600)) => {
+        _ = rig.until_end(Duration::from_secs(3600)) => {
             worker.abort();
             return false;
         }
     }
+
     worker.abort();
     let _ = worker.await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (successor, _stop) = rig.spawn(1);
-    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
+
+    let stream = rig.until_end(Duration::from_secs(3600)).await;
     successor.abort();
-    let shown = lines(&history);
     let which = format!("crashed {when:?} number {at}");
-    assert!(matches!(state.end, Some(End::Completed(_))), "{which}: {:?}\n{shown}", state.end);
-    assert_eq!(truth.check(), [1, 1, 1, 1], "{which}: each instance is stopped once\n{shown}");
-    let outline = outline(&history);
-    let mut once: Vec<&str> = outline.lines().filter(|l| !may_repeat(l)).collect();
-    let all = once.len();
-    once.sort_unstable();
-    once.dedup();
-    assert_eq!(once.len(), all, "{which}: each event is recorded once\n{shown}");
+    assert_eq!(stream.verdict(), "completed", "{which}: {:?}\n{stream}", stream.state().end);
+    assert_eq!(truth.check(), [1, 1, 1, 1], "{which}: each instance is stopped once\n{stream}");
+
+    let outline = stream.outline();
+    let events: Vec<&str> = outline.lines().filter(|line| !may_repeat(line)).collect();
+    let distinct = BTreeSet::from_iter(&events);
+    assert_eq!(distinct.len(), events.len(), "{which}: each event is recorded once\n{stream}");
     true
 }
 
@@ -94,7 +95,7 @@ async fn seconds_to_recover(rig: &Rig, lifetime: Duration, name_of: &dyn Fn(u128
         }
         running.abort();
     }
-    panic!("the node was never started again\n{}", lines(&rig.history().await));
+    panic!("the node was never started again\n{}", rig.read().await);
 }
 
 /// Crashes the worker while an instance is stopping.
@@ -119,7 +120,7 @@ async fn crashed_before_a_start(seed: u64) -> Rig {
         let (worker, _stop) = mined(&rig, &bomb).spawn(0);
         bomb.gone.notified().await;
         worker.abort();
-        if outline(&rig.history().await).ends_with("InstanceStartRequested esdb-4\n") && !all_run(&rig) {
+        if rig.read().await.outline().ends_with("InstanceStartRequested esdb-4\n") && !all_run(&rig) {
             return rig;
         }
     }
@@ -152,16 +153,18 @@ async fn a_node_that_refills_and_restarts_during_a_takeover_is_not_reported_as_i
         rig.world.with(|w| w.hide_disk(0));
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (worker, _stop) = rig.spawn(0);
+
         rig.until("InstanceStarted", 2).await;
         worker.abort();
         tokio::time::sleep(Duration::from_secs(10)).await;
         let (_successor, _stop) = rig.spawn(1);
+
         rig.until("CaughtUp", 2).await;
-        let history = rig.history().await;
-        let caught_up = history.iter().rev().find_map(|recorded| match &recorded.body {
-            Body::Event(event) if let Event::CaughtUp(e) = &**event => Some(e),
+        let stream = rig.read().await;
+        let caught_up = stream.events().rev().find_map(|event| match event {
+            Event::CaughtUp(caught_up) => Some(caught_up),
             _ => None,
         });
-        assert_eq!(caught_up.unwrap().data_kept.kept, expected, "{caught_up:?}\n{}", lines(&history));
+        assert_eq!(caught_up.unwrap().data_kept.kept, expected, "{caught_up:?}\n{stream}");
     }
 }

@@ -20,8 +20,14 @@ impl FleetWrapper for Answers {
         &*self.0
     }
     async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
-        let (call, code, message) = (IamAction::Modify.to_string(), self.1.into(), "EC2's own words".into());
-        let error = FleetError { call, class: classify(self.1), code, message, request_id: None };
+        let message = "EC2's own words".into();
+        let error = FleetError {
+            call: IamAction::Modify.to_string(),
+            class: classify(self.1),
+            code: self.1.into(),
+            message,
+            request_id: None,
+        };
         let mut inspection = self.0.inspect(instances).await;
         inspection.rights.insert(IamAction::Modify, Unanswered::from(error).into());
         inspection
@@ -36,7 +42,8 @@ async fn an_error_is_quoted_and_only_a_denial_or_the_free_plan_refuses() {
         ("IncorrectInstanceState", "readyWithWarnings", "the real call"),
         ("SomethingNew", "readyWithWarnings", "the real call"),
     ] {
-        let (rig, request) = (Rig::new(quick_world(767)), request("m6i.xlarge"));
+        let rig = Rig::new(quick_world(767));
+        let request = request("m6i.xlarge");
         let rig = Rig { fleet: Arc::new(Answers(rig.fleet.clone(), code)), ..rig.share() };
         let handle = rig.worker(0).clusters.values().next().unwrap().clone();
         let found = preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment;

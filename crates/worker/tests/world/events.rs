@@ -173,23 +173,26 @@ fn files_decode_and_encode_back_to_the_byte() {
 fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
     let files = files_in(&folder().join("added"));
     assert!(Extension::TYPES.iter().all(|type_name| files.contains_key(*type_name)), "{:?}", files.keys());
+
     for (file, text) in files {
         let event = StoredEvent {
             revision: Revision(0),
             ..stored(type_of(&file), serde_json::from_str(&text).unwrap(), worker_metadata())
         };
         let Entry { recorded, extension, spec, workloads, .. } = Entry::decode(&event, Moment::default());
-        let fact = match recorded.body {
+        let entry = match recorded.body {
             Body::Event(event) => NewEntry::Released(event, extension),
             Body::Newer { .. } => NewEntry::Added(extension.expect(&file)),
             Body::Unreadable { problem, .. } => panic!("{file}: {problem}"),
         };
-        let fact = fact.with_workloads(workloads);
-        let mut data = fact.data().unwrap();
+
+        let entry = entry.with_workloads(workloads);
+        let mut data = entry.data().unwrap();
         if let Some(spec) = spec {
             spec.put(&mut data);
         }
-        assert_eq!((fact.type_name(), canonical(&data)), (type_of(&file), text));
+        assert_eq!(entry.type_name(), type_of(&file));
+        assert_eq!(canonical(&data), text);
     }
 }
 
@@ -206,6 +209,7 @@ fn full_fixtures_have_every_field_and_minimal_ones_only_required_fields() {
             assert!(fields.keys().all(|k| full.contains_key(k)), "{file} has a field that {type_name} lacks");
         }
     }
+
     // A field is optional exactly if the type has a minimal fixture that omits it.
     for (type_name, full) in files.iter().filter(|(file, _)| !file.ends_with(".minimal")) {
         let minimal = files.get(&format!("{type_name}.minimal")).unwrap_or(full);
@@ -213,6 +217,7 @@ fn full_fixtures_have_every_field_and_minimal_ones_only_required_fields() {
             let needed = minimal.get(field).is_some_and(|v| !v.is_null()) && !DEFAULTED.contains(&(type_name, field));
             let mut without = full.clone();
             without.as_object_mut().unwrap().remove(field);
+
             match body(type_name, without, other_metadata()) {
                 Body::Event(_) => assert!(!needed, "{type_name} decodes without {field}"),
                 Body::Unreadable { type_name: named, problem } => {
@@ -308,7 +313,8 @@ fn by_and_why_of_a_command_may_be_in_its_metadata() {
     for type_name in Event::TYPES.iter().filter(|t| Event::kind_of(t) == Some(Kind::Command)) {
         let minimal: Value = serde_json::from_str(&files()[&format!("{type_name}.minimal")]).unwrap();
         let data = event_data(&event(type_name, minimal, metadata.clone())).unwrap();
-        assert_eq!((&data["by"], &data["why"]), (&json!("otto"), &json!("by metadata")), "{type_name}");
+        assert_eq!(data["by"], json!("otto"), "{type_name}");
+        assert_eq!(data["why"], json!("by metadata"), "{type_name}");
         let full: Value = serde_json::from_str(&files()[*type_name]).unwrap();
         let data = event_data(&event(type_name, full.clone(), metadata.clone())).unwrap();
         assert_eq!(data, full, "{type_name}: data takes precedence over metadata");
@@ -352,7 +358,8 @@ fn an_update_is_active_until_it_is_released_itself() {
 #[test]
 fn the_workers_own_records_decode_and_encode_back_to_the_byte() {
     fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(stream: &StreamName, file: &str) {
-        let (text, type_name) = (&files()[file], type_of(file));
+        let text = &files()[file];
+        let type_name = type_of(file);
         let record: T = serde_json::from_str(text).unwrap();
         let new = encode_record(stream, type_name, &record, None, &writer(), at()).unwrap();
         assert_eq!(new.event_type, type_name);
@@ -380,6 +387,7 @@ fn metadata_and_ids_of_facts_are_frozen_too() {
         "at": "2026-01-10T22:00:00.123Z",
     });
     assert_eq!(new.metadata, expected);
+
     // Computed independently, from the contract's definition.
     assert_eq!(new.id.to_string(), "55452c7b-bbbb-5ca8-841e-53c7ec30bee7");
 }
@@ -403,6 +411,7 @@ fn enumerated_values_are_frozen() {
         ("hold", OnFailure::Hold),
     ]);
     check(&[("hold", OnSilentNode::Hold), ("reboot", OnSilentNode::Reboot)]);
+
     check(&[
         ("beforeLeader", Gate::BeforeLeader),
         ("afterFirst", Gate::AfterFirst),
@@ -415,6 +424,7 @@ fn enumerated_values_are_frozen() {
         ("handedOver", AssignedBecause::HandedOver),
     ]);
     check(&[("Leader", Role::Leader), ("Follower", Role::Follower), ("ReadOnlyReplica", Role::ReadOnlyReplica)]);
+
     check(&[
         ("succeeded", Outcome::Succeeded),
         ("failed", Outcome::Failed),
@@ -423,6 +433,7 @@ fn enumerated_values_are_frozen() {
         ("unknown", Outcome::Unknown),
     ]);
     check(&[("beforeNode", Hook::BeforeNode), ("afterNode", Hook::AfterNode), ("whileOut", Hook::WhileOut)]);
+
     check(&[
         ("freeze", GateName::Freeze),
         ("checks", GateName::Checks),
@@ -446,6 +457,7 @@ fn enumerated_values_are_frozen() {
     check(&[("continue", OnRestartTimeout::Continue), ("park", OnRestartTimeout::Park)]);
     check(&[("suspended", StopReason::Suspended), ("timeLimit", StopReason::TimeLimit)]);
     check(&[("call", RestoredBy::Call), ("restart", RestoredBy::Restart)]);
+
     check(&[
         ("pending", NodeResult::Pending),
         ("skipped", NodeResult::Skipped),
@@ -454,6 +466,7 @@ fn enumerated_values_are_frozen() {
         ("failed", NodeResult::Failed),
     ]);
     check(&[("yes", DataKept::Yes), ("no", DataKept::No), ("unknown", DataKept::Unknown)]);
+
     check(&[
         ("pending", InstanceState::Pending),
         ("running", InstanceState::Running),

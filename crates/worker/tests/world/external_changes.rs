@@ -10,9 +10,9 @@ use esdb_rollout_core::domain::inspection::ScheduledEvent;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::Clock;
 use esdb_rollout_core::update::event::*;
-use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
+use esdb_rollout_core::update::state::{End, State};
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::progress::Progress;
 use esdb_rollout_worker::Stop;
@@ -34,20 +34,20 @@ fn request_with(more: serde_json::Value) -> UpdateRequested {
 
 /// Returns the update's current status text.
 async fn shown(rig: &Rig) -> String {
-    let history = rig.history().await;
-    let last = history.last().unwrap().at;
-    Progress::of(rig.update, &fold(&history), &history, last).to_string()
+    let stream = rig.read().await;
+    let last = stream.recorded().last().unwrap().at;
+    Progress::of(rig.update, stream.state(), stream.recorded(), last).to_string()
 }
 
 async fn until(rig: &Rig, what: &str, condition: impl Fn(&State) -> bool) -> State {
     for _ in 0..20_000 {
-        let state = fold(&rig.history().await);
-        if condition(&state) {
-            return state;
+        let stream = rig.read().await;
+        if condition(stream.state()) {
+            return stream.state().clone();
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    panic!("timed out waiting for {what}\n{}", lines(&rig.history().await));
+    panic!("timed out waiting for {what}\n{}", rig.read().await);
 }
 
 async fn parked(rig: &Rig) -> UpdateParked {
@@ -66,9 +66,8 @@ fn voters(rig: &Rig) -> (usize, [usize; 2]) {
 }
 
 /// Returns the time of the first fact of this type.
-fn at(history: &[Recorded], fact: &str) -> jiff::Timestamp {
-    let is = |r: &&Recorded| matches!(&r.body, Body::Event(e) if e.type_name() == fact);
-    history.iter().find(is).unwrap_or_else(|| panic!("no {fact}\n{}", lines(history))).at
+fn at(stream: &Snapshot, event_type: &str) -> jiff::Timestamp {
+    *stream.times_of(event_type).first().unwrap_or_else(|| panic!("no {event_type}\n{stream}"))
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -83,14 +82,15 @@ async fn no_voter_is_stopped_while_another_one_keeps_restarting() {
     rig.until("UpdatePlanned", 1).await;
     // An update that is blocked for an hour parks, whatever the cause.
     for _ in 0..20 {
-        assert!(fold(&rig.history().await).parked.is_none(), "{}", lines(&rig.history().await));
+        assert!(rig.read().await.state().parked.is_none(), "{}", rig.read().await);
         rig.world.with(|w| w.kill(restarts));
         tokio::time::sleep(seconds(180)).await;
     }
+
     let parked = parked(&rig).await;
     assert!(parked.found.contains("1 h") && parked.found.contains(&name(restarts)), "{parked:?}");
 
-    let so_far = lines(&rig.history().await);
+    let so_far = rig.read().await.lines();
     assert!(so_far.contains("voterRestarted") && !so_far.contains("InstanceStopRequested"), "{so_far}");
     // The voter now stays up, and the update continues automatically.
     rig.until_end(LIMIT).await.assert_completed();
@@ -120,6 +120,7 @@ async fn a_worker_that_takes_over_waits_for_a_voter_that_restarted_as_well() {
     let (_, [to_do, restarts]) = voters(&rig);
     rig.append(request_with(json!({ "nodes": [name(to_do)] })).into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
+
     rig.until("UpdatePlanned", 1).await;
     rig.world.with(|w| w.kill(restarts));
     let killed = rig.clock.wall();
@@ -127,9 +128,11 @@ async fn a_worker_that_takes_over_waits_for_a_voter_that_restarted_as_well() {
     tokio::time::sleep(seconds(30)).await;
     worker.abort();
     let (worker, stop) = rig.spawn(1);
-    let (history, _) = rig.ended(LIMIT).await;
-    let waited = at(&history, "InstanceStopRequested").duration_since(killed).as_secs();
-    assert!((300..310).contains(&waited), "{waited} s\n{}", lines(&history));
+
+    let stream = rig.until_end(LIMIT).await;
+    let waited = at(&stream, "InstanceStopRequested").duration_since(killed).as_secs();
+    assert!((300..310).contains(&waited), "{waited} s\n{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -149,13 +152,14 @@ async fn a_restart_before_the_update_causes_a_wait_for_a_voter_but_not_for_a_rep
         rig.world.with(|w| w.kill(restarts));
         let killed = rig.clock.wall();
         tokio::time::sleep(seconds(60)).await;
-        let (history, state) = rig.run(request_with(json!({ "nodes": [name(to_do)] })), LIMIT).await;
-        let shown = lines(&history);
-        let waited = at(&history, "InstanceStopRequested").duration_since(killed).as_secs();
+
+        let stream = rig.run_to_end(request_with(json!({ "nodes": [name(to_do)] })), LIMIT).await;
+        let shown = stream.lines();
+        let waited = at(&stream, "InstanceStopRequested").duration_since(killed).as_secs();
         assert!(wanted.contains(&waited), "{waited} s\n{shown}");
         let text = format!("voter {} restarted 6", name(restarts));
         assert_eq!(shown.contains(&text), of_a_voter && !hidden, "{shown}");
-        assert!(matches!(state.end, Some(End::Completed(_))), "the update continues automatically\n{shown}");
+        assert_eq!(stream.verdict(), "completed", "the update continues automatically\n{shown}");
         truth.check();
     }
 }
@@ -167,11 +171,12 @@ async fn a_voter_that_an_earlier_update_restarted_causes_no_wait() {
     let rig = Rig::new(quick_world(97));
     let (_, [first, second]) = voters(&rig);
     tokio::time::sleep(seconds(600)).await;
-    rig.run(request_with(json!({ "nodes": [name(first)] })), LIMIT).await;
+
+    rig.run_to_end(request_with(json!({ "nodes": [name(first)] })), LIMIT).await;
     let rig = Rig { update: UpdateId(Uuid::from_u128(0xabc1_0000)), ..rig };
-    let (history, state) = rig.run_as(1, request_with(json!({ "nodes": [name(second)] })), LIMIT).await;
-    let waited = at(&history, "InstanceStopRequested").duration_since(at(&history, "UpdateRequested")).as_secs();
-    assert!(waited < 30 && matches!(state.end, Some(End::Completed(_))), "{waited} s\n{}", lines(&history));
+    let stream = rig.run_to_end_as(1, request_with(json!({ "nodes": [name(second)] })), LIMIT).await;
+    let waited = at(&stream, "InstanceStopRequested").duration_since(at(&stream, "UpdateRequested")).as_secs();
+    assert!(waited < 30 && matches!(stream.state().end, Some(End::Completed(_))), "{waited} s\n{stream}");
 }
 
 /// The restarts were caused by the rollback, so they do not change the order.
@@ -182,15 +187,19 @@ async fn after_a_rollback_nodes_are_updated_in_the_planned_order() {
     tokio::time::sleep(seconds(600)).await;
     rig.append(request_with(json!({ "nodes": [name(second), name(leader)] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("NodeUpdated", 1).await;
     rig.append(RollbackRequested::default().into(), 2).await;
-    rig.ended(LIMIT).await;
+    rig.until_end(LIMIT).await;
     let next = Rig { update: UpdateId(Uuid::from_u128(0xabc1_0001)), ..rig.share() };
     next.append(request("m6i.xlarge").into(), 3).await;
-    let (history, state) = next.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert_eq!(state.plan.map(|plan| plan.order), Some(state.order), "{shown}");
+
+    let next_stream = next.until_end(LIMIT).await;
+    let shown = next_stream.lines();
+    let state = next_stream.state();
+    assert_eq!(state.plan.as_ref().unwrap().order, state.order, "{shown}");
     assert!(!shown.contains("restarted"), "{shown}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -203,32 +212,35 @@ async fn a_pending_voter_that_restarted_is_updated_first() {
     let (_, [_, restarts]) = voters(&rig);
     rig.append(request_with(json!({ "nodes": ["esdb-1", "esdb-2", "esdb-3"] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("UpdatePlanned", 1).await;
     rig.world.with(|w| w.kill(restarts));
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert_eq!(state.order[0].as_str(), name(restarts), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await;
+    let shown = stream.lines();
+    assert_eq!(stream.state().order[0].as_str(), name(restarts), "{shown}");
     assert!(!shown.contains("voterRestarted"), "the update's own restart supersedes the earlier one\n{shown}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
 }
 
-fn external_changes(history: &[Recorded]) -> Vec<String> {
-    let changes = history.iter().filter_map(|r| match &r.body {
-        Body::Event(event) => match &**event {
-            Event::ForeignChangeSeen(e) => Some(e.what.clone()),
-            _ => None,
-        },
-        Body::Unreadable { .. } | Body::Newer { .. } => None,
+fn external_changes(stream: &Snapshot) -> Vec<String> {
+    let changes = stream.events().filter_map(|event| match event {
+        Event::ForeignChangeSeen(change) => Some(change.what.clone()),
+        _ => None,
     });
     changes.collect()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
-    let (restart, newer, older) = (json!({ "strategy": "Ec2InstanceRestart" }), "26.1.0", "26.0.1");
+    let restart = json!({ "strategy": "Ec2InstanceRestart" });
+    let newer = "26.1.0";
+    let older = "26.0.1";
     let all: &[usize] = &[0, 1, 2, 3];
+
     // Each row gives the request, the nodes on which a version is installed, that version, and the number of pauses.
     let rows = [
         ("an upgrade that waits for the next start of each node", json!({}), all, newer, 1),
@@ -236,6 +248,7 @@ async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
         ("a restart that activates an upgrade", restart.clone(), all, newer, 0),
         ("a restart that activates an older version", restart, &all[3..], older, 1),
     ];
+
     for (what, request, nodes, version, asked) in rows {
         let rig = Rig::new(quick_world(93));
         rig.world.with(|w| nodes.iter().for_each(|n| w.install(*n, version)));
@@ -243,6 +256,7 @@ async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
         if request.strategy != esdb_rollout_core::update::strategy::Strategy::default() {
             request.target_instance_type = None;
         }
+
         rig.append(request.into(), 1).await;
         let (worker, stop) = rig.spawn(0);
         for n in 0..asked {
@@ -252,13 +266,19 @@ async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
             assert!(text.contains(&format!("esdb-rollout resume {}", rig.update)), "{what}\n{text}");
             rig.append(ResumeRequested::default().into(), 2 + n as u128).await;
         }
-        let (history, state) = rig.ended(LIMIT).await;
-        let log = lines(&history);
-        assert!(matches!(state.end, Some(End::Completed(_))), "{what}\n{log}");
-        assert_eq!(outline(&history).matches("UpdatePaused").count(), asked, "{what}\n{log}");
+
+        let stream = rig.until_end(LIMIT).await;
+        assert_eq!(stream.verdict(), "completed", "{what}\n{stream}");
+        assert_eq!(stream.count("UpdatePaused"), asked, "{what}\n{stream}");
+
         let is_reported = nodes.len() > 1 || asked > 0;
-        assert_eq!(external_changes(&history).len(), if is_reported { nodes.len() } else { 0 }, "{what}\n{log}");
-        assert_eq!(shown(&rig).await.contains(&format!("server {version}, was 26.0.3")), is_reported, "{what}\n{log}");
+        assert_eq!(external_changes(&stream).len(), if is_reported { nodes.len() } else { 0 }, "{what}\n{stream}");
+        assert_eq!(
+            shown(&rig).await.contains(&format!("server {version}, was 26.0.3")),
+            is_reported,
+            "{what}\n{stream}"
+        );
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }
@@ -274,15 +294,17 @@ async fn runtime_settings_that_a_restart_lost_are_reported() {
         w.run_projection("orders", true);
         w.run_projection("by-day", false);
     });
-    let (history, state) = rig.run(request_with(json!({})), LIMIT).await;
-    let shown = format!("{}\n{}", shown(&rig).await, lines(&history));
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    let left_in = |n: usize| state.left_in(&name(n).as_str().into()).unwrap_or_default();
+
+    let stream = rig.run_to_end(request_with(json!({})), LIMIT).await;
+    let shown = format!("{}\n{}", shown(&rig).await, stream.lines());
+    assert_eq!(stream.verdict(), "completed", "{shown}");
+    let left_in = |n: usize| stream.state().left_in(&name(n).as_str().into()).unwrap_or_default();
     assert_eq!(left_in(follower), "priority 0, was 3 (POST /admin/node/priority/3 sets it)", "{shown}");
+
     let of_the_leader = "priority 0, was 5 (POST /admin/node/priority/5 sets it), projections stopped: orders";
     assert_eq!(left_in(leader), of_the_leader, "{shown}");
     assert!(shown.contains(of_the_leader), "{shown}");
-    assert_eq!(external_changes(&history).len(), 3, "{shown}");
+    assert_eq!(external_changes(&stream).len(), 3, "{shown}");
 }
 
 /// A clock whose wall time the test can advance by weeks, which would take too long even in virtual time.
@@ -307,6 +329,7 @@ async fn a_resume_after_weeks_repeats_the_preflight_checks() {
     const HOUR: u64 = 3600;
     /// Injects the fault (`true`) or removes it (`false`).
     type Change = fn(&mut World, bool);
+
     let event: Change = |w, is_there| {
         let begins = Some("2026-01-16T00:00:00Z".parse().unwrap());
         let event = ScheduledEvent { code: "instance-stop".into(), description: String::new(), not_before: begins };
@@ -314,40 +337,47 @@ async fn a_resume_after_weeks_repeats_the_preflight_checks() {
     };
     let nothing: Change = |_, _| {};
     let offering: Change = |w, is_gone| {
-        let others = w.zones().into_iter().skip(1).filter(|_| is_gone);
-        w.facts_mut().not_offered = others.map(|zone| (TARGET.into(), zone)).collect();
+        let zones = if is_gone { w.zones().into_iter().skip(1).collect() } else { Vec::new() };
+        w.facts_mut().not_offered = zones.into_iter().map(|zone| (TARGET.into(), zone)).collect();
     };
+
     let rows = [
         (14 * 24 * HOUR, event, Some("scheduledEvent")),
         (14 * 24 * HOUR, offering, Some("typeNotOffered")),
         (2 * HOUR, nothing, None),
     ];
+
     for (later, change, code) in rows {
         let mut rig = Rig::new(quick_world(95));
         let wall_clock = Arc::new(AdjustableClock { inner: rig.clock.clone(), ahead: Mutex::default() });
         rig.clock = wall_clock.clone();
+
         rig.append(request_with(json!({})).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
         rig.until("NodeUpdated", 1).await;
         rig.append(PauseRequested::default().into(), 2).await;
         rig.until("UpdatePaused", 1).await;
+
         // Let the current node finish first.
         tokio::time::sleep(seconds(120)).await;
         *wall_clock.ahead.lock().unwrap() = seconds(later);
         rig.world.with(|w| change(w, true));
-        let stops = outline(&rig.history().await).matches("InstanceStopRequested").count();
+
+        let stops = rig.read().await.count("InstanceStopRequested");
         rig.append(ResumeRequested::default().into(), 3).await;
         if let Some(code) = code {
             let parked = parked(&rig).await;
             assert_eq!(parked.code, code, "{parked:?}");
             tokio::time::sleep(seconds(600)).await;
-            let so_far = rig.history().await;
-            assert_eq!(outline(&so_far).matches("InstanceStopRequested").count(), stops, "{}", lines(&so_far));
+            let so_far = rig.read().await;
+            assert_eq!(so_far.count("InstanceStopRequested"), stops, "{so_far}");
             rig.world.with(|w| change(w, false));
         }
-        let (history, state) = rig.ended(LIMIT).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{code:?}\n{}", lines(&history));
-        assert_eq!(outline(&history).contains("UpdateParked"), code.is_some(), "{code:?}\n{}", lines(&history));
+
+        let stream = rig.until_end(LIMIT).await;
+        assert_eq!(stream.verdict(), "completed", "{code:?}\n{stream}");
+        assert_eq!(stream.outline().contains("UpdateParked"), code.is_some(), "{code:?}\n{stream}");
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }
@@ -380,6 +410,7 @@ async fn an_updated_node_that_an_operator_stops_is_reported_until_it_runs_again(
             until(&rig, "the delay to clear", |s| s.delayed.as_ref().is_some_and(|d| d.node.is_none())).await;
             assert!(!shown(&rig).await.contains("NOT RUNNING"), "{}", shown(&rig).await);
         }
+
         rig.append(ResumeRequested::default().into(), 2).await;
         if !starts_it_first {
             let parked = parked(&rig).await;
@@ -388,6 +419,7 @@ async fn an_updated_node_that_an_operator_stops_is_reported_until_it_runs_again(
             assert!(text.contains(&format!("NOT RUNNING: {done}")), "{text}");
             start();
         }
+
         rig.until_end(LIMIT).await.assert_completed();
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();

@@ -12,13 +12,13 @@ use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, InstanceState};
 use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{Done, Fleet, FleetError};
 use esdb_rollout_core::update::event::{CancelRequested, Event, UpdateRequested};
-use esdb_rollout_core::update::state::{Body, End, Recorded, State};
+use esdb_rollout_core::update::state::{Body, End, Recorded};
 use esdb_rollout_sim::world::SimWorld;
 use esdb_rollout_worker::{Stop, Worker};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 const OTHER_TAG: &str = "11111111-2222-4333-8444-555555555555@8";
@@ -101,7 +101,8 @@ impl FleetWrapper for FaultyTags {
 
 fn with_faults(rig: &Rig, tags: &[CallOutcome], untags: &[CallOutcome]) -> Rig {
     let inner = rig.fleet.clone();
-    let (tags, untags) = (tags.to_vec(), untags.to_vec());
+    let tags = tags.to_vec();
+    let untags = untags.to_vec();
     let fleet = Arc::new(FaultyTags { inner, tags, untags, made: Default::default(), denied: Default::default() });
     Rig { fleet, ..rig.share() }
 }
@@ -150,9 +151,11 @@ impl Seen {
                 self.values.push(value.clone());
             }
         }
+
         if ours.len() > 1 {
             self.wrong.push(format!("several instances are tagged: {ours:?}"));
         }
+
         for n in 0..4 {
             let off = world.with(|w| w.instance_state(n)) != InstanceState::Running;
             if off && !ours.iter().any(|(tagged, _)| *tagged == n) {
@@ -166,7 +169,8 @@ impl Seen {
 /// one instance has a tag.
 fn watch_tags(world: &SimWorld, update: UpdateId) -> Arc<Mutex<Seen>> {
     let found: Arc<Mutex<Seen>> = Arc::default();
-    let (world, sink) = (world.clone(), found.clone());
+    let world = world.clone();
+    let sink = found.clone();
     tokio::spawn(async move {
         loop {
             sink.lock().unwrap().check_tags(&world, update);
@@ -181,13 +185,8 @@ fn data_of(r: &Recorded) -> Value {
     esdb_rollout_core::codec::event_data(event).unwrap()
 }
 
-fn of_type<'a>(history: &'a [Recorded], wanted: &str) -> Vec<&'a Recorded> {
-    let is = |r: &&Recorded| matches!(&r.body, Body::Event(e) if e.type_name() == wanted);
-    history.iter().filter(is).collect()
-}
-
-fn verdict(state: &State) -> String {
-    match &state.end {
+fn verdict(stream: &Snapshot) -> String {
+    match &stream.state().end {
         Some(End::Completed(_)) => "completed".into(),
         Some(End::Failed(e)) => format!("failed {}", e.code),
         Some(End::Cancelled(_)) => "cancelled".into(),
@@ -201,21 +200,26 @@ async fn the_current_node_is_tagged_with_the_revision_of_its_intent() {
     let rig = Rig::new(quick_world(21));
     let truth = rig.watch_truth();
     let seen = watch_tags(&rig.world, rig.update);
-    let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
-    let shown = lines(&history);
-    assert_eq!((verdict(&state).as_str(), truth.check()), ("completed", vec![1, 1, 1, 1]), "{shown}");
+
+    let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
+    assert_eq!(verdict(&stream), "completed", "{stream}");
+    assert_eq!(truth.check(), vec![1, 1, 1, 1], "{stream}");
     let Seen { wrong, values } = &*seen.lock().unwrap();
-    assert!(wrong.is_empty(), "{wrong:?}\n{shown}");
+    assert!(wrong.is_empty(), "{wrong:?}\n{stream}");
     assert_eq!(tags(&rig.world), [None, None, None, None]);
-    let asked: Vec<String> = of_type(&history, "TagRequested")
+
+    let asked: Vec<String> = stream
+        .of_type("TagRequested")
         .into_iter()
         .filter(|r| data_of(r).get("remove").is_none())
         .map(|r| format!("{}@{} of prod", rig.update, r.revision))
         .collect();
-    assert_eq!((values.len(), values), (4, &asked), "{shown}");
+    assert_eq!(values.len(), 4, "{stream}");
+    assert_eq!(values, &asked, "{stream}");
+
     let of_facts: Vec<String> =
-        of_type(&history, "Tagged").into_iter().map(|r| data_of(r)["value"].as_str().unwrap().to_owned()).collect();
-    assert_eq!(of_facts, asked, "{shown}");
+        stream.of_type("Tagged").into_iter().map(|r| data_of(r)["value"].as_str().unwrap().to_owned()).collect();
+    assert_eq!(of_facts, asked, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -226,9 +230,9 @@ async fn a_cluster_with_fencing_disabled_ignores_tags() {
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (_, _stop) = rig.spawn_worker(unfenced(&rig, 0));
 
-    let (history, state) = rig.ended(LIMIT).await;
-    assert_eq!(verdict(&state), "completed", "{}", lines(&history));
-    assert!(!outline(&history).contains("Tag"), "{}", lines(&history));
+    let stream = rig.until_end(LIMIT).await;
+    assert_eq!(verdict(&stream), "completed", "{stream}");
+    assert!(!stream.outline().contains("Tag"), "{stream}");
     assert_eq!(tags(&rig.world), [None, None, Some(OTHER_TAG.to_owned()), None]);
 }
 
@@ -257,12 +261,14 @@ async fn failed_tag_calls_never_keep_a_node_down_or_an_update_from_ending() {
     for (tag, untag, wanted, stops, left) in ROWS {
         let rig = Rig::new(quick_world(23));
         let truth = rig.watch_truth();
-        let (history, state) = with_faults(&rig, tag, untag).run(request("m6i.xlarge"), LIMIT).await;
-        let shown = format!("{tag:?} {untag:?}\n{}", lines(&history));
-        assert_eq!((verdict(&state).as_str(), truth.check()), (*wanted, vec![*stops; 4]), "{shown}");
+        let stream = with_faults(&rig, tag, untag).run_to_end(request("m6i.xlarge"), LIMIT).await;
+        let shown = format!("{tag:?} {untag:?}\n{stream}");
+        assert_eq!(verdict(&stream).as_str(), *wanted, "{shown}");
+        assert_eq!(truth.check(), vec![*stops; 4], "{shown}");
         let remaining: Vec<String> = tags(&rig.world).into_iter().flatten().collect();
         assert_eq!(remaining.len(), *left, "{remaining:?} {shown}");
-        let untagged = of_type(&history, "Untagged").into_iter().map(data_of);
+
+        let untagged = stream.of_type("Untagged").into_iter().map(data_of);
         let reported: Vec<String> =
             untagged.filter(|d| d.get("code").is_some()).map(|d| d["value"].as_str().unwrap().to_owned()).collect();
         assert!(
@@ -281,34 +287,38 @@ async fn another_updates_tag_blocks_the_update_until_a_timeout_and_is_never_modi
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (_worker, _stop) = rig.spawn(0);
         rig.until("NodeUpdated", 1).await;
+
         // The tag is not on the next node. A tag on any member shows that another update is active on the cluster.
         let leader = rig.world.with(|w| w.leader().unwrap());
         set_tag(&rig.world, leader, Some(OTHER_TAG));
-        let before = outline(&rig.history().await).matches("InstanceStopRequested").count();
+        let before = rig.read().await.count("InstanceStopRequested");
         rig.until("StepDelayed", 1).await;
         tokio::time::sleep(Duration::from_secs(600)).await;
-        let history = rig.history().await;
-        assert_eq!(outline(&history).matches("InstanceStopRequested").count(), before, "{}", lines(&history));
-        let delayed = data_of(of_type(&history, "StepDelayed").last().unwrap());
+
+        let stream = rig.read().await;
+        assert_eq!(stream.count("InstanceStopRequested"), before, "{stream}");
+        let delayed = data_of(stream.of_type("StepDelayed").last().unwrap());
         assert_eq!(delayed["reason"], "fencedByAnother");
         assert!(delayed["detail"].as_str().unwrap().contains(OTHER_TAG), "{delayed}");
+
         if removed {
             set_tag(&rig.world, leader, None);
         }
-        let (history, state) = rig.ended(LIMIT).await;
-        let shown = lines(&history);
-        assert_eq!(verdict(&state), wanted, "{shown}");
+
+        let stream = rig.until_end(LIMIT).await;
+        assert_eq!(verdict(&stream), wanted, "{stream}");
+
         let stops: u32 = truth.check().iter().sum();
         let mut left = vec![None; 4];
         if removed {
-            assert_eq!(stops, 4, "{shown}");
+            assert_eq!(stops, 4, "{stream}");
         } else {
             left[leader] = Some(OTHER_TAG.to_owned());
-            assert_eq!(stops as usize, before, "{shown}");
-            let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
+            assert_eq!(stops as usize, before, "{stream}");
+            let end = stream.expect_failed();
             assert!(end.remedy.contains(OTHER_TAG) && end.not_running.is_empty(), "{end:?}");
         }
-        assert_eq!(tags(&rig.world), left, "{shown}");
+        assert_eq!(tags(&rig.world), left, "{stream}");
     }
 }
 
@@ -327,15 +337,16 @@ async fn an_overwritten_tag_prevents_the_stop_and_a_removed_tag_is_rewritten() {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         };
+
         // Change the tag before the worker verifies it a second time.
         tokio::time::sleep(Duration::from_millis(300)).await;
         set_tag(&rig.world, n, by);
-        let (history, state) = rig.ended(LIMIT).await;
-        let shown = lines(&history);
-        assert_eq!(verdict(&state), wanted, "{shown}");
+
+        let stream = rig.until_end(LIMIT).await;
+        assert_eq!(verdict(&stream), wanted, "{stream}");
         let stops: u32 = truth.check().iter().sum();
-        assert_eq!(stops, if by.is_some() { 0 } else { 4 }, "{shown}");
-        assert_eq!(tag_of(&rig.world, n).as_deref(), by, "{shown}");
+        assert_eq!(stops, if by.is_some() { 0 } else { 4 }, "{stream}");
+        assert_eq!(tag_of(&rig.world, n).as_deref(), by, "{stream}");
     }
 }
 
@@ -349,17 +360,20 @@ async fn a_repeatedly_removed_tag_is_reported_after_the_second_attempt() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
-    let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
-    let shown = lines(&history);
+
+    let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
+    let shown = stream.lines();
     let reported =
-        of_type(&history, "StepDelayed").into_iter().find(|r| data_of(r)["reason"] == "tagRemoved").expect(&shown);
+        stream.of_type("StepDelayed").into_iter().find(|r| data_of(r)["reason"] == "tagRemoved").expect(&shown);
+
     assert!(data_of(reported)["detail"].as_str().unwrap().starts_with("something removes the tag"), "{shown}");
     assert_eq!(
-        of_type(&history, "TagRequested").into_iter().filter(|r| r.revision < reported.revision).count(),
+        stream.of_type("TagRequested").into_iter().filter(|r| r.revision < reported.revision).count(),
         2,
         "{shown}"
     );
-    let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
+
+    let Some(End::Failed(end)) = &stream.state().end else { panic!("{shown}") };
     assert_eq!(end.code, "fenceNotWritten", "{shown}");
     assert!(end.remedy.contains("something removes the tag") && !end.remedy.contains("CreateTags"), "{}", end.remedy);
 }
@@ -373,12 +387,13 @@ async fn a_cancellation_after_tagging_leaves_no_tag() {
         let (_worker, _stop) = rig.spawn(0);
         rig.until("TagRequested", 1).await;
         tokio::time::sleep(Duration::from_secs(after)).await;
-        rig.append(Event::CancelRequested(CancelRequested::default()), 2).await;
-        let (history, state) = rig.ended(LIMIT).await;
-        let shown = format!("{outcomes:?}\n{}", lines(&history));
-        assert_eq!(verdict(&state), "cancelled", "{shown}");
+        rig.append(CancelRequested::default().into(), 2).await;
+
+        let stream = rig.until_end(LIMIT).await;
+        let shown = format!("{outcomes:?}\n{stream}");
+        assert_eq!(verdict(&stream), "cancelled", "{shown}");
         assert_eq!(tags(&rig.world), [None, None, None, None], "{shown}");
-        assert_eq!(of_type(&history, "Untagged").len(), 1, "{shown}");
+        assert_eq!(stream.count("Untagged"), 1, "{shown}");
     }
 }
 
@@ -387,40 +402,42 @@ async fn a_cancellation_after_tagging_leaves_no_tag() {
 async fn the_tag_is_removed_immediately_unless_it_was_requested_twice() {
     for (outcomes, waits) in [(&[][..], false), (&[CallOutcome::RequestLost], true)] {
         let rig = with_faults(&Rig::new(quick_world(26)), outcomes, &[]);
-        let (history, _) = rig.run(request("m6i.xlarge"), LIMIT).await;
-        let waited = of_type(&history, "Untagged")[0].at.duration_since(of_type(&history, "CaughtUp")[0].at);
-        assert_eq!(waited.as_secs() >= 1, waits, "{outcomes:?}\n{}", lines(&history));
+        let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
+        let waited = stream.of_type("Untagged")[0].at.duration_since(stream.of_type("CaughtUp")[0].at);
+        assert_eq!(waited.as_secs() >= 1, waits, "{outcomes:?}\n{stream}");
     }
 }
 
 /// Runs an update without fencing up to an event, as a release without tags would, then continues it with fencing.
-async fn enable_fencing_after(fact: &str, times: usize) -> (Rig, Vec<Recorded>, State) {
+async fn enable_fencing_after(fact: &str, times: usize) -> (Rig, Snapshot) {
     let rig = Rig::new(quick_world(27));
     let truth = rig.watch_truth();
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (old, _stop) = rig.spawn_worker(unfenced(&rig, 0));
+
     rig.until(fact, times).await;
     old.abort();
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (_worker, _stop) = rig.spawn(1);
-    let (history, state) = rig.ended(LIMIT).await;
-    assert_eq!(truth.check(), [1, 1, 1, 1], "{}", lines(&history));
-    (rig, history, state)
+
+    let stream = rig.until_end(LIMIT).await;
+    assert_eq!(truth.check(), [1, 1, 1, 1], "{stream}");
+    (rig, stream)
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_that_started_without_fencing_continues_with_it() {
     let facts = ["InstanceStopRequested", "InstanceStopped", "InstanceStartRequested", "CaughtUp", "NodeUpdated"];
     for fact in facts {
-        let (rig, history, state) = enable_fencing_after(fact, 1).await;
-        let shown = lines(&history);
-        assert_eq!(verdict(&state), "completed", "{fact}\n{shown}");
-        assert_eq!(tags(&rig.world), [None, None, None, None], "{fact}\n{shown}");
-        let tagged = of_type(&history, "Tagged").len();
-        assert_eq!(tagged, of_type(&history, "Untagged").len(), "{fact}\n{shown}");
-        let taken = of_type(&history, "WorkerAssigned").last().unwrap().revision;
-        let stops = of_type(&history, "InstanceStopRequested").into_iter().filter(|r| r.revision > taken).count();
-        assert_eq!((tagged, stops >= 2), (stops, true), "{fact}\n{shown}");
+        let (rig, stream) = enable_fencing_after(fact, 1).await;
+        assert_eq!(verdict(&stream), "completed", "{fact}\n{stream}");
+        assert_eq!(tags(&rig.world), [None, None, None, None], "{fact}\n{stream}");
+
+        let takeover = stream.of_type("WorkerAssigned").last().unwrap().revision;
+        let stops = stream.of_type("InstanceStopRequested").into_iter().filter(|r| r.revision > takeover).count();
+        assert!(stops >= 2, "{fact}\n{stream}");
+        assert_eq!(stream.count("Tagged"), stops, "{fact}\n{stream}");
+        assert_eq!(stream.count("Untagged"), stops, "{fact}\n{stream}");
     }
 }
 
@@ -436,9 +453,9 @@ async fn waived(rig: &Rig, request: UpdateRequested, node: &str) {
 async fn another_updates_tag_fails_preflight_unless_an_operator_waives_it() {
     let rig = Rig::new(quick_world(28));
     set_tag(&rig.world, 1, Some(OTHER_TAG));
-    let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
-    assert_eq!(verdict(&state), "rejected fence", "{}", lines(&history));
-    let Some(End::Rejected(end)) = &state.end else { panic!() };
+    let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
+    assert_eq!(verdict(&stream), "rejected fence", "{stream}");
+    let end = stream.expect_rejected();
     assert!(end.reasons[0].found.contains(OTHER_TAG) && end.reasons[0].remedy.contains("waive"), "{:?}", end.reasons);
     assert_eq!(tag_of(&rig.world, 1).as_deref(), Some(OTHER_TAG));
 
@@ -446,13 +463,21 @@ async fn another_updates_tag_fails_preflight_unless_an_operator_waives_it() {
     let rig = Rig { update: UpdateId(uuid::Uuid::from_u128(0xabc1)), ..rig.share() };
     waived(&rig, request("m6i.xlarge"), "esdb-2").await;
     let (_worker, stop) = rig.spawn(1);
-    let (history, state) = rig.ended(LIMIT).await;
+
+    let stream = rig.until_end(LIMIT).await;
     stop.send(Stop::AtSafePoint).unwrap();
-    let shown = lines(&history);
-    assert_eq!(verdict(&state), "completed", "{shown}");
-    let stale: BTreeMap<_, _> =
-        state.plan.iter().flat_map(|p| &p.members).map(|m| (m.node.as_str(), m.stale_fence.as_deref())).collect();
-    assert_eq!((stale["esdb-2"], stale["esdb-1"]), (Some(OTHER_TAG), None));
+    let shown = stream.lines();
+    assert_eq!(verdict(&stream), "completed", "{shown}");
+
+    let stale: BTreeMap<_, _> = stream
+        .state()
+        .plan
+        .iter()
+        .flat_map(|p| &p.members)
+        .map(|m| (m.node.as_str(), m.stale_fence.as_deref()))
+        .collect();
+    assert_eq!(stale["esdb-2"], Some(OTHER_TAG));
+    assert_eq!(stale["esdb-1"], None);
     assert_eq!(tags(&rig.world), [None, None, None, None], "{shown}");
 
     // The waiver covers only the value that the tag had when the update was planned.
@@ -463,8 +488,9 @@ async fn another_updates_tag_fails_preflight_unless_an_operator_waives_it() {
     rig.until("NodeSelected", 1).await;
     let newer = OTHER_TAG.replace("@8", "@9");
     set_tag(&rig.world, 1, Some(&newer));
-    let (history, state) = rig.ended(LIMIT).await;
-    assert_eq!(verdict(&state), "failed fencedByAnother", "{}", lines(&history));
+
+    let stream = rig.until_end(LIMIT).await;
+    assert_eq!(verdict(&stream), "failed fencedByAnother", "{stream}");
     assert_eq!(tag_of(&rig.world, 1), Some(newer));
 }
 
@@ -473,9 +499,9 @@ async fn without_permission_to_tag_an_update_is_rejected_before_any_change() {
     for action in ["CreateTags", "DeleteTags"] {
         let rig = Rig::new(quick_world(30));
         rig.world.with(|w| w.facts_mut().denied.insert(action.into()));
-        let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
-        assert_eq!(verdict(&state), "rejected tagDenied", "{}", lines(&history));
-        let Some(End::Rejected(end)) = &state.end else { panic!() };
+        let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
+        assert_eq!(verdict(&stream), "rejected tagDenied", "{stream}");
+        let end = stream.expect_rejected();
         for word in ["ec2:CreateTags", "ec2:DeleteTags", "fence = false"] {
             assert!(end.reasons[0].to_string().contains(word), "{:?}", end.reasons);
         }
@@ -490,9 +516,12 @@ async fn a_voter_that_crashes_while_its_tag_is_removed_delays_the_next_stop() {
     let nodes = Some([follower, leader].map(|n| format!("esdb-{}", n + 1).as_str().into()).to_vec());
     rig.append(UpdateRequested { nodes, ..request("m6i.xlarge") }.into(), 1).await;
     let _worker = rig.spawn(0);
+
     rig.until("CaughtUp", 1).await;
     rig.world.with(|w| w.kill(follower));
-    let (history, state) = rig.ended(LIMIT).await;
-    let waited = of_type(&history, "StepDelayed").into_iter().any(|r| data_of(r)["reason"] == "voterRestarted");
-    assert_eq!((verdict(&state).as_str(), waited), ("completed", true), "{}", lines(&history));
+
+    let stream = rig.until_end(LIMIT).await;
+    let waited = stream.of_type("StepDelayed").into_iter().any(|r| data_of(r)["reason"] == "voterRestarted");
+    assert_eq!(verdict(&stream), "completed", "{stream}");
+    assert!(waited, "{stream}");
 }

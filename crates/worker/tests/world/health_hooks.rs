@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::update::event::Reason;
 use esdb_rollout_core::update::task::Run;
-use esdb_rollout_rig::{Rig, lines, outline, request, world};
+use esdb_rollout_rig::{Rig, request, world};
 use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 use tokio::time::sleep;
 
@@ -59,8 +59,10 @@ async fn three_failed_health_checks_block_the_next_node_until_a_success_or_a_ret
         rig.until("InstanceStopRequested", 2).await;
         alarm.set_firing(true);
         rig.until("UpdateParked", 1).await;
-        let history = rig.history().await;
-        let (shown, outline) = (lines(&history), outline(&history));
+
+        let stream = rig.read().await;
+        let shown = stream.lines();
+        let outline = stream.outline();
         assert_eq!(["NodeSelected", "NodeUpdated"].map(|fact| outline.matches(fact).count()), [2, 2], "{shown}");
         assert!(shown.contains("while_out `alarm` is failing and blocks esdb-"), "{shown}");
 
@@ -69,6 +71,7 @@ async fn three_failed_health_checks_block_the_next_node_until_a_success_or_a_ret
             rig.until("NodeSelected", 3).await;
         }
         alarm.set_firing(false);
+
         rig.until_end(Duration::from_secs(3600)).await.assert_completed();
         worker.abort();
     }

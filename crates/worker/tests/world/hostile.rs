@@ -26,7 +26,7 @@ use unseen::look;
 use uuid::Uuid;
 
 use esdb_rollout_rig::tap::{Kind as CallKind, Tap, tapped};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 
 /// Returns the type and data of every event fixture.
 fn fixtures() -> Vec<(String, Value)> {
@@ -40,6 +40,7 @@ fn fixtures() -> Vec<(String, Value)> {
             found.push((name, serde_json::from_str(&std::fs::read_to_string(&path).unwrap()).unwrap()));
         }
     }
+
     found.sort_by(|a, b| a.0.cmp(&b.0).then(a.1.to_string().cmp(&b.1.to_string())));
     assert!(found.len() >= Event::TYPES.len(), "{} examples", found.len());
     found
@@ -214,18 +215,21 @@ fn forged(forgeries: &[Forgery]) -> Vec<StoredEvent> {
             }
             Forgery::Leaf(a, b, with) => {
                 let event = &mut history[a % len];
-                let (mut data, mut metadata) = (event.data.take(), event.metadata.take());
+                let mut data = event.data.take();
+                let mut metadata = event.metadata.take();
                 {
                     let mut all = leaves(&mut data);
                     all.extend(leaves(&mut metadata));
                     let count = all.len();
                     *all[b % count] = with.clone();
                 }
-                (event.data, event.metadata) = (data, metadata);
+                event.data = data;
+                event.metadata = metadata;
             }
             Forgery::Drop(_) => {}
         }
     }
+
     for (n, event) in history.iter_mut().enumerate() {
         event.revision = Revision(n as u64);
     }
@@ -296,7 +300,8 @@ fn malformed(incarnation: Uuid) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
 
 /// Creates two clusters that share the first one's event store, and a worker for both.
 fn two_clusters(seed: u64) -> (Rig, Rig, Worker) {
-    let (one, other) = (Rig::new(quick_world(seed)), Rig::new(quick_world(seed + 1000)));
+    let one = Rig::new(quick_world(seed));
+    let other = Rig::new(quick_world(seed + 1000));
     let other = Rig { log: one.log.clone(), clock: one.clock.clone(), ..other };
     let mut worker = one.worker(0);
     let handle = |rig: &Rig| rig.worker(0).clusters.values().next().unwrap().clone();
@@ -369,6 +374,7 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         ("InstanceStopRequested", "NodeUpdated", &["caught up"]),
         ("TagRequested", "NoSuchFact", &["tagging"]),
     ];
+
     for (number, (when, fact, left)) in forgeries.into_iter().enumerate() {
         let (one, other, worker) = two_clusters(41 + number as u64);
         let truth = one.watch_truth();
@@ -380,21 +386,22 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         let metadata = serde_json::to_vec(&json!({ "worker": "w1", "incarnation": me })).unwrap();
         write(&one, one.update.stream().as_str(), 900, (fact, b"{\"node\":\"esdb-1\"}".to_vec(), metadata)).await;
         one.until("UpdateParked", 1).await;
-        let history = one.history().await;
-        let state = fold(&history);
+
+        let one_stream = one.read().await;
+        let state = one_stream.state();
         let parked = state.parked.as_ref().map(|p| p.code.as_str());
-        assert_eq!(parked, Some("historyIllegal"), "{fact}: {}", lines(&history));
-        assert!(state.in_hand.is_none_or(|h| !Activity::of(&h).is_under_way()), "{fact}: {}", lines(&history));
+        assert_eq!(parked, Some("historyIllegal"), "{fact}: {one_stream}");
+        assert!(state.in_hand.as_ref().is_none_or(|h| !Activity::of(h).is_under_way()), "{fact}: {one_stream}");
 
         let other_request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
         other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
-        let (history, state) = other.ended(Duration::from_secs(7200)).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{fact}: {}", lines(&history));
+        let other_stream = other.until_end(Duration::from_secs(7200)).await;
+        assert_eq!(other_stream.verdict(), "completed", "{fact}: {other_stream}");
         // The next node may have been selected before the forged event was appended.
         assert!(truth.check().iter().all(|stops| *stops <= 1), "{fact}");
 
-        let parked = one.history().await;
-        assert!(parked.len() < 60, "{fact}: no event is repeated endlessly\n{}", lines(&parked));
+        let parked = one.read().await;
+        assert!(parked.recorded().len() < 60, "{fact}: no event is repeated endlessly\n{parked}");
 
         // An operator cancels. The result lists the stopped nodes, because events that were not folded may have stopped
         // them.
@@ -402,10 +409,9 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         one.world.with(|w| w.stop_instances(std::slice::from_ref(&instance))).unwrap();
         tokio::time::sleep(Duration::from_secs(60)).await;
         one.append(CancelRequested { superseded_by: None, by: None, why: None }.into(), 901).await;
-        let (history, state) = one.ended(Duration::from_secs(900)).await;
-        let Some(End::Cancelled(cancelled)) = &state.end else {
-            panic!("{fact}: {:?}\n{}", state.end, lines(&history))
-        };
+
+        let one_stream = one.until_end(Duration::from_secs(900)).await;
+        let cancelled = one_stream.expect_cancelled();
         assert_eq!(cancelled.not_running, ["esdb-2".into()], "{fact}");
 
         one.world.with(|w| w.start_instances(std::slice::from_ref(&instance))).unwrap();
@@ -417,14 +423,16 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         // The cluster is released. The next update's preflight checks find any tag left on the current node.
         let next = Rig { update: UpdateId(Uuid::from_u128(902)), ..one.share() };
         next.append(request("m6i.xlarge").into(), 903).await;
-        let (_, state) = next.ended(Duration::from_secs(7200)).await;
-        match &state.end {
+
+        let next_stream = next.until_end(Duration::from_secs(7200)).await;
+        match &next_stream.state().end {
             Some(End::Completed(_)) => assert_eq!(left, ["selected"], "{fact}"),
             Some(End::Rejected(r)) => {
                 assert!(left != ["selected"] && r.reasons[0].code == "fence", "{fact}: {r:?}")
             }
             end => panic!("{fact}: {end:?}"),
         }
+
         stop.send(Stop::AtSafePoint).unwrap();
         working.await.unwrap().unwrap();
     }
@@ -446,9 +454,9 @@ async fn a_command_of_the_maximum_event_size_gets_a_response() {
         write(&one, update.as_str(), 100 + n as u128, (command, most(key), vec![])).await;
     }
 
-    let (history, state) = one.ended(Duration::from_secs(900)).await;
-    assert!(matches!(state.end, Some(End::Cancelled(_))), "{:?}", state.broken);
-    let outline = outline(&history);
+    let stream = one.until_end(Duration::from_secs(900)).await;
+    assert!(matches!(stream.state().end, Some(End::Cancelled(_))), "{:?}", stream.state().broken);
+    let outline = stream.outline();
     for fact in ["UpdatePaused", "UpdateResumed", "CommandRefused"] {
         assert_eq!(outline.matches(fact).count(), 1, "{outline}");
     }
@@ -476,11 +484,13 @@ fn the_number_and_size_of_pending_commands_are_bounded() {
         ("UpdateRequested", json!({ "cluster": "prod", "resumes": vec![json!({ "node": "a" }); 300] })),
         ("CheckWaived", json!({ "answers": 0, "check": long, "why": long })),
     ];
+
     for n in 1..=UNANSWERED_HELD + 500 {
         let (event_type, data) = commands[n % commands.len()].clone();
         state.evolve(&decode(&stored(n, event_type, data, false), Moment::default()));
     }
     assert_eq!(state.unanswered.len(), UNANSWERED_HELD);
+
     let largest = state.unanswered.iter().take(commands.len()).map(|u| format!("{u:?}").len()).max();
     assert!(largest.is_some_and(|bytes| bytes < 5_000), "{largest:?}");
     assert!(state.broken.as_ref().is_some_and(|why| why.contains("pending commands")), "{:?}", state.broken);
@@ -500,6 +510,7 @@ fn the_state_kept_for_forged_facts_is_bounded() {
         state.evolve(&decode(&StoredEvent { revision: Revision(next), data, ..event.clone() }, Moment::default()));
         next += 1;
     };
+
     let begun = upto("InstanceStartRequested");
     real[..begun].iter().for_each(|e| go(&mut state, e, e.data.clone()));
     let asked = &real[begun - 1];
@@ -509,7 +520,9 @@ fn the_state_kept_for_forged_facts_is_bounded() {
         for key in ["node", "instance", "type"] {
             data[key] = asked.data[key].clone();
         }
-        (data["attempt"], data["code"]) = (json!(attempt), json!("x".repeat(10_000)));
+
+        data["attempt"] = json!(attempt);
+        data["code"] = json!("x".repeat(10_000));
         let event = StoredEvent { event_type: "InstanceStartFailed".into(), ..asked.clone() };
         go(&mut state, &event, data);
         let mut again = asked.data.clone();
@@ -517,11 +530,14 @@ fn the_state_kept_for_forged_facts_is_bounded() {
         go(&mut state, asked, again);
         assert_eq!(state.broken, None, "attempt {attempt}");
     }
+
     let held = &state.in_hand.as_ref().unwrap().failed_starts;
-    assert_eq!((held.len(), held.iter().map(|f| f.code.len()).max()), (1_000, Some(200)));
+    assert_eq!(held.len(), 1_000);
+    assert_eq!(held.iter().map(|f| f.code.len()).max(), Some(200));
     let awaited = StoredEvent { event_type: "ApprovalAwaited".into(), ..asked.clone() };
     go(&mut state, &awaited, json!({ "gate": "eachNode", "node": "y".repeat(10_000), "detail": "" }));
-    assert_eq!((state.awaited.as_ref().map(|a| a.node.clone()), state.broken), (Some(None), None));
+    assert_eq!(state.awaited.as_ref().map(|a| a.node.clone()), Some(None));
+    assert_eq!(state.broken, None);
 }
 
 /// A request starts nothing if it is too large to be repeated in its response.
@@ -534,8 +550,8 @@ async fn a_request_that_is_too_large_is_rejected() {
     write(&one, one.update.stream().as_str(), 1, ("UpdateRequested", data, vec![])).await;
     let (working, _stop) = one.spawn_worker(worker);
 
-    let (_, state) = one.ended(Duration::from_secs(900)).await;
-    let Some(End::Rejected(rejected)) = state.end else { panic!("{:?}", state.end) };
+    let stream = one.until_end(Duration::from_secs(900)).await;
+    let rejected = stream.expect_rejected();
     assert!(rejected.reasons[0].found.contains("the limit is 65536"), "{:?}", rejected.reasons);
     working.abort();
 }
@@ -568,6 +584,7 @@ async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
         let done = one.world.write(leader, true, stream.as_str(), ExpectedRevision::Any, write).await;
         assert!(matches!(done, WriteOutcome::Done { .. }), "{done:?}");
     }
+
     let other_request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
     other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
     let began = one.clock.now();
@@ -625,7 +642,7 @@ async fn an_unreadable_stream_does_not_block_other_updates() {
     other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
 
     other.until_end(Duration::from_secs(900)).await.assert_completed();
-    assert_eq!(one.history().await.len(), 1, "the request has not been read");
+    assert_eq!(one.read().await.recorded().len(), 1, "the request has not been read");
 
     withheld.allow();
     one.until_end(Duration::from_secs(900)).await.assert_completed();
@@ -645,6 +662,7 @@ async fn a_worker_without_permission_to_read_all_fails_after_a_minute() {
     tokio::time::sleep(Duration::from_secs(30)).await;
     withheld.allow();
     rig.append(request("m6i.xlarge").into(), 1).await;
+
     rig.until_end(Duration::from_secs(900)).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
     let_in.await.unwrap().unwrap();

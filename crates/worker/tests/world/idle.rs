@@ -149,6 +149,7 @@ async fn the_checkpoint_advances_rarely_for_unrelated_events_and_never_for_heart
     tokio::time::sleep(Duration::from_secs(60)).await;
     let found = counted.over(30).await;
     assert!(found.of(Kind::Append, "other") <= 1.0, "{found:?}");
+
     let end = rig.log.end_of_log().await.unwrap().unwrap().commit;
     let at = *checkpoints(&rig).last().expect("the checkpoint advances");
     assert!(end - at < 2 * 4_000_000 * 120, "{at} of {end}");
@@ -172,6 +173,7 @@ async fn a_queued_update_costs_one_read_per_minute() {
         (MANY as usize - 1, 1),
         "one update is admitted and waits for its start time"
     );
+
     let found = counted.over(2).await;
     assert_baseline_load(&found, MANY as f64);
     assert!(found.of(Kind::Read, UPDATE_PREFIX) <= MANY as f64 * 1.1, "{found:?}");
@@ -205,12 +207,13 @@ async fn an_update_leased_by_another_worker_is_polled_each_second_without_node_o
     let assigned = json!({ "worker": "ghost", "incarnation": ghost.incarnation, "reason": "silent" });
     let assigned: Event = serde_json::from_value(json!({ "type": "WorkerAssigned", "data": assigned })).unwrap();
     loop {
-        let last = rig.history().await.last().map(|r| (r.revision, r.id));
+        let last = rig.read().await.recorded().last().map(|r| (r.revision, r.id));
         let fact = encode_facts(rig.update, std::slice::from_ref(&assigned), last, &ghost, rig.clock.wall()).unwrap();
         if rig.log.append(&rig.update.stream(), Expected::after(last.map(|(r, _)| r)), fact).await.is_ok() {
             break;
         }
     }
+
     tokio::time::sleep(Duration::from_secs(4)).await;
     counted.0.lock().unwrap().clear();
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -219,8 +222,10 @@ async fn an_update_leased_by_another_worker_is_polled_each_second_without_node_o
     for kind in [Kind::Node, Kind::NodeChange, Kind::Ec2, Kind::Ec2Change] {
         assert_eq!(of(kind), 0, "{counts:?}");
     }
+
     // The worker reads the holder's heartbeat and the update stream once per second, plus its own heartbeat.
     assert!(counts[&(Kind::Read, WORKER_PREFIX)] <= 14 && counts[&(Kind::Read, UPDATE_PREFIX)] <= 11, "{counts:?}");
+
     // The worker takes the update back, observes the cluster again, and continues.
     rig.until_end(Duration::from_secs(3600)).await.assert_completed();
 }

@@ -7,9 +7,9 @@ use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::domain::writes::ProbedWrites;
 use esdb_rollout_core::ports::{Expected, NewEvent, ReadError};
 use esdb_rollout_core::update::probing::Probing;
-use esdb_rollout_core::update::state::{WRITE_GAP, fold};
+use esdb_rollout_core::update::state::WRITE_GAP;
 use esdb_rollout_core::update::task::Task;
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_worker::{PROBE_REPORTED, ProbeReport, REPORTS_KEPT, probe_stream, read_all};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -51,10 +51,10 @@ async fn a_write_gap_behind_an_hour_of_old_reports_blocks_the_next_node() {
     rig.until("NodeUpdated", 1).await;
     sleep(Duration::from_secs(10)).await;
 
-    let history = rig.history().await;
-    let selected = outline(&history).matches("NodeSelected").count();
-    assert_eq!(selected, 1, "a node was selected after the gap\n{}", lines(&history));
-    assert_eq!(fold(&history).parked.expect("the update is parked").code, WRITE_GAP);
+    let stream = rig.read().await;
+    let selected = stream.count("NodeSelected");
+    assert_eq!(selected, 1, "a node was selected after the gap\n{stream}");
+    assert_eq!(stream.state().parked.as_ref().expect("the update is parked").code, WRITE_GAP);
 }
 
 /// Any client that may write to an update's stream could otherwise exhaust the memory of its readers.

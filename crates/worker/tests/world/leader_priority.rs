@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use esdb_rollout_core::update::event::{CancelRequested, PauseRequested};
-use esdb_rollout_core::update::react::verdict_word;
-use esdb_rollout_rig::{Rig, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use tokio::time::sleep;
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -13,6 +12,7 @@ async fn a_priority_that_an_operator_sets_after_the_lowering_is_kept() {
         let rig = Rig::new(quick_world(541));
         rig.append(request("m6i.xlarge").into(), 1).await;
         let _worker = rig.spawn(0);
+
         rig.until("PriorityLoweringRequested", 1).await;
         rig.append(PauseRequested::default().into(), 2).await;
         sleep(Duration::from_secs(10)).await;
@@ -20,10 +20,13 @@ async fn a_priority_that_an_operator_sets_after_the_lowering_is_kept() {
         if let Some(priority) = set {
             rig.world.with(|w| w.set_priority(leader, priority));
         }
+
         sleep(Duration::from_secs(10)).await;
         rig.append(CancelRequested::default().into(), 3).await;
-        let (history, state) = rig.ended(Duration::from_secs(600)).await;
+
+        let stream = rig.until_end(Duration::from_secs(600)).await;
         let priority = rig.world.with(|w| w.priority(leader));
-        assert_eq!((verdict_word(&state), priority), ("cancelled", expected), "{}", outline(&history));
+        assert_eq!(stream.verdict(), "cancelled", "{stream}");
+        assert_eq!(priority, expected, "{stream}");
     }
 }

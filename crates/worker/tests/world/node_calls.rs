@@ -8,8 +8,7 @@ use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::wrapper::AdminWrapper;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 use esdb_rollout_core::update::event::Event;
-use esdb_rollout_core::update::state::{Body, End};
-use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 
 /// The error of a call, or `None` if it never returns.
 type Fault = fn(Address) -> Option<NodeError>;
@@ -52,15 +51,13 @@ async fn a_refused_connection_is_transient_a_tls_error_is_permanent_and_a_timeou
         let leader = rig.world.with(|w| w.leader().unwrap());
         request.nodes = Some(vec![format!("esdb-{}", leader + 1).as_str().into()]);
 
-        let (history, state) = rig.run(request, Duration::from_secs(600)).await;
-        let story = lines(&history);
-        assert!(matches!(&state.end, Some(End::Failed(end)) if end.code == "priorityNotLowered"), "{story}");
+        let stream = rig.run_to_end(request, Duration::from_secs(600)).await;
+        assert_eq!(stream.expect_failed().code, "priorityNotLowered", "{stream}");
 
-        let delays = history.iter().filter_map(|recorded| {
-            let Body::Event(event) = &recorded.body else { return None };
-            let Event::StepDelayed(delayed) = &**event else { return None };
-            Some(delayed.reason.as_str())
+        let delays = stream.events().filter_map(|event| match event {
+            Event::StepDelayed(delayed) => Some(delayed.reason.as_str()),
+            _ => None,
         });
-        assert_eq!(delays.collect::<BTreeSet<_>>(), expected_delays.iter().copied().collect(), "{story}");
+        assert_eq!(delays.collect::<BTreeSet<_>>(), expected_delays.iter().copied().collect(), "{stream}");
     }
 }

@@ -15,7 +15,7 @@ use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_worker::{ClusterHandle, NodeMapping, neighbours, preview, preview_among, survey};
 
-use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 
 /// An EC2 with altered search results. Any mutating call panics.
 struct AlteredEc2 {
@@ -121,13 +121,15 @@ async fn an_update_is_rejected_unless_each_node_has_exactly_one_suitable_instanc
         (no_credentials, "ec2Denied"),
         (no_response, "clusterNotObservable"),
     ];
+
     for (find, code) in table {
         let rig = Rig::new(quick_world(31));
         let altered = Rig { fleet: Arc::new(AlteredEc2 { inner: rig.fleet.clone(), find }), ..rig.share() };
         altered.append(request("m6i.xlarge").into(), 1).await;
         let (worker, _stop) = altered.spawn(0);
-        let (history, state) = altered.ended(Duration::from_secs(600)).await;
-        let Some(End::Rejected(end)) = state.end else { panic!("{code}: {}", lines(&history)) };
+
+        let stream = altered.until_end(Duration::from_secs(600)).await;
+        let Some(End::Rejected(end)) = &stream.state().end else { panic!("{code}: {stream}") };
         assert!(end.reasons.iter().any(|r| r.code == code && !r.remedy.is_empty()), "{code}: {:?}", end.reasons);
         worker.abort();
     }
@@ -141,7 +143,8 @@ async fn an_instance_is_identified_by_any_private_address_or_else_by_name() {
     }
     fn by_public_name(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
         for i in &mut found {
-            (i.name_tag, i.details.public_ip) = (i.private_ip.map(|ip| ip.to_string()), i.private_ip);
+            i.name_tag = i.private_ip.map(|ip| ip.to_string());
+            i.details.public_ip = i.private_ip;
             elsewhere(i);
             i.details.addresses.clear();
         }
@@ -153,6 +156,7 @@ async fn an_instance_is_identified_by_any_private_address_or_else_by_name() {
         handle.fleet = Arc::new(AlteredEc2 { inner: rig.fleet.clone(), find });
         let found = preview(&handle, &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await;
         assert_eq!(found.survey.reasons, vec![]);
+
         for member in found.survey.members.values() {
             let ip = member.address.host.parse().unwrap();
             let instance = rig.fleet.find(&Wanted::PrivateIps(vec![ip])).await.unwrap();
@@ -180,12 +184,13 @@ async fn an_update_is_rejected_if_another_cluster_shares_its_instances() {
         let found = preview_among(&prod, &other_clusters, &*rig.log, &rig.clock, &asked, &[]).await.assessment.reasons;
         let codes: Vec<&str> = found.iter().map(|r| r.code.as_str()).collect();
         assert_eq!(codes, if shared { vec!["sharedMachine"] } else { vec![] }, "{address}: {found:?}");
+
         if shared {
             rig.append(asked.into(), 1).await;
             let (worker, _stop) = rig.spawn_worker(worker);
-            let (_, state) = rig.ended(Duration::from_secs(600)).await;
+            let stream = rig.until_end(Duration::from_secs(600)).await;
             assert!(
-                matches!(state.end, Some(End::Rejected(end)) if end.reasons == found),
+                matches!(&stream.state().end, Some(End::Rejected(end)) if end.reasons == found),
                 "the worker reports the same"
             );
             worker.abort();
@@ -204,6 +209,7 @@ async fn a_name_tag_names_a_node_only_if_it_is_unique() {
         second.for_each(|i| i.name_tag = Some("esdb-1".into()));
         Ok(found)
     }
+
     // The configuration gives the same name to another node.
     let third = |h: &mut ClusterHandle| h.nodes = [("esdb-1".into(), mapping(h, 2, 2))].into();
     let by_address = |n: usize| format!("10.0.1.{n}:2113");
@@ -212,6 +218,7 @@ async fn a_name_tag_names_a_node_only_if_it_is_unique() {
         (two_alike, |_| {}, [by_address(1), by_address(2), "esdb-3".into(), "esdb-4".into()]),
         (Ok, third, [by_address(1), "esdb-1".into(), "esdb-2".into(), "esdb-4".into()]),
     ];
+
     for (find, configure, names) in table {
         let rig = Rig::new(quick_world(35));
         let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
@@ -243,6 +250,7 @@ async fn an_inconsistent_configuration_rejects_the_update() {
         h.voters = None;
         h.admin = Arc::new(LimitedNodes(h.admin.clone(), |_| true));
     };
+
     let swapped = |h: &mut ClusterHandle| {
         h.nodes = [("a".into(), mapping(h, 0, 1)), ("b".into(), mapping(h, 1, 0))].into();
     };
@@ -263,8 +271,8 @@ async fn an_inconsistent_configuration_rejects_the_update() {
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (worker, _stop) = rig.spawn_worker(worker);
 
-        let (history, state) = rig.ended(Duration::from_secs(600)).await;
-        let Some(End::Rejected(end)) = state.end else { panic!("{code}: {}", lines(&history)) };
+        let stream = rig.until_end(Duration::from_secs(600)).await;
+        let Some(End::Rejected(end)) = &stream.state().end else { panic!("{code}: {stream}") };
         let codes: BTreeSet<&str> = end.reasons.iter().map(|r| r.code.as_str()).collect();
         assert_eq!(codes, [code].into(), "{:?}", end.reasons);
         worker.abort();
@@ -279,20 +287,22 @@ async fn a_configured_instance_is_trusted_unless_an_address_contradicts_it() {
         ("10.0.1.", true, &[]),
         ("127.0.0.", false, &[]),
     ];
-    for (net, address_translated, against) in table {
+
+    for (net, address_translated, findings) in table {
         let addresses = (1..=4).map(|n| Address::new(format!("{net}{n}"), 2113)).collect();
         let rig = Rig::new(WorldConfig { addresses, ..quick_world(34) });
         let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
         let node = |n: usize, of: usize| NodeMapping { address_translated, ..mapping(&handle, n, of) };
         handle.nodes = [("a".into(), node(0, 1)), ("b".into(), node(1, 0))].into();
         let found = survey(&handle, None).await;
-        assert_eq!(found.reasons.len(), against.len(), "{:?}", found.reasons);
-        for (reason, found) in found.reasons.iter().zip(against) {
+        assert_eq!(found.reasons.len(), findings.len(), "{:?}", found.reasons);
+        for (reason, found) in found.reasons.iter().zip(findings) {
             assert!(reason.code == "instanceAddressDiffers" && reason.found.contains(found), "{reason:?}");
         }
-        let named = [("a", "i-0000000000000000b"), ("b", "i-0000000000000000a")];
-        for (name, instance) in named.into_iter().filter(|_| against.is_empty()) {
-            assert_eq!(found.members[&name.into()].instance.id.as_str(), instance);
+
+        if findings.is_empty() {
+            assert_eq!(found.members[&"a".into()].instance.id.as_str(), "i-0000000000000000b");
+            assert_eq!(found.members[&"b".into()].instance.id.as_str(), "i-0000000000000000a");
         }
     }
 }
@@ -304,10 +314,8 @@ async fn finding_no_instances_at_all_is_one_error_that_names_the_region() {
     handle.fleet = Arc::new(AlteredEc2 { inner: rig.fleet.clone(), find: |_| Ok(vec![]) });
     let found = survey(&handle, None).await;
     let [reason] = found.reasons.as_slice() else { panic!("{:?}", found.reasons) };
-    assert_eq!(
-        (reason.code.as_str(), reason.found.as_str()),
-        ("noInstance", "EC2 in eu-west-1 has none of the 4 nodes")
-    );
+    assert_eq!(reason.code, "noInstance");
+    assert_eq!(reason.found.as_str(), "EC2 in eu-west-1 has none of the 4 nodes");
     assert!(reason.remedy.contains("aws.region"), "{reason:?}");
 }
 
@@ -316,6 +324,7 @@ async fn member_names_that_do_not_resolve_are_reported_as_such() {
     let addresses = (1..=4).map(|n| Address::new(format!("es{n}.example.test"), 2113)).collect();
     let rig = Rig::new(WorldConfig { addresses, ..quick_world(38) });
     let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
+
     // The first name is resolved by another machine.
     handle.seeds.truncate(1);
     handle.admin = Arc::new(LimitedNodes(rig.admin.clone(), |node| node.host.starts_with("es1.")));

@@ -15,9 +15,9 @@ use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, Event, Reason, UpdateRequested};
 use esdb_rollout_core::update::plan::Assessment;
-use esdb_rollout_core::update::state::{End, State, fold};
+use esdb_rollout_core::update::state::End;
 use esdb_rollout_core::update::task::Run;
-use esdb_rollout_rig::{Rig, lines, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{
     Commands, Job, Neighbours, RunResult, Stop, Terms, preview_for, read_history, resolve_spec, unknown_command,
@@ -91,7 +91,8 @@ fn worker(rig: &Rig) -> watch::Sender<Stop> {
 /// Stores a request as update number `n`.
 async fn submit(rig: &Rig, n: u128, spec: &Spec, fields: Value) -> Rig {
     let rig = Rig { update: UpdateId(Uuid::from_u128(n)), ..rig.share() };
-    let (id, data) = (Uuid::from_u128(n), request_data(spec, fields));
+    let id = Uuid::from_u128(n);
+    let data = request_data(spec, fields);
     let event = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event.clone()]).await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -99,16 +100,16 @@ async fn submit(rig: &Rig, n: u128, spec: &Spec, fields: Value) -> Rig {
     rig
 }
 
-fn verdict(state: &State) -> &str {
-    match &state.end {
+fn verdict(stream: &Snapshot) -> &str {
+    match &stream.state().end {
         Some(End::Rejected(end)) => &end.reasons[0].code,
         Some(End::Completed(_)) => "completed",
         other => panic!("{other:?}"),
     }
 }
 
-async fn run(rig: &Rig, n: u128, operation: &Operation, fields: Value) -> State {
-    submit(rig, n, &Spec::new(operation.clone()), fields).await.ended(LIMIT).await.1
+async fn run(rig: &Rig, n: u128, operation: &Operation, fields: Value) -> Snapshot {
+    submit(rig, n, &Spec::new(operation.clone()), fields).await.until_end(LIMIT).await
 }
 
 /// Makes the replica's instance unsafe to stop in several ways, and denies the permissions to stop, start and reboot.
@@ -117,18 +118,22 @@ fn break_instance(w: &mut World) {
     facts.denied.extend(["StopInstances", "StartInstances", "RebootInstances"].map(String::from));
     facts.not_offered.insert(("m6i.large".into(), "eu-west-1b".into()));
     let replica = &mut facts.instances[3];
-    (replica.stop_protected, replica.lifecycle) = (true, Some("spot".into()));
-    (replica.shutdown_behavior, replica.auto_scaling_group) = ("terminate".into(), Some("asg".into()));
+    replica.stop_protected = true;
+    replica.lifecycle = Some("spot".into());
+    replica.shutdown_behavior = "terminate".into();
+    replica.auto_scaling_group = Some("asg".into());
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn each_operation_is_rejected_only_by_the_checks_that_apply_to_it() {
     let rig = Rig::new(quick_world(461));
     rig.world.with(break_instance);
+
     let codes = |found: Assessment| {
         let codes: BTreeSet<String> = found.reasons.into_iter().map(|reason| reason.code).collect();
         Vec::from_iter(codes).join(" ")
     };
+
     let stop =
         "autoScalingGroup presentTypeNotOffered spotInstance startDenied stopDenied stopProtection terminateOnShutdown";
     for (operation, refused) in [
@@ -141,12 +146,14 @@ async fn each_operation_is_rejected_only_by_the_checks_that_apply_to_it() {
     ] {
         assert_eq!(codes(plan(&rig, &operation).await), refused, "{operation:?}");
     }
+
     // A scavenge does not read the group, also if the configuration allows its members.
     let in_group = ResolvedSpec::from(Spec::new(scavenge())).with_group_access(GroupAccess::Suspend);
     let checks = assess(&rig, &in_group, json!({})).await.checks;
     let of_replica = checks.iter().find(|c| c.code == "recoveryStopUnsafe" && c.node == Some("esdb-4".into()));
     assert!(of_replica.unwrap().found.ends_with("asg, which this operation does not suspend"), "{of_replica:?}");
     assert!(!checks.iter().any(|c| c.found.contains("not queried")), "{checks:?}");
+
     // A command that cannot be looked up gets the strictest checks, and the same digest that the worker will compute.
     let unchecked = assess(&rig, &Spec::new(command("nothing")).into(), json!({})).await;
     assert!(unchecked.warnings().any(|check| check.code == "commandNotChecked"));
@@ -171,6 +178,7 @@ async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_sca
     let mut threaded = Scavenge::default();
     threaded.threads = Some(64);
     type Case = (fn(&mut World), Operation, &'static str, &'static str);
+
     let cases: [Case; 10] = [
         (|_| {}, scavenge(), "", ""),
         (|w| w.resize_volume(1, 4 * GB, 3 * GB), scavenge(), "scavengeDiskSpace", ""),
@@ -189,13 +197,15 @@ async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_sca
         ),
         (|w| w.set_auto_scavenge(&AutoScavenge::new("Paused", None)), scavenge(), "", ""),
     ];
+
     for (number, (change, operation, refused, warned)) in cases.into_iter().enumerate() {
         let rig = Rig::new(quick_world(463));
         rig.world.with(change);
         let found = plan(&rig, &operation).await;
         let reasons: String = found.reasons.iter().map(|reason| reason.code.as_str()).collect();
         let warnings: String = found.warnings().map(|check| check.code.as_str()).collect();
-        assert_eq!((reasons.as_str(), warnings.as_str()), (refused, warned), "case {number}");
+        assert_eq!(reasons.as_str(), refused, "case {number}");
+        assert_eq!(warnings.as_str(), warned, "case {number}");
         for unknown in found.warnings().filter(|check| check.code == "scavengeRunning") {
             assert!(unknown.remedy.as_ref().is_some_and(|remedy| remedy.contains("--waive")), "{unknown:?}");
         }
@@ -210,21 +220,28 @@ async fn the_worker_runs_and_repeats_only_the_checks_of_the_operation() {
     let waiver = json!({ "answers": 0, "check": "stopProtection", "why": "an earlier release needed it" });
     update.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 9).await;
     let _stop = worker(&rig);
-    let (history, state) = update.ended(LIMIT).await;
-    assert!(verdict(&state) == "completed" && !lines(&history).contains("CommandRefused"), "{}", lines(&history));
+
+    let update_stream = update.until_end(LIMIT).await;
+    assert!(
+        verdict(&update_stream) == "completed" && !update_stream.lines().contains("CommandRefused"),
+        "{update_stream}"
+    );
     assert_eq!(verdict(&run(&rig, 2, &command("nothing"), json!({})).await), "completed");
 
     rig.world.with(|w| {
         w.facts_mut().instances[3].auto_scaling_group = None;
         w.facts_mut().denied.remove("RebootInstances");
     });
+
     // The checks may use EC2's responses of the last minute, so only a later selection must see the denial.
     let update = submit(&rig, 3, &Spec::new(Operation::Reboot), json!({ "dwellSeconds": 61 })).await;
     update.until("TaskEnded", 1).await;
     rig.world.with(|w| w.facts_mut().denied.insert("RebootInstances".into()));
     update.until("UpdateParked", 1).await;
-    let state = fold(&update.history().await);
-    assert_eq!((state.parked.unwrap().code.as_str(), state.order.len()), ("rebootDenied", 1));
+
+    let update_stream = update.read().await;
+    assert_eq!(update_stream.state().parked.as_ref().unwrap().code, "rebootDenied");
+    assert_eq!(update_stream.state().order.len(), 1);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -232,21 +249,24 @@ async fn a_cancelled_task_stops_an_unresponsive_node_only_if_that_is_safe() {
     for (is_spot, stops) in [(false, 1), (true, 0)] {
         let rig = Rig::new(quick_world(463));
         rig.world.with(|w| w.facts_mut().instances[3].lifecycle = is_spot.then(|| "spot".into()));
-        let (truth, _stop) = (rig.watch_truth(), worker(&rig));
+        let truth = rig.watch_truth();
+        let _stop = worker(&rig);
         let update = submit(&rig, 1, &Spec::new(command("process")), json!({})).await;
+
         update.until("TaskStarted", 1).await;
         rig.world.with(|w| w.freeze(3));
         update.until("UpdateParked", 1).await;
-        let checks = fold(&update.history().await).plan.unwrap().checks;
+        let checks = update.read().await.state().plan.clone().unwrap().checks;
         let finding = checks.iter().find(|check| check.code == "recoveryStopUnsafe" && check.node.is_some());
         let shown = finding.map(|check| (esdb_rollout_views::plan::node_label(check), check.found.contains("esdb-4")));
         assert_eq!(shown, is_spot.then_some((None, true)), "{checks:?}");
+
         // The task counts as the node's one reboot until an operator retries.
-        let retry = json!({ "answers": fold(&update.history().await).parked_at });
+        let retry = json!({ "answers": update.read().await.state().parked_at });
         update.append(Event::RetryRequested(serde_json::from_value(retry).unwrap()), 8).await;
         update.append(CancelRequested::default().into(), 9).await;
         tokio::time::sleep(Duration::from_secs(180)).await;
-        assert_eq!(truth.check()[3], stops, "{}", lines(&update.history().await));
+        assert_eq!(truth.check()[3], stops, "{}", update.read().await);
         assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running);
     }
 }
@@ -260,24 +280,30 @@ async fn an_estimate_comes_from_the_same_operation() {
     run(&rig, 1, &Operation::Restart, replica()).await;
     let restart = estimate(Operation::Restart).await;
     assert!(restart > Some(7.0), "{restart:?}");
-    assert_eq!((estimate(Operation::Reboot).await, estimate(scavenge()).await), (None, Some(0.0)));
+    assert_eq!(estimate(Operation::Reboot).await, None);
+    assert_eq!(estimate(scavenge()).await, Some(0.0));
+
     run(&rig, 2, &command("process"), replica()).await;
     assert!(estimate(command("process")).await >= Some(10.0));
+
     let again = submit(&rig, 3, &Spec::new(command("process")), replica()).await;
-    again.ended(LIMIT).await;
+    again.until_end(LIMIT).await;
     let history = read_history(&*rig.log, again.update, Moment::default()).await.unwrap();
     assert!(history.update().seconds_per_node() >= Some(10.0), "the plan records it");
-    assert_eq!((estimate(command("machine")).await, estimate(Operation::Restart).await), (None, restart));
+    assert_eq!(estimate(command("machine")).await, None);
+    assert_eq!(estimate(Operation::Restart).await, restart);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
     let rig = Rig::new(quick_world(465));
-    let (mut throttled, mut with_argument, mut with_version) =
-        (Scavenge::default(), Run::of("process"), Run::of("process"));
+    let mut throttled = Scavenge::default();
+    let mut with_argument = Run::of("process");
+    let mut with_version = Run::of("process");
     throttled.throttle_percent = Some(50);
     with_argument.arguments.insert("version".into(), "24.10.14".into());
     with_version.expect_version = Some("24.10".into());
+
     let operations = [
         Operation::Restart,
         Operation::Reboot,
@@ -288,10 +314,12 @@ async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
         Operation::Run(with_argument),
         Operation::Run(with_version),
     ];
+
     let mut digests = Vec::new();
     for operation in &operations {
         digests.push(digest(&rig, operation).await);
     }
+
     for (own, operation) in operations.iter().enumerate().skip(1) {
         let spec = ResolvedSpec::from(Spec::new(operation.clone()));
         for (n, digest) in digests.iter().enumerate() {
@@ -299,6 +327,7 @@ async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
             assert_eq!(spec.check_digest(&request).is_none(), n == own, "{operation:?} with {:?}", operations[n]);
         }
     }
+
     let _stop = worker(&rig);
     let of_scavenge = json!({ "planDigest": digests[2] });
     for (n, other) in [(1, 0), (2, 1), (3, 3)] {
@@ -340,6 +369,7 @@ async fn the_worker_rejects_a_reservation_that_ec2_does_not_support() {
         (|w| _ = w.facts_mut().denied.insert("CreateCapacityReservation".into()), "reserveDenied"),
         (|w| _ = w.facts_mut().denied.insert("DescribeCapacityReservations".into()), "reserveDenied"),
     ];
+
     for (fault, code) in faults {
         let rig = Rig::new(quick_world(467));
         rig.world.with(fault);
@@ -347,8 +377,8 @@ async fn the_worker_rejects_a_reservation_that_ec2_does_not_support() {
         let mut spec = Spec::new(Operation::Restart);
         spec.hold_capacity = true;
         let _stop = worker(&rig);
-        let (_, state) = submit(&rig, 1, &spec, json!({})).await.ended(Duration::from_secs(60)).await;
-        assert_eq!(verdict(&state), code);
+        let stream = submit(&rig, 1, &spec, json!({})).await.until_end(Duration::from_secs(60)).await;
+        assert_eq!(verdict(&stream), code);
     }
 }
 
@@ -373,6 +403,7 @@ fn an_instances_platform_maps_to_the_platform_of_its_reservations() {
 async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancellation() {
     let rig = Rig::new(quick_world(469));
     rig.world.with(|w| set_reservation_settings(w, "Ubuntu Pro Linux", "open"));
+
     let warnings = async |operation, fields| {
         let mut spec = Spec::new(operation);
         spec.hold_capacity = true;
@@ -383,6 +414,7 @@ async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancel
         let quota = found.checks.iter().filter(|check| check.code == "vcpuQuota");
         found.warnings().chain(quota).map(|check| format!("{}: {}", check.code, check.found)).collect::<Vec<_>>()
     };
+
     let quota = |vcpus: u32| {
         format!(
             "vcpuQuota: the update needs up to {vcpus} more vCPUs, including unused reservations, and the EC2 API \
@@ -390,6 +422,7 @@ async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancel
         )
     };
     assert_eq!(warnings(Operation::Restart, json!({})).await, [quota(2)]);
+
     // By the last node, three nodes have grown by two vCPUs each. The last node then reserves two vCPUs for its old
     // type and four for its new type.
     assert_eq!(warnings(Operation::Resize, json!({ "targetInstanceType": "m6i.xlarge" })).await, [quota(12)]);
@@ -402,19 +435,15 @@ async fn an_unknown_command_is_rejected_immediately_and_supersedes_nothing() {
     let rig = Rig::new(quick_world(468));
     let _stop = worker(&rig);
     let later = json!({ "notBefore": "2026-02-01T00:00:00Z" });
-    assert_eq!(
-        verdict(
-            &submit(&rig, 1, &Spec::new(command("nosuch")), later.clone()).await.ended(Duration::from_secs(60)).await.1
-        ),
-        "commandUnknown"
-    );
+
+    let unknown = submit(&rig, 1, &Spec::new(command("nosuch")), later.clone()).await;
+    assert_eq!(verdict(&unknown.until_end(Duration::from_secs(60)).await), "commandUnknown");
+
     let active = submit(&rig, 2, &Spec::new(Operation::Restart), later).await;
     active.until("WorkerAssigned", 1).await;
-    assert_eq!(
-        verdict(&run(&rig, 3, &command("nosuch"), json!({ "supersedes": active.update })).await),
-        "commandUnknown"
-    );
-    assert_eq!(fold(&active.history().await).cancelled, None);
+    let superseding = run(&rig, 3, &command("nosuch"), json!({ "supersedes": active.update })).await;
+    assert_eq!(verdict(&superseding), "commandUnknown");
+    assert_eq!(active.read().await.state().cancelled, None);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -423,6 +452,7 @@ async fn a_stopped_voter_that_is_not_selected_is_refused_at_once_with_its_start_
     let instance = rig.world.with(|w| w.instance_of(0).clone());
     rig.world.with(|w| w.stop_instances(std::slice::from_ref(&instance))).unwrap();
     tokio::time::sleep(Duration::from_secs(30)).await;
+
     for (node, code) in [("esdb-4", "leaderNotAgreed"), ("esdb-2", "quorumMargin")] {
         let started = rig.clock.now();
         let fields = json!({ "targetInstanceType": "m6i.xlarge", "nodes": [node] });

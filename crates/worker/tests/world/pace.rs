@@ -45,6 +45,7 @@ async fn article(rig: &Rig, target: &InstanceType) -> Duration {
                 *lowered = true;
             }
         }
+
         tokio::time::sleep(tick).await;
         rig.fleet.stop(&id).await.unwrap();
         loop {
@@ -53,6 +54,7 @@ async fn article(rig: &Rig, target: &InstanceType) -> Duration {
                 break;
             }
         }
+
         rig.fleet.modify_type(&id, target).await.unwrap();
         tokio::time::sleep(tick).await;
         rig.fleet.start(&id).await.unwrap();
@@ -62,6 +64,7 @@ async fn article(rig: &Rig, target: &InstanceType) -> Duration {
                 break;
             }
         }
+
         tokio::time::sleep(tick).await;
         left.retain(|n| *n != next);
     }

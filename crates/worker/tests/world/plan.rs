@@ -20,13 +20,13 @@ use esdb_rollout_core::update::event::{
 };
 use esdb_rollout_core::update::limits::RESTART_REST;
 use esdb_rollout_core::update::plan::{Assessment, CATALOGUE, Waiver, foretold};
-use esdb_rollout_core::update::state::{Body, End, Recorded, fold};
+use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{ClusterHandle, NodeMapping, Stop, preview};
 use uuid::Uuid;
 
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request, world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request, world};
 
 mod catalogue;
 mod digest;
@@ -54,6 +54,7 @@ fn healthy() -> WorldConfig {
         "m4.xlarge",
         "x2iedn.xlarge",
     ];
+
     let mut offered_types: Vec<(String, String)> = x86.map(|t| (t.to_owned(), "x86_64".to_owned())).to_vec();
     offered_types.push(("r7g.large".into(), "arm64".into()));
     WorldConfig { instance_type: "m6i.xlarge".into(), offered_types, ..quick_world(1) }
@@ -90,8 +91,12 @@ impl Scenario {
         let rig = Rig::new(self.config);
         rig.world.with(self.world);
         let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
-        let (view, scavenge, cluster_size) = (self.view, self.scavenge, self.cluster_size);
-        handle.admin = Arc::new(AlteredNodes { inner: handle.admin.clone(), view, scavenge, cluster_size });
+        handle.admin = Arc::new(AlteredNodes {
+            inner: handle.admin.clone(),
+            view: self.view,
+            scavenge: self.scavenge,
+            cluster_size: self.cluster_size,
+        });
         (self.handle)(&mut handle);
         preview(&handle, &*rig.log, &rig.clock, &self.request, &self.waivers).await.assessment
     }
@@ -240,9 +245,11 @@ fn assert_well_formed(found: &Assessment, what: &str) {
         reported.len(),
         "{what}: duplicate findings: {reported:?}"
     );
+
     let place = |code: &str| CATALOGUE.iter().position(|known| known.code == code);
     let places = reported.iter().map(|t| t.0).filter(|code| *code != "planDigestDiffers").map(place);
     assert!(places.is_sorted(), "{what}: not in the catalogue's order: {reported:?}");
+
     let failed: Vec<_> = found.checks.iter().filter(|c| c.outcome != Some(CheckOutcome::Passed)).collect();
     for check in failed {
         let says = |text: &Option<String>| text.as_ref().is_some_and(|t| !t.is_empty());
@@ -276,8 +283,15 @@ struct ScriptedEc2 {
 impl ScriptedEc2 {
     fn new(inner: Arc<dyn Fleet>, asked: Arc<AtomicU32>) -> Self {
         let type_lookups = AtomicU32::new(0);
-        let (from_some_instance, latency) = (false, Duration::ZERO);
-        ScriptedEc2 { inner, asked, from_some_instance, latency, type_lookups, of_present: |_| None, script: |_, _| {} }
+        ScriptedEc2 {
+            inner,
+            asked,
+            from_some_instance: false,
+            latency: Duration::ZERO,
+            type_lookups,
+            of_present: |_| None,
+            script: |_, _| {},
+        }
     }
 }
 
@@ -306,8 +320,8 @@ impl FleetWrapper for ScriptedEc2 {
 
 /// Returns the error of an EC2 call that failed with this code.
 fn failed(call: &str, code: &str) -> FleetError {
-    let (call, code, message) = (call.to_owned(), code.to_owned(), String::new());
-    FleetError { call, class: classify(&code), code, message, request_id: None }
+    let code = code.to_owned();
+    FleetError { call: call.to_owned(), class: classify(&code), code, message: String::new(), request_id: None }
 }
 
 /// Returns the inspection result of such a call.

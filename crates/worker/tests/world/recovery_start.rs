@@ -11,13 +11,13 @@ use esdb_rollout_core::domain::ids::{ClusterName, InstanceId};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use esdb_rollout_core::update::event::Event;
 use esdb_rollout_core::update::limits::ACT_WINDOW;
-use esdb_rollout_core::update::state::{Body, End, Recorded};
+use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
 use esdb_rollout_worker::{ClusterHandle, NodeMapping, Stop};
 use tokio::sync::watch;
 
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_another_voter_is_lost() {
@@ -113,12 +113,13 @@ enum Loss {
 async fn loses_a_voter(rig: &Rig, loss: Loss) -> (usize, usize) {
     // The replica is updated first, so the second stop is a voter's.
     rig.until("InstanceStopRequested", 2).await;
-    let outline = outline(&rig.history().await);
+    let outline = rig.read().await.outline();
     let node = outline.lines().rfind(|l| l.starts_with("InstanceStopRequested")).and_then(|l| l.split("esdb-").nth(1));
     let ours = node.unwrap().parse::<usize>().unwrap() - 1;
     while rig.world.with(|w| w.instance_state(ours)) == InstanceState::Running {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+
     let leader = rig.world.with(|w| w.leader()).unwrap();
     let other = (0..3).find(|n| *n != ours && *n != leader).unwrap();
     rig.world.with(|w| match loss {
@@ -136,12 +137,8 @@ fn slow_to_stop(seed: u64) -> Rig {
     Rig::new(config)
 }
 
-fn recovery_starts(history: &[Recorded]) -> usize {
-    let is_recovery_start = |r: &&Recorded| match &r.body {
-        Body::Event(event) => matches!(&**event, Event::InstanceStarted(s) if s.return_ticket),
-        Body::Unreadable { .. } | Body::Newer { .. } => false,
-    };
-    history.iter().filter(is_recovery_start).count()
+fn recovery_starts(stream: &Snapshot) -> usize {
+    stream.events().filter(|event| matches!(event, Event::InstanceStarted(started) if started.return_ticket)).count()
 }
 
 async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Duration) {
@@ -157,6 +154,7 @@ async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Du
         worker.await.unwrap().unwrap();
         (worker, stop) = rig.spawn(1);
     }
+
     let (ours, other) = loses_a_voter(&rig, loss).await;
     if let Recoverer::Successor { clusters } = recoverer {
         worker.abort();
@@ -166,6 +164,7 @@ async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Du
         successor.clusters = Arc::new(others.chain([(name, handle.clone())]).collect());
         (_, stop) = rig.spawn_worker(successor);
     }
+
     let lost_at = rig.clock.now();
     let mut killed_at = lost_at;
     while rig.world.with(|w| w.instance_state(ours)) != InstanceState::Running {
@@ -178,26 +177,30 @@ async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Du
         // The stop takes 20 s and the start 10 s. A recovery start is allowed after 10 s without a leader, or after 60
         // s for a new worker or with a leader that commits nothing.
         if rig.clock.now().since(lost_at) >= back_within {
-            panic!("the node is not brought back\n{}", lines(&rig.history().await));
+            panic!("the node is not brought back\n{}", rig.read().await);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     match loss {
         Loss::Frozen => rig.until("StepDelayed", 1).await,
         // Whether this event store commits anything before the volume recovers depends on timing.
         Loss::VolumeIsSlow { stable_leader: false } => {}
         Loss::VolumeHangs { .. } | Loss::VolumeIsSlow { .. } => rig.until("InstanceStarted", 2).await,
     };
+
     rig.world.with(|w| {
         w.unfreeze(other);
         w.free_volume(other);
     });
-    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-    let shown = lines(&history);
-    assert_eq!(recovery_starts(&history), 1, "{shown}");
+
+    let stream = rig.until_end(Duration::from_secs(3600)).await;
+    let shown = stream.lines();
+    assert_eq!(recovery_starts(&stream), 1, "{shown}");
     assert!(!shown.contains("describingInstances"), "the new worker had not observed the instances yet\n{shown}");
-    let Some(End::Failed(end)) = state.end else { panic!("{:?}\n{shown}", state.end) };
-    assert_eq!((end.code.as_str(), end.not_running.len()), ("storeLost", 0), "{shown}");
+    let Some(End::Failed(end)) = &stream.state().end else { panic!("{:?}\n{shown}", stream.state().end) };
+    assert_eq!(end.code, "storeLost", "{shown}");
+    assert_eq!(end.not_running.len(), 0, "{shown}");
     drop(stop);
 }
 
@@ -262,22 +265,25 @@ async fn the_node_is_brought_back_by_a_successor_that_reaches_all_but_the_leader
         let partition = Arc::new(LeaderUnreachable::default());
         let others = tapped(&rig, partition.clone());
         let mut successor = (!begins_late).then(|| others.spawn(1));
+
         rig.until("InstanceStopRequested", 1).await;
         while rig.world.with(|w| w.instance_state(3)) == InstanceState::Running {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+
         worker.abort();
         partition.0.store(true, Ordering::Relaxed);
         successor.get_or_insert_with(|| others.spawn(1));
         let lost_at = rig.clock.now();
         until_state(&rig, 3, InstanceState::Running).await;
+
         // The stop takes 20 s, the start 10 s.
         let took = rig.clock.now().since(lost_at).as_secs();
         assert!((80..150).contains(&took), "{took} s");
+
         partition.0.store(false, Ordering::Relaxed);
-        let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-        let shown = lines(&history);
-        assert!(matches!(state.end, Some(End::Failed(end)) if end.not_running.is_empty()), "{shown}");
+        let stream = rig.until_end(Duration::from_secs(3600)).await;
+        assert!(stream.expect_failed().not_running.is_empty(), "{stream}");
     }
 }
 
@@ -293,6 +299,7 @@ async fn the_guard_starts_only_instances_that_an_update_of_its_cluster_left_stop
         let node = NodeMapping { instance, address: None, address_translated: false };
         handle.nodes.insert("esdb-1".into(), node);
     }
+
     let table: [(&str, bool, Changed); 8] = [
         ("of this cluster", true, |_, tags, _| tag(tags, " of prod")),
         ("of another cluster", false, |_, tags, _| tag(tags, " of product")),
@@ -345,10 +352,12 @@ async fn the_guard_ignores_a_tag_that_its_update_tried_to_remove() {
         let rig = Rig::new(quick_world(28));
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (first, _stop) = rig.spawn(0);
+
         rig.until("InstanceStopRequested", 1).await;
         rig.world.with(|w| w.facts_mut().denied.extend(["DeleteTags".to_owned()]));
         rig.until("UpdateParked", 1).await;
         first.abort();
+
         rig.world.with(|w| {
             let tag = w.facts_mut().instances[3].details.tags.get_mut(FENCE_TAG).unwrap();
             if is_tagged_again {
@@ -391,10 +400,12 @@ async fn an_isolated_worker_starts_its_node_once_and_does_not_undo_later_stops()
     let (rig, _faults, _stop_of_the_cut_off) = isolated_at_first_stop().await;
     until_state(&rig, 3, InstanceState::Stopped).await;
     until_state(&rig, 3, InstanceState::Running).await;
+
     // Another worker takes over and ends the update.
     let (_successor, _stop) = rig.spawn(1);
-    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-    assert!(state.end.is_some(), "{}", lines(&history));
+    let stream = rig.until_end(Duration::from_secs(3600)).await;
+    assert!(stream.state().end.is_some(), "{stream}");
+
     // Later, an operator stops the instance for an unrelated reason.
     rig.world.with(|w| {
         let id = w.instance_of(3).clone();
@@ -421,13 +432,15 @@ async fn after_a_minute_of_late_acknowledgements_the_node_is_started_unchanged()
         until_state(&rig, 3, InstanceState::Stopped).await;
         let stopped_at = rig.clock.now();
         until_state(&rig, 3, InstanceState::Running).await;
+
         // The one-minute delay of a recovery start is measured from the stop call. The stop takes 20 s, and the start
         // 10 s.
         let down = rig.clock.now().since(stopped_at).as_secs();
         assert!((45..75).contains(&down), "{down} s");
+
         slow(&faults).store(false, Ordering::Relaxed);
-        let (history, _) = rig.ended(Duration::from_secs(3600)).await;
-        assert_eq!(recovery_starts(&history), 1, "{}", lines(&history));
+        let stream = rig.until_end(Duration::from_secs(3600)).await;
+        assert_eq!(recovery_starts(&stream), 1, "{stream}");
     }
 }
 
@@ -447,7 +460,7 @@ async fn a_start_whose_intent_is_acknowledged_too_late_is_requested_again() {
         slow(&faults).store(false, Ordering::Relaxed);
         let stream = rig.until_end(Duration::from_secs(3600)).await.assert_completed();
         let shown = stream.lines();
-        assert_eq!(recovery_starts(stream.recorded()), 0, "{shown}");
+        assert_eq!(recovery_starts(&stream), 0, "{shown}");
         assert!(!shown.contains("InstanceStartFailed"), "{shown}");
     }
 }
@@ -464,7 +477,7 @@ async fn denied_access_to_the_event_store_does_not_trigger_a_recovery_start() {
 
     faults.denies.store(false, Ordering::Relaxed);
     let stream = rig.until_end(Duration::from_secs(3600)).await.assert_completed();
-    assert_eq!(recovery_starts(stream.recorded()), 0, "{stream}");
+    assert_eq!(recovery_starts(&stream), 0, "{stream}");
 }
 
 /// The first worker read only new events, but the next worker has to read the whole stream.
@@ -473,17 +486,19 @@ async fn an_oversized_stream_does_not_keep_the_next_worker_from_starting_the_nod
     let rig = slow_to_stop(21);
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
+
     rig.until("InstanceStopRequested", 1).await;
     let stream = rig.update.stream();
     for n in 0..70 {
         let leader = rig.world.with(|w| w.leader()).unwrap();
         let data = format!("{{\"of\":\"{}\"}}", "x".repeat(1_000_000)).into_bytes();
-        let (id, event_type) = (uuid::Uuid::from_u128(1_000 + n), "SomethingElse".into());
-        let event = ProposedEvent { id, event_type, is_json: true, data, metadata: vec![] };
+        let id = uuid::Uuid::from_u128(1_000 + n);
+        let event = ProposedEvent { id, event_type: "SomethingElse".into(), is_json: true, data, metadata: vec![] };
         let write = Write::Append(vec![event]);
         let done = rig.world.write(leader, true, stream.as_str(), ExpectedRevision::Any, write).await;
         assert!(matches!(done, WriteOutcome::Done { .. }), "{done:?}");
     }
+
     worker.abort();
     until_state(&rig, 3, InstanceState::Stopped).await;
     let (_successor, _stop) = rig.spawn(1);

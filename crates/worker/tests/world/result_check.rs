@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use esdb_rollout_core::update::event::*;
-use esdb_rollout_core::update::state::{End, fold};
-use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::Fault;
 use esdb_rollout_views::trouble::{Account, Heard};
 use tokio::time::{Instant, sleep};
@@ -42,11 +41,13 @@ async fn a_finished_node_with_another_type_pauses_once_and_is_named_in_the_resul
         let _worker = rig.spawn(0);
         resize_with_a_reverted_replica(&rig).await;
         sleep(Duration::from_secs(25)).await;
-        let state = fold(&rig.history().await);
-        assert!(state.end.is_none() && state.paused.is_none(), "{}", lines(&rig.history().await));
+        let stream = rig.read().await;
+        assert!(stream.state().end.is_none() && stream.state().paused.is_none(), "{}", rig.read().await);
+
         sleep(LIMIT).await;
-        let (text, apply) = (status(&rig).await, "esdb-rollout apply --cluster prod --target-type m6i.xlarge");
-        assert!(fold(&rig.history().await).needs_a_person(), "{text}");
+        let text = status(&rig).await;
+        let apply = "esdb-rollout apply --cluster prod --target-type m6i.xlarge";
+        assert!(rig.read().await.state().needs_a_person(), "{text}");
         assert!(text.contains(&format!("`{apply} --supersede {}`", rig.update)) && text.contains("RECORDED"), "{text}");
 
         if is_repaired {
@@ -54,9 +55,11 @@ async fn a_finished_node_with_another_type_pauses_once_and_is_named_in_the_resul
             sleep(Duration::from_secs(20)).await;
         }
         rig.append(ResumeRequested::default().into(), 2).await;
-        let (history, state) = rig.ended(LIMIT).await;
-        let (events, text) = (lines(&history), status(&rig).await);
-        assert!(matches!(state.end, Some(End::Completed(_))), "{events}");
+
+        let stream = rig.until_end(LIMIT).await;
+        let events = stream.lines();
+        let text = status(&rig).await;
+        assert_eq!(stream.verdict(), "completed", "{events}");
         assert_eq!(["UpdatePaused", "NodeSelected"].map(|kind| events.matches(kind).count()), [1, 4], "{events}");
         assert_eq!(text.contains("esdb-4 was changed to m6i.large"), !is_repaired, "{text}");
         assert_eq!(text.contains(&format!("`{apply}`")), !is_repaired, "{text}");
@@ -72,7 +75,8 @@ async fn no_further_node_is_selected_after_a_finished_one_was_set_back() {
     rig.until("InstanceStopRequested", 2).await;
     set_replica_to(&rig, OLD).await;
     rig.until("UpdatePaused", 1).await;
-    let events = lines(&rig.history().await);
+
+    let events = rig.read().await.lines();
     assert_eq!(events.matches("NodeSelected").count(), 2, "{events}");
 }
 
@@ -82,6 +86,7 @@ async fn the_check_delays_no_cancellation_or_rollback() {
         (CancelRequested::default().into(), "UpdateCancelled", 1),
         (RollbackRequested::default().into(), "NodeSelected", 5),
     ];
+
     for (command, event, times) in commands {
         let rig = Rig::new(quick_world(3));
         let _worker = rig.spawn(0);
@@ -90,7 +95,7 @@ async fn the_check_delays_no_cancellation_or_rollback() {
         let sent = Instant::now();
         rig.append(command, 2).await;
         rig.until(event, times).await;
-        assert!(sent.elapsed() < Duration::from_secs(15), "{}", lines(&rig.history().await));
+        assert!(sent.elapsed() < Duration::from_secs(15), "{}", rig.read().await);
     }
 }
 
@@ -99,11 +104,15 @@ async fn a_result_that_cannot_be_checked_is_no_success() {
     let rig = Rig::new(quick_world(3));
     let _worker = rig.spawn(0);
     resize_with_a_reverted_replica(&rig).await;
-    let (action, code) = ("DescribeInstances".into(), "UnauthorizedOperation".into());
-    rig.world.with(|w| w.add_fault(Fault::CallFails { action, code, times: u32::MAX }));
+
+    let denied =
+        Fault::CallFails { action: "DescribeInstances".into(), code: "UnauthorizedOperation".into(), times: u32::MAX };
+    rig.world.with(|w| w.add_fault(denied));
     sleep(LIMIT).await;
-    let parked = fold(&rig.history().await).parked.expect("the update is parked");
-    assert!(parked.code == "instanceUnseen" && parked.remedy.contains("esdb-rollout cancel"), "{parked:?}");
+    let parked = rig.read().await.state().parked.clone().expect("the update is parked");
+    assert_eq!(parked.code, "instanceUnseen");
+    assert!(parked.remedy.contains("esdb-rollout cancel"), "{parked:?}");
+
     rig.append(CancelRequested::default().into(), 2).await;
-    assert!(matches!(rig.ended(LIMIT).await.1.end, Some(End::Cancelled(_))));
+    rig.until_end(LIMIT).await.expect_cancelled();
 }

@@ -7,15 +7,13 @@ use std::time::Duration;
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState};
 use esdb_rollout_core::domain::ids::{Address, InstanceId};
 use esdb_rollout_core::domain::quorum::Voters;
-use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::update::event::{CheckOutcome, PlannedCheck, Severity};
 use esdb_rollout_core::update::plan::Assessment;
-use esdb_rollout_core::update::react::verdict_word;
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::Spelling::{AbsoluteName, Name, Private, Public, Translated, Unreachable, UpperCaseName};
 use esdb_rollout_sim::world::{Shape, Spelling, World};
-use esdb_rollout_worker::{ClusterHandle, NodeMapping, preview, read_history};
+use esdb_rollout_worker::{ClusterHandle, NodeMapping, preview};
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -82,7 +80,8 @@ fn the_simulator_gossips_as_the_recorded_clusters_do() {
         let path = format!("{}/../../tests/fixtures/recorded/{version}", env!("CARGO_MANIFEST_DIR"));
         for line in std::fs::read_to_string(format!("{path}/gossip-by-discovery.jsonl")).unwrap().lines() {
             let mut case: Value = serde_json::from_str(line).unwrap();
-            let (gossip, moment) = (case["gossip"].take(), case["moment"].as_str().unwrap());
+            let gossip = case["gossip"].take();
+            let moment = case["moment"].as_str().unwrap();
             let addresses = (1..=4).map(|n| Address::new(format!("127.0.1.{n}"), 2113)).collect();
             let config = WorldConfig { addresses, version: version.into(), ..quick_world(1) };
             let mut w = World::shaped(config, recorded_shape(&case));
@@ -90,10 +89,12 @@ fn the_simulator_gossips_as_the_recorded_clusters_do() {
                 w.shutdown(1);
                 w.advance_to(Duration::from_secs(60));
             }
+
             if moment.contains("back") {
                 w.restart_from_inside(1, Duration::from_secs(1));
                 w.advance_to(Duration::from_secs(90));
             }
+
             // The numbers of the other network and of former nodes are arbitrary, and so is their place in the order.
             let has_former = w.shape().replaced_voter || w.shape().retired_seed;
             let describe = |host: &str, peer: &str, port: u64, is_placeholder: bool, is_alive: bool, is_replica| {
@@ -101,12 +102,15 @@ fn the_simulator_gossips_as_the_recorded_clusters_do() {
                 let [host, peer] = if has_former { Default::default() } else { [host, peer] };
                 (host, peer, port, is_placeholder, is_alive || is_placeholder, is_replica)
             };
+
             let of_recorded = |m: &Value| {
                 let [id, host, peer] =
                     ["instanceId", "httpEndPointIp", "internalTcpIp"].map(|k| m[k].as_str().unwrap());
-                let (port, is_replica) = (m["internalTcpPort"].as_u64().unwrap(), m["isReadOnlyReplica"] == true);
+                let port = m["internalTcpPort"].as_u64().unwrap();
+                let is_replica = m["isReadOnlyReplica"] == true;
                 describe(host, peer, port, id.starts_with("00000000-"), m["isAlive"] == true, is_replica)
             };
+
             let of_simulated = |m: &MemberEntry| {
                 let Address { host: peer, port } = &m.replication;
                 describe(
@@ -118,6 +122,7 @@ fn the_simulator_gossips_as_the_recorded_clusters_do() {
                     m.is_read_only_replica,
                 )
             };
+
             let view = w.view(0);
             let mut recorded: Vec<_> = gossip["members"].as_array().unwrap().iter().map(of_recorded).collect();
             let mut simulated: Vec<_> = view.members.iter().map(of_simulated).collect();
@@ -158,19 +163,27 @@ async fn a_healthy_cluster_of_any_shape_is_resized() {
         (addressed(Name, Private, Some(Public)), ""),
         (plain(|s| s.retired_seed = true), "gossip seed 10.0.1.97:2113"),
         (plain(|s| s.replaced_voter = true), "dead voter at 10.0.1.98:2113"),
-        (plain(|s| (s.replaced_voter, s.hides_options) = (true, true)), "dead voter at 10.0.1.98:2113"),
+        (
+            plain(|s| {
+                s.replaced_voter = true;
+                s.hides_options = true;
+            }),
+            "dead voter at 10.0.1.98:2113",
+        ),
         (addressed(Private, Name, None).with(|s| s.replaced_voter = true), "dead voter at esdb98.lab.test:2113"),
         (addressed(Name, Name, None).with(|s| s.removed_replica = true), "replica at esdb99.lab.test:2113"),
     ];
+
     for (shape, note) in table {
         let rig = Rig::shaped(quick_world(59), shape.clone());
         let noted = notes_of_ready(&plan(&rig, &handle(&rig)).await);
         assert!(noted.contains(note) && noted.is_empty() == note.is_empty() && !noted.contains(';'), "{noted}");
         let truth = rig.watch_truth();
-        let (history, state) = rig.run(request("m6i.xlarge"), HOUR).await;
-        let result = (verdict_word(&state), truth.check(), state.elections);
-        assert_eq!(result, ("completed", vec![1; 4], 1), "{shape:?}\n{}", lines(&history));
-        assert_eq!(notes(&state.plan.unwrap().checks), noted);
+
+        let stream = rig.run_to_end(request("m6i.xlarge"), HOUR).await;
+        let result = (stream.verdict(), truth.check(), stream.state().elections);
+        assert_eq!(result, ("completed", vec![1; 4], 1), "{shape:?}\n{stream}");
+        assert_eq!(notes(&stream.state().plan.as_ref().unwrap().checks), noted);
         rig.world.stop();
     }
 }
@@ -207,6 +220,7 @@ async fn a_dead_voter_is_a_member_while_another_voter_is_down() {
     sleep(Duration::from_secs(30)).await;
     assert_refused(&plan(&rig, &handle(&rig)).await, "noInstance", &["10.0.1.98:2113", "start all other voters"]);
     rig.world.with(|w| w.restart_from_inside(follower, Duration::from_secs(1)));
+
     // The plan waits for the voter to rejoin, and it has been in the configuration all along.
     sleep(Duration::from_millis(1500)).await;
     let mut cluster = handle(&rig);
@@ -245,6 +259,7 @@ async fn five_voters_with_two_down_are_never_taken_for_three() {
         cluster.seeds.truncate(3);
         cluster.voters = Some(Voters(3));
         assert_refused(&plan(&rig, &cluster).await, "votersDiffer", &["ClusterSize is 5", "set `voters = 5`"]);
+
         for voters in [Some(Voters(5)), None] {
             cluster.voters = voters;
             let found = plan(&rig, &cluster).await;
@@ -253,6 +268,7 @@ async fn five_voters_with_two_down_are_never_taken_for_three() {
                 assert_eq!(notes(&found.checks).matches("gossip seed").count(), 2);
             }
         }
+
         rig.world.with(|w| [3, 4].map(|n| w.restart_from_inside(n, Duration::from_secs(1))));
         sleep(Duration::from_secs(60)).await;
         let found = plan(&rig, &cluster).await;
@@ -265,13 +281,18 @@ async fn the_address_that_peers_use_explains_a_refusal_and_matches_nothing() {
     let rig = Rig::shaped(quick_world(65), addressed(Private, Private, Some(Translated)));
     let mut cluster = handle(&rig);
     for (n, reason) in plan(&rig, &cluster).await.reasons.iter().enumerate() {
+        assert_eq!(reason.code, "noInstance", "{reason}");
         let quoted: Vec<&str> = reason.remedy.split('"').skip(1).step_by(2).collect();
-        let (&[instance, address], true) = (quoted.as_slice(), reason.code == "noInstance") else { panic!("{reason}") };
-        let (instance, address) = (InstanceId::from(instance), Some(address.parse().unwrap()));
+        let [instance, address] = quoted[..] else { panic!("{reason}") };
+
+        let instance = InstanceId::from(instance);
+        let address = Some(address.parse().unwrap());
         let address_translated = reason.remedy.contains("address_translated = true");
         cluster.nodes.insert(format!("n{n}").as_str().into(), NodeMapping { instance, address, address_translated });
     }
-    assert_eq!((cluster.nodes.len(), notes_of_ready(&plan(&rig, &cluster).await).as_str()), (4, ""));
+
+    assert_eq!(cluster.nodes.len(), 4);
+    assert_eq!(notes_of_ready(&plan(&rig, &cluster).await).as_str(), "");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -311,12 +332,15 @@ async fn a_long_gossip_interval_delays_an_update_by_a_few_intervals_for_each_nod
     for (seconds, seed) in [10, 30].into_iter().flat_map(|seconds| (0..5).map(move |seed| (seconds, seed))) {
         let interval = Duration::from_secs(seconds);
         let rig = Rig::shaped(quick_world(seed), plain(|s| s.gossip_interval = Some(interval)));
-        let (truth, started) = (rig.watch_truth(), rig.clock.now());
-        let (history, state) = rig.run(request("m6i.xlarge"), HOUR).await;
-        let (took, shown) = (rig.clock.now().since(started), lines(&history));
-        assert_eq!((verdict_word(&state), truth.check()), ("completed", vec![1; 4]), "{shown}");
-        assert!(took < Duration::from_secs(60) + 4 * 3 * interval, "{seconds} s, seed {seed}\n{shown}");
-        assert_eq!(outline(&history).matches("PriorityLoweringRequested").count(), 1, "{shown}");
+        let truth = rig.watch_truth();
+        let started = rig.clock.now();
+
+        let stream = rig.run_to_end(request("m6i.xlarge"), HOUR).await;
+        let took = rig.clock.now().since(started);
+        assert_eq!(stream.verdict(), "completed", "{stream}");
+        assert_eq!(truth.check(), vec![1; 4], "{stream}");
+        assert!(took < Duration::from_secs(60) + 4 * 3 * interval, "{seconds} s, seed {seed}\n{stream}");
+        assert_eq!(stream.count("PriorityLoweringRequested"), 1, "{stream}");
         rig.world.stop();
     }
 }
@@ -327,9 +351,9 @@ async fn an_index_rebuild_is_progress() {
     let rig = Rig::new(quick_world(68));
     sleep(Duration::from_secs(60)).await;
     rig.world.with(|w| w.rebuild_index(3, Duration::from_secs(25 * 60)));
-    let (history, state) = rig.run(request("m6i.xlarge"), HOUR).await;
-    assert!(state.phases[&"esdb-4".into()].catch_up > 24.0 * 60.0, "{}", lines(&history));
-    assert!(verdict_word(&state) == "completed" && !outline(&history).contains("Parked"), "{}", lines(&history));
+    let stream = rig.run_to_end(request("m6i.xlarge"), HOUR).await;
+    assert!(stream.state().phases[&"esdb-4".into()].catch_up > 24.0 * 60.0, "{stream}");
+    assert!(stream.verdict() == "completed" && !stream.outline().contains("Parked"), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -338,10 +362,10 @@ async fn the_result_names_a_new_leader_of_low_priority_and_how_to_make_it_resign
     for seed in 0..8 {
         let priorities = [10, 0, -10];
         let rig = Rig::shaped(quick_world(seed), plain(|s| s.priorities = priorities.into()));
-        let (history, state) = rig.run(request("m6i.xlarge"), HOUR).await;
-        assert_eq!(verdict_word(&state), "completed", "{}", lines(&history));
-        let read = read_history(&*rig.log, rig.update, Moment::default()).await.unwrap();
-        let warnings: Vec<_> = read.update().warnings().iter().map(|w| (w.code, w.message.clone())).collect();
+        rig.run_to_end(request("m6i.xlarge"), HOUR).await.assert_completed();
+
+        let stream = rig.read().await;
+        let warnings: Vec<_> = stream.update().warnings().iter().map(|w| (w.code, w.message.clone())).collect();
         let leader = rig.world.with(|w| w.leader()).unwrap();
         let message = format!(
             "esdb-{0} became the leader with priority {1}, although esdb-1 has priority 10; to make it resign: \
@@ -350,6 +374,7 @@ async fn the_result_names_a_new_leader_of_low_priority_and_how_to_make_it_resign
             priorities[leader]
         );
         assert_eq!(warnings, Vec::from_iter((leader != 0).then_some(("lowPriorityLeader", message))));
+
         warned.insert(leader != 0);
         rig.world.stop();
     }

@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-use esdb_rollout_rig::{Rig, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 
 /// Delegates to one event store until the restore, and to another afterwards.
 struct Restored {
@@ -45,7 +45,9 @@ impl LogWrapper for Restored {
     }
     async fn subscribe(&self, from: StartFrom, p: &[&str]) -> mpsc::Receiver<Feed> {
         let (out, feed) = mpsc::channel(16);
-        let (before, after, mut restored) = (self.before.clone(), self.after.clone(), self.is_restored.clone());
+        let before = self.before.clone();
+        let after = self.after.clone();
+        let mut restored = self.is_restored.clone();
         let prefixes: Vec<String> = p.iter().map(ToString::to_string).collect();
         tokio::spawn(async move {
             let prefixes: Vec<&str> = prefixes.iter().map(String::as_str).collect();
@@ -94,7 +96,7 @@ async fn a_worker_exits_within_a_minute_of_a_restore_and_the_next_worker_sees_ne
             both.append(PauseRequested::default().into(), 2).await;
             both.until("UpdatePaused", 1).await;
         } else {
-            both.ended(Duration::from_secs(3600)).await;
+            both.until_end(Duration::from_secs(3600)).await;
         }
 
         replace.send_replace(true);
@@ -134,11 +136,12 @@ async fn after_a_restore_the_worker_starts_its_stopped_node_before_it_exits() {
         both.until("InstanceStopRequested", 2).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         if is_backup {
-            let outline = outline(&both.history().await);
+            let outline = both.read().await.outline();
             let stopped = outline.lines().enumerate().filter(|(_, l)| l.starts_with("InstanceStopRequested")).nth(1);
             back_up(&rig, &other, &rig.update.stream(), stopped.unwrap().0).await;
             back_up(&rig, &other, &ClusterName::from("prod").admission_stream(), 1).await;
         }
+
         replace.send_replace(true);
         ends(worker, 400).await;
         let states = rig.world.with(|w| (0..4).map(|n| w.instance_state(n)).collect::<Vec<_>>());
@@ -148,7 +151,7 @@ async fn after_a_restore_the_worker_starts_its_stopped_node_before_it_exits() {
             let (_successor, _stop) = both.spawn(1);
             both.until_end(Duration::from_secs(3600)).await.assert_completed();
         } else {
-            assert!(both.history().await.is_empty(), "nothing is written to the new event store");
+            assert!(both.read().await.recorded().is_empty(), "nothing is written to the new event store");
         }
         truth.check();
     }
@@ -166,15 +169,17 @@ async fn a_paused_update_whose_stream_was_deleted_is_dropped_once_an_operator_re
     rig.until("UpdatePaused", 1).await;
     rig.delete(rig.update.stream().as_str(), Write::Delete).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    assert!(rig.history().await.is_empty(), "the update is not restarted");
+    assert!(rig.read().await.recorded().is_empty(), "the update is not restarted");
 
-    let (cluster, writer) = (ClusterName::from("prod"), rig.worker(9).writer);
+    let cluster = ClusterName::from("prod");
+    let writer = rig.worker(9).writer;
     let released = AdmissionEvent::UpdateReleased(Admission { update: rig.update });
     let last = rig.log.read_last(&cluster.admission_stream()).await.unwrap().map(|e| e.revision);
     let released = encode_admission(&cluster, &released, last, &writer, rig.clock.wall()).unwrap();
     rig.log.append(&cluster.admission_stream(), Expected::after(last), vec![released]).await.unwrap();
     let next = Rig { update: UpdateId(Uuid::from_u128(0xabc2)), ..rig.share() };
     next.append(request("m6i.2xlarge").into(), 3).await;
+
     next.until_end(Duration::from_secs(3600)).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
     tokio::time::timeout(Duration::from_secs(120), worker)

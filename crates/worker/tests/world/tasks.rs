@@ -9,9 +9,8 @@ use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{PauseRequested, Reason, ResumeRequested, UpdateRequested};
-use esdb_rollout_core::update::state::{Body, End};
 use esdb_rollout_core::update::task::{Run, Task};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::world::SimWorld;
 use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Stop, Terms, WorkerError, unknown_command};
 use serde_json::json;
@@ -89,14 +88,16 @@ async fn each_instance_is_rebooted_and_none_is_stopped() {
     let running = spawn(&rig, 0);
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
-    assert_eq!((truth.check(), stream.state().elections), (vec![0; 4], 1), "{stream}");
+    assert_eq!(truth.check(), vec![0; 4], "{stream}");
+    assert_eq!(stream.state().elections, 1, "{stream}");
 
-    let outline = outline(stream.recorded());
+    let outline = stream.outline();
     for (fact, times) in
         [("TaskStarted", 4), ("TaskEnded", 4), ("CaughtUp", 4), ("NodeUpdated", 4), ("InstanceStop", 0)]
     {
         assert_eq!(outline.matches(fact).count(), times, "{fact}\n{stream}");
     }
+
     // The leader is updated last, after the leadership transfer.
     assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{stream}");
     running.worker.abort();
@@ -124,16 +125,17 @@ async fn a_command_that_fails_ends_the_update_with_its_node_serving() {
     let rig = Rig::new(quick_world(304));
     submit(&rig, &Task::Command(Run::of("fails"))).await;
     let running = spawn(&rig, 0);
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    let Some(End::Failed(failed)) = &state.end else { panic!("{shown}") };
-    assert_eq!((failed.code.as_str(), failed.not_running.len()), ("taskFailed", 0), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await;
+    let failed = stream.expect_failed();
+    assert_eq!(failed.code, "taskFailed", "{stream}");
+    assert_eq!(failed.not_running.len(), 0, "{stream}");
     assert!(
         failed.remedy.contains("fails failed on esdb-4 (exit code 3: the disk is full; run 'rm -r x')"),
         "{}",
         failed.remedy
     );
-    assert_eq!(running.jobs.lock().unwrap().len(), 1, "no second node\n{shown}");
+    assert_eq!(running.jobs.lock().unwrap().len(), 1, "no second node\n{stream}");
     running.worker.abort();
 }
 
@@ -153,12 +155,15 @@ async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
     while second.jobs.lock().unwrap().is_empty() {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
+
     let waited = rig.clock.now().since(began).as_secs();
     assert!((600..700).contains(&waited), "{waited} s");
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
-    let (before, after) = (first.jobs.lock().unwrap().clone(), second.jobs.lock().unwrap().clone());
-    assert_eq!((before.len(), after.len()), (1, 4), "{stream}");
+    let before = first.jobs.lock().unwrap().clone();
+    let after = second.jobs.lock().unwrap().clone();
+    assert_eq!(before.len(), 1, "{stream}");
+    assert_eq!(after.len(), 4, "{stream}");
     assert_eq!(before[0], after[0], "the same node and the same id");
     assert_ne!(after[0].id, after[1].id);
     truth.check();
@@ -170,8 +175,9 @@ async fn an_unknown_command_is_rejected() {
     let rig = Rig::new(quick_world(306));
     submit(&rig, &Task::Command(Run::of("erase"))).await;
     let running = spawn(&rig, 0);
-    let (history, state) = rig.ended(LIMIT).await;
-    let Some(End::Rejected(rejected)) = &state.end else { panic!("{}", lines(&history)) };
+
+    let stream = rig.until_end(LIMIT).await;
+    let rejected = stream.expect_rejected();
     assert_eq!(rejected.reasons[0].code, "commandUnknown");
     assert!(running.jobs.lock().unwrap().is_empty());
     running.worker.abort();
@@ -184,23 +190,25 @@ async fn hooks_run_around_each_node_and_a_failing_before_node_hook_blocks_it() {
     let truth = rig.watch_truth();
     rig.append(request("m6i.xlarge").into(), 1).await;
     let running = spawn_with(&rig, 0, [Some("patch"), Some("refill")]);
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await;
+    let shown = stream.lines();
+    assert_eq!(stream.verdict(), "completed", "{shown}");
     assert_eq!(truth.check(), [1; 4], "{shown}");
     let jobs = running.jobs.lock().unwrap().clone();
-    let wanted: Vec<_> = state.order.iter().flat_map(|node| [("patch", node), ("refill", node)]).collect();
+    let wanted: Vec<_> = stream.state().order.iter().flat_map(|node| [("patch", node), ("refill", node)]).collect();
     assert_eq!(jobs.iter().map(|job| (&*job.run.command, &job.node)).collect::<Vec<_>>(), wanted, "{shown}");
     running.worker.abort();
 
     let rig = Rig::new(quick_world(308));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let running = spawn_with(&rig, 0, [Some("fails"), None]);
+
     rig.until("UpdateParked", 1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
-    let history = rig.history().await;
-    let outline = outline(&history);
-    assert!(!outline.contains("NodeSelected") && outline.matches("UpdateParked").count() == 1, "{}", lines(&history));
+    let stream = rig.read().await;
+    let outline = stream.outline();
+    assert!(!outline.contains("NodeSelected") && outline.matches("UpdateParked").count() == 1, "{stream}");
     assert!((4..8).contains(&running.jobs.lock().unwrap().len()), "the hook is retried after a delay");
     running.worker.abort();
 }
@@ -225,14 +233,16 @@ async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
     let running = spawn(&rig, 0);
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
-    assert_eq!((truth.check(), stream.state().elections), (vec![0; 4], 1), "{stream}");
-    let outline = outline(stream.recorded());
+    assert_eq!(truth.check(), vec![0; 4], "{stream}");
+    assert_eq!(stream.state().elections, 1, "{stream}");
+
+    let outline = stream.outline();
     for (fact, times) in [("TaskStarted", 4), ("TaskEnded", 4), ("NodeUpdated", 4), ("InstanceStop", 0)] {
         assert_eq!(outline.matches(fact).count(), times, "{fact}\n{stream}");
     }
     assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{stream}");
-    let data =
-        stream.recorded().iter().filter_map(|r| if let Body::Event(e) = &r.body { event_data(e).ok() } else { None });
+
+    let data = stream.events().filter_map(|event| event_data(event).ok());
     let reported = data.filter(|data| data.to_string().contains("reclaimed 0.0 MB")).count();
     assert_eq!(reported, 4, "{stream}");
     running.worker.abort();
@@ -282,13 +292,16 @@ async fn a_scavenge_outlives_its_worker_and_the_next_worker_waits_for_it() {
         } else {
             first.worker.abort();
         }
+
         let second = spawn(&rig, 1);
         rig.until("WorkerAssigned", 2).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert_eq!((before.len(), runs(&rig)), (1, before.clone()), "graceful: {is_graceful}");
+        assert_eq!(before.len(), 1, "graceful: {is_graceful}");
+        assert_eq!(runs(&rig), before.clone(), "graceful: {is_graceful}");
 
         let stream = rig.until_end(LIMIT).await.assert_completed();
-        assert_eq!((truth.check(), stream.count("TaskStarted")), (vec![0; 4], 4), "{stream}");
+        assert_eq!(truth.check(), vec![0; 4], "{stream}");
+        assert_eq!(stream.count("TaskStarted"), 4, "{stream}");
         second.worker.abort();
     }
 }

@@ -17,7 +17,7 @@ use esdb_rollout_core::update::limits::ACT_WINDOW;
 use esdb_rollout_core::update::task::Task;
 use esdb_rollout_rig::access::Access;
 use esdb_rollout_rig::tap::{Away, tapped};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_worker::session::{Heartbeats, Options, Runner, Session};
 use esdb_rollout_worker::{Commands, read_history, survey};
 use serde_json::json;
@@ -89,6 +89,7 @@ async fn an_interrupted_command_does_not_exit_while_ec2_omits_its_stopped_node()
     let rig = Rig::new(quick_world(104));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
+
     rig.until("InstanceStopRequested", 1).await;
     let history = read_history(&*rig.log, rig.update, Moment::default()).await.unwrap();
     rig.until("InstanceStarted", 1).await;
@@ -145,9 +146,9 @@ async fn no_reservation_is_cancelled_after_its_intent_has_expired() {
     let _worker = Rig { fleet: ec2.clone(), ..rig.share() }.spawn(0);
     rig.until("UpdateCompleted", 1).await;
 
-    let history = rig.history().await;
-    let intents = outline(&history).matches("CapacityReleaseRequested").count();
+    let stream = rig.read().await;
+    let intents = stream.count("CapacityReleaseRequested");
     let calls = ec2.calls.load(Ordering::Relaxed);
-    assert!(calls > 1 && calls == intents, "{calls} slow calls followed {intents} intents\n{}", lines(&history));
+    assert!(calls > 1 && calls == intents, "{calls} slow calls followed {intents} intents\n{stream}");
     assert_eq!(rig.world.with(|w| w.reservations()), []);
 }

@@ -15,7 +15,7 @@ use esdb_rollout_worker::Stop;
 
 use crate::golden::golden;
 use esdb_rollout_rig::logs::LoggedErrors;
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request, world};
+use esdb_rollout_rig::{Rig, quick_world, request, world};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
@@ -27,7 +27,7 @@ async fn a_complete_update_matches_the_golden_history() {
     truth.check();
     assert_eq!(stream.state().elections, 1);
     assert_eq!(rig.world.with(|w| w.elections()), 1, "the world's own count");
-    golden("update-3-voters-1-replica.txt", &outline(stream.recorded()));
+    golden("update-3-voters-1-replica.txt", &stream.outline());
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -39,7 +39,8 @@ async fn a_leader_that_is_reelected_after_resigning_costs_two_elections() {
 
     let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await.assert_completed();
     truth.check();
-    assert_eq!((u64::from(stream.state().elections), rig.world.with(|w| w.elections())), (2, 2), "{stream}");
+    assert_eq!(u64::from(stream.state().elections), 2, "{stream}");
+    assert_eq!(rig.world.with(|w| w.elections()), 2, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -48,43 +49,31 @@ async fn pause_takes_effect_before_the_next_stop_and_cancel_ends_with_every_node
     let truth = rig.watch_truth();
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("InstanceStopped", 1).await;
     rig.append(Event::PauseRequested(PauseRequested { by: Some("ann".into()), why: None }), 2).await;
     rig.until("NodeUpdated", 1).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    let paused = outline(&rig.history().await);
+    let paused = rig.read().await.outline();
     assert!(paused.contains("UpdatePaused") && !paused.contains("NodeSelected esdb-1"), "{paused}");
-    rig.append(Event::ResumeRequested(ResumeRequested::default()), 3).await;
+
+    rig.append(ResumeRequested::default().into(), 3).await;
     rig.until("InstanceStopped", 2).await;
-    rig.append(
-        Event::CancelRequested(CancelRequested {
-            superseded_by: None,
-            by: Some("ann".into()),
-            why: Some("enough".into()),
-        }),
-        4,
-    )
-    .await;
-    rig.append(
-        Event::RetryRequested(RetryRequested {
-            answers: Revision(0),
-            check: None,
-            node: None,
-            until: None,
-            by: None,
-            why: None,
-        }),
-        5,
-    )
-    .await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    let Some(End::Cancelled(end)) = state.end else { panic!("{shown}") };
-    assert_eq!((end.by.as_deref(), end.not_running.len()), (Some("ann"), 0), "{shown}");
-    assert!(outline(&history).contains("CommandRefused"), "an unsupported command is refused\n{shown}");
+
+    let cancel = CancelRequested { superseded_by: None, by: Some("ann".into()), why: Some("enough".into()) };
+    rig.append(cancel.into(), 4).await;
+    let retry = RetryRequested { answers: Revision(0), check: None, node: None, until: None, by: None, why: None };
+    rig.append(retry.into(), 5).await;
+
+    let stream = rig.until_end(LIMIT).await;
+    let end = stream.expect_cancelled();
+    assert_eq!(end.by.as_deref(), Some("ann"), "{stream}");
+    assert_eq!(end.not_running.len(), 0, "{stream}");
+    assert!(stream.outline().contains("CommandRefused"), "an unsupported command is refused\n{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
-    assert_eq!(truth.check().iter().sum::<u32>(), 2, "{shown}");
+    assert_eq!(truth.check().iter().sum::<u32>(), 2, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -99,8 +88,9 @@ async fn nodes_with_the_target_type_are_skipped_and_a_restart_stops_each_node_on
     let truth = rig.watch_truth();
     let restart =
         serde_json::from_value(serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" })).unwrap();
+
     let stream = rig.run_to_end(restart, LIMIT).await.assert_completed();
-    assert!(!outline(stream.recorded()).contains("TypeModif"));
+    assert!(!stream.outline().contains("TypeModif"));
     assert_eq!(truth.check(), [1, 1, 1, 1]);
 }
 
@@ -139,11 +129,13 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     let (worker, stop) = rig.spawn(0);
 
     rig.until("ApprovalAwaited", 1).await;
-    rig.append(Event::CancelRequested(CancelRequested::default()), 2).await;
-    let (history, state) = rig.ended(LIMIT).await;
+    rig.append(CancelRequested::default().into(), 2).await;
+
+    let stream = rig.until_end(LIMIT).await;
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
-    let status = article::StatusDocument::of(&state, &history, rig.clock.wall());
+
+    let status = article::StatusDocument::of(stream.state(), stream.recorded(), rig.clock.wall());
     let mut document = serde_json::to_value(status).unwrap();
     let statuses = |document: &serde_json::Value| {
         let nodes = document["EventStoreNodeUpdates"].as_array().unwrap();
@@ -154,7 +146,7 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     // A past restart cannot be verified, so the document is trusted once the node is running and caught up.
     let next = Rig { update: UpdateId(uuid::Uuid::from_u128(77)), ..rig.share() };
     let stream = next.run_to_end_as(1, resumed(&document), LIMIT).await.assert_completed();
-    assert!(outline(stream.recorded()).contains("NodeSkipped esdb-4"), "{stream}");
+    assert!(stream.outline().contains("NodeSkipped esdb-4"), "{stream}");
     assert_eq!(truth.check(), [1, 1, 1, 1]);
 
     // The worker can verify a type. If the document wrongly lists a node as resized, the worker resizes it. Nodes that
@@ -164,9 +156,9 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     document["EventStoreNodeUpdates"].as_array_mut().unwrap().truncate(1);
     let truth = rig.watch_truth();
     let next = Rig { update: UpdateId(uuid::Uuid::from_u128(78)), ..rig.share() };
-    let stream = next.run_to_end_as(2, resumed(&document), LIMIT).await.assert_completed();
-    assert!(outline(stream.recorded()).contains("NodeUpdated esdb-4"), "{stream}");
 
+    let stream = next.run_to_end_as(2, resumed(&document), LIMIT).await.assert_completed();
+    assert!(stream.outline().contains("NodeUpdated esdb-4"), "{stream}");
     drop(truth);
 
     // Time already spent counts towards the node timeout.
@@ -175,10 +167,11 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     document["MaxNumberOfIterationsPerNodeUpdate"] = 20.into();
     document["TargetInstanceType"] = "m6i.large".into();
     let next = Rig { update: UpdateId(uuid::Uuid::from_u128(79)), ..rig.share() };
-    let (history, state) = next.run_as(3, resumed(&document), LIMIT).await;
-    let Some(End::Failed(failed)) = state.end else { panic!("{}", lines(&history)) };
+
+    let next_stream = next.run_to_end_as(3, resumed(&document), LIMIT).await;
+    let failed = next_stream.expect_failed();
     assert_eq!(failed.code, "nodeTimedOut");
-    assert!(!outline(&history).contains("InstanceStopRequested"), "{}", lines(&history));
+    assert!(!next_stream.outline().contains("InstanceStopRequested"), "{next_stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -204,6 +197,7 @@ async fn bad_requests_are_rejected_with_a_code_and_a_remedy_and_nothing_is_stopp
             "unknownNode",
         ),
     ];
+
     for (data, code) in table {
         let rig = Rig::new(quick_world(6));
         let truth = rig.watch_truth();
@@ -213,12 +207,14 @@ async fn bad_requests_are_rejected_with_a_code_and_a_remedy_and_nothing_is_stopp
             data: data.clone(),
             metadata: serde_json::Value::Null,
         };
+
         rig.log.append(&rig.update.stream(), esdb_rollout_core::ports::Expected::NoStream, vec![event]).await.unwrap();
         let (worker, stop) = rig.spawn(0);
-        let (history, state) = rig.ended(LIMIT).await;
-        let Some(End::Rejected(end)) = state.end else { panic!("{data}: {}", lines(&history)) };
+        let stream = rig.until_end(LIMIT).await;
+        let end = stream.expect_rejected();
         assert_eq!(end.reasons[0].code, code, "{data}: {:?}", end.reasons);
         assert!(!end.reasons[0].remedy.is_empty());
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
         assert_eq!(truth.check(), [0, 0, 0, 0]);
@@ -234,8 +230,9 @@ async fn a_second_update_of_a_busy_cluster_is_rejected() {
     rig.until("NodeSelected", 1).await;
     let second = Rig { update: UpdateId(uuid::Uuid::from_u128(77)), ..rig.share() };
     second.append(request("m6i.2xlarge").into(), 2).await;
-    let (_, state) = second.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Rejected(e)) if e.reasons[0].code == "clusterBusy"));
+
+    let second_stream = second.until_end(LIMIT).await;
+    assert_eq!(second_stream.expect_rejected().reasons[0].code, "clusterBusy");
     rig.until_end(LIMIT).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
@@ -254,7 +251,7 @@ async fn a_request_for_an_unknown_cluster_is_left_to_a_worker_that_knows_it() {
 
     // Meanwhile the worker that knows the cluster is restarting. It then resumes from the checkpoint.
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert_eq!(rig.history().await.len(), 1, "the other worker ignores the request");
+    assert_eq!(rig.read().await.recorded().len(), 1, "the other worker ignores the request");
     let (worker, stop) = rig.spawn(0);
     rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(truth.check(), [1, 1, 1, 1]);
@@ -266,11 +263,12 @@ async fn a_request_for_an_unknown_cluster_is_left_to_a_worker_that_knows_it() {
     let next = Rig { update: UpdateId(uuid::Uuid::from_u128(99)), ..rig.share() };
     next.append(request("m6i.large").into(), 2).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    assert_eq!(next.history().await.len(), 1, "{}", lines(&next.history().await));
+    assert_eq!(next.read().await.recorded().len(), 1, "{}", next.read().await);
 
     next.append(CancelRequested::default().into(), 3).await;
-    let (_, state) = next.ended(Duration::from_secs(30)).await;
-    assert!(matches!(state.end, Some(End::Cancelled(_))));
+    let next_stream = next.until_end(Duration::from_secs(30)).await;
+    next_stream.expect_cancelled();
+
     stop_other.send(Stop::AtSafePoint).unwrap();
     other_worker.await.unwrap().unwrap();
 }
@@ -302,7 +300,7 @@ async fn a_scheduled_update_is_planned_from_the_state_at_its_start_time() {
     rig.world.with(|w| w.modify_instance_type(&replica, &"m6i.xlarge".into())).unwrap();
     rig.world.with(|w| w.start_instances(&[replica])).unwrap();
     tokio::time::sleep(Duration::from_secs(300)).await;
-    assert_eq!(rig.history().await.len(), 2, "neither accepted nor planned before its time");
+    assert_eq!(rig.read().await.recorded().len(), 2, "neither accepted nor planned before its time");
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     let due: jiff::Timestamp = "2026-01-01T00:20:00Z".parse().unwrap();
@@ -310,7 +308,8 @@ async fn a_scheduled_update_is_planned_from_the_state_at_its_start_time() {
     assert!((0.0..30.0).contains(&waited), "{waited}\n{stream}");
     let planned = stream.state().member(&"esdb-4".into()).unwrap();
     assert_eq!(planned.old_type.as_str(), "m6i.xlarge", "{stream}");
-    assert!(outline(stream.recorded()).contains("NodeSkipped esdb-4"), "{stream}");
+    assert!(stream.outline().contains("NodeSkipped esdb-4"), "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     assert_eq!(truth.check(), [1, 1, 1, 1], "the operator stopped the replica, the update the others\n{stream}");
@@ -372,6 +371,7 @@ async fn a_briefly_denied_request_is_retried_and_a_permanently_denied_one_is_rej
         &[(Read, "updatedCluster-")],
         &[(Append, "updatedCluster-")],
     ];
+
     for (n, calls) in denied.into_iter().enumerate() {
         for (until, ends) in [(Duration::from_secs(20), true), (Duration::MAX, n >= 2)] {
             let rig = Rig::new(quick_world(14));
@@ -380,18 +380,19 @@ async fn a_briefly_denied_request_is_retried_and_a_permanently_denied_one_is_rej
             let (worker, stop) = esdb_rollout_rig::tap::tapped(&rig, std::sync::Arc::new(denies)).spawn(0);
             if !ends {
                 tokio::time::sleep(Duration::from_secs(600)).await;
-                assert_eq!(rig.history().await.len(), 1);
+                assert_eq!(rig.read().await.recorded().len(), 1);
             } else {
-                let (history, state) = rig.ended(LIMIT).await;
-                match state.end {
+                let stream = rig.until_end(LIMIT).await;
+                match &stream.state().end {
                     Some(End::Rejected(end)) if until == Duration::MAX => {
                         assert_eq!(end.reasons[0].code, "admissionRefused");
-                        assert_eq!(history.len(), 2, "{}", lines(&history));
+                        assert_eq!(stream.recorded().len(), 2, "{stream}");
                     }
                     Some(End::Completed(_)) if until != Duration::MAX => {}
-                    other => panic!("{calls:?} until {until:?}: {other:?}\n{}", lines(&history)),
+                    other => panic!("{calls:?} until {until:?}: {other:?}\n{stream}"),
                 }
             }
+
             stop.send(Stop::AtSafePoint).unwrap();
             worker.await.unwrap().unwrap();
         }

@@ -5,11 +5,10 @@ use std::time::Duration;
 use esdb_rollout_core::domain::catch_up::DataKept;
 use esdb_rollout_core::domain::instance::{HOLD_TAG, InstanceState};
 use esdb_rollout_core::update::event::{Event, NodeResult, UpdateRequested};
-use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_worker::Stop;
 
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 
@@ -21,24 +20,22 @@ fn unmounted(seed: u64, log: u64) -> Rig {
     Rig::new(WorldConfig { faults, initial_log_bytes: log, ..quick_world(seed) })
 }
 
-fn kept(history: &[Recorded], node: &str) -> Vec<(DataKept, String)> {
-    let reported = history.iter().filter_map(|r| match &r.body {
-        Body::Event(event) => match &**event {
-            Event::CaughtUp(e) if e.node.as_str() == node => Some((e.data_kept.kept, e.data_kept.how.clone())),
-            _ => None,
-        },
-        Body::Unreadable { .. } | Body::Newer { .. } => None,
+fn kept(stream: &Snapshot, node: &str) -> Vec<(DataKept, String)> {
+    let reported = stream.events().filter_map(|event| match event {
+        Event::CaughtUp(e) if e.node.as_str() == node => Some((e.data_kept.kept, e.data_kept.how.clone())),
+        _ => None,
     });
     reported.collect()
 }
 
-fn assert_data_lost(history: &[Recorded], state: &State) {
-    let shown = lines(history);
-    let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
-    assert!(end.code == "dataLost" && end.remedy.starts_with(MISSING), "{}\n{shown}", end.remedy);
-    assert_eq!(kept(history, "esdb-1"), [(DataKept::No, MISSING.to_owned())], "{shown}");
-    let after = outline(history).split("NodeFailed").nth(1).map(str::to_owned).unwrap_or_default();
-    assert!(!after.contains("InstanceStopRequested"), "no other node is stopped\n{shown}");
+fn assert_data_lost(stream: &Snapshot) {
+    let end = stream.expect_failed();
+    assert_eq!(end.code, "dataLost", "{stream}");
+    assert!(end.remedy.starts_with(MISSING), "{}\n{stream}", end.remedy);
+    assert_eq!(kept(stream, "esdb-1"), [(DataKept::No, MISSING.to_owned())], "{stream}");
+
+    let after_failure = stream.outline().split("NodeFailed").nth(1).map(str::to_owned).unwrap_or_default();
+    assert!(!after_failure.contains("InstanceStopRequested"), "no other node is stopped\n{stream}");
 }
 
 /// Includes a log so small that it replicates instantly, and a takeover from the worker that saw the disk before the
@@ -46,19 +43,22 @@ fn assert_data_lost(history: &[Recorded], state: &State) {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unmounted_volume_fails_the_update_at_any_log_size() {
     for log in [100_000, 5_000_000, 1_000_000_000] {
-        let (history, state) = unmounted(31, log).run(request("m6i.xlarge"), LIMIT).await;
-        assert_data_lost(&history, &state);
+        let stream = unmounted(31, log).run_to_end(request("m6i.xlarge"), LIMIT).await;
+        assert_data_lost(&stream);
     }
+
     let rig = unmounted(32, 5_000_000);
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (first, _stop) = rig.spawn(0);
     while !rig.world.with(|w| w.instance_state(0) == InstanceState::Stopped) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     first.abort();
     let (worker, stop) = rig.spawn(1);
-    let (history, state) = rig.ended(LIMIT).await;
-    assert_data_lost(&history, &state);
+    let stream = rig.until_end(LIMIT).await;
+    assert_data_lost(&stream);
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -71,7 +71,7 @@ async fn the_update_continues_if_an_operator_mounts_the_volume_in_time() {
     let (worker, stop) = rig.spawn(0);
 
     rig.until("UpdateParked", 1).await;
-    let parked = fold(&rig.history().await).parked.expect("the update is parked");
+    let parked = rig.read().await.state().parked.clone().expect("the update is parked");
     assert_eq!((parked.code.as_str(), parked.found.as_str()), ("dataLost", MISSING), "{}", parked.remedy);
 
     rig.world.with(|w| {
@@ -80,6 +80,7 @@ async fn the_update_continues_if_an_operator_mounts_the_volume_in_time() {
     });
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert!(stream.state().results.values().all(|r| r.result == NodeResult::Updated), "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -111,6 +112,7 @@ async fn the_hold_tag_keeps_an_instance_stopped_only_while_that_is_safe() {
         "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-1"]
     }))
     .unwrap();
+
     // Each row gives the event that ends the hold, and the seconds within which the instance then starts.
     type Change = fn(&mut esdb_rollout_sim::world::World);
     let rows: [(&str, Change, std::ops::Range<u64>); 3] = [
@@ -118,6 +120,7 @@ async fn the_hold_tag_keeps_an_instance_stopped_only_while_that_is_safe() {
         ("another voter freezes", |w| w.freeze(1), 0..60),
         ("the hold times out", |_| {}, 400..600),
     ];
+
     for (what, end, within) in rows {
         let rig = Rig::new(quick_world(35));
         rig.world.with(|w| _ = w.facts_mut().instances[0].details.tags.insert(HOLD_TAG.into(), "1".into()));
@@ -125,20 +128,24 @@ async fn the_hold_tag_keeps_an_instance_stopped_only_while_that_is_safe() {
         let (worker, stop) = rig.spawn(0);
         rig.until("InstanceStopped", 1).await;
         tokio::time::sleep(Duration::from_secs(120)).await;
-        let reported = fold(&rig.history().await).delayed.expect("the update is delayed");
+
+        let reported = rig.read().await.state().delayed.clone().expect("the update is delayed");
         assert!(
             reported.reason == "heldStopped" && reported.detail.contains("until you remove it"),
             "{what}: {reported:?}"
         );
         assert_eq!(rig.world.with(|w| w.instance_state(0)), InstanceState::Stopped, "{what}");
+
         let ended = rig.clock.now();
         rig.world.with(end);
         rig.until("InstanceStarted", 1).await;
         let took = rig.clock.now().since(ended).as_secs();
-        assert!(within.contains(&took), "{what}: after {took} s\n{}", lines(&rig.history().await));
+        assert!(within.contains(&took), "{what}: after {took} s\n{}", rig.read().await);
+
         rig.world.with(|w| w.unfreeze(1));
-        let (history, state) = rig.ended(LIMIT).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{what}\n{}", lines(&history));
+        let stream = rig.until_end(LIMIT).await;
+        assert_eq!(stream.verdict(), "completed", "{what}\n{stream}");
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }

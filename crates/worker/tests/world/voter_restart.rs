@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use esdb_rollout_core::update::event::{CheckWaived, PlannedCheck, Severity, UpdateRequested};
-use esdb_rollout_core::update::state::fold;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::json;
 
@@ -14,21 +13,26 @@ async fn resize_new_cluster(waive: bool, restart_after_plan: bool) -> (usize, bo
     let truth = rig.watch_truth();
     rig.world.with(|w| w.has_run_for(Duration::from_secs(20)));
     let leader = rig.world.with(|w| w.leader()).unwrap();
+
     // One follower is excluded, because a pending voter that restarts is updated first and causes no wait.
-    let (follower, excluded) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let excluded = (leader + 2) % 3;
     let nodes = Some([follower, leader].map(|n| format!("esdb-{}", n + 1).as_str().into()).to_vec());
     rig.append(UpdateRequested { nodes, dwell_seconds: Some(30.0), ..request("m6i.xlarge") }.into(), 1).await;
     if waive {
         let waiver = json!({ "answers": 0, "check": "voterRestarted", "why": "new cluster" });
         rig.append(serde_json::from_value::<CheckWaived>(waiver).unwrap().into(), 2).await;
     }
+
     let _worker = rig.spawn(0);
     if restart_after_plan {
         rig.until("NodeUpdated", 1).await;
         rig.world.with(|w| w.kill(excluded));
     }
+
     let stream = rig.until_end(Duration::from_secs(3600)).await.assert_completed();
     truth.check();
+
     // A warning would make `plan --strict` fail on a cluster that it accepted before.
     let is_note = |check: &&PlannedCheck| check.code == "voterRestarted" && check.severity == Some(Severity::Info);
     let noted = stream.state().plan.as_ref().unwrap().checks.iter().filter(is_note).count();
@@ -52,10 +56,10 @@ async fn first_node(rig: &Rig) -> (String, String) {
     rig.append(request("m6i.xlarge").into(), 1).await;
     let _worker = rig.spawn(0);
     rig.until("NodeSelected", 1).await;
-    let state = fold(&rig.history().await);
-    let plan = state.plan.unwrap();
-    assert_eq!(state.in_hand.unwrap().node, plan.order[0]);
-    let notes = plan.checks.into_iter().filter(|check| check.code == "voterRestarted").map(|check| check.found);
+    let stream = rig.read().await;
+    let plan = stream.state().plan.as_ref().unwrap();
+    assert_eq!(stream.state().in_hand.as_ref().unwrap().node, plan.order[0]);
+    let notes = plan.checks.iter().filter(|check| check.code == "voterRestarted").map(|check| check.found.clone());
     (plan.order[0].to_string(), notes.collect())
 }
 

@@ -7,9 +7,9 @@ use esdb_rollout_core::domain::writes::ProbedWrites;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{Event, RetryRequested, WritesProbed};
 use esdb_rollout_core::update::probing::Probing;
-use esdb_rollout_core::update::state::{Body, Recorded, WRITE_GAP, fold};
+use esdb_rollout_core::update::state::WRITE_GAP;
 use esdb_rollout_core::update::task::Task;
-use esdb_rollout_rig::{Rig, lines, outline, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
 use esdb_rollout_worker::{PROBE_REPORTED, Probe, ProbeReport, probe_stream};
 use serde_json::json;
@@ -24,14 +24,17 @@ fn allowing(seconds: u64) -> Task {
     Task::Probed(Probing::new(Some(Duration::from_secs(seconds))))
 }
 
-fn probed(history: &[Recorded]) -> Vec<&WritesProbed> {
-    let events = history.iter().filter_map(|r| if let Body::Event(event) = &r.body { Some(&**event) } else { None });
-    events.filter_map(|event| if let Event::WritesProbed(probed) = event { Some(probed) } else { None }).collect()
+fn probed(stream: &Snapshot) -> Vec<&WritesProbed> {
+    let probes = stream.events().filter_map(|event| match event {
+        Event::WritesProbed(probed) => Some(probed),
+        _ => None,
+    });
+    probes.collect()
 }
 
 /// Retries the parked update as an operator would, which overrides the blocking gate.
 pub async fn retry(rig: &Rig, id: u128) {
-    let answers = fold(&rig.history().await).parked_at.expect("the update is parked");
+    let answers = rig.read().await.state().parked_at.expect("the update is parked");
     let retry = RetryRequested { answers, check: None, node: None, until: None, by: None, why: None };
     rig.append(retry.into(), id).await;
 }
@@ -44,15 +47,17 @@ async fn a_healthy_cluster_passes_and_each_node_update_records_its_writes() {
     let (worker, _stop) = rig.spawn(0);
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
-    assert_eq!((truth.check(), stream.count("UpdateParked")), (vec![1; 4], 0), "{stream}");
-    let probed = probed(stream.recorded());
+    assert_eq!(truth.check(), vec![1; 4], "{stream}");
+    assert_eq!(stream.count("UpdateParked"), 0, "{stream}");
+    let probed = probed(&stream);
     assert_eq!(probed.len(), 4, "{stream}");
     assert_eq!(stream.update().probe_result().unwrap().unmeasured_seconds, 0.0, "{stream}");
 
     let mut all = ProbedWrites::default();
     probed.iter().for_each(|probed| _ = all.add(&probed.writes));
     assert!(all.acknowledged > 100 && all.longest_gap_seconds < 5.0, "{all:?}");
-    assert_eq!((all.missing, all.doubled), (0, 0), "{all:?}");
+    assert_eq!(all.missing, 0, "{all:?}");
+    assert_eq!(all.doubled, 0, "{all:?}");
     worker.abort();
 }
 
@@ -66,25 +71,29 @@ async fn a_write_gap_on_a_healthy_cluster_blocks_the_next_node_until_a_retry() {
 
     rig.until("UpdateParked", 1).await;
     sleep(Duration::from_secs(600)).await;
-    let history = rig.history().await;
-    let (shown, parked) = (lines(&history), fold(&history).parked.expect("the update is parked"));
-    assert_eq!(parked.code, WRITE_GAP, "{shown}");
-    assert!(parked.found.contains("a write by probe worker-w1 took"), "{shown}");
+    let stream = rig.read().await;
+    let parked = stream.state().parked.as_ref().expect("the update is parked");
+    assert_eq!(parked.code, WRITE_GAP, "{stream}");
+    assert!(parked.found.contains("a write by probe worker-w1 took"), "{stream}");
 
     // Two nodes are updated: the replica, and the voter during whose stop the volume hung. The update parks afterwards.
-    let times = |fact: &str| outline(&history).matches(fact).count();
-    assert_eq!((times("NodeSelected"), times("NodeUpdated"), times("UpdateParked")), (2, 2, 1), "{shown}");
+    assert_eq!(stream.count("NodeSelected"), 2, "{stream}");
+    assert_eq!(stream.count("NodeUpdated"), 2, "{stream}");
+    assert_eq!(stream.count("UpdateParked"), 1, "{stream}");
 
     retry(&rig, 2).await;
     let stream = rig.until_end(LIMIT).await.assert_completed();
-    assert_eq!((truth.check(), stream.count("UpdateParked")), (vec![1; 4], 1), "{stream}");
+    assert_eq!(truth.check(), vec![1; 4], "{stream}");
+    assert_eq!(stream.count("UpdateParked"), 1, "{stream}");
     worker.abort();
 }
 
 /// Appends a report from an external probe.
 pub async fn report(rig: &Rig, revision: u64, gap: f64, ends: bool) {
     let mut writes = ProbedWrites::default();
-    (writes.acknowledged, writes.longest_gap_seconds) = (50, gap);
+    writes.acknowledged = 50;
+    writes.longest_gap_seconds = gap;
+
     let event = NewEvent {
         id: Uuid::from_u128(0x9e00 + u128::from(revision)),
         event_type: PROBE_REPORTED.into(),
@@ -106,7 +115,7 @@ async fn an_external_probe_parks_the_update_if_it_reports_a_gap_or_stops_reporti
     rig.until("NodeSelected", 1).await;
     report(&rig, 0, 7.0, false).await;
     rig.until("UpdateParked", 1).await;
-    let found = fold(&rig.history().await).parked.unwrap().found;
+    let found = rig.read().await.state().parked.clone().unwrap().found;
     assert!(found.contains("a write by probe web-1 took 7.0 s; the limit is 5 s"), "{found}");
 
     // The probe reports once more, and then stops reporting.
@@ -114,7 +123,7 @@ async fn an_external_probe_parks_the_update_if_it_reports_a_gap_or_stops_reporti
     sleep(Duration::from_secs(10)).await;
     retry(&rig, 2).await;
     rig.until("UpdateParked", 2).await;
-    let found = fold(&rig.history().await).parked.unwrap().found;
+    let found = rig.read().await.state().parked.clone().unwrap().found;
     assert!(found.contains("probe web-1 has reported nothing for"), "{found}");
 
     // The update continues automatically once the probe sends its final report.
@@ -138,7 +147,8 @@ async fn a_probe_writes_again_after_its_stream_was_deleted_or_has_expired() {
 
     let stream = "$$probeWrites-a".into();
     let last = rig.log.read_last(&stream).await.unwrap().map(|event| event.revision);
-    let (id, data) = (Uuid::from_u128(9), json!({ "$maxAge": 60 }));
+    let id = Uuid::from_u128(9);
+    let data = json!({ "$maxAge": 60 });
     let metadata = NewEvent { id, event_type: "$metadata".into(), data, metadata: json!({}) };
     rig.log.append(&stream, Expected::after(last), vec![metadata]).await.unwrap();
     sleep(Duration::from_secs(61)).await;

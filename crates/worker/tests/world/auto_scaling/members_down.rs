@@ -49,11 +49,14 @@ async fn a_superseded_update_ends_at_once_and_its_successor_resumes_the_group() 
             sleep(MINUTE).await;
         }
         let new = old.then(7, "m6i.xlarge", Some(old.rig.update)).await;
-        old.rig.ended(15 * SECOND).await;
-        let history = old.history().await;
-        let [warning] = history.update().warnings() else { panic!("{}", lines(history.recorded())) };
-        let has_advice = [&new.rig.update.to_string(), "resume-processes"].map(|text| warning.message.contains(text));
-        assert_eq!((history.update().abandoned_a_group(), has_advice), (true, [true; 2]), "{warning:?}");
+
+        old.rig.until_end(15 * SECOND).await;
+        let stream = old.rig.read().await;
+        let [warning] = stream.update().warnings() else { panic!("{stream}") };
+        assert!(stream.update().abandoned_a_group(), "{warning:?}");
+        assert!(warning.message.contains(&new.rig.update.to_string()), "{warning:?}");
+        assert!(warning.message.contains("resume-processes"), "{warning:?}");
+
         new.expect(5 * MINUTE, "completed", 2, &["AZRebalance"]).await;
     }
 }
@@ -68,34 +71,45 @@ async fn no_update_but_the_successor_resumes_a_group_that_was_left_suspended() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_lift_is_undone_without_a_quorum_and_recorded_afterwards() {
-    for (access, lifted_after) in
-        [0, 1, 3, 6].map(|s| (GroupAccess::Suspend, s)).into_iter().chain([(GroupAccess::ReadOnly, 3)])
-    {
+    let cases = [
+        (GroupAccess::Suspend, 0),
+        (GroupAccess::Suspend, 1),
+        (GroupAccess::Suspend, 3),
+        (GroupAccess::Suspend, 6),
+        (GroupAccess::ReadOnly, 3),
+    ];
+
+    for (access, lifted_after) in cases {
         let may_suspend = access == GroupAccess::Suspend;
         let resize = Resize::start(access, |w| suspend(w, if may_suspend { &[] } else { &BY_OWNER })).await;
         let world = &resize.rig.world;
+
         let stopped = world.until(|w| (0..3).find(|n| w.instance_state(*n) != InstanceState::Running)).await;
         let killed = world.with(|w| 3 - stopped - w.leader().unwrap());
         world.with(|w| w.shutdown(killed));
         sleep(lifted_after * SECOND).await;
         world.with(|w| suspend(w, &[]));
         sleep(3 * MINUTE).await;
+
         if !may_suspend {
             assert!(world.with(|w| group(w).suspended.is_empty()));
             continue;
         }
+
         let found = world.with(|w| (w.terminated_by_groups().to_vec(), w.live(stopped), group(w).suspended.len()));
         assert_eq!(found, (vec![], true, OURS.len()), "lifted after {lifted_after} s");
-        let story = lines(resize.history().await.recorded());
-        let recorded = ["GroupSuspensionLifted", "GroupSuspensionRestored"].map(|event| story.matches(event).count());
-        assert!(recorded == [1, 1] && story.contains("groupSuspensionLifted"), "{story}");
+
+        let stream = resize.rig.read().await;
+        assert_eq!(stream.count("GroupSuspensionLifted"), 1, "{stream}");
+        assert_eq!(stream.count("GroupSuspensionRestored"), 1, "{stream}");
+        assert!(stream.lines().contains("groupSuspensionLifted"), "{stream}");
 
         world.with(|w| {
             w.reboot_instance(&w.instance_of(killed).clone()).unwrap();
             (0..4).for_each(|n| w.set_member_health(n, true));
         });
         resize.rig.append(CancelRequested::default().into(), 2).await;
-        resize.rig.ended(10 * MINUTE).await;
+        resize.rig.until_end(10 * MINUTE).await;
         assert_eq!(world.with(|w| group(w).suspended.clone()), BTreeSet::new());
     }
 }
@@ -109,15 +123,18 @@ async fn a_successor_guards_the_suspension_while_it_waits_for_its_window() {
     let new = old.then_with(7, UpdateRequested { window, ..old.successor() }).await;
     new.rig.until("UpdatePlanned", 1).await;
     sleep(MINUTE).await;
+
     // The update is parked after the first lift.
     for _ in 0..3 {
         world.with(|w| (0..4).for_each(|n| w.set_member_health(n, true)));
         world.with(|w| suspend(w, &[]));
         sleep(23 * SECOND).await;
-        let history = new.history().await;
-        let parked = history.state().parked.as_ref().map(|parked| parked.code.as_str());
-        let found = world.with(|w| (parked, w.terminated_by_groups().len(), group(w).suspended.len()));
-        assert_eq!(found, (Some("groupSuspensionLifted"), 0, OURS.len()), "{}", lines(history.recorded()));
+
+        let stream = new.rig.read().await;
+        let parked = stream.state().parked.as_ref().map(|parked| parked.code.as_str());
+        assert_eq!(parked, Some("groupSuspensionLifted"), "{stream}");
+        assert_eq!(world.with(|w| w.terminated_by_groups().len()), 0, "{stream}");
+        assert_eq!(world.with(|w| group(w).suspended.len()), OURS.len(), "{stream}");
     }
 }
 
@@ -129,6 +146,7 @@ async fn what_is_still_suspended_is_adopted_through_unplanned_updates() {
         last = last.then_with(number, UpdateRequested { not_before, ..last.successor() }).await;
         sleep(MINUTE / 2).await;
     }
+
     // The owner resumes one process before the plan, and has a reason of their own to suspend it afterwards.
     last.rig.world.with(|w| group(w).suspended.remove("InstanceRefresh"));
     let last = last.then_with(9, last.successor()).await;
@@ -142,6 +160,7 @@ async fn the_end_waits_for_no_replica_that_was_left_out_unless_it_is_back() {
     for (end, is_back) in [("cancelled", false), ("completed", false), ("cancelled", true)] {
         let resize = Resize::start(GroupAccess::Suspend, |_| ()).await;
         let rig = &resize.rig;
+
         rig.until("InstanceStopRequested", 2).await;
         rig.world.with(|w| w.shutdown(3));
         rig.until("UpdateParked", 1).await;
@@ -153,10 +172,10 @@ async fn the_end_waits_for_no_replica_that_was_left_out_unless_it_is_back() {
         if end == "cancelled" {
             rig.append(CancelRequested::default().into(), 2).await;
         }
-        let (recorded, state) = rig.ended(6 * MINUTE).await;
-        let warns = resize.history().await.update().warnings().iter().any(|w| w.code == "groupNotResumed");
-        let found = rig.world.with(|w| (verdict_word(&state), warns, group(w).suspended.is_empty()));
-        assert_eq!(found, (end, !is_back, is_back), "{}", lines(&recorded));
+
+        let stream = rig.until_end(6 * MINUTE).await.assert_verdict(end);
+        assert_eq!(stream.warnings().contains(&"groupNotResumed"), !is_back, "{stream}");
+        assert_eq!(rig.world.with(|w| group(w).suspended.is_empty()), is_back, "{stream}");
     }
 }
 
@@ -164,13 +183,14 @@ async fn the_end_waits_for_no_replica_that_was_left_out_unless_it_is_back() {
 async fn a_cancelled_update_without_a_node_says_that_it_waits_for_its_group() {
     let Resize { rig, _stop } = Resize::with_a_dead_follower().await;
     rig.append(CancelRequested::default().into(), 2).await;
-    let mut said = String::new();
+
+    let mut details = String::new();
     for _ in 0..30 {
-        let state = esdb_rollout_core::update::state::fold(&rig.history().await);
-        said += &esdb_rollout_views::why::why(rig.update, &state, rig.clock.wall()).unwrap().detail;
+        let stream = rig.read().await;
+        details += &esdb_rollout_views::why::why(rig.update, stream.state(), rig.clock.wall()).unwrap().detail;
         sleep(SECOND).await;
     }
-    assert!(said.contains(GROUP) && !said.contains("current node"), "{said}");
+    assert!(details.contains(GROUP) && !details.contains("current node"), "{details}");
 }
 
 /// A scavenge's preflight checks do not need the group.
@@ -179,14 +199,16 @@ async fn a_group_that_stays_unreadable_is_adopted_as_it_was_left() {
     let old = Resize::start(GroupAccess::Suspend, |_| ()).await;
     old.rig.until("InstanceStopped", 1).await;
     old.rig.world.with(|w| deny(w, "DescribeAutoScalingGroups"));
-    let (id, event_type) = (uuid::Uuid::from_u128(7), "UpdateRequested".into());
+
+    let id = uuid::Uuid::from_u128(7);
     let data = json!({ "cluster": "prod", "strategy": "Scavenge", "supersedes": old.rig.update });
     let new = Resize { rig: Rig { update: UpdateId(id), ..old.rig }, ..old };
-    let event = NewEvent { id, event_type, data, metadata: json!({}) };
+    let event = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     new.rig.log.append(&new.rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
     new.rig.until("UpdatePlanned", 1).await;
     new.rig.world.with(|w| w.facts_mut().denied.clear());
-    new.rig.ended(10 * MINUTE).await;
+
+    new.rig.until_end(10 * MINUTE).await;
     new.expect(Duration::ZERO, "completed", 1, &[]).await;
 }
 

@@ -9,30 +9,29 @@ async fn a_throttled_reboot_is_retried() {
     config.faults.push(Fault::StaysSilent { node: 3, for_: None });
     let mut rig = Rig::new(config);
     *FaultyEc2::put(&mut rig, &[]).reboots.lock().unwrap() = vec!["RequestLimitExceeded"; 2];
-    let found = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), async {}).await;
-    let outline = outline(&found.0);
-    let times = |fact| outline.matches(fact).count();
-    assert_eq!(
-        (ended_as(&found).as_str(), times("InstanceRebootRequested"), times("InstanceRebooted")),
-        ("completed", 3, 1)
-    );
+
+    let stream = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), async {}).await;
+    assert_eq!(ended_as(&stream), "completed");
+    assert_eq!(stream.count("InstanceRebootRequested"), 3);
+    assert_eq!(stream.count("InstanceRebooted"), 1);
 }
 
 /// EC2 throttles every reboot call, and meanwhile an operator repairs the node.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_reboot_that_is_no_longer_needed_is_not_retried() {
-    for by_hand in ["stopped", "rebooted, and seen by the other nodes first"] {
+    for repair in ["stopped", "rebooted, and seen by the other nodes first"] {
         let mut config = quick_world(65);
         config.faults.push(Fault::StaysSilent { node: 3, for_: None });
         let mut rig = Rig::new(config);
         *FaultyEc2::put(&mut rig, &[]).reboots.lock().unwrap() = vec!["RequestLimitExceeded"; 10];
         let faulty_nodes = nodes(&mut rig, PriorityBehavior::Applies);
+
         let repairs = async {
             rig.until("InstanceRebootRequested", 6).await;
             let (id, address) = rig.world.with(|w| (w.instance_of(3).clone(), w.address(3).clone()));
             rig.world.with(|w| w.cease_faults());
-            if by_hand == "stopped" {
+            if repair == "stopped" {
                 rig.world.with(|w| w.stop_instances(&[id])).unwrap();
             } else {
                 *faulty_nodes.unreachable.lock().unwrap() = Some(address);
@@ -41,10 +40,11 @@ async fn a_reboot_that_is_no_longer_needed_is_not_retried() {
                 *faulty_nodes.unreachable.lock().unwrap() = None;
             }
         };
-        let found =
-            play_unwatched(&rig, request_with(json!({ "onSilentNode": "reboot", "nodes": ["esdb-4"] })), repairs).await;
-        let asked = outline(&found.0).matches("InstanceRebootRequested").count();
-        assert_eq!((ended_as(&found).as_str(), asked), ("completed", 6), "{by_hand}\n{}", lines(&found.0));
+
+        let request = request_with(json!({ "onSilentNode": "reboot", "nodes": ["esdb-4"] }));
+        let stream = play_unwatched(&rig, request, repairs).await;
+        assert_eq!(ended_as(&stream), "completed", "{repair}");
+        assert_eq!(stream.count("InstanceRebootRequested"), 6, "{repair}");
     }
 }
 
@@ -57,12 +57,13 @@ async fn a_rejected_reboot_is_retried_with_new_credentials_or_parks_immediately(
         config.faults.push(Fault::StaysSilent { node: 3, for_: None });
         let mut rig = Rig::new(config);
         *FaultyEc2::put(&mut rig, &[]).reboots.lock().unwrap() = vec![code];
+
         let watches = async {
             rig.until("InstanceRebootRequested", 1).await;
-            let asked = rig.clock.now();
+            let requested_at = rig.clock.now();
             if reboots == 1 {
                 parked(&rig, "nodeSilent").await;
-                let found = fold(&rig.history().await).parked.unwrap().found;
+                let found = rig.read().await.state().parked.clone().unwrap().found;
                 assert!(found.contains(code), "{found}");
                 // An operator reboots the instance manually.
                 rig.world.with(|w| {
@@ -72,11 +73,12 @@ async fn a_rejected_reboot_is_retried_with_new_credentials_or_parks_immediately(
             } else {
                 rig.until("InstanceRebooted", 1).await;
             }
-            assert!(rig.clock.now().since(asked) < seconds(60), "{code}: {}", lines(&rig.history().await));
+            assert!(rig.clock.now().since(requested_at) < seconds(60), "{code}: {}", rig.read().await);
         };
-        let found = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), watches).await;
-        let asked = outline(&found.0).matches("InstanceRebootRequested").count();
-        assert_eq!((ended_as(&found).as_str(), asked), ("completed", reboots), "{code}\n{}", lines(&found.0));
+
+        let stream = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), watches).await;
+        assert_eq!(ended_as(&stream), "completed", "{code}");
+        assert_eq!(stream.count("InstanceRebootRequested"), reboots, "{code}");
     }
 }
 
@@ -89,14 +91,18 @@ async fn an_instance_whose_old_type_cannot_be_restored_is_started_with_the_new_t
     let mut rig = Rig::new(config);
     let faulty = FaultyEc2::put(&mut rig, &[]);
     *faulty.denied_type.lock().unwrap() = Some("m6i.large".into());
-    let found = play(&rig, request_with(json!({ "nodes": ["esdb-1"] })), async {}).await;
-    let shown = lines(&found.0);
-    assert_eq!(ended_as(&found), "completed", "{shown}");
-    let count = |fact: &str, of: &str| shown.lines().filter(|l| l.contains(fact) && l.contains(of)).count();
+
+    let stream = play(&rig, request_with(json!({ "nodes": ["esdb-1"] })), async {}).await;
+    let shown = stream.lines();
+    assert_eq!(ended_as(&stream), "completed", "{shown}");
+
+    let count = |event: &str, text: &str| shown.lines().filter(|l| l.contains(event) && l.contains(text)).count();
     assert_ne!(count("UpdateParked", "instanceWillNotStart"), 0, "{shown}");
+
     // The new type fails to start five times for lack of capacity: three times at first, and twice between the denied
     // attempts to restore the old type. The next start succeeds.
-    assert_eq!((count("InstanceStartFailed", TARGET), count("InstanceStartFailed", "m6i.large")), (5, 5), "{shown}");
+    assert_eq!(count("InstanceStartFailed", TARGET), 5, "{shown}");
+    assert_eq!(count("InstanceStartFailed", "m6i.large"), 5, "{shown}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -105,29 +111,30 @@ async fn each_process_gets_one_turn_to_start_a_node() {
     for code in ["UnauthorizedOperation", "ExpiredToken"] {
         let rig = Rig::new(quick_world(71));
         let spawn = |number: u128, refusal| {
-            let mut own = rig.share();
-            *FaultyEc2::put(&mut own, &[]).starts.lock().unwrap() = refusal;
-            let mut worker = own.worker(number);
+            let mut worker_rig = rig.share();
+            *FaultyEc2::put(&mut worker_rig, &[]).starts.lock().unwrap() = refusal;
+            let mut worker = worker_rig.worker(number);
             worker.writer.worker = format!("w{number}").as_str().into();
             rig.spawn_worker(worker)
         };
-        let count = async |fact| outline(&rig.history().await).matches(fact).count();
+        let count = async |event| rig.read().await.count(event);
+
         rig.append(request_with(json!({ "nodes": ["esdb-2"] })).into(), 1).await;
         let _refused = [spawn(1, Some(code)), spawn(2, Some(code))];
 
         tokio::time::sleep(seconds(1200)).await;
         let starts = count("InstanceStartRequested").await;
         tokio::time::sleep(seconds(400)).await;
-        let is_retried = count("InstanceStartRequested").await > starts;
-        assert!(is_retried && count("WorkerAssigned").await == 2, "{code}: {}", lines(&rig.history().await));
+        assert!(count("InstanceStartRequested").await > starts, "{code}: the start is not retried");
+        assert_eq!(count("WorkerAssigned").await, 2, "{code}");
 
         rig.until("InstanceStartFailed", count("InstanceStartFailed").await + 1).await;
         let _permitted = spawn(3, None);
         tokio::time::sleep(seconds(20)).await;
         let state = rig.world.with(|w| w.instance_state(1));
-        assert_eq!(state, InstanceState::Running, "{code}: {}", lines(&rig.history().await));
+        assert_eq!(state, InstanceState::Running, "{code}: {}", rig.read().await);
 
-        rig.ended(LIMIT).await;
+        rig.until_end(LIMIT).await;
         assert_eq!(count("WorkerAssigned").await, 3);
     }
 }

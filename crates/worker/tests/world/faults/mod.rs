@@ -17,7 +17,7 @@ use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{ClusterAdmin, Done, Fleet, FleetError, NodeError};
 use esdb_rollout_core::update::event::*;
-use esdb_rollout_core::update::state::{Body, End, Recorded, State, Step, fold};
+use esdb_rollout_core::update::state::{End, Step};
 use esdb_rollout_sim::model::{Fault, Reachability};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::progress::Progress;
@@ -26,7 +26,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 const TARGET: &str = "m6i.xlarge";
@@ -60,31 +60,46 @@ struct FaultyEc2 {
 
 impl FaultyEc2 {
     fn put(rig: &mut Rig, stops: &[(&'static str, bool)]) -> Arc<FaultyEc2> {
-        let stops = Mutex::new(stops.iter().rev().copied().collect());
-        let (starts, reboots, forgotten, stuck, denied_type) = Default::default();
-        let faulty =
-            Arc::new(FaultyEc2 { inner: rig.fleet.clone(), stops, starts, reboots, forgotten, stuck, denied_type });
+        let faulty = Arc::new(FaultyEc2 {
+            inner: rig.fleet.clone(),
+            stops: Mutex::new(stops.iter().rev().copied().collect()),
+            starts: Mutex::default(),
+            reboots: Mutex::default(),
+            forgotten: Mutex::default(),
+            stuck: Mutex::default(),
+            denied_type: Mutex::default(),
+        });
         rig.fleet = faulty.clone();
         faulty
     }
 }
 
 fn fails(call: &str, code: &str) -> FleetError {
-    let (call, message) = (call.into(), "injected by the test".into());
-    FleetError { call, class: classify(code), code: code.into(), message, request_id: None }
+    FleetError {
+        call: call.into(),
+        class: classify(code),
+        code: code.into(),
+        message: "injected by the test".into(),
+        request_id: None,
+    }
 }
 
 impl FleetWrapper for FaultyEc2 {
     fn inner(&self) -> &dyn Fleet {
         &*self.inner
     }
+
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
-        let mut found = self.inner.describe(ids).await?;
+        let mut instances = self.inner.describe(ids).await?;
         let forgotten = self.forgotten.lock().unwrap().clone();
-        found.retain(|i| Some(&i.id) != forgotten.as_ref());
+        instances.retain(|i| Some(&i.id) != forgotten.as_ref());
         let stuck = self.stuck.lock().unwrap().clone();
-        found.iter_mut().filter(|i| Some(&i.id) == stuck.as_ref()).for_each(|i| i.state = InstanceState::Stopping);
-        Ok(found)
+        for instance in &mut instances {
+            if stuck.as_ref() == Some(&instance.id) {
+                instance.state = InstanceState::Stopping;
+            }
+        }
+        Ok(instances)
     }
 
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError> {
@@ -149,9 +164,11 @@ impl AdminWrapper for FaultyNodes {
     fn inner(&self) -> &dyn ClusterAdmin {
         &*self.inner
     }
+
     async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
         Ok(AdminWrapper::gossip_with_placeholders(self, node).await?.view)
     }
+
     async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
         if self.unreachable.lock().unwrap().as_ref() == Some(node) {
             return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3_000 });
@@ -189,53 +206,54 @@ impl AdminWrapper for FaultyNodes {
 }
 
 fn nodes(rig: &mut Rig, priorities: PriorityBehavior) -> Arc<FaultyNodes> {
-    let (priorities, unreachable) = (Mutex::new(priorities), Mutex::default());
-    let nodes = Arc::new(FaultyNodes { inner: rig.admin.clone(), priorities, unreachable, resolves: true });
+    let nodes = Arc::new(FaultyNodes {
+        inner: rig.admin.clone(),
+        priorities: Mutex::new(priorities),
+        unreachable: Mutex::default(),
+        resolves: true,
+    });
     rig.admin = nodes.clone();
     nodes
 }
 
 /// Runs an update concurrently with `intervene`, and checks the safety invariants.
-async fn play<F: Future<Output = ()>>(rig: &Rig, asked: UpdateRequested, intervene: F) -> (Vec<Recorded>, State) {
+async fn play<F: Future<Output = ()>>(rig: &Rig, request: UpdateRequested, intervene: F) -> Snapshot {
     let truth = rig.watch_truth();
-    let found = play_unwatched(rig, asked, intervene).await;
+    let stream = play_unwatched(rig, request, intervene).await;
     truth.check();
-    found
+    stream
 }
 
 /// Like `play`, without the invariants, for scenarios in which the test itself violates them.
-async fn play_unwatched<F: Future<Output = ()>>(
-    rig: &Rig,
-    asked: UpdateRequested,
-    intervene: F,
-) -> (Vec<Recorded>, State) {
-    rig.append(asked.into(), 1).await;
+async fn play_unwatched<F: Future<Output = ()>>(rig: &Rig, request: UpdateRequested, intervene: F) -> Snapshot {
+    rig.append(request.into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     intervene.await;
-    let found = rig.ended(LIMIT).await;
+
+    let stream = rig.until_end(LIMIT).await;
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
-    found
+    stream
 }
 
 /// Waits until the update is parked with this code.
 async fn parked(rig: &Rig, code: &str) {
     for _ in 0..2 * 3600 {
-        let history = rig.history().await;
-        if fold(&history).parked.is_some_and(|p| p.code == code) {
+        let stream = rig.read().await;
+        if stream.state().parked.as_ref().is_some_and(|p| p.code == code) {
             return;
         }
         tokio::time::sleep(seconds(1)).await;
     }
-    panic!("the update did not park with {code}\n{}", lines(&rig.history().await));
+    panic!("the update did not park with {code}\n{}", rig.read().await);
 }
 
-fn ended_as(found: &(Vec<Recorded>, State)) -> String {
-    match &found.1.end {
-        Some(End::Completed(_)) => "completed".into(),
-        Some(End::Failed(e)) => format!("failed {}", e.code),
-        Some(End::Cancelled(e)) => format!("cancelled, {} down", e.not_running.len()),
-        other => panic!("{other:?}\n{}", lines(&found.0)),
+fn ended_as(stream: &Snapshot) -> String {
+    match stream.expect_end() {
+        End::Completed(_) => "completed".into(),
+        End::Failed(failed) => format!("failed {}", failed.code),
+        End::Cancelled(cancelled) => format!("cancelled, {} down", cancelled.not_running.len()),
+        other => panic!("{other:?}\n{stream}"),
     }
 }
 
@@ -245,8 +263,14 @@ fn first_resized(w: &World) -> usize {
 
 fn terminate(w: &mut World, n: usize) {
     let id = w.instance_of(n).clone();
-    let is = w.describe_instances(&[id]).unwrap().remove(0);
-    w.follow_instance(n, &Instance { state: InstanceState::Terminated, ..is });
+    let instance = w.describe_instances(&[id]).unwrap().remove(0);
+    w.follow_instance(n, &Instance { state: InstanceState::Terminated, ..instance });
+}
+
+fn terminate_a_follower(w: &mut World) -> InstanceId {
+    let follower = (0..3).find(|n| w.own_state(*n) == NodeState::Follower).unwrap();
+    terminate(w, follower);
+    w.instance_of(follower).clone()
 }
 
 fn cancel() -> Event {
@@ -258,18 +282,21 @@ async fn a_stop_that_returns_a_server_error_may_have_taken_effect() {
     for code in ["ServiceUnavailable", "InternalError", "Unreadable", "NoCode"] {
         let mut rig = Rig::new(quick_world(41));
         FaultyEc2::put(&mut rig, &[(code, true)]);
+
         let pauses = async {
             rig.until("InstanceStopRequested", 1).await;
             rig.append(PauseRequested::default().into(), 2).await;
             rig.until("CaughtUp", 1).await;
             tokio::time::sleep(seconds(60)).await;
-            let history = rig.history().await;
+
+            let stream = rig.read().await;
             let running = rig.world.with(|w| (0..4).all(|n| w.instance_state(n) == InstanceState::Running));
-            assert!(running, "{code}: paused with a node down\n{}", lines(&history));
+            assert!(running, "{code}: paused with a node down\n{stream}");
             rig.append(ResumeRequested::default().into(), 3).await;
         };
-        let found = play(&rig, request(TARGET), pauses).await;
-        assert_eq!(ended_as(&found), "completed", "{code}\n{}", lines(&found.0));
+
+        let stream = play(&rig, request(TARGET), pauses).await;
+        assert_eq!(ended_as(&stream), "completed", "{code}\n{stream}");
     }
 }
 
@@ -277,6 +304,7 @@ async fn a_stop_that_returns_a_server_error_may_have_taken_effect() {
 async fn an_unresolved_stop_of_an_unresponsive_node_parks_the_update() {
     let mut rig = Rig::new(quick_world(42));
     FaultyEc2::put(&mut rig, &[("ServiceUnavailable", false)]);
+
     let dies = async {
         rig.until("InstanceStopRequested", 1).await;
         // The replica's process exits permanently, while its instance keeps running.
@@ -288,8 +316,9 @@ async fn an_unresolved_stop_of_an_unresponsive_node_parks_the_update() {
             w.reboot_instance(&id).unwrap();
         });
     };
-    let found = play(&rig, request(TARGET), dies).await;
-    assert_eq!(ended_as(&found), "cancelled, 0 down", "{}", lines(&found.0));
+
+    let stream = play(&rig, request(TARGET), dies).await;
+    assert_eq!(ended_as(&stream), "cancelled, 0 down", "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -308,46 +337,51 @@ async fn a_node_in_a_crash_loop_parks_the_update() {
                 }
             }
         };
+
         tokio::select! {
             () = parked(&rig, "nodeKeepsEnding") => {}
             () = flapping => {}
         }
     };
-    let found = play(&rig, request(TARGET), flaps).await;
-    assert_eq!(ended_as(&found), "completed", "{}", lines(&found.0));
+
+    let stream = play(&rig, request(TARGET), flaps).await;
+    assert_eq!(ended_as(&stream), "completed", "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_instance_that_is_terminated_after_its_start_ends_the_update() {
-    for fact in ["InstanceStarted", "NodeRejoined"] {
+    for event in ["InstanceStarted", "NodeRejoined"] {
         let rig = Rig::new(quick_world(45));
         let ends = async {
-            rig.until(fact, 1).await;
+            rig.until(event, 1).await;
             rig.world.with(|w| {
                 let n = first_resized(w);
                 terminate(w, n);
             });
         };
-        let found = play(&rig, request(TARGET), ends).await;
-        assert_eq!(ended_as(&found), "failed instanceTerminated", "after {fact}\n{}", lines(&found.0));
+
+        let stream = play(&rig, request(TARGET), ends).await;
+        assert_eq!(ended_as(&stream), "failed instanceTerminated", "after {event}\n{stream}");
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_leader_that_is_terminated_during_the_leadership_transfer_ends_the_update() {
-    for fact in ["PriorityLoweringRequested", "PriorityLowered", "ResignationRequested"] {
+    for event in ["PriorityLoweringRequested", "PriorityLowered", "ResignationRequested"] {
         let mut config = quick_world(46);
         config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
         let rig = Rig::new(config);
+
         let ends = async {
-            rig.until(fact, 1).await;
+            rig.until(event, 1).await;
             rig.world.with(|w| {
                 let leader = w.leader().unwrap();
                 terminate(w, leader);
             });
         };
-        let found = play_unwatched(&rig, request(TARGET), ends).await;
-        assert_eq!(ended_as(&found), "failed instanceTerminated", "after {fact}\n{}", lines(&found.0));
+
+        let stream = play_unwatched(&rig, request(TARGET), ends).await;
+        assert_eq!(ended_as(&stream), "failed instanceTerminated", "after {event}\n{stream}");
     }
 }
 
@@ -356,6 +390,7 @@ async fn a_cancellation_finishes_even_if_the_nodes_never_agree_on_a_leader() {
     let mut config = quick_world(47);
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
     let rig = Rig::new(config);
+
     let goes = async {
         rig.until("ResignationRequested", 1).await;
         // The replica shuts down permanently, so the members can never all agree.
@@ -363,10 +398,10 @@ async fn a_cancellation_finishes_even_if_the_nodes_never_agree_on_a_leader() {
         tokio::time::sleep(seconds(5)).await;
         rig.append(cancel(), 2).await;
     };
-    let found = play(&rig, request(TARGET), goes).await;
-    let shown = lines(&found.0);
-    assert_eq!(ended_as(&found), "cancelled, 1 down", "{shown}");
-    assert!(outline(&found.0).contains("PriorityRestored"), "{shown}");
+
+    let stream = play(&rig, request(TARGET), goes).await;
+    assert_eq!(ended_as(&stream), "cancelled, 1 down", "{stream}");
+    assert!(stream.outline().contains("PriorityRestored"), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -374,6 +409,7 @@ async fn an_unresponsive_leader_with_a_lowered_priority_parks_the_update() {
     let mut config = quick_world(48);
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
     let rig = Rig::new(config);
+
     let freezes = async {
         rig.until("ResignationRequested", 1).await;
         let leader = rig.world.with(|w| w.leader().unwrap());
@@ -383,32 +419,31 @@ async fn an_unresponsive_leader_with_a_lowered_priority_parks_the_update() {
         rig.world.with(|w| w.cease_faults());
         rig.world.with(|w| w.unfreeze(leader));
     };
-    let found = play(&rig, request(TARGET), freezes).await;
-    assert_eq!(ended_as(&found), "cancelled, 0 down", "{}", lines(&found.0));
+
+    let stream = play(&rig, request(TARGET), freezes).await;
+    assert_eq!(ended_as(&stream), "cancelled, 0 down", "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_can_end_after_ec2_stops_listing_an_instance() {
     let mut rig = Rig::new(quick_world(49));
     let faulty = FaultyEc2::put(&mut rig, &[]);
+
     let forgets = async {
         rig.until("NodeUpdated", 1).await;
         rig.append(PauseRequested::default().into(), 2).await;
         rig.until("UpdatePaused", 1).await;
+
         // A follower other than the current node is terminated, and EC2 later stops listing it.
-        let (n, id) = rig.world.with(|w| {
-            let n = (0..3).find(|n| w.own_state(*n) == NodeState::Follower).unwrap();
-            terminate(w, n);
-            (n, w.instance_of(n).clone())
-        });
+        let id = rig.world.with(terminate_a_follower);
         tokio::time::sleep(seconds(60)).await;
         *faulty.forgotten.lock().unwrap() = Some(id);
         tokio::time::sleep(seconds(600)).await;
-        assert!(n < 3);
         rig.append(cancel(), 3).await;
     };
-    let found = play(&rig, request(TARGET), forgets).await;
-    assert_eq!(ended_as(&found), "cancelled, 1 down", "{}", lines(&found.0));
+
+    let stream = play(&rig, request(TARGET), forgets).await;
+    assert_eq!(ended_as(&stream), "cancelled, 1 down", "{stream}");
 }
 
 /// The instance is gone. The update stops no more nodes, and does not wait for EC2 to list it again.
@@ -418,27 +453,27 @@ async fn a_voter_that_ec2_no_longer_lists_fails_the_update_instead_of_blocking_i
     for is_done in [true, false] {
         let mut rig = Rig::new(quick_world(69));
         let faulty = FaultyEc2::put(&mut rig, &[]);
+
         let forgets = async {
             rig.until("NodeUpdated", if is_done { 2 } else { 1 }).await;
             rig.append(PauseRequested::default().into(), 2).await;
             rig.until("UpdatePaused", 1).await;
-            let id = rig.world.with(|w| {
-                let n = (0..3).find(|n| w.own_state(*n) == NodeState::Follower).unwrap();
-                terminate(w, n);
-                w.instance_of(n).clone()
-            });
+
+            let id = rig.world.with(terminate_a_follower);
             tokio::time::sleep(seconds(60)).await;
             *faulty.forgotten.lock().unwrap() = Some(id);
             tokio::time::sleep(seconds(600)).await;
+
             // Resume from the operator's pause, and from the pauses for external changes.
             for number in 3..6 {
                 rig.append(ResumeRequested::default().into(), number).await;
                 tokio::time::sleep(seconds(60)).await;
             }
         };
-        let found = play_unwatched(&rig, request(TARGET), forgets).await;
+
+        let stream = play_unwatched(&rig, request(TARGET), forgets).await;
         let gone = ["failed otherInstanceTerminated", "failed instanceTerminated"];
-        assert!(gone.contains(&&*ended_as(&found)), "done: {is_done}\n{}", lines(&found.0));
+        assert!(gone.contains(&&*ended_as(&stream)), "done: {is_done}\n{stream}");
     }
 }
 
@@ -449,6 +484,7 @@ async fn no_node_is_stopped_once_the_history_is_illegal() {
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("InstanceStopRequested", 1).await;
+
     // The instance has not stopped, so a `TypeModified` event makes the history illegal.
     let claimed = TypeModified {
         node: "esdb-4".into(),
@@ -461,9 +497,11 @@ async fn no_node_is_stopped_once_the_history_is_illegal() {
     };
     rig.append(claimed.into(), 2).await;
     parked(&rig, "historyIllegal").await;
-    let history = rig.history().await;
-    assert_eq!(outline(&history).matches("InstanceStopRequested").count(), 1, "{}", lines(&history));
+
+    let stream = rig.read().await;
+    assert_eq!(stream.count("InstanceStopRequested"), 1, "{stream}");
     assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running);
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -471,25 +509,23 @@ async fn no_node_is_stopped_once_the_history_is_illegal() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_dwell_time_starts_when_the_previous_node_is_approved() {
     let rig = Rig::new(quick_world(51));
-    let asked = request_with(json!({ "gates": ["afterFirst"], "dwellSeconds": 60, "nodes": ["esdb-4", "esdb-1"] }));
+    let request = request_with(json!({ "gates": ["afterFirst"], "dwellSeconds": 60, "nodes": ["esdb-4", "esdb-1"] }));
+
     let approves = async {
         rig.until("ApprovalAwaited", 1).await;
-        let answers = rig.history().await.last().unwrap().revision;
+        let answers = rig.read().await.recorded().last().unwrap().revision;
         tokio::time::sleep(seconds(30)).await;
         let approval = ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None };
         rig.append(approval.into(), 2).await;
     };
-    let (history, state) = play(&rig, asked, approves).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    let at = |fact: &str, nth: usize| {
-        let found = shown.lines().filter(|l| l.contains(fact)).nth(nth).unwrap_or_else(|| panic!("{shown}"));
-        found.split_whitespace().nth(1).unwrap().parse::<f64>().unwrap()
-    };
-    let dwelled = at("NodeSelected", 1) - at("NodeUpdated", 0);
-    assert!((90.0..100.0).contains(&dwelled), "{dwelled}\n{shown}");
-    let dwells = |r: &&Recorded| matches!(&r.body, Body::Event(e) if matches!(&**e, Event::StepDelayed(d) if d.reason == "dwelling"));
-    assert_eq!(history.iter().filter(dwells).count(), 1, "the delay is recorded for `status`\n{shown}");
+
+    let stream = play(&rig, request, approves).await.assert_completed();
+    let dwell = stream.times_of("NodeSelected")[1].duration_since(stream.times_of("NodeUpdated")[0]);
+    assert!((90.0..100.0).contains(&dwell.as_secs_f64()), "{dwell:?}");
+
+    let delays =
+        stream.events().filter(|event| matches!(event, Event::StepDelayed(delay) if delay.reason == "dwelling"));
+    assert_eq!(delays.count(), 1, "the delay is recorded for `status`");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -497,10 +533,9 @@ async fn there_is_no_dwell_time_after_a_skipped_node() {
     let rig = Rig::new(quick_world(52));
     let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "dwellSeconds": 600, "nodes": ["esdb-4", "esdb-2"],
         "resumes": [{ "node": "esdb-4", "done": true }, { "node": "esdb-2" }] });
-    let (history, state) = play(&rig, serde_json::from_value(request).unwrap(), async {}).await;
-    let shown = lines(&history);
-    assert!(matches!(&state.end, Some(End::Completed(e)) if e.seconds < 600.0), "{shown}");
-    assert!(outline(&history).contains("NodeSkipped esdb-4"), "{shown}");
+    let stream = play(&rig, serde_json::from_value(request).unwrap(), async {}).await;
+    assert!(stream.expect_completed().seconds < 600.0, "{stream}");
+    assert!(stream.outline().contains("NodeSkipped esdb-4"), "{stream}");
 }
 
 /// Two instances are swapped in the worker's configuration.
@@ -509,41 +544,41 @@ async fn a_wrongly_mapped_instance_is_started_unchanged_and_the_update_fails() {
     let mut rig = Rig::new(quick_world(53));
     // The mapping gives a follower the leader's instance, so the worker stops the leader.
     rig.accept_downtime();
+
     // Host names do not resolve on the worker's machine, so the preflight checks cannot detect the swap.
-    let (priorities, unreachable) = (Mutex::new(PriorityBehavior::Applies), Mutex::default());
-    rig.admin = Arc::new(FaultyNodes { inner: rig.admin.clone(), priorities, unreachable, resolves: false });
-    let worker = rig.worker(0);
-    let mut clusters = (*worker.clusters).clone();
-    let (node, machine) = rig.world.with(|w| {
-        let leader = w.leader().unwrap();
-        ((0..3).find(|n| *n != leader).unwrap(), leader)
+    rig.admin = Arc::new(FaultyNodes {
+        inner: rig.admin.clone(),
+        priorities: Mutex::new(PriorityBehavior::Applies),
+        unreachable: Mutex::default(),
+        resolves: false,
     });
 
-    for n in 0..4 {
-        let its = if n == node {
-            machine
-        } else if n == machine {
-            node
-        } else {
-            n
-        };
-        let (instance, address) = rig.world.with(|w| (w.instance_of(its).clone(), w.address(n).clone()));
+    let leader = leader(&rig);
+    let follower = (0..3).find(|n| *n != leader).unwrap();
+    let mut instances = [0, 1, 2, 3].map(|n| rig.world.with(|w| w.instance_of(n).clone()));
+    instances.swap(leader, follower);
+
+    let worker = rig.worker(0);
+    let mut clusters = (*worker.clusters).clone();
+    for (n, instance) in instances.into_iter().enumerate() {
+        let address = rig.world.with(|w| w.address(n).clone());
         let mapping = NodeMapping { instance, address: Some(address), address_translated: false };
         clusters.values_mut().next().unwrap().nodes.insert(format!("esdb-{}", n + 1).as_str().into(), mapping);
     }
+
     let worker = Worker { clusters: Arc::new(clusters), ..worker };
-    rig.append(request_with(json!({ "nodes": [format!("esdb-{}", node + 1)] })).into(), 1).await;
+    rig.append(request_with(json!({ "nodes": [format!("esdb-{}", follower + 1)] })).into(), 1).await;
     let (working, stop) = rig.spawn_worker(worker);
 
-    let found = rig.ended(seconds(900)).await;
-    let shown = lines(&found.0);
-    assert_eq!(ended_as(&found), "failed instanceNotTheNodes", "{shown}");
+    let stream = rig.until_end(seconds(900)).await;
+    assert_eq!(ended_as(&stream), "failed instanceNotTheNodes", "{stream}");
 
     rig.world.with(|w| {
-        assert_eq!(w.instance_state(machine), InstanceState::Running, "{shown}");
-        assert_eq!(w.instance_type(machine), "m6i.large", "the type is unchanged\n{shown}");
+        assert_eq!(w.instance_state(leader), InstanceState::Running, "{stream}");
+        assert_eq!(w.instance_type(leader), "m6i.large", "the type is unchanged\n{stream}");
     });
-    assert!(outline(&found.0).contains("Untagged"), "{shown}");
+    assert!(stream.outline().contains("Untagged"), "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     working.await.unwrap().unwrap();
 }
@@ -554,17 +589,19 @@ async fn a_process_restart_during_a_throttled_stop_does_not_count_as_the_stop() 
         let mut rig = Rig::new(quick_world(54));
         FaultyEc2::put(&mut rig, &[("RequestLimitExceeded", false); 3]);
         let target = (strategy == "Ec2InstanceTypeUpdate").then_some(TARGET);
-        let asked =
+        let request =
             json!({ "cluster": "prod", "strategy": strategy, "nodes": ["esdb-4"], "targetInstanceType": target });
         let truth = rig.watch_truth();
-        rig.append(Event::UpdateRequested(serde_json::from_value(asked).unwrap()), 1).await;
+        rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
         let (worker, stop) = rig.spawn(0);
+
         rig.until("InstanceStopRequested", 1).await;
         rig.world.with(|w| w.kill(3));
-        let found = rig.ended(LIMIT).await;
-        let shown = lines(&found.0);
-        assert_eq!(ended_as(&found), "completed", "{strategy}\n{shown}");
-        assert_eq!(truth.check(), [0, 0, 0, 1], "{strategy}\n{shown}");
+
+        let stream = rig.until_end(LIMIT).await;
+        assert_eq!(ended_as(&stream), "completed", "{strategy}\n{stream}");
+        assert_eq!(truth.check(), [0, 0, 0, 1], "{strategy}\n{stream}");
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }
@@ -581,11 +618,14 @@ async fn a_takeover_before_the_stop_does_not_report_data_loss() {
         FaultyEc2::put(&mut rig, &[("ServiceUnavailable", false)]);
         rig.append(request_with(json!({ "nodes": ["esdb-4"] })).into(), 1).await;
         let (worker, _stop) = rig.spawn(0);
+
         rig.until("InstanceStopRequested", 1).await;
         worker.abort();
         let (successor, stop) = rig.spawn(1);
-        let found = rig.ended(LIMIT).await;
-        assert_eq!(ended_as(&found), "completed", "seed {seed}\n{}", lines(&found.0));
+
+        let stream = rig.until_end(LIMIT).await;
+        assert_eq!(ended_as(&stream), "completed", "seed {seed}\n{stream}");
+
         stop.send(Stop::AtSafePoint).unwrap();
         successor.await.unwrap().unwrap();
     }
@@ -595,15 +635,17 @@ async fn a_takeover_before_the_stop_does_not_report_data_loss() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_node_that_makes_progress_but_never_catches_up_parks_the_update() {
     let mut config = quick_world(60);
-    (config.load_bytes_per_second, config.catch_up_bytes_per_second) = (50_000, 20_000);
+    config.load_bytes_per_second = 50_000;
+    config.catch_up_bytes_per_second = 20_000;
     let rig = Rig::new(config);
-    let asked = request_with(json!({ "nodes": ["esdb-4"], "nodeTimeoutSeconds": 900 }));
-    rig.append(asked.into(), 1).await;
+    let request = request_with(json!({ "nodes": ["esdb-4"], "nodeTimeoutSeconds": 900 }));
+    rig.append(request.into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
     parked(&rig, "catchUpTakesLong").await;
-    let history = rig.history().await;
-    let began = fold(&history).in_hand.map(|h| h.step);
-    assert_eq!(began, Some(Step::Rejoined), "the node keeps running\n{}", lines(&history));
+
+    let stream = rig.read().await;
+    let step = stream.state().in_hand.as_ref().map(|h| h.step);
+    assert_eq!(step, Some(Step::Rejoined), "the node keeps running\n{stream}");
     worker.abort();
 }
 
@@ -612,14 +654,16 @@ async fn a_node_that_makes_progress_but_never_catches_up_parks_the_update() {
 async fn an_instance_that_is_stuck_in_stopping_before_its_start_parks_the_update() {
     let mut rig = Rig::new(quick_world(61));
     let faulty = FaultyEc2::put(&mut rig, &[]);
+
     let hangs = async {
         rig.until("InstanceStartRequested", 1).await;
         *faulty.stuck.lock().unwrap() = Some(rig.world.with(|w| w.instance_of(3).clone()));
         parked(&rig, "instanceStopsNot").await;
         *faulty.stuck.lock().unwrap() = None;
     };
-    let found = play(&rig, request_with(json!({ "nodes": ["esdb-4"] })), hangs).await;
-    assert_eq!(ended_as(&found), "completed", "{}", lines(&found.0));
+
+    let stream = play(&rig, request_with(json!({ "nodes": ["esdb-4"] })), hangs).await;
+    assert_eq!(ended_as(&stream), "completed", "{stream}");
 }
 
 /// While set, this worker's EC2 calls never return.
@@ -634,27 +678,30 @@ impl Tap for Ec2Outage {
         }
         0
     }
+
     async fn after(&self, _: usize) {}
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_that_cannot_reach_ec2_hands_a_stopped_node_over_to_one_that_can() {
-    for another in [true, false] {
+    for has_second_worker in [true, false] {
         let rig = Rig::new(quick_world(62));
         rig.append(request(TARGET).into(), 1).await;
         let outage = Arc::new(Ec2Outage::default());
         let (_worker, _stop) = tapped(&rig, outage.clone()).spawn(0);
+
         rig.until("WorkerAssigned", 1).await;
         let (_stop_of_other, stopped) = watch::channel(Stop::No);
-        if another {
+        if has_second_worker {
             let mut other = rig.worker(1);
             other.writer.worker = "w2".into();
             tokio::spawn(other.run(StartPoint::CheckpointOrBeginning, stopped));
         }
+
         rig.until("InstanceStopRequested", 2).await;
         outage.0.store(true, Ordering::Relaxed);
         let outage_since = rig.clock.now();
-        if another {
+        if has_second_worker {
             rig.until("InstanceStarted", 2).await;
             let down = rig.clock.now().since(outage_since);
             assert!(down < seconds(75), "{down:?}");
@@ -663,15 +710,10 @@ async fn a_worker_that_cannot_reach_ec2_hands_a_stopped_node_over_to_one_that_ca
             tokio::time::sleep(seconds(300)).await;
         }
         outage.0.store(false, Ordering::Relaxed);
-        let found = rig.ended(LIMIT).await;
-        let shown = lines(&found.0);
-        assert_eq!(ended_as(&found), "completed", "{shown}");
-        let assigned = |r: &Recorded| match &r.body {
-            Body::Event(event) => matches!(&**event, Event::WorkerAssigned(_)),
-            Body::Unreadable { .. } | Body::Newer { .. } => false,
-        };
-        let takers = found.0.iter().filter(|r| assigned(r)).count();
-        assert_eq!(takers, if another { 2 } else { 1 }, "{shown}");
+
+        let stream = rig.until_end(LIMIT).await;
+        assert_eq!(ended_as(&stream), "completed", "{stream}");
+        assert_eq!(stream.count("WorkerAssigned"), if has_second_worker { 2 } else { 1 }, "{stream}");
     }
 }
 
@@ -684,16 +726,18 @@ async fn a_priority_that_is_lowered_late_is_still_restored() {
     let mut rig = Rig::new(quick_world(62));
     let faulty_nodes = nodes(&mut rig, PriorityBehavior::AppliesFirstLate);
     let n = leader(&rig);
+
     let cancels = async {
         rig.until("PriorityLoweringRequested", 1).await;
         rig.append(cancel(), 2).await;
     };
-    let found = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), cancels).await;
-    let shown = lines(&found.0);
-    assert_eq!(ended_as(&found), "cancelled, 0 down", "{shown}");
+
+    let stream = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), cancels).await;
+    assert_eq!(ended_as(&stream), "cancelled, 0 down", "{stream}");
+
     let late = *faulty_nodes.priorities.lock().unwrap();
-    assert!(late == PriorityBehavior::Applies, "no request is left in the node's queue\n{shown}");
-    assert_eq!(rig.world.with(|w| w.priority(n)), 0, "{shown}");
+    assert!(late == PriorityBehavior::Applies, "no request is left in the node's queue\n{stream}");
+    assert_eq!(rig.world.with(|w| w.priority(n)), 0, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -701,8 +745,8 @@ async fn a_leader_that_denies_the_priority_change_fails_the_update() {
     let mut rig = Rig::new(quick_world(63));
     nodes(&mut rig, PriorityBehavior::Denies);
     let n = leader(&rig);
-    let found = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), async {}).await;
-    assert_eq!(ended_as(&found), "failed priorityNotLowered", "{}", lines(&found.0));
+    let stream = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), async {}).await;
+    assert_eq!(ended_as(&stream), "failed priorityNotLowered", "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -710,15 +754,17 @@ async fn a_priority_that_cannot_be_restored_parks_the_update_until_it_can() {
     let mut rig = Rig::new(quick_world(64));
     let faulty_nodes = nodes(&mut rig, PriorityBehavior::AppliesOnce);
     let n = leader(&rig);
+
     let cancels = async {
         rig.until("PriorityLoweringRequested", 1).await;
         rig.append(cancel(), 2).await;
         parked(&rig, "priorityNotRestored").await;
         *faulty_nodes.priorities.lock().unwrap() = PriorityBehavior::Applies;
     };
-    let found = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), cancels).await;
-    assert_eq!(ended_as(&found), "cancelled, 0 down", "{}", lines(&found.0));
-    assert_eq!(rig.world.with(|w| w.priority(n)), 0, "{}", lines(&found.0));
+
+    let stream = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), cancels).await;
+    assert_eq!(ended_as(&stream), "cancelled, 0 down", "{stream}");
+    assert_eq!(rig.world.with(|w| w.priority(n)), 0, "{stream}");
 }
 
 /// The node is in a crash loop, so the cancellation tries to roll it back. EC2 rejects that stop, and the node
@@ -727,6 +773,7 @@ async fn a_priority_that_cannot_be_restored_parks_the_update_until_it_can() {
 async fn a_cancellation_waits_for_catch_up_if_the_rollback_stop_is_rejected() {
     let mut rig = Rig::new(quick_world(71));
     let ec2 = FaultyEc2::put(&mut rig, &[]);
+
     let intervenes = async {
         rig.until("NodeRejoined", 1).await;
         ec2.stops.lock().unwrap().push(("OperationNotPermitted", false));
@@ -739,10 +786,11 @@ async fn a_cancellation_waits_for_catch_up_if_the_rollback_stop_is_rejected() {
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     };
-    let found = play(&rig, request(TARGET), intervenes).await;
-    let shown = lines(&found.0);
-    let times = ["InstanceStopRequested", "CaughtUp"].map(|fact| outline(&found.0).matches(fact).count());
-    assert_eq!((ended_as(&found).as_str(), times), ("cancelled, 0 down", [2, 1]), "{shown}");
+
+    let stream = play(&rig, request(TARGET), intervenes).await;
+    assert_eq!(ended_as(&stream), "cancelled, 0 down", "{stream}");
+    assert_eq!(stream.count("InstanceStopRequested"), 2, "{stream}");
+    assert_eq!(stream.count("CaughtUp"), 1, "{stream}");
 }
 
 /// The node is in service, so a reboot could take down a second of the three voters.
@@ -750,6 +798,7 @@ async fn a_cancellation_waits_for_catch_up_if_the_rollback_stop_is_rejected() {
 async fn a_node_that_only_this_worker_cannot_reach_is_not_rebooted() {
     let mut rig = Rig::new(quick_world(66));
     let faulty_nodes = nodes(&mut rig, PriorityBehavior::Applies);
+
     let isolates = async {
         rig.until("InstanceStartRequested", 1).await;
         let address = rig.world.with(|w| w.config().addresses[first_resized(w)].clone());
@@ -758,19 +807,23 @@ async fn a_node_that_only_this_worker_cannot_reach_is_not_rebooted() {
         tokio::time::sleep(seconds(60)).await;
         *faulty_nodes.unreachable.lock().unwrap() = None;
     };
-    let found = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), isolates).await;
-    assert_eq!(ended_as(&found), "completed", "{}", lines(&found.0));
-    assert!(!outline(&found.0).contains("Reboot"), "{}", lines(&found.0));
+
+    let stream = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), isolates).await;
+    assert_eq!(ended_as(&stream), "completed", "{stream}");
+    assert!(!stream.outline().contains("Reboot"), "{stream}");
 }
 
 /// The quorum has no margin left, so the worker uses the type that is known to start.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_current_node_is_rolled_back_if_another_voter_becomes_unresponsive() {
     let mut config = quick_world(67);
-    (config.voters, config.replicas, config.ec2_stop) = (5, 0, seconds(15));
+    config.voters = 5;
+    config.replicas = 0;
+    config.ec2_stop = seconds(15);
     config.addresses = (1..=5).map(|n| Address::new(format!("10.0.1.{n}"), 2113)).collect();
     config.names = (1..=5).map(|n| format!("esdb-{n}")).collect();
     let rig = Rig::new(config);
+
     // Three of five voters remain, so the event store stays available.
     let freezes = async {
         rig.until("InstanceStopRequested", 1).await;
@@ -779,30 +832,31 @@ async fn the_current_node_is_rolled_back_if_another_voter_becomes_unresponsive()
         rig.until("InstanceStarted", 1).await;
         rig.world.with(|w| w.unfreeze(frozen));
     };
-    let found = play(&rig, request_with(json!({})), freezes).await;
-    assert_eq!(ended_as(&found), "failed voterLost", "{}", lines(&found.0));
+
+    let stream = play(&rig, request_with(json!({})), freezes).await;
+    assert_eq!(ended_as(&stream), "failed voterLost", "{stream}");
 }
 
 /// The update stops no more nodes, and does not wait for the terminated member.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_termination_of_another_voter_ends_the_update() {
     // Before the current node's stop, after its start, and between two nodes.
-    for (fact, times) in [("TagRequested", 5), ("InstanceStarted", 3), ("NodeUpdated", 2)] {
+    for (event, times) in [("TagRequested", 5), ("InstanceStarted", 3), ("NodeUpdated", 2)] {
         let rig = Rig::new(quick_world(68));
         let terminates = async {
-            rig.until(fact, times).await;
-            let hand = fold(&rig.history().await).in_hand.map(|hand| hand.node.to_string());
-            // Spare the leader.
+            rig.until(event, times).await;
+            let current = rig.read().await.state().in_hand.as_ref().map(|current| current.node.to_string());
+
             rig.world.with(|w| {
-                let beside = |n: &usize| Some(&w.config().names[*n]) != hand.as_ref() && w.leader() != Some(*n);
-                let gone = (0..3).find(beside).unwrap();
-                terminate(w, gone);
+                let is_current = |n: usize| Some(&w.config().names[n]) == current.as_ref();
+                let other = (0..3).find(|n| !is_current(*n) && w.leader() != Some(*n)).unwrap();
+                terminate(w, other);
             });
         };
-        let found = play_unwatched(&rig, request_with(json!({ "onFailure": "rollBackAll" })), terminates).await;
-        let shown = lines(&found.0);
-        let Some(End::Failed(end)) = &found.1.end else { panic!("{fact}: {:?}\n{shown}", found.1.end) };
-        assert_eq!((end.code.as_str(), end.not_running.len()), ("otherInstanceTerminated", 1), "{fact}\n{shown}");
+
+        let stream = play_unwatched(&rig, request_with(json!({ "onFailure": "rollBackAll" })), terminates).await;
+        assert_eq!(ended_as(&stream), "failed otherInstanceTerminated", "{event}\n{stream}");
+        assert_eq!(stream.expect_failed().not_running.len(), 1, "{event}\n{stream}");
     }
 }
 
@@ -814,20 +868,24 @@ async fn a_node_that_only_this_worker_cannot_reach_is_not_down_and_does_not_dela
     let faulty = nodes(&mut rig, PriorityBehavior::Applies);
     rig.append(request_with(json!({ "nodes": ["esdb-4"] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("InstanceStopped", 1).await;
     *faulty.unreachable.lock().unwrap() = Some(rig.world.with(|w| w.address(3).clone()));
     parked(&rig, "nodeNotReached").await;
-    let history = rig.history().await;
-    let shown = Progress::of(rig.update, &fold(&history), &history, rig.clock.wall());
-    assert_eq!((shown.verdict, shown.trouble()), ("parked", None), "the node is running: {shown}");
+
+    let stream = rig.read().await;
+    let progress = Progress::of(rig.update, stream.state(), stream.recorded(), rig.clock.wall());
+    assert_eq!((progress.verdict, progress.trouble()), ("parked", None), "the node is running: {progress}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     tokio::time::timeout(seconds(10), worker).await.expect("the worker exits without waiting").unwrap().unwrap();
 
     // The CA file is fixed, and the next worker continues.
     *faulty.unreachable.lock().unwrap() = None;
     let (successor, stop) = rig.spawn(1);
-    let found = rig.ended(LIMIT).await;
-    assert_eq!(ended_as(&found), "completed", "{}", lines(&found.0));
+    let stream = rig.until_end(LIMIT).await;
+    assert_eq!(ended_as(&stream), "completed", "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     successor.await.unwrap().unwrap();
 }

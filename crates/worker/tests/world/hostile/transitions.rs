@@ -34,6 +34,7 @@ fn facts(current: &InHand) -> Vec<(String, String, Value)> {
             full.insert(event_type, data);
         }
     }
+
     let mut found = Vec::new();
     for (event_type, mut data) in full {
         data["node"] = json!(current.node);
@@ -42,9 +43,11 @@ fn facts(current: &InHand) -> Vec<(String, String, Value)> {
                 data[key] = value;
             }
         }
+
         if data.get("returnTypes").is_some() {
             data["returnTypes"] = json!([current.wanted_type, current.old_type]);
         }
+
         let variants: &[(&str, &str, Value)] = match event_type.as_str() {
             "TagRequested" => &[("", "remove", json!(false)), (" to remove", "remove", json!(true))],
             "TypeModified" | "InstanceStarted" => {
@@ -89,50 +92,58 @@ fn node_transitions() -> String {
     let mut positions: BTreeSet<NodeState> = BTreeSet::new();
     let mut legal: BTreeMap<String, BTreeMap<NodeState, String>> = BTreeMap::new();
     let mut next: VecDeque<State> = VecDeque::from([first]);
+
     while let Some(state) = next.pop_front() {
         let here = position(state.in_hand.as_ref().unwrap());
         if !positions.insert(here) {
             continue;
         }
+
         for (name, event_type, data) in &facts {
             let after = then(&state, event_type, data);
             let leads = legal.entry(name.clone()).or_default();
             if after.broken.is_none() {
                 let to = after.in_hand.as_ref().map_or("finished", |current| current.step.name());
                 leads.insert(here, to.to_owned());
+
                 // A node cannot be out of service unless a stop or a task was requested.
                 let is_possible = |current: &InHand| {
-                    current.ticket.is_some()
-                        || !Activity::of(current).is_under_way()
-                        || Activity::of(current) == Activity::Task
+                    let activity = Activity::of(current);
+                    current.ticket.is_some() || !activity.is_under_way() || activity == Activity::Task
                 };
-                next.extend(Some(after).filter(|after| after.in_hand.as_ref().is_some_and(is_possible)));
+                if after.in_hand.as_ref().is_some_and(is_possible) {
+                    next.push_back(after);
+                }
             }
         }
     }
+
     let marks = |(_, tag, lowered): &NodeState| match (tag, lowered) {
         (false, false) => "plain",
         (true, false) => "tag",
         (false, true) => "lowered",
         (true, true) => "tag and lowered",
     };
+
     let mut text = String::new();
     for (fact, at) in legal {
         writeln!(text, "{fact}").unwrap();
+
         // Group the steps by next step. A step lists its flags if the fact is legal with only some of them.
-        let mut by: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        let mut steps_by_next: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for step in positions.iter().map(|(step, ..)| *step).collect::<BTreeSet<_>>() {
-            let mut of: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+            let mut marks_by_next: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
             for (position, to) in at.iter().filter(|(position, _)| position.0 == step) {
-                of.entry(if to == step.name() { "itself" } else { to }).or_default().push(marks(position));
+                marks_by_next.entry(if to == step.name() { "itself" } else { to }).or_default().push(marks(position));
             }
             let all = positions.iter().filter(|position| position.0 == step).count();
-            for (to, marks) in of {
+            for (to, marks) in marks_by_next {
                 let only = if marks.len() == all { String::new() } else { format!(" ({})", marks.join(", ")) };
-                by.entry(to).or_default().push(format!("{}{only}", step.name()));
+                steps_by_next.entry(to).or_default().push(format!("{}{only}", step.name()));
             }
         }
-        for (to, from) in by {
+
+        for (to, from) in steps_by_next {
             writeln!(text, "    {} -> {to}", from.join("; ")).unwrap();
         }
     }
@@ -152,6 +163,7 @@ fn update_transitions() -> String {
     let paused = then(&pause_requested, "UpdatePaused", &json!({}));
     let ended = after("UpdateCompleted");
     let order = ended.order.clone();
+
     let positions = [
         ("requested", after("UpdateRequested")),
         ("assigned", after("WorkerAssigned")),
@@ -170,16 +182,18 @@ fn update_transitions() -> String {
     // Each type has one entry, unless its minimal and full fixtures are legal in different states.
     let mut found: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (event_type, data) in fixtures() {
-        let of_node = data.get("node").is_some();
-        let beside = !of_node || OUTSIDE_NODE_UPDATE.contains(&&*event_type) || event_type == "ForeignChangeSeen";
-        if Event::kind_of(&event_type) != Some(Kind::Fact) || !beside {
+        let has_node = data.get("node").is_some();
+        let is_outside_node_update =
+            !has_node || OUTSIDE_NODE_UPDATE.contains(&&*event_type) || event_type == "ForeignChangeSeen";
+        if Event::kind_of(&event_type) != Some(Kind::Fact) || !is_outside_node_update {
             continue;
         }
+
         let mut text = String::new();
-        for (whose, node) in if of_node { &nodes[..] } else { &[("", "")] } {
+        for (whose, node) in if has_node { &nodes[..] } else { &[("", "")] } {
             let legal = positions.iter().filter(|(_, state)| {
                 let mut data = data.clone();
-                if of_node {
+                if has_node {
                     data["node"] = json!(node);
                 }
                 if let Some(command) = data.get_mut("command") {
@@ -187,12 +201,14 @@ fn update_transitions() -> String {
                 }
                 then(state, &event_type, &data).broken.is_none()
             });
+
             let legal: Vec<&str> = legal.map(|(position, _)| *position).collect();
             let legal = if legal.is_empty() { "nowhere".to_owned() } else { legal.join("; ") };
             writeln!(text, "    {whose}{legal}").unwrap();
         }
         found.entry(event_type).or_default().insert(text);
     }
+
     let each = |(event_type, texts): (String, BTreeSet<String>)| {
         format!("{event_type}\n{}", texts.into_iter().collect::<Vec<_>>().join("    or, in another form:\n"))
     };

@@ -30,6 +30,7 @@ pub fn look(history: &[Recorded], state: &State, reported: Option<InstanceState>
         let first = InstanceSeen::first(instance, now);
         (member.instance.clone(), InstanceSeen { state_since: Moment::default(), times: 3, ..first })
     };
+
     let instances: BTreeMap<InstanceId, InstanceSeen> =
         reported.map(|reported| members.clone().map(|m| seen(m, reported)).collect()).unwrap_or_default();
     let watch = ClusterWatch::new(members.map(|m| m.node.clone()));
@@ -57,13 +58,17 @@ pub fn look(history: &[Recorded], state: &State, reported: Option<InstanceState>
         ticket_in_vain: false,
         wall: jiff::Timestamp::UNIX_EPOCH,
     };
+
     let next = react(state, &observed, now);
     assert_eq!(next, react(state, &observed, now), "the decision is deterministic");
+
     if let Next::Act(action) = &next {
         assert!(audit(action, state, &observed, now).is_err(), "{} passed the audit without observations", action.call);
     }
+
     let wall = jiff::Timestamp::UNIX_EPOCH;
     assert!(!Progress::of(UpdateId(Uuid::nil()), state, history, wall).to_string().is_empty());
+
     serde_json::to_string(&StatusDocument::of(state, history, wall)).expect("the status document serializes");
     assert!(history.iter().all(|recorded| !Line::of(recorded).to_string().is_empty()));
 }

@@ -67,14 +67,16 @@ async fn the_status_shows_the_time_left_and_then_both_leaders() {
 
     let stream = rig.until_end(LIMIT).await;
     let verdict = notice(&stream.status(), "canaryPassed");
-    assert_eq!((verdict.matches("median write").count(), verdict.matches("load 2.0").count()), (2, 2), "{verdict}");
+    assert_eq!(verdict.matches("median write").count(), 2, "{verdict}");
+    assert_eq!(verdict.matches("load 2.0").count(), 2, "{verdict}");
     assert_eq!(rig.world.with(|w| w.config().names[w.leader().unwrap()].clone()), canary(&stream).as_str());
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_that_fails_while_out_is_rolled_back_and_the_result_has_the_recovery_time() {
     let rig = cluster(631, 2.0);
-    let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
+    let truth = rig.watch_truth();
+    let shell = Shell::new(&rig);
     request(&rig, request_data(600)).await;
     let _worker = shell.worker(&rig, 0, &["alarm"]);
 
@@ -83,7 +85,8 @@ async fn a_canary_that_fails_while_out_is_rolled_back_and_the_result_has_the_rec
     let stream = rig.until_end(LIMIT).await;
     let verdict = notice(&stream.status(), "canaryFailed");
     assert!(verdict.contains("while_out `alarm` is failing") && verdict.contains(" s later"), "{verdict}");
-    assert_eq!((stream.verdict(), truth.check().iter().sum::<u32>()), ("failed", 2), "{stream}");
+    assert_eq!(stream.verdict(), "failed", "{stream}");
+    assert_eq!(truth.check().iter().sum::<u32>(), 2, "{stream}");
     assert!(rig.world.with(|w| (0..3).all(|n| w.instance_type(n) == "m6i.2xlarge")), "{stream}");
 }
 
@@ -127,8 +130,8 @@ async fn a_canary_that_wins_its_election_after_a_pause_is_reported_as_an_unprove
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_canary_is_elected_when_the_window_opens_again() {
     // The window closes while the first node stops.
-    let (rig, mut data) =
-        (cluster_in(WorldConfig { ec2_stop: seconds(70), ..quick_world(637) }, 2.0), request_data(10));
+    let rig = cluster_in(WorldConfig { ec2_stop: seconds(70), ..quick_world(637) }, 2.0);
+    let mut data = request_data(10);
     data["window"] = json!({ "cron": "*/5 * * * *", "minutes": 1, "timeZone": "UTC" });
     request(&rig, data).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &["alarm"]);
@@ -137,14 +140,16 @@ async fn a_canary_is_elected_when_the_window_opens_again() {
     sleep(seconds(60)).await;
     assert_eq!(rig.read().await.status()["waiting"]["code"], "windowClosed");
 
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), stream.count("CanaryPassed")), ("completed", 1), "{stream}");
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(stream.count("CanaryPassed"), 1, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_retry_of_a_canary_needs_a_new_approval() {
-    let (rig, mut data) = (cluster(636, 8.0), request_data(10));
-    (data["onFailure"], data["gates"]) = (json!("hold"), json!(["beforeLeader"]));
+    let rig = cluster(636, 8.0);
+    let mut data = request_data(10);
+    data["onFailure"] = json!("hold");
+    data["gates"] = json!(["beforeLeader"]);
     request(&rig, data).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
 
@@ -153,8 +158,10 @@ async fn the_retry_of_a_canary_needs_a_new_approval() {
     let elections = rig.read_after("UpdateParked").await.count("ElectionRequested");
     retry(&rig, 3).await;
     sleep(seconds(300)).await;
+
     let stream = rig.read().await;
-    assert_eq!((stream.count("ApprovalAwaited"), stream.count("ElectionRequested")), (2, elections), "{stream}");
+    assert_eq!(stream.count("ApprovalAwaited"), 2, "{stream}");
+    assert_eq!(stream.count("ElectionRequested"), elections, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -164,7 +171,8 @@ async fn a_remote_probes_late_report_of_the_election_does_not_fail_the_canary() 
     data["probe"] = json!({ "maxWriteGapSeconds": 1 });
     request(&rig, data).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
-    let (mut elections, mut gap_due) = (0, None);
+    let mut elections = 0;
+    let mut gap_due = None;
 
     for revision in 0..100 {
         // The report after the next one has the first write after an election.
@@ -178,8 +186,9 @@ async fn a_remote_probes_late_report_of_the_election_does_not_fail_the_canary() 
             }
         }
     }
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("completed", 0), "{stream}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(stream.count("UpdateParked"), 0, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -201,8 +210,10 @@ async fn a_canary_without_a_resized_voter_is_refused() {
             rig.fleet.start(&other).await.unwrap();
             sleep(seconds(600)).await;
         }
+
         let mut data = request_data(10);
-        (data["targetInstanceType"], data["nodes"]) = (json!(target), json!([node]));
+        data["targetInstanceType"] = json!(target);
+        data["nodes"] = json!([node]);
         let spec = ResolvedSpec::from(Spec::take(&mut data).unwrap());
         let request = serde_json::from_value(data).unwrap();
         let plan = preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[]).await;
@@ -226,8 +237,10 @@ async fn a_canary_that_resigns_during_a_pause_is_elected_again_but_one_that_cras
             sleep(seconds(30)).await;
         }
         rig.append(ResumeRequested::default().into(), 3).await;
+
         let stream = rig.until_end(LIMIT).await;
-        assert_eq!((stream.verdict(), stream.count("ElectionRequested") > elections), (verdict, !crashes), "{stream}");
+        assert_eq!(stream.verdict(), verdict, "{stream}");
+        assert_eq!(stream.count("ElectionRequested") > elections, !crashes, "{stream}");
     }
 }
 
@@ -249,7 +262,8 @@ impl Tap for ProbeConnects {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_node_is_selected_for_a_canary_before_the_probe_has_written() {
     for (is_repaired, verdict) in [(true, "completed"), (false, "cancelled")] {
-        let (rig, connects) = (cluster(639, 2.0), Arc::new(ProbeConnects::default()));
+        let rig = cluster(639, 2.0);
+        let connects = Arc::new(ProbeConnects::default());
         request(&rig, request_data(5)).await;
         let _worker = tapped(&rig, connects.clone()).spawn(0);
 
@@ -264,6 +278,7 @@ async fn no_node_is_selected_for_a_canary_before_the_probe_has_written() {
             true => connects.0.store(true, Ordering::SeqCst),
             false => rig.append(CancelRequested::default().into(), 3).await,
         }
+
         let stream = rig.until_end(LIMIT).await;
         let gap = stream.status()["writes"]["longestGapSeconds"].as_f64();
         assert!(stream.verdict() == verdict && gap < Some(10.0), "{gap:?} {stream}");
@@ -320,5 +335,6 @@ async fn both_leaders_are_shown_before_the_verdict_and_the_replicas_rollback_aft
     let running = notice(&rig.read().await.status(), "canaryUndecided");
     let failed = notice(&rig.until_end(LIMIT).await.status(), "canaryFailed");
     let has_rollback = failed.contains("esdb-4") && failed.contains(&format!("`esdb-rollout rollback {}`", rig.update));
-    assert_eq!((running.matches("median write").count(), has_rollback), (2, true), "{running}\n{failed}");
+    assert_eq!(running.matches("median write").count(), 2, "{running}\n{failed}");
+    assert!(has_rollback, "{running}\n{failed}");
 }

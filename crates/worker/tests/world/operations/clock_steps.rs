@@ -31,7 +31,8 @@ impl Clock for SteppingClock {
     }
 }
 
-fn with_steps(rig: &Rig, (by, every): (u64, u64)) -> Rig {
+fn with_steps(rig: &Rig, steps: (u64, u64)) -> Rig {
+    let (by, every) = steps;
     Rig { clock: Arc::new(SteppingClock { inner: rig.clock.clone(), by, every }), ..rig.share() }
 }
 
@@ -69,7 +70,8 @@ async fn a_canary_gets_its_verdict_and_no_healthy_node_is_called_unresponsive() 
         canary::request(&rig, canary::request_data(60)).await;
         let ending = attend(&rig, History::default(), Goal::Finish, seconds(600)).await;
         let stream = rig.read().await;
-        assert_eq!((ending, stream.count("CanaryPassed")), (Some(Ending::Completed), 1), "{steps:?}\n{stream}");
+        assert_eq!(ending, Some(Ending::Completed), "{steps:?}\n{stream}");
+        assert_eq!(stream.count("CanaryPassed"), 1, "{steps:?}\n{stream}");
         assert!(!stream.lines().contains("is not responding"), "{steps:?}\n{stream}");
         rig.world.stop();
     }
@@ -93,6 +95,7 @@ async fn a_recovery_starts_the_voter_after_a_minute_without_a_sleep() {
         let (voter, history, worker) = lose_the_quorum(&rig).await;
         drop(worker);
         let ending = attend(&with_steps(&rig, steps), history, Goal::Recover, seconds(240)).await;
+
         // The other follower still hangs.
         let recovered = (InstanceState::Running, Some(Ending::NodeNotRunning));
         let expected = if steps == SLEEPS { (InstanceState::Stopped, None) } else { recovered };
@@ -108,9 +111,11 @@ async fn a_command_gives_up_the_event_store_after_a_minute_without_a_sleep() {
             let rig = with_steps(&Rig::new(quick_world(3)), steps);
             start(&rig, &Spec::new(Operation::Resize)).await;
             let history = rig.read().await.into_history();
+
             for voter in 0..3 {
                 rig.world.with(|w| w.freeze(voter));
             }
+
             let ending = attend(&rig, history, goal, seconds(120)).await;
             assert_eq!(ending, (steps != SLEEPS).then_some(Ending::StoreLost), "{goal:?} with {steps:?}");
             rig.world.stop();

@@ -5,8 +5,8 @@ use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, CheckOutcome};
-use esdb_rollout_core::update::state::{End, State, fold};
-use esdb_rollout_rig::{Rig, lines, quick_world};
+use esdb_rollout_core::update::state::{End, State};
+use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -41,6 +41,7 @@ async fn request(rig: &Rig, number: u128, spec: &Spec, options: Value) -> Rig {
         data,
         metadata: json!({}),
     });
+
     rig.log.append(&rig.update.stream(), Expected::NoStream, events.collect()).await.unwrap();
     rig
 }
@@ -51,15 +52,15 @@ async fn restart(rig: &Rig, number: u128, options: Value) -> Rig {
 
 /// Waits for the end and the release of the cluster, and returns `completed` or the code of the failure.
 async fn result(rig: &Rig) -> String {
-    let (history, state) = rig.ended(LIMIT).await;
+    let stream = rig.until_end(LIMIT).await;
     rig.world.with(|w| w.cease_faults());
     sleep(seconds(10)).await;
-    match state.end {
+    match &stream.state().end {
         Some(End::Completed(_)) => "completed".into(),
-        Some(End::Failed(end)) => end.code,
+        Some(End::Failed(end)) => end.code.clone(),
         Some(End::Rejected(_)) => "rejected".into(),
         Some(End::Cancelled(_) | End::Superseded(_)) => "cancelled".into(),
-        None => panic!("{}", lines(&history)),
+        None => panic!("{stream}"),
     }
 }
 
@@ -67,12 +68,12 @@ async fn result(rig: &Rig) -> String {
 async fn parked(rig: &Rig, code: &str) -> State {
     rig.until("UpdateParked", 1).await;
     sleep(seconds(600)).await;
-    let history = rig.history().await;
-    let state = fold(&history);
+    let stream = rig.read().await;
+    let state = stream.state();
     let is_parked = state.parked.as_ref().is_some_and(|parked| parked.code == code);
     let are_spared = state.order.iter().all(|node| ["esdb-1", "esdb-4"].contains(&node.as_str()));
-    assert!(is_parked && are_spared, "{}", lines(&history));
-    state
+    assert!(is_parked && are_spared, "{stream}");
+    state.clone()
 }
 
 async fn retry(rig: &Rig, state: &State) {
@@ -93,6 +94,7 @@ async fn a_waiting_request_stops_no_other_voter_until_it_is_retried() {
     let warning = state.plan.iter().flat_map(|plan| &plan.checks).find(|check| check.code == "earlierDataLoss");
     assert!(warning.is_some_and(|check| check.outcome == Some(CheckOutcome::Failed) && check.found == loss));
     assert!(state.parked.as_ref().unwrap().found.starts_with(&loss), "{:?}", state.parked);
+
     retry(&second, &state).await;
     assert_eq!(result(&second).await, "completed");
     assert_eq!(result(&restart(&first, 3, json!({ "nodes": ["esdb-3"] })).await).await, "completed");
@@ -107,11 +109,13 @@ async fn the_loss_outlasts_updates_that_no_operator_has_retried() {
     assert_eq!(result(&spared).await, "completed");
     let scavenge = request(&rig, 3, &Spec::new(Operation::Scavenge(Scavenge::default())), json!({})).await;
     assert_eq!(result(&scavenge).await, "completed");
+
     let cancelled = restart(&rig, 4, json!({})).await;
     parked(&cancelled, "earlierDataLoss").await;
     cancelled.append(CancelRequested::default().into(), 9).await;
     assert_eq!(result(&cancelled).await, "cancelled");
     assert_eq!(result(&restart(&rig, 5, json!({ "nodes": ["esdb-9"] })).await).await, "rejected");
+
     for deleted in [&rig, &cancelled] {
         rig.delete(deleted.update.stream().as_str(), Write::Tombstone).await;
     }
@@ -137,11 +141,13 @@ async fn only_a_rollback_that_was_requested_after_the_loss_passes() {
         if is_after {
             result(&rig).await;
         }
+
         let mut spec = Spec::new(Operation::Resize);
         spec.rolls_back = Some(rig.update);
         let options = json!({ "targetInstanceType": "m6i.2xlarge", "supersedes": (!is_after).then_some(rig.update) });
         let rollback = request(&rig, 2, &spec, options).await;
         assert_eq!(result(&rig).await, "dataLost");
+
         if is_after {
             assert_eq!(result(&rollback).await, "completed");
         } else {
@@ -210,7 +216,8 @@ async fn a_canary_is_not_elected_before_its_own_loss_or_doubt_is_reviewed() {
         let rig = request(&first, 2, &Spec::new(Operation::Resize), json!({ "canary": { "seconds": 5 } })).await;
         let state = parked(&rig, code).await;
         let stream = rig.read().await;
-        assert_eq!((stream.count("CanarySelected"), stream.count("ElectionRequested")), (1, 0), "{stream}");
+        assert_eq!(stream.count("CanarySelected"), 1, "{stream}");
+        assert_eq!(stream.count("ElectionRequested"), 0, "{stream}");
 
         retry(&rig, &state).await;
         assert_eq!(result(&rig).await, "completed");

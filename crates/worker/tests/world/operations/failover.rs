@@ -1,7 +1,6 @@
 //! Changes of the leader that go wrong: no other voter can lead, or a voter dies and stays dead.
 
 use esdb_rollout_core::update::event::{CancelRequested, RollbackRequested};
-use esdb_rollout_core::update::state::End;
 use esdb_rollout_rig::Rig;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -38,9 +37,10 @@ async fn a_handover_that_restarts_a_voter_ends_after_the_second_attempt_except_i
         rig.world.with(|w| w.close_followers_replication_ports());
 
         let stream = rig.until_end(LIMIT).await;
-        let Some(End::Failed(end)) = &stream.state().end else { panic!("{stream}") };
+        let end = stream.expect_failed();
         let attempts = if is_rollback { 5 } else { 2 };
-        assert_eq!((&*end.code, stream.count("ResignationRequested")), ("leaderDoesNotResign", attempts), "{stream}");
+        assert_eq!(end.code, "leaderDoesNotResign", "{stream}");
+        assert_eq!(stream.count("ResignationRequested"), attempts, "{stream}");
         if !is_rollback {
             assert_names_a_followers_port(&rig, &end.remedy);
         }
@@ -68,7 +68,8 @@ async fn a_failed_canary_keeps_all_its_resignations() {
     let before = rig.read_after("CanaryStarted").await.count("ElectionRequested");
     rig.world.with(|w| w.close_followers_replication_ports());
     let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.count("ElectionRequested") - before, stream.count("ResignationRequested")), (6, 5), "{stream}");
+    assert_eq!(stream.count("ElectionRequested") - before, 6, "{stream}");
+    assert_eq!(stream.count("ResignationRequested"), 5, "{stream}");
 }
 
 /// Ends the process of the first voter that gets this priority, or of a follower beside it. Nothing restarts it.
@@ -96,7 +97,7 @@ async fn a_voter_that_dies_in_a_canarys_election_causes_an_alert_and_does_not_bl
         assert_eq!(stream.verdict(), "parked", "{priority} {is_canary}\n{stream}");
 
         rig.append(CancelRequested::default().into(), 2).await;
-        rig.ended(seconds(60)).await;
+        rig.until_end(seconds(60)).await;
         let status = rig.read().await.status();
         assert_eq!(status["notices"].to_string().contains("priorityNotRestored"), is_canary, "{status:#}");
     }
@@ -111,7 +112,8 @@ async fn a_canary_that_dies_with_a_changed_priority_is_rolled_back() {
             rig.until("UpdateParked", 1).await;
             rig.append(RollbackRequested::default().into(), 2).await;
         }
-        rig.ended(seconds(600)).await;
+
+        rig.until_end(seconds(600)).await;
         assert!(rig.world.with(|w| (0..3).all(|n| w.instance_type(n) == "m6i.2xlarge" && w.priority(n) == 0)));
     }
 }
@@ -122,7 +124,7 @@ async fn a_leader_that_dies_with_a_lowered_priority_does_not_block_a_cancellatio
     shut_down_at_priority(&rig, -1, true).await;
     rig.append(CancelRequested::default().into(), 2).await;
 
-    let (_, state) = rig.ended(seconds(300)).await;
+    let stream = rig.until_end(seconds(300)).await;
     let warning = notice(&rig.read().await.status(), "priorityNotRestored");
-    assert!(state.broken.is_none() && warning.contains("/admin/node/priority/0"), "{warning}");
+    assert!(stream.state().broken.is_none() && warning.contains("/admin/node/priority/0"), "{warning}");
 }

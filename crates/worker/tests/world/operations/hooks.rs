@@ -18,7 +18,8 @@ const PROXY: &[&str] = &["drain", "refill"];
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn retry_overrides_a_failing_hook_for_one_node_and_resume_does_not() {
     let rig = Rig::new(quick_world(511));
-    let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
+    let truth = rig.watch_truth();
+    let shell = Shell::new(&rig);
     shell.fail(&["drain"]);
     start(&rig, &Spec::default()).await;
     let _worker = shell.worker(&rig, 0, PROXY);
@@ -33,7 +34,8 @@ async fn retry_overrides_a_failing_hook_for_one_node_and_resume_does_not() {
     retry(&rig, 4).await;
     sleep(seconds(300)).await;
     let stream = rig.read().await;
-    assert_eq!((truth.check(), stream.verdict()), (vec![0, 0, 0, 1], "parked"), "{stream}");
+    assert_eq!(truth.check(), vec![0, 0, 0, 1], "{stream}");
+    assert_eq!(stream.verdict(), "parked", "{stream}");
     assert_eq!(stream.warnings(), ["hookSkipped"], "{stream}");
 }
 
@@ -49,7 +51,8 @@ async fn a_task_that_runs_after_a_park_needs_no_attention() {
     shell.fail(&[]);
     shell.until("patch", 1).await;
     let status = rig.read().await.status();
-    assert_eq!((&status["verdict"], status.get("trouble")), (&json!("running"), None), "{status}");
+    assert_eq!(status["verdict"], json!("running"), "{status}");
+    assert_eq!(status.get("trouble"), None, "{status}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -62,7 +65,8 @@ async fn a_retry_of_the_health_check_does_not_skip_the_drain() {
 
     rig.until("UpdateParked", 1).await;
     let stream = rig.read().await;
-    assert_eq!((stream.update().parked_gate(), stream.count("HealthChanged")), (Some(GateName::WhileOut), 1));
+    assert_eq!(stream.update().parked_gate(), Some(GateName::WhileOut));
+    assert_eq!(stream.count("HealthChanged"), 1);
 
     retry(&rig, 2).await;
     rig.until("InstanceStopRequested", 1).await;
@@ -74,7 +78,8 @@ async fn a_retry_of_the_health_check_does_not_skip_the_drain() {
 async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
     for (how, crashes) in ["cancel", "pause", "freeze"].into_iter().flat_map(|how| [(how, false), (how, true)]) {
         let rig = Rig::new(quick_world(513));
-        let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
+        let truth = rig.watch_truth();
+        let shell = Shell::new(&rig);
         start(&rig, &Spec::default()).await;
         let mut _worker = shell.worker(&rig, 0, PROXY);
 
@@ -82,6 +87,7 @@ async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
         if crashes {
             _worker = shell.worker(&rig, 1, PROXY);
         }
+
         match how {
             "cancel" => rig.append(CancelRequested::default().into(), 2).await,
             "pause" => rig.append(PauseRequested::default().into(), 2).await,
@@ -90,10 +96,12 @@ async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
                 append(&rig, "frozenCluster-prod", Expected::NoStream, "ClusterFrozen", freeze).await;
             }
         }
+
         sleep(TIMEOUT + seconds(90)).await;
         let stream = rig.read().await;
         assert_eq!((shell.drained(), shell.runs("refill").len()), (vec![], 1), "{how}\n{stream}");
-        assert_eq!((truth.check(), stream.count("HookEnded")), (vec![0; 4], 2), "{how}\n{stream}");
+        assert_eq!(truth.check(), vec![0; 4], "{how}\n{stream}");
+        assert_eq!(stream.count("HookEnded"), 2, "{how}\n{stream}");
         assert_eq!(phase(&stream), "before_node undone", "{how}");
         assert_eq!(stream.state().end.is_some(), how == "cancel", "{how}\n{stream}");
     }
@@ -112,7 +120,8 @@ async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
         rig.until("UpdateParked", 1).await;
         sleep(seconds(300)).await;
         let stream = rig.read().await;
-        assert_eq!((shell.drained(), stream.count("UpdateParked")), (vec!["esdb-4".to_owned()], 1), "{stream}");
+        assert_eq!(shell.drained(), vec!["esdb-4".to_owned()], "{stream}");
+        assert_eq!(stream.count("UpdateParked"), 1, "{stream}");
         assert_eq!(stream.update().parked_gate(), Some(GateName::AfterNode));
         let runs = shell.runs("refill");
         assert!(runs.len() > 4 && runs.iter().all(|job| job.id == runs[0].id), "{stream}");
@@ -126,9 +135,11 @@ async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
                 shell.fail(&[]);
             }
         }
+
         let stream = rig.until_end(LIMIT).await;
         let left = usize::from(then != "fix");
-        assert_eq!((shell.drained().len(), stream.warnings().len()), (left, left), "{then}\n{stream}");
+        assert_eq!(shell.drained().len(), left, "{then}\n{stream}");
+        assert_eq!(stream.warnings().len(), left, "{then}\n{stream}");
         assert_eq!(stream.verdict(), if then == "cancel" { "cancelled" } else { "completed" }, "{stream}");
     }
 }
@@ -141,15 +152,16 @@ async fn a_failing_after_node_hook_is_a_warning_if_there_is_no_before_node_hook(
     start(&rig, &Spec::default()).await;
     let _worker = shell.worker(&rig, 0, &["refill"]);
 
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), stream.warnings()), ("completed", vec!["hookSkipped"; 4]), "{stream}");
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(stream.warnings(), vec!["hookSkipped"; 4], "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_worker_without_the_hooks_only_brings_the_current_node_back() {
     let rig = Rig::new(quick_world(516));
-    let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
+    let truth = rig.watch_truth();
+    let shell = Shell::new(&rig);
     start(&rig, &Spec::default()).await;
     let first = shell.worker(&rig, 0, PROXY);
 
@@ -157,8 +169,10 @@ async fn a_worker_without_the_hooks_only_brings_the_current_node_back() {
     drop(first);
     let second = shell.worker(&rig, 1, &[]);
     sleep(seconds(900)).await;
+
     let stream = rig.read().await;
-    assert_eq!((truth.stops(), stream.count("NodeUpdated")), (vec![0, 0, 0, 1], 1), "{stream}");
+    assert_eq!(truth.stops(), vec![0, 0, 0, 1], "{stream}");
+    assert_eq!(stream.count("NodeUpdated"), 1, "{stream}");
     assert_eq!(stream.state().parked.as_ref().map(|parked| &*parked.code), Some("hooksMissing"), "{stream}");
 
     second.terminate().await;
@@ -242,8 +256,8 @@ async fn capacity_is_released_while_the_hook_before_a_node_fails() {
     rig.until("InstanceStopRequested", 1).await;
     assert!(rig.world.with(|w| w.reservations().len()) >= 2);
 
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("completed", 1), "{stream}");
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(stream.count("UpdateParked"), 1, "{stream}");
     assert_eq!(stream.count("CapacityReserved"), stream.count("CapacityRequested"), "{stream}");
 }
 
@@ -268,6 +282,7 @@ async fn the_health_check_is_polled_during_every_task() {
         rig.until("UpdateParked", 1).await;
         let stream = rig.read().await;
         let counts = (stream.count("TaskStarted"), stream.count("HealthChanged"));
-        assert_eq!((counts, stream.update().parked_gate()), ((1, 2), Some(GateName::WhileOut)), "{spec:?}\n{stream}");
+        assert_eq!(counts, (1, 2), "{spec:?}\n{stream}");
+        assert_eq!(stream.update().parked_gate(), Some(GateName::WhileOut), "{spec:?}\n{stream}");
     }
 }

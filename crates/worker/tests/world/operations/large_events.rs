@@ -22,6 +22,7 @@ async fn thousands_of_subscription_groups_leave_every_event_readable() {
     sleep(seconds(1)).await;
     drop(first);
     let _second = Shell::new(&rig).worker(&rig, 1, &[]);
+
     let stream = rig.until_end(LIMIT).await;
     for event in read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap() {
         let parts = event.data.to_string().matches(['{', '[', ':', ',']).count();

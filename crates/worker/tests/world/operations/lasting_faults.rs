@@ -88,6 +88,7 @@ async fn a_voter_is_finished_beside_a_dead_replica_and_retry_continues_without_i
     for damage in [kill, stop, terminate] {
         let rig = Rig::new(quick_world(750));
         let (shell, _worker) = start(&rig, json!({})).await;
+
         rig.until("InstanceStopped", 2).await;
         rig.world.with(|w| damage(w, REPLICA));
         sleep(seconds(120)).await;
@@ -97,7 +98,8 @@ async fn a_voter_is_finished_beside_a_dead_replica_and_retry_continues_without_i
 
         retry_without_the_replica(&rig).await;
         let stream = ended_within(&rig, 10).await;
-        assert_eq!((stream.verdict(), stream.warnings()), ("completed", vec!["replicaLeftOut"]), "{stream}");
+        assert_eq!(stream.verdict(), "completed", "{stream}");
+        assert_eq!(stream.warnings(), vec!["replicaLeftOut"], "{stream}");
         assert_eq!(types(&rig), [NEW; 4]);
     }
 }
@@ -110,6 +112,7 @@ async fn a_node_returns_with_a_majority_but_the_next_one_needs_every_voter() {
     let follower = last_follower(&rig);
     rig.world.with(|w| kill(w, follower));
     sleep(seconds(300)).await;
+
     let stream = rig.read().await;
     assert_eq!(
         (stream.count("NodeSelected"), stream.count("NodeUpdated"), shell.drained()),
@@ -167,10 +170,13 @@ async fn a_rollback_restores_every_voter_and_names_a_replica_that_it_cannot_star
         sleep(seconds(90)).await;
         rig.append(RollbackRequested::default().into(), 2).await;
         let stream = ended_within(&rig, 15).await;
-        assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("cancelled", 0), "{stream}");
+        assert_eq!(stream.verdict(), "cancelled", "{stream}");
+        assert_eq!(stream.count("UpdateParked"), 0, "{stream}");
         assert_eq!(types(&rig), [OLD, OLD, OLD, if is_repaired { OLD } else { NEW }], "{stream}");
+
         let named = stream.update().warnings().iter().any(|w| w.code == "replicaLeftOut" && w.node.0 == "esdb-4");
-        assert_eq!((named, stream.count("Tagged")), (!is_repaired, stream.count("Untagged")), "{stream}");
+        assert_eq!(named, !is_repaired, "{stream}");
+        assert_eq!(stream.count("Tagged"), stream.count("Untagged"), "{stream}");
     }
 }
 
@@ -185,7 +191,8 @@ async fn a_scavenge_that_leaves_a_replica_out_does_not_complete() {
 
     let stream = ended_within(&rig, 15).await;
     let status = stream.status();
-    assert_eq!((stream.verdict(), stream.count("NodeUpdated")), ("failed", 4), "{stream}");
+    assert_eq!(stream.verdict(), "failed", "{stream}");
+    assert_eq!(stream.count("NodeUpdated"), 4, "{stream}");
     assert!(
         status["remedy"].as_str().unwrap().contains("esdb-5") && !status.to_string().contains("erased"),
         "{status}"
@@ -209,12 +216,11 @@ async fn cancel_gives_up_only_a_replica_that_was_down_before_its_stop() {
             rig.world.with(|w| kill(w, REPLICA));
             sleep(seconds(1) / 2).await;
         }
+
         let stream = rig.read().await;
         assert_eq!(stream.verdict(), if was_down { "cancelled" } else { "parked" }, "{stream}");
-        assert_eq!(
-            (rig.world.with(|w| w.instance_state(REPLICA)), &*types(&rig)[REPLICA]),
-            (InstanceState::Running, OLD)
-        );
+        assert_eq!(rig.world.with(|w| w.instance_state(REPLICA)), InstanceState::Running);
+        assert_eq!(&*types(&rig)[REPLICA], OLD);
     }
 }
 
@@ -224,11 +230,13 @@ async fn a_voter_that_an_operator_has_started_gets_five_minutes() {
     for boots in [true, false] {
         let rig = Rig::new(WorldConfig { boot: seconds(60), ..world(756) });
         let _running = start(&rig, json!({})).await;
+
         rig.until("CaughtUp", 1).await;
         let follower = last_follower(&rig);
         rig.world.with(|w| stop(w, follower));
         rig.until("UpdatePaused", 1).await;
         sleep(seconds(30)).await;
+
         rig.world.with(|w| {
             if !boots {
                 w.add_fault(Fault::StaysSilent { node: follower, for_: None });
@@ -237,9 +245,12 @@ async fn a_voter_that_an_operator_has_started_gets_five_minutes() {
         });
         let started = rig.clock.now();
         rig.append(ResumeRequested::default().into(), 2).await;
+
         rig.until("NodeSelected", 2).await;
-        let (waited, expected) = (rig.clock.now().since(started).as_secs(), if boots { 85..130 } else { 300..340 });
+        let waited = rig.clock.now().since(started).as_secs();
+        let expected = if boots { 85..130 } else { 300..340 };
         assert!(expected.contains(&waited), "{waited} s\n{}", rig.read().await);
+
         if boots {
             assert_eq!(ended_within(&rig, 20).await.count("ApprovalAwaited"), 0);
         }
@@ -255,6 +266,7 @@ async fn the_wait_for_two_crashing_voters_says_why_nothing_overrides_it() {
         rig.world.with(|w| w.kill(n));
         sleep(seconds(15)).await;
     }
+
     sleep(seconds(65)).await;
     let waiting = rig.read().await.status()["waiting"].to_string();
     assert!(
@@ -283,7 +295,8 @@ impl AdminWrapper for FourthVoter {
 async fn the_remedy_names_a_voter_that_has_taken_the_place_of_the_current_node() {
     let rig = sized(3, 0, quick_world(758));
     let admin = Arc::new(FourthVoter(rig.admin.clone(), AtomicBool::new(false)));
-    let (follower, rig) = (last_follower(&rig), Rig { admin: admin.clone(), ..rig });
+    let follower = last_follower(&rig);
+    let rig = Rig { admin: admin.clone(), ..rig };
     let _running = start(&rig, json!({ "nodes": [format!("esdb-{}", follower + 1)] })).await;
 
     rig.until("NodeRejoined", 1).await;
@@ -292,6 +305,7 @@ async fn the_remedy_names_a_voter_that_has_taken_the_place_of_the_current_node()
         rig.world.with(|w| w.kill(follower));
         sleep(seconds(3)).await;
     }
+
     let stream = rig.read().await;
     let remedy = &stream.state().parked.as_ref().unwrap_or_else(|| panic!("{stream}")).remedy;
     assert!(remedy.contains("10.0.1.9:2113") && !remedy.contains("esdb-rollout rollback"), "{remedy}");
@@ -312,6 +326,7 @@ async fn the_result_names_a_voter_whose_server_is_dead() {
         if is_taken_over {
             _worker = shell.worker(&rig, 1, &["drain", "refill"]);
         }
+
         if is_cancelled {
             rig.append(CancelRequested::default().into(), 2).await;
         }
@@ -344,6 +359,7 @@ async fn a_command_that_no_worker_has_any_more_raises_an_alert() {
     super::start(&rig, &super::patch()).await;
     let shell = Shell::new(&rig);
     let worker = shell.worker(&rig, 0, &[]);
+
     rig.until("CaughtUp", 1).await;
     drop(worker);
     let (without_commands, _stop) = rig.spawn(1);

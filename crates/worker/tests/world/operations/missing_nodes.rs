@@ -3,7 +3,7 @@
 use esdb_rollout_core::domain::ids::{NodeName, UpdateId};
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::update::plan::Assessment;
-use esdb_rollout_rig::{quick_world, request};
+use esdb_rollout_rig::{Snapshot, quick_world, request};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::status::Status;
 use esdb_rollout_worker::{ClusterHandle, ClusterPoller, NodeMapping, preview_for};
@@ -140,6 +140,7 @@ async fn a_selected_dead_replica_goes_first_or_the_refusal_says_how_to_leave_it_
             true => assert_contains(&refusals(&found), &["terminated", advice]),
             false => assert_eq!(order(&found)[0], "esdb-4"),
         }
+
         let found = plan(&rig, &handle, scavenge(), json!({})).await;
         assert_contains(
             &refusals(&found),
@@ -157,13 +158,15 @@ async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restor
         w.shutdown(n);
         w.facts_mut().instances[n].stop_protected = true;
     };
+
     for (failure, lasts, seeds) in [(protect, DEAD, 4), (terminate, DEAD, 4), (terminate, DEAD, 3), (stop, DROPPED, 3)]
     {
         let (rig, mut handle) = cluster();
         handle.seeds.truncate(seeds);
         let _worker = spawn(&rig, &handle);
         rig.append(request("m6i.xlarge").into(), 1).await;
-        rig.ended(LIMIT).await;
+
+        rig.until_end(LIMIT).await;
         fail(&rig, failure, &[REPLICA], lasts).await;
         // The request of `retry` lists the nodes that are done.
         let retry = json!({ "nodes": VOTERS, "resumes": [{ "node": "esdb-4", "done": true }] });
@@ -173,6 +176,7 @@ async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restor
         spec.rolls_back = Some(rig.update);
         let nodes = ["esdb-1", "esdb-2", "esdb-3", "esdb-4"];
         let back = submit(&rig, spec, json!({ "targetInstanceType": "m6i.large", "nodes": nodes })).await;
+
         let stream = back.until_end(LIMIT).await.assert_completed();
         assert!(rig.world.with(|w| (0..3).all(|n| w.instance_type(n) == "m6i.large")));
         assert_contains(&stream.status()["warnings"].to_string(), &["replicaLeftOut", "esdb-4"]);
@@ -188,6 +192,7 @@ async fn a_dropped_voter_is_named_and_is_repaired_once_it_is_configured() {
     assert_eq!(listed(), [4; 3]);
     sleep(seconds(120)).await;
     assert_eq!(listed(), [3; 3]);
+
     let status = async |handle: &ClusterHandle| {
         let mut poller = ClusterPoller::of_handle(handle);
         poller.poll(&[], &*rig.clock).await;
@@ -203,10 +208,12 @@ async fn a_dropped_voter_is_named_and_is_repaired_once_it_is_configured() {
     assert_contains(&status(&handle).await, &["esdb-2 is DOWN", "Next: aws ec2 start-instances"]);
     let found = plan(&rig, &handle, resize(), json!({})).await;
     assert_eq!(found.warnings().map(|c| &*c.code).collect::<Vec<_>>(), ["droppedVoter", "memberDown", "instanceState"]);
-    let (_worker, truth) = (spawn(&rig, &handle), rig.watch_truth());
+    let _worker = spawn(&rig, &handle);
+    let truth = rig.watch_truth();
     let digest = found.plan.unwrap().digest;
     let stream = approve_and_end(&submit(&rig, resize(), json!({ "planDigest": digest })).await).await;
-    assert_eq!((stream.verdict(), stream.count("ForeignChangeSeen")), ("completed", 0), "{stream}");
+    assert_eq!(stream.verdict(), "completed", "{stream}");
+    assert_eq!(stream.count("ForeignChangeSeen"), 0, "{stream}");
     assert!(rig.world.with(|w| (0..4).all(|n| w.instance_type(n) == "m6i.xlarge")));
     truth.check();
 }
@@ -242,7 +249,8 @@ async fn a_wrong_guess_at_the_dropped_voter_stops_no_voter() {
     assert_contains(&refusals(&plan(&rig, &handle, resize(), json!({})).await), &["instanceAddressDiffers"]);
 
     configure(&rig, &mut handle, REPLICA);
-    let (_worker, truth) = (spawn(&rig, &handle), rig.watch_truth());
+    let _worker = spawn(&rig, &handle);
+    let truth = rig.watch_truth();
     let stream = approve_and_end(&submit(&rig, resize(), json!({})).await).await;
     assert_contains(&stream.lines(), &["UpdateFailed code=\"unexpectedMember\""]);
     assert_eq!(truth.check(), [0, 0, 0, 1]);
@@ -269,6 +277,7 @@ async fn a_plan_names_a_stopped_or_terminated_voter_at_once() {
         (terminate, resize(), false, &["terminated", "replace"]),
         (terminate, resize(), true, &["i-0000000000000000b of esdb-2 is terminated", "replace"]),
     ];
+
     for (failure, spec, is_configured, parts) in table {
         let (rig, mut handle) = cluster();
         if is_configured {
@@ -320,5 +329,6 @@ async fn a_later_successor_tells_a_dropped_voter_from_a_configured_replica() {
 
     scheduled.until("WorkerAssigned", 1).await;
     let stream = approve_and_end(&submit(&scheduled, resize(), json!({ "supersedes": scheduled.update })).await).await;
-    assert_eq!((stream.verdict(), rig.world.with(|w| w.live(1))), ("completed", true), "{stream}");
+    assert_eq!(stream.verdict(), "completed", "{stream}");
+    assert!(rig.world.with(|w| w.live(1)), "{stream}");
 }

@@ -36,8 +36,10 @@ async fn a_blip_and_an_election_are_not_recorded() {
     sleep(seconds(20)).await;
     rig.world.with(|w| w.kill(w.leader().unwrap()));
     sleep(seconds(60)).await;
+
     let stream = rig.read().await;
-    assert_eq!((stream.count("MemberDown"), stream.count("QuorumLost")), (0, 0), "{stream}");
+    assert_eq!(stream.count("MemberDown"), 0, "{stream}");
+    assert_eq!(stream.count("QuorumLost"), 0, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -47,13 +49,16 @@ async fn a_flapping_voter_adds_a_few_events_and_stays_reported_until_it_is_stabl
         hang(&rig, follower, 25).await;
         sleep(seconds(25)).await;
     }
+
     let stream = rig.read().await;
-    assert_eq!((stream.count("MemberDown"), stream.count("MemberUp")), (3, 2), "{stream}");
+    assert_eq!(stream.count("MemberDown"), 3, "{stream}");
+    assert_eq!(stream.count("MemberUp"), 2, "{stream}");
     assert_eq!(notices(&stream, "voterDown")[0]["title"], format!("esdb-{} keeps going DOWN", follower + 1));
 
     sleep(seconds(300)).await;
     let stream = rig.read().await;
-    assert_eq!((notices(&stream, "voterDown").len(), notices(&stream, "outage").len()), (0, 3), "{stream}");
+    assert_eq!(notices(&stream, "voterDown").len(), 0, "{stream}");
+    assert_eq!(notices(&stream, "outage").len(), 3, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -65,7 +70,8 @@ async fn another_worker_records_the_end_of_an_outage() {
     rig.world.with(|w| w.unfreeze(follower));
     let _worker = Shell::new(&rig).worker(&rig, 1, &[]);
     let stream = rig.read_after("MemberUp").await;
-    assert_eq!((stream.count("MemberDown"), notices(&stream, "voterDown").len()), (1, 0), "{stream}");
+    assert_eq!(stream.count("MemberDown"), 1, "{stream}");
+    assert_eq!(notices(&stream, "voterDown").len(), 0, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -98,6 +104,7 @@ async fn a_lost_quorum_is_recorded_afterwards_with_its_length() {
     rig.until("InstanceStopRequested", 1).await;
     sleep(seconds(10)).await;
     hang(&rig, (leader + 2) % 3, 30).await;
+
     let stream = rig.until_end(LIMIT).await;
     let outage = stream.update().outages().iter().find(|outage| outage.node.is_none()).expect("QuorumLost");
     let lasted = outage.until.unwrap().duration_since(outage.since).as_secs_f64().round();

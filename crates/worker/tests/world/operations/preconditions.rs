@@ -56,12 +56,21 @@ impl Machine {
     }
 
     fn authenticate(&self) -> Result<(), FleetError> {
-        let expired = self.faults().have_expired.then(|| ("Request has expired.".to_owned(), "RequestExpired"));
-        let Some((message, code)) = Fleet::account(self).mismatch().zip(Some(WRONG_ACCOUNT)).or(expired) else {
+        let (code, message) = if let Some(mismatch) = Fleet::account(self).mismatch() {
+            (WRONG_ACCOUNT, mismatch)
+        } else if self.faults().have_expired {
+            ("RequestExpired", "Request has expired.".to_owned())
+        } else {
             return Ok(());
         };
-        let (call, class) = ("DescribeInstances".into(), CallClass::Unauthenticated);
-        Err(FleetError { call, class, code: code.into(), message, request_id: None })
+
+        Err(FleetError {
+            call: "DescribeInstances".into(),
+            class: CallClass::Unauthenticated,
+            code: code.into(),
+            message,
+            request_id: None,
+        })
     }
 }
 
@@ -104,7 +113,7 @@ impl AdminWrapper for Machine {
     }
 
     fn node_time(&self) -> Option<Timestamp> {
-        self.0.admin.node_time().filter(|_| !self.faults().has_no_date)
+        if self.faults().has_no_date { None } else { self.0.admin.node_time() }
     }
 
     async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
@@ -151,7 +160,8 @@ async fn parked(rig: &Rig, code: &str, stops: usize) -> Snapshot {
     sleep(seconds(180)).await;
     let stream = rig.read().await;
     let found = stream.state().parked.as_ref().map(|parked| parked.code.as_str());
-    assert_eq!((found, stream.count("InstanceStopRequested")), (Some(code), stops), "{stream}");
+    assert_eq!(found, Some(code), "{stream}");
+    assert_eq!(stream.count("InstanceStopRequested"), stops, "{stream}");
     stream
 }
 
@@ -183,11 +193,13 @@ async fn workers_in_the_wrong_account_run_no_hook_and_leave_the_update_to_anothe
     let (wrong, machine) = Machine::new(761);
     machine.set(|f| f.is_in_wrong_account = true);
     let (shell, worker) = start(&machine.0, json!({})).await;
+
     shell.until("refill", 1).await;
     drop(worker);
     let _wrong = [2, 3].map(|number| another_worker(&shell, &wrong, number));
     let stream = parked(&wrong, "awsAccountDiffers", 1).await;
-    assert_eq!((shell.runs("refill").len(), stream.count("WorkerAssigned")), (1, 2), "{stream}");
+    assert_eq!(shell.runs("refill").len(), 1, "{stream}");
+    assert_eq!(stream.count("WorkerAssigned"), 2, "{stream}");
     let _right = another_worker(&shell, &machine.0, 4);
     ends_as(&wrong, "completed").await;
 }
@@ -204,6 +216,7 @@ async fn an_instance_whose_node_still_responds_keeps_its_type() {
             sleep(seconds(1)).await;
             _worker = shell.worker(&rig, 1, HOOKS);
         }
+
         let stream = ends_as(&rig, "failed").await;
         assert!(stream.lines().contains("instanceNotTheNodes"), "{stream}");
         other.world.with(|w| assert_eq!([0, 1, 2, 3].map(|n| w.instance_type(n)), [OLD; 4], "{stream}"));
@@ -220,12 +233,16 @@ async fn a_wrong_clock_refuses_only_a_scheduled_update() {
         (&Value::Null, false, false, "completed"),
     ] {
         let (rig, machine) = Machine::new(764);
-        machine.set(|f| (f.hours_ahead, f.has_no_date) = (-2, has_no_date));
+        machine.set(|f| {
+            f.hours_ahead = -2;
+            f.has_no_date = has_no_date;
+        });
         request(&rig, json!({ "notBefore": not_before, "nodes": ["esdb-4"] })).await;
         if is_waived {
             let waiver = json!({ "answers": 0, "check": "clockDiffers", "why": "a proxy sets the date" });
             append(&rig, rig.update.stream().as_str(), Expected::after(Some(Revision(0))), "CheckWaived", waiver).await;
         }
+
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
         let stream = ends_as(&rig, verdict).await;
         assert!(format!("{:?}{}", stream.state().plan, stream.lines()).contains("clockDiffers"), "{stream}");
@@ -243,6 +260,7 @@ async fn a_clock_that_jumps_between_two_nodes_blocks_the_next_but_no_rollback() 
         machine.set(|f| f.hours_ahead = -2);
         let stream = parked(&rig, "clockDiffers", 1).await;
         assert!(stream.lines().contains("clock is 2 h behind"), "{stream}");
+
         if rolls_back {
             rig.append(RollbackRequested::default().into(), 2).await;
             assert_eq!(ends_as(&rig, "cancelled").await.count("InstanceStopRequested"), 2);
@@ -274,6 +292,7 @@ async fn a_failing_renewal_lets_the_stopped_node_start_and_a_retry_covers_one_no
 async fn a_renewal_that_fails_after_the_selection_leaves_the_node_serving_and_undrained() {
     let (rig, machine) = Machine::new(767);
     let (shell, _worker) = start(&rig, json!({ "strategy": "Ec2InstanceRestartWithCapacity" })).await;
+
     rig.until("TagRequested", 1).await;
     machine.set(renewal_fails);
     let stream = parked(&rig, "credentialsExpiring", 0).await;
@@ -299,14 +318,17 @@ async fn cached_credentials_park_only_if_they_are_not_replaced_within_a_minute_o
         {
             let (rig, machine) = Machine::new(772);
             let (shell, _worker) = start(&rig, json!({ "nodes": ["esdb-4"] })).await;
+
             rig.until(from, 1).await;
             let at = machine.0.clock.wall() + seconds(200);
             machine.set(|f| f.credentials = CredentialsState::Cached { at, remedy: "run `aws login`".into() });
             sleep(seconds(200)).await;
             machine.set(at_expiry);
             sleep(seconds(replaced_after)).await;
+
             let stream = rig.read().await;
             assert_eq!(["InstanceStopRequested", "UpdateParked"].map(|e| stream.count(e)), [0, parks], "{stream}");
+
             if let Some(parked) = &stream.state().parked {
                 assert!(parked.remedy.contains("aws login") && shell.drained().is_empty(), "{stream}");
             }
@@ -322,6 +344,7 @@ async fn credentials_that_expire_unannounced_park_after_two_minutes_while_no_nod
     for (from, times) in [("ApprovalAwaited", 1), ("NodeSelected", 2)] {
         let (rig, machine) = Machine::new(773);
         let (shell, _worker) = start(&rig, json!({ "nodes": ["esdb-4", "esdb-1"], "gates": ["eachNode"] })).await;
+
         rig.until("ApprovalAwaited", 1).await;
         machine.set(|f| f.have_expired = from == "ApprovalAwaited");
         let awaited = rig.read().await.state().awaited.as_ref().unwrap().revision;
@@ -348,9 +371,12 @@ async fn a_fixed_expiry_is_compared_with_the_time_that_the_node_took_before() {
     let (rig, machine) = Machine::new(768);
     let expires_in = |time| {
         let at = machine.0.clock.wall() + seconds(time);
-        machine
-            .set(|f| (f.credentials, f.hours_ahead) = (CredentialsState::Expiring { at, remedy: "log in".into() }, -2));
+        machine.set(|f| {
+            f.credentials = CredentialsState::Expiring { at, remedy: "log in".into() };
+            f.hours_ahead = -2;
+        });
     };
+
     let restart = json!({ "strategy": "Ec2InstanceRestart", "nodes": ["esdb-4"] });
     expires_in(600);
     let _running = start(&rig, restart.clone()).await;
@@ -410,6 +436,7 @@ async fn these_parks_also_block_a_rollback_but_never_a_cancellation() {
         (|f| f.unedited = Some(BTreeSet::new()), "clusterSizeDiffers", 3),
         (|f| f.is_in_wrong_account = true, "awsAccountDiffers", 2),
     ];
+
     for (fault, code, stops) in faults {
         let (rig, machine) = Machine::new(771);
         let _running = start(&rig, json!({ "dwellSeconds": 60 })).await;

@@ -5,7 +5,7 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::{CancelRequested, Event, PauseRequested, ResumeRequested};
-use esdb_rollout_core::update::state::{Body, End};
+use esdb_rollout_core::update::state::Body;
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request, world};
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_views::timeline::Line;
@@ -37,10 +37,13 @@ async fn the_next_worker_stops_the_scavenge_of_a_cancelled_update() {
     first.terminate().await;
     rig.append(CancelRequested::default().into(), 2).await;
     let _second = shell.worker(&rig, 1, &[]);
+
     let stream = rig.until_end(LIMIT).await;
     assert!(rig.world.with(|w| w.facts().scavenges.is_empty()), "{stream}");
-    assert_eq!((stream.verdict(), outcome(&stream)), ("cancelled", Some(Outcome::Suspended)), "{stream}");
-    assert_eq!((stream.count("TaskStopRequested"), &*phase(&stream)), (1, "stopped early"), "{stream}");
+    assert_eq!(stream.verdict(), "cancelled", "{stream}");
+    assert_eq!(outcome(&stream), Some(Outcome::Suspended), "{stream}");
+    assert_eq!(stream.count("TaskStopRequested"), 1, "{stream}");
+    assert_eq!(&*phase(&stream), "stopped early", "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -54,12 +57,15 @@ async fn the_command_of_a_killed_worker_has_an_unknown_outcome() {
     drop(first);
     rig.append(CancelRequested::default().into(), 2).await;
     let _second = shell.worker(&rig, 1, &[]);
+
     let stream = rig.until_end(LIMIT).await;
-    assert_eq!((outcome(&stream), shell.runs("patch").len()), (Some(Outcome::Unknown), 1), "{stream}");
-    let Some(End::Cancelled(end)) = &stream.state().end else { panic!("{stream}") };
+    assert_eq!(outcome(&stream), Some(Outcome::Unknown), "{stream}");
+    assert_eq!(shell.runs("patch").len(), 1, "{stream}");
+    let end = stream.expect_cancelled();
     assert_eq!(end.nodes[0].left_in.as_deref(), Some("outcome of patch unknown"));
     assert_eq!(phase(&stream), "outcome unknown");
-    assert_eq!((stream.count("NodeUpdated"), stream.warnings()), (0, vec!["outcomeUnknown"]), "{stream}");
+    assert_eq!(stream.count("NodeUpdated"), 0, "{stream}");
+    assert_eq!(stream.warnings(), vec!["outcomeUnknown"], "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -75,6 +81,7 @@ async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pau
         sleep(seconds(2)).await;
         let instance = rig.world.with(|w| w.instance_of(3).clone());
         rig.fleet.stop(&instance).await.unwrap();
+
         if crashes {
             _worker = shell.worker(&rig, 1, &[]);
             sleep(seconds(60)).await;
@@ -84,9 +91,11 @@ async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pau
             assert_eq!(stream.status()["notRunning"], json!(["esdb-4"]), "{stream}");
             sleep(seconds(55)).await;
         }
+
         let stream = rig.read().await;
         assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running, "{stream}");
-        assert_eq!((stream.count("ForeignChangeSeen"), outcome(&stream)), (1, Some(Outcome::Unknown)), "{stream}");
+        assert_eq!(stream.count("ForeignChangeSeen"), 1, "{stream}");
+        assert_eq!(outcome(&stream), Some(Outcome::Unknown), "{stream}");
         // The dead worker's command may still be running.
         assert!(!crashes || stream.state().in_hand.is_some(), "{stream}");
 
@@ -94,7 +103,8 @@ async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pau
         rig.append(ResumeRequested::default().into(), 2).await;
         rig.until("NodeUpdated", 1).await;
         let stream = rig.read().await;
-        assert_eq!((stream.count("TaskStarted"), outcome(&stream)), (2, Some(Outcome::Succeeded)), "{stream}");
+        assert_eq!(stream.count("TaskStarted"), 2, "{stream}");
+        assert_eq!(outcome(&stream), Some(Outcome::Succeeded), "{stream}");
     }
 }
 
@@ -113,6 +123,7 @@ async fn an_instance_that_is_stopped_during_a_command_is_started_after_a_crash_a
     let _second = shell.worker(&rig, 1, &[]);
     rig.append(CancelRequested::default().into(), 2).await;
     sleep(seconds(60)).await;
+
     let stream = rig.read().await;
     assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running, "{stream}");
     assert_eq!(stream.count("ForeignChangeSeen"), 1, "{stream}");
@@ -133,11 +144,13 @@ async fn a_write_gap_survives_a_crash_and_a_resume_and_unmeasured_time_is_report
 /// Causes a write gap during the first node update, pauses and resumes, and asserts that the next node stays blocked.
 async fn resume_after_a_write_gap(crashes: bool) -> Snapshot {
     let rig = Rig::new(world(534));
-    let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
+    let truth = rig.watch_truth();
+    let shell = Shell::new(&rig);
     let mut spec = Spec::default();
     spec.probe = Some(ProbeSpec::new(Some(seconds(2))));
     start(&rig, &spec).await;
     let mut _worker = shell.worker(&rig, 0, &[]);
+
     rig.until("InstanceStopRequested", 1).await;
     sleep(seconds(5)).await;
     rig.world.with(|w| (0..3).for_each(|n| w.hang_volume(n)));
@@ -147,17 +160,16 @@ async fn resume_after_a_write_gap(crashes: bool) -> Snapshot {
     if crashes {
         _worker = shell.worker(&rig, 1, &[]);
     }
+
     rig.until("UpdateParked", 1).await;
     rig.append(PauseRequested::default().into(), 2).await;
     rig.until("UpdatePaused", 1).await;
     rig.append(ResumeRequested::default().into(), 3).await;
     sleep(seconds(120)).await;
+
     let stream = rig.read().await;
-    assert_eq!(
-        (truth.check(), stream.update().parked_gate()),
-        (vec![0, 0, 0, 1], Some(GateName::WriteGap)),
-        "{stream}"
-    );
+    assert_eq!(truth.check(), vec![0, 0, 0, 1], "{stream}");
+    assert_eq!(stream.update().parked_gate(), Some(GateName::WriteGap), "{stream}");
     stream
 }
 
@@ -174,8 +186,9 @@ async fn an_illegal_event_during_a_task_does_not_keep_the_task_from_ending() {
     append(&rig, rig.update.stream().as_str(), Expected::after(last), "NodeSelected", selected).await;
     rig.until("UpdateParked", 1).await;
     rig.append(CancelRequested::default().into(), 2).await;
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), outcome(&stream)), ("cancelled", Some(Outcome::Succeeded)), "{stream}");
+
+    let stream = rig.until_end(LIMIT).await.assert_verdict("cancelled");
+    assert_eq!(outcome(&stream), Some(Outcome::Succeeded), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -188,8 +201,8 @@ async fn a_scavenge_that_is_longer_than_its_window_finishes_over_several_windows
     append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
     let _worker = shell.worker(&rig, 0, &[]);
 
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), stream.count("TaskStarted")), ("completed", 2), "{stream}");
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(stream.count("TaskStarted"), 2, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -207,8 +220,9 @@ async fn an_acceptance_whose_plan_was_lost_is_planned_and_not_accepted_again() {
     let last = rig.read().await.state().last_revision();
     let accepted = json!({ "request": request, "clusterId": "lost" });
     append(&rig, name.as_str(), Expected::after(last), "UpdateAccepted", accepted).await;
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), stream.count("UpdateAccepted")), ("completed", 1), "{stream}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(stream.count("UpdateAccepted"), 1, "{stream}");
     assert_eq!(stream.update().hooks().after_node.as_deref(), Some("refill"));
 }
 
@@ -216,7 +230,7 @@ async fn an_acceptance_whose_plan_was_lost_is_planned_and_not_accepted_again() {
 async fn ec2s_message_for_a_failed_start_is_a_field_of_the_event() {
     let fault = Fault::CallFails { action: "StartInstances".into(), code: "VcpuLimitExceeded".into(), times: 1 };
     let rig = Rig::new(WorldConfig { faults: vec![fault], ..quick_world(7) });
-    rig.run(request("m6i.xlarge"), LIMIT).await;
+    rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
     let stream = rig.read().await;
     let is_failure = |revision| matches!(stream.extension(revision), Some(Extension::StartFailed(_)));
     let mut failure = stream.recorded().iter().find(|r| is_failure(r.revision)).expect("a failed start").clone();
@@ -245,6 +259,7 @@ async fn a_volume_that_is_missing_after_a_reboot_or_a_command_stops_the_update()
             world.with(|w| w.restart_from_inside(n, seconds(20)));
             RunResult::default()
         });
+
         start(&rig, &spec).await;
         let mut _worker = shell.worker(&rig, 0, &[]);
         if crashes {
@@ -252,6 +267,7 @@ async fn a_volume_that_is_missing_after_a_reboot_or_a_command_stops_the_update()
             shell.until("patch", 1).await;
             _worker = shell.worker(&rig, 1, &[]);
         }
+
         let stream = rig.read_after(if moves { "ApprovalAwaited" } else { "UpdateFailed" }).await;
         let rows = stream.recorded().iter().map(|recorded| Line::in_history(recorded, &stream));
         let caught_up: String = rows.filter(|row| row.type_name == "CaughtUp").map(|row| row.essence).collect();

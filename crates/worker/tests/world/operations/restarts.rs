@@ -22,7 +22,8 @@ fn machine() -> Terms {
 /// Simulates `shutdown -r +1`: the node goes down after 66 s, for 85 s. `pending` counts the nodes that are down or
 /// about to go down.
 fn schedule_reboot(world: &SimWorld, n: usize, pending: &Arc<AtomicUsize>) {
-    let (world, pending) = (world.clone(), pending.clone());
+    let world = world.clone();
+    let pending = pending.clone();
     pending.fetch_add(1, Ordering::SeqCst);
     tokio::spawn(async move {
         sleep(seconds(66)).await;
@@ -39,8 +40,10 @@ fn schedule_reboot(world: &SimWorld, n: usize, pending: &Arc<AtomicUsize>) {
 async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
     for (restarts_the_service, crashes) in [(false, false), (true, false), (true, true)] {
         let rig = Rig::new(quick_world(501));
-        let (pending, overlaps) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-        let (counted, found) = (pending.clone(), overlaps.clone());
+        let pending = Arc::new(AtomicUsize::new(0));
+        let overlaps = Arc::new(AtomicUsize::new(0));
+        let counted = pending.clone();
+        let found = overlaps.clone();
         let shell = Shell::with(&rig, machine(), move |world, n| {
             found.fetch_add(counted.load(Ordering::SeqCst), Ordering::SeqCst);
             if restarts_the_service {
@@ -49,6 +52,7 @@ async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
             schedule_reboot(world, n, &counted);
             RunResult::default()
         });
+
         start(&rig, &patch()).await;
         let mut _worker = shell.worker(&rig, 0, &[]);
         if crashes {
@@ -58,8 +62,10 @@ async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
         }
 
         let stream = rig.until_end(LIMIT).await;
-        assert_eq!((overlaps.load(Ordering::SeqCst), pending.load(Ordering::SeqCst)), (0, 0), "{stream}");
-        assert_eq!((stream.verdict(), shell.runs("patch").len()), ("completed", 4), "{stream}");
+        assert_eq!(overlaps.load(Ordering::SeqCst), 0, "{stream}");
+        assert_eq!(pending.load(Ordering::SeqCst), 0, "{stream}");
+        assert_eq!(stream.verdict(), "completed", "{stream}");
+        assert_eq!(shell.runs("patch").len(), 4, "{stream}");
         assert_eq!((stream.count("RestartSeen"), stream.warnings()), (4, vec![]), "{stream}");
     }
 }
@@ -81,8 +87,10 @@ async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
         if !fails {
             rig.append(CancelRequested::default().into(), 2).await;
         }
+
         let stream = rig.until_end(LIMIT).await;
-        assert_eq!((pending.load(Ordering::SeqCst), shell.runs("patch").len()), (0, 1), "{stream}");
+        assert_eq!(pending.load(Ordering::SeqCst), 0, "{stream}");
+        assert_eq!(shell.runs("patch").len(), 1, "{stream}");
         assert_eq!(stream.verdict(), if fails { "failed" } else { "cancelled" }, "{stream}");
     }
 }
@@ -97,8 +105,8 @@ async fn a_missing_restart_is_a_warning_unless_the_command_reports_none_pending(
         start(&rig, &patch()).await;
         let _worker = shell.worker(&rig, 0, &[]);
 
-        let stream = rig.until_end(LIMIT).await;
-        assert_eq!((stream.verdict(), stream.warnings()), ("completed", vec!["restartNotSeen"; warnings]), "{stream}");
+        let stream = rig.until_end(LIMIT).await.assert_completed();
+        assert_eq!(stream.warnings(), vec!["restartNotSeen"; warnings], "{stream}");
         assert!(took.contains(&rig.clock.now().0.as_secs()), "{stream}");
     }
 }
@@ -117,7 +125,8 @@ async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_resta
     assert_eq!(rig.read().await.count("CommandRefused"), 1, "the worker still responds to commands");
 
     let stream = rig.read().await;
-    assert_eq!((stream.update().parked_gate(), shell.runs("patch").len()), (Some(GateName::Restart), 1), "{stream}");
+    assert_eq!(stream.update().parked_gate(), Some(GateName::Restart), "{stream}");
+    assert_eq!(shell.runs("patch").len(), 1, "{stream}");
 
     retry(&rig, 2).await;
     rig.until("UpdateParked", 2).await;
@@ -125,12 +134,10 @@ async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_resta
     rig.world.with(|w| w.reboot_instance(&instance)).unwrap();
     rig.until("UpdateParked", 3).await;
     rig.append(CancelRequested::default().into(), 3).await;
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!(
-        (stream.verdict(), stream.count("RestartSeen"), stream.warnings().len()),
-        ("cancelled", 1, 2),
-        "{stream}"
-    );
+
+    let stream = rig.until_end(LIMIT).await.assert_verdict("cancelled");
+    assert_eq!(stream.count("RestartSeen"), 1, "{stream}");
+    assert_eq!(stream.warnings().len(), 2, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -161,8 +168,9 @@ async fn a_node_that_is_unresponsive_as_its_command_ends_has_not_restarted() {
     rig.world.with(|w| w.freeze(3));
     sleep(seconds(12)).await;
     rig.world.with(|w| w.unfreeze(3));
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("completed", 0), "{stream}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(stream.count("UpdateParked"), 0, "{stream}");
     assert_eq!(stream.update().last_run(&"esdb-4".into()).unwrap().outcome, Outcome::Succeeded);
 }
 
@@ -199,7 +207,8 @@ async fn a_node_that_was_down_before_its_command_has_not_restarted_by_coming_bac
     rig.world.with(|w| w.restart_from_inside(3, seconds(25)));
     rig.until("NodeUpdated", 1).await;
     let stream = rig.read().await;
-    assert_eq!((pending.load(Ordering::SeqCst), stream.count("RestartSeen")), (0, 1), "{stream}");
+    assert_eq!(pending.load(Ordering::SeqCst), 0, "{stream}");
+    assert_eq!(stream.count("RestartSeen"), 1, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -232,7 +241,8 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     assert_eq!(phase(&stream), "down", "{stream}");
 
     let stream = rig.read_after("RestartSeen").await;
-    assert_eq!((phase(&stream).as_str(), shell.runs("patch").len()), ("selected", 1), "{stream}");
+    assert_eq!(phase(&stream).as_str(), "selected", "{stream}");
+    assert_eq!(shell.runs("patch").len(), 1, "{stream}");
     assert!(!stream.update().node_is_out_of_service());
     let status = Account::in_history(rig.update, &stream, &Heard::default(), rig.clock.wall()).to_string();
     assert!(status.contains("on esdb-4 is unknown, so it will be run again"), "{status}");

@@ -5,7 +5,7 @@ use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::CancelRequested;
-use esdb_rollout_rig::{Rig, Snapshot, lines, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
 use esdb_rollout_views::trouble::{Account, Heard};
 use serde_json::json;
@@ -24,8 +24,9 @@ fn cluster(version: &str) -> Rig {
 }
 
 async fn write_and_delete_secret(rig: &Rig) {
-    let (id, event_type, data) = (Uuid::from_u128(1), "written".into(), SECRET.to_vec());
-    let event = ProposedEvent { id, event_type, is_json: false, data, metadata: Vec::new() };
+    let id = Uuid::from_u128(1);
+    let data = SECRET.to_vec();
+    let event = ProposedEvent { id, event_type: "written".into(), is_json: false, data, metadata: Vec::new() };
     let leader = rig.world.with(|w| w.leader().unwrap());
     for write in [Write::Append(vec![event]), Write::Tombstone] {
         rig.world.write(leader, true, "secret", ExpectedRevision::Any, write).await;
@@ -80,7 +81,8 @@ async fn every_node_erases_the_secret_whatever_was_scavenged_before() {
 
         let stream = rig.until_end(LIMIT).await;
         assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{history:?}\n{stream}");
-        assert_eq!((rig.world.with(|w| w.scavenge_points()), runs(&stream).len()), (points + 1, 9), "{history:?}");
+        assert_eq!(rig.world.with(|w| w.scavenge_points()), points + 1, "{history:?}");
+        assert_eq!(runs(&stream).len(), 9, "{history:?}");
 
         // Each node's task reports the sum of its runs, which includes the secret.
         let totals =
@@ -100,8 +102,8 @@ async fn the_result_names_the_archiver_and_the_secondary_indexes_that_keep_the_s
     rig.world.with(|w| w.make_archiver(REPLICA));
     let _worker = erase_secret(&rig, Scavenge::default()).await;
 
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![REPLICA]), "{stream}");
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(nodes_with_secret(&rig), vec![REPLICA], "{stream}");
     let status = status_text(&rig, &stream);
 
     for expected in [
@@ -132,6 +134,7 @@ async fn another_partys_scavenge_is_waited_for_and_does_not_count() {
     let other = other_starts(&rig, REPLICA, 5);
     sleep(seconds(2)).await;
     let _worker = erase_secret(&rig, Scavenge::default()).await;
+
     let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
     assert!(rig.world.with(|w| w.scavenge_succeeded(&other)));
@@ -148,8 +151,8 @@ async fn a_cancel_leaves_another_partys_scavenge_running_and_warns() {
     rig.until("TaskStarted", 1).await;
     sleep(seconds(30)).await;
     rig.append(CancelRequested::default().into(), 2).await;
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), stream.warnings()), ("cancelled", vec!["scavengeLeftRunning"]), "{stream}");
+    let stream = rig.until_end(LIMIT).await.assert_verdict("cancelled");
+    assert_eq!(stream.warnings(), vec!["scavengeLeftRunning"], "{stream}");
     assert_eq!(rig.world.with(|w| w.facts().scavenges.get(&REPLICA).cloned()), Some(other));
 }
 
@@ -160,6 +163,7 @@ async fn a_run_that_a_restart_interrupts_is_run_again() {
         let _worker = erase_secret(&rig, Scavenge::default()).await;
         until_point_is_created(&rig).await;
         rig.world.with(|w| w.kill(REPLICA));
+
         let stream = rig.until_end(LIMIT).await;
         assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
         let [interrupted, next] = [2, 3].map(|at| (runs(&stream)[at].step, runs(&stream)[at].outcome));
@@ -177,10 +181,12 @@ async fn a_run_that_a_voter_reports_as_interrupted_does_not_count() {
     let voter = timeout(seconds(600), started).await.expect("a run on a voter");
     sleep(seconds(2)).await;
     rig.world.with(|w| w.kill(voter));
+
     let stream = rig.until_end(LIMIT).await;
     assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
     let run = runs(&stream)[3];
-    assert_eq!((run.outcome, run.reason.as_deref()), (Outcome::Failed, Some("The node was restarted.")), "{stream}");
+    assert_eq!(run.outcome, Outcome::Failed, "{stream}");
+    assert_eq!(run.reason.as_deref(), Some("The node was restarted."), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -196,8 +202,8 @@ async fn a_run_that_an_operator_stops_fails_the_update() {
         until_point_is_created(&rig).await;
         assert!(rig.world.with(|w| w.stop_scavenge(REPLICA, "current")));
 
-        let stream = rig.until_end(LIMIT).await;
-        assert_eq!((stream.verdict(), runs(&stream).len()), ("failed", 3), "{stream}");
+        let stream = rig.until_end(LIMIT).await.assert_verdict("failed");
+        assert_eq!(runs(&stream).len(), 3, "{stream}");
     }
 }
 
@@ -209,7 +215,8 @@ async fn without_access_to_the_result_stream_only_a_server_with_the_last_endpoin
         let _worker = erase_secret(&rig, Scavenge::default()).await;
 
         let stream = rig.until_end(LIMIT).await;
-        assert_eq!((stream.verdict(), nodes_with_secret(&rig).len()), (verdict, remaining), "{stream}");
+        assert_eq!(stream.verdict(), verdict, "{stream}");
+        assert_eq!(nodes_with_secret(&rig).len(), remaining, "{stream}");
         assert!(runs(&stream).iter().all(|run| run.bytes_freed.is_none()), "{stream}");
         let status = status_text(&rig, &stream);
         assert!(status.contains("the cluster reclaimed an unknown amount"), "{status}");
@@ -220,11 +227,13 @@ async fn without_access_to_the_result_stream_only_a_server_with_the_last_endpoin
 async fn no_run_starts_on_a_node_that_may_lack_the_latest_point() {
     let rig = cluster("24.10.14.0");
     let _worker = erase_secret(&rig, Scavenge::default()).await;
+
     rig.until("NodeSelected", 1).await;
     rig.world.with(|w| w.hang_volume(REPLICA));
     sleep(seconds(120)).await;
     let stream = rig.read().await;
-    assert_eq!((stream.count("TaskStarted"), stream.count("ScavengeRequested")), (1, 0), "{stream}");
+    assert_eq!(stream.count("TaskStarted"), 1, "{stream}");
+    assert_eq!(stream.count("ScavengeRequested"), 0, "{stream}");
 
     rig.world.with(|w| w.free_volume(REPLICA));
     let stream = rig.until_end(LIMIT).await;
@@ -239,8 +248,9 @@ async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() 
     let mut options = Scavenge::default();
     options.threshold = Some(1000);
     let _worker = erase_secret(&rig, options).await;
-    let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), nodes_with_secret(&rig).len()), ("completed", 4), "{stream}");
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert_eq!(nodes_with_secret(&rig).len(), 4, "{stream}");
     let status = status_text(&rig, &stream);
     assert!(status.contains("(threshold 1000; deleted data may remain)"), "{status}");
     let newest = rig.world.with(|w| w.committed().into_iter().rfind(|record| record.stream == "$scavengePoints"));
@@ -251,7 +261,8 @@ async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() 
 async fn the_threads_and_a_threshold_of_minus_one_reach_the_server() {
     let rig = cluster("26.0.3");
     let mut options = Scavenge::default();
-    (options.all_chunks, options.threads) = (true, Some(8));
+    options.all_chunks = true;
+    options.threads = Some(8);
     let _worker = erase_secret(&rig, options).await;
 
     until_point_is_created(&rig).await;
@@ -301,8 +312,9 @@ async fn a_crash_during_a_scavenge_is_an_external_restart_for_this_update_and_th
             let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-3"] });
             append(&rig, waits.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
         }
+
         waits.until("NodeSelected", if is_next { 1 } else { 2 }).await;
         let uptime = rig.world.with(|w| w.process_age(1));
-        assert!(uptime > seconds(295), "{uptime:?}\n{}", lines(&waits.history().await));
+        assert!(uptime > seconds(295), "{uptime:?}\n{}", waits.read().await);
     }
 }

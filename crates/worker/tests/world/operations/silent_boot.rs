@@ -10,6 +10,7 @@ async fn the_status_has_a_hint_after_two_silent_minutes() {
         let rig = Rig::new(esdb_rollout_sim::model::WorldConfig { boot: seconds(600), ..quick_world(3) });
         start(&rig, &Spec::new(operation)).await;
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+
         rig.until(event, 1).await;
         for (wait, has_hint) in [(100, false), (40, true)] {
             sleep(seconds(wait)).await;

@@ -61,7 +61,7 @@ async fn a_woken_worker_stops_no_voter_beside_one_that_failed_during_its_sleep()
         assert_eq!(truth.stops(), [0, 0, 0, 1], "{sleeps_for} s after {after}\n{}", rig.read().await);
 
         rig.world.with(|w| w.unfreeze(*laptop.hung.get().unwrap()));
-        let stream = rig.until_end(LIMIT).await;
-        assert_eq!((stream.verdict(), truth.check()), ("completed", vec![1; 4]), "{stream}");
+        let stream = rig.until_end(LIMIT).await.assert_completed();
+        assert_eq!(truth.check(), vec![1; 4], "{stream}");
     }
 }

@@ -56,7 +56,8 @@ async fn a_replicas_task_does_not_start_if_a_voter_has_failed_since_its_intent()
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_quorum_that_is_lost_before_the_plan_is_acknowledged_is_recorded() {
-    let (rig, store) = (Rig::new(quick_world(641)), Arc::new(SlowStore::default()));
+    let rig = Rig::new(quick_world(641));
+    let store = Arc::new(SlowStore::default());
     rig.append(request("m6i.xlarge").into(), 1).await;
     let _worker = Shell::new(&rig).worker(&tapped(&rig, store.clone()), 0, &[]);
 
@@ -68,6 +69,8 @@ async fn a_quorum_that_is_lost_before_the_plan_is_acknowledged_is_recorded() {
     rig.world.with(|w| followers.map(|n| w.unfreeze(n)));
     sleep(seconds(30)).await;
     store.is_unavailable.store(false, Ordering::SeqCst);
+
     let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.count("QuorumLost"), stream.count("QuorumRestored")), (1, 1), "{stream}");
+    assert_eq!(stream.count("QuorumLost"), 1, "{stream}");
+    assert_eq!(stream.count("QuorumRestored"), 1, "{stream}");
 }

@@ -38,7 +38,8 @@ impl Outside {
     }
 
     fn replace(&self, n: usize, is_forgotten: bool) {
-        *self.replaced.lock().unwrap() = Some(self.rig.world.with(|w| w.replace_instance(n))).filter(|_| !is_forgotten);
+        let replaced = self.rig.world.with(|w| w.replace_instance(n));
+        *self.replaced.lock().unwrap() = if is_forgotten { None } else { Some(replaced) };
     }
 }
 
@@ -92,11 +93,13 @@ fn assert_left_out(stream: &Snapshot, cause: &str) {
 async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
     for is_selected in [false, true] {
         let (rig, outside) = Outside::around(Rig::new(quick_world(770)));
-        let (truth, _running) = (rig.watch_truth(), start(&rig, json!({})).await);
+        let truth = rig.watch_truth();
+        let _running = start(&rig, json!({})).await;
         if is_selected {
             rig.until("NodeSelected", 1).await;
             rig.append(PauseRequested::default().into(), 2).await;
         }
+
         outside.cut(Some(REPLICA));
         if is_selected {
             sleep(seconds(15)).await;
@@ -105,7 +108,8 @@ async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
 
         let stream = rig.read_after("UpdateParked").await;
         assert_eq!(truth.stops(), if is_selected { [0; 4] } else { [1, 1, 1, 0] }, "{stream}");
-        let (state, alert) = (stream.state(), &stream.status()["notices"][0]);
+        let state = stream.state();
+        let alert = &stream.status()["notices"][0];
         assert_contains(&alert["message"], &["cannot reach 10.0.1.4:2113"]);
         assert_eq!(alert["command"], format!("esdb-rollout retry {}", rig.update));
 
@@ -116,7 +120,8 @@ async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
         let retry: RetryRequested = serde_json::from_value(json!({ "answers": state.parked_at })).unwrap();
         rig.append(retry.into(), 4).await;
         let stream = ended_within(&rig, 10).await;
-        assert_eq!((stream.verdict(), truth.check()), ("completed", vec![1, 1, 1, 0]), "{stream}");
+        assert_eq!(stream.verdict(), "completed", "{stream}");
+        assert_eq!(truth.check(), vec![1, 1, 1, 0], "{stream}");
         assert_left_out(&stream, "unreachable");
     }
 }
@@ -126,17 +131,20 @@ async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
 async fn a_rollback_leaves_an_unreachable_or_replaced_replica_running() {
     for is_forgotten in [None, Some(false), Some(true)] {
         let (rig, outside) = Outside::around(Rig::new(quick_world(771)));
-        let (truth, _running) = (rig.watch_truth(), start(&rig, json!({ "gates": ["beforeLeader"] })).await);
+        let truth = rig.watch_truth();
+        let _running = start(&rig, json!({ "gates": ["beforeLeader"] })).await;
         rig.until("ApprovalAwaited", 1).await;
         match is_forgotten {
             Some(is_forgotten) => outside.replace(REPLICA, is_forgotten),
             None => outside.cut(Some(REPLICA)),
         }
+
         sleep(seconds(20)).await;
         rig.append(RollbackRequested::default().into(), 2).await;
         let stream = ended_within(&rig, 15).await;
         assert_eq!(types(&rig), [OLD, OLD, OLD, NEW], "{stream}");
-        assert_eq!((stream.verdict(), truth.check()[REPLICA]), ("cancelled", 1), "{stream}");
+        assert_eq!(stream.verdict(), "cancelled", "{stream}");
+        assert_eq!(truth.check()[REPLICA], 1, "{stream}");
         assert_left_out(&stream, if is_forgotten.is_some() { "replaced" } else { "unreachable" });
     }
 }
@@ -159,7 +167,8 @@ async fn a_rollback_without_capacity_abandons_no_node_beside_an_unreachable_repl
 async fn no_voter_is_stopped_while_one_is_unreachable() {
     for is_planned in [false, true] {
         let (rig, outside) = Outside::around(Rig::new(quick_world(773)));
-        let (truth, _running) = (rig.watch_truth(), start(&rig, json!({})).await);
+        let truth = rig.watch_truth();
+        let _running = start(&rig, json!({})).await;
         if is_planned {
             rig.until("InstanceStopped", 1).await;
         }
@@ -193,6 +202,7 @@ async fn an_unreachable_leader_raises_an_alert_while_a_node_returns() {
 async fn replace_a_voter(after: &str, is_forgotten: bool) {
     let (rig, outside) = Outside::around(sized(3, 0, quick_world(774)));
     let (shell, worker) = start(&rig, json!({ "dwellSeconds": 20 })).await;
+
     rig.until(after, 1).await;
     drop(worker);
     let current = rig.world.with(|w| (0..3).find(|n| w.instance_state(*n) != InstanceState::Running));
@@ -200,12 +210,15 @@ async fn replace_a_voter(after: &str, is_forgotten: bool) {
     sleep(seconds(400)).await;
     let _worker = shell.worker(&rig, 1, &["drain", "refill"]);
     sleep(seconds(240)).await;
+
     let status = rig.read().await.status();
     assert_contains(&status, &["serves on another instance", "`esdb-rollout apply`"]);
+
     if current.is_none() {
         assert_contains(&status["notices"][0]["remedy"], &[&format!("`esdb-rollout cancel {}`", rig.update)]);
         rig.append(CancelRequested::default().into(), 2).await;
     }
+
     let status = ended_within(&rig, 1).await.status();
     assert!(status["notRunning"][0].is_null() && !status.to_string().contains("replace th"), "{status}");
 
@@ -252,12 +265,15 @@ async fn status_with(states: [Option<NodeState>; 4]) -> Status {
     let (_, worker) = start(&rig, json!({})).await;
     rig.until("TagRequested", 1).await;
     drop(worker);
+
     let mut poll = ClusterPoll::default();
     for (n, state) in states.into_iter().enumerate() {
         let mut node = PolledNode::silent(rig.world.with(|w| w.address(n).clone()));
-        (node.state, node.instance_state) = (state, (n == REPLICA).then_some(InstanceState::Stopping));
+        node.state = state;
+        node.instance_state = (n == REPLICA).then_some(InstanceState::Stopping);
         poll.nodes.push(node);
     }
+
     let stream = rig.read().await;
     Status::of(&"prod".into(), Some(&poll), &stream, rig.clock.wall())
 }

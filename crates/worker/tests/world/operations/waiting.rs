@@ -35,7 +35,8 @@ fn codes(status: &Value) -> Vec<&str> {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_pause_before_the_stop_undoes_the_drain_and_the_reservation_until_the_resume() {
     let rig = Rig::new(quick_world(620));
-    let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
+    let truth = rig.watch_truth();
+    let shell = Shell::new(&rig);
     request(&rig, json!({ "strategy": "Ec2InstanceRestartWithCapacity", "nodes": ["esdb-4"] })).await;
     let _worker = shell.worker(&rig, 0, PROXY);
 
@@ -44,17 +45,22 @@ async fn a_pause_before_the_stop_undoes_the_drain_and_the_reservation_until_the_
 
     rig.append(PauseRequested::default().into(), 2).await;
     sleep(seconds(120)).await;
-    let (stream, reserved) = (rig.read().await, || rig.world.with(|w| w.reservations().len()));
+    let stream = rig.read().await;
+    let reserved = || rig.world.with(|w| w.reservations().len());
     assert_eq!((truth.stops(), shell.drained(), reserved()), (vec![0; 4], vec![], 0), "{stream}");
     let status = stream.status();
-    assert_eq!((&status["inHand"], codes(&status)), (&json!("esdb-4"), vec!["paused", "nodeKept"]), "{status}");
+    assert_eq!(status["inHand"], json!("esdb-4"), "{status}");
+    assert_eq!(codes(&status), vec!["paused", "nodeKept"], "{status}");
 
     rig.append(ResumeRequested::default().into(), 3).await;
     rig.until("InstanceStopRequested", 1).await;
     assert!(shell.drained() == ["esdb-4"] && reserved() > 0, "{}", rig.read().await);
 
-    let (stream, drains) = (rig.until_end(LIMIT).await, shell.runs("drain"));
-    assert_eq!((stream.verdict(), stream.count("NodeSelected"), truth.check()), ("completed", 1, vec![0, 0, 0, 1]));
+    let stream = rig.until_end(LIMIT).await;
+    let drains = shell.runs("drain");
+    assert_eq!(stream.verdict(), "completed");
+    assert_eq!(stream.count("NodeSelected"), 1);
+    assert_eq!(truth.check(), vec![0, 0, 0, 1]);
     assert_eq!((drains.len(), shell.drained(), reserved()), (2, vec![], 0), "{stream}");
     assert_ne!(drains[0].id, drains[1].id, "a receiver may ignore a repeated id");
 }
@@ -62,7 +68,8 @@ async fn a_pause_before_the_stop_undoes_the_drain_and_the_reservation_until_the_
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_that_waits_leaves_its_node_undrained_and_tagged() {
     for has_window in [false, true] {
-        let (rig, mut data) = (Rig::new(quick_world(621)), slow_scavenge());
+        let rig = Rig::new(quick_world(621));
+        let mut data = slow_scavenge();
         if has_window {
             data["window"] = json!({ "cron": "*/10 * * * *", "minutes": 1, "timeZone": "UTC" });
         }
@@ -75,6 +82,7 @@ async fn a_scavenge_that_waits_leaves_its_node_undrained_and_tagged() {
             rig.append(PauseRequested::default().into(), 2).await;
         }
         sleep(seconds(150)).await;
+
         let stream = rig.read().await;
         let is_tagged = rig.world.with(|w| w.facts().instances[FIRST].details.tags.contains_key(FENCE_TAG));
         assert_eq!((shell.drained(), is_tagged), (vec![], true), "{stream}");
@@ -99,8 +107,11 @@ async fn a_node_that_is_stopped_during_its_paused_scavenge_is_reported() {
     rig.until("TaskEnded", 1).await;
     rig.fleet.stop(&rig.world.with(|w| w.instance_of(0).clone())).await.unwrap();
     sleep(seconds(30)).await;
+
     let stream = rig.read().await;
-    let (status, alert) = (stream.status(), &stream.status()["notices"][0]);
-    assert_eq!((&alert["code"], &alert["severity"]), (&json!("voterDown"), &json!("alert")), "{status}\n{stream}");
+    let status = stream.status();
+    let alert = &stream.status()["notices"][0];
+    assert_eq!(alert["code"], json!("voterDown"), "{status}\n{stream}");
+    assert_eq!(alert["severity"], json!("alert"), "{status}\n{stream}");
     assert_eq!(status["notRunning"], json!(["esdb-1"]));
 }

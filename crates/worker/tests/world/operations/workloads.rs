@@ -47,6 +47,7 @@ async fn a_completion_waits_only_while_a_consumer_is_missing_and_then_names_its_
     ] {
         let rig = cluster(billing);
         let _worker = resize(&rig).await;
+
         rig.until("LeadershipTransferred", 1).await;
         let changed = rig.clock.now();
         assert_eq!(result(&rig).await, expected);
@@ -105,9 +106,11 @@ async fn a_new_leader_that_ignores_requests_for_projections_is_reported_whatever
         for n in (0..3).filter(|n| if *n == old { is_old_stuck } else { is_new_stuck }) {
             rig.world.with(|w| w.stick_projections(n));
         }
+
         let request = json!({ "cluster": "prod", "strategy": "Scavenge" });
         append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+
         rig.until("LeadershipTransferred", 1).await;
         let changed = rig.clock.now();
         assert_eq!(result(&rig).await, expected, "{is_old_stuck} {is_new_stuck}");
@@ -120,6 +123,7 @@ async fn a_list_that_cannot_be_read_before_or_after_the_resignation_is_not_verif
     for from in ["UpdateRequested", "ResignationRequested"] {
         let rig = cluster(Consumer::UntilElection);
         let _worker = resize(&rig).await;
+
         rig.until(from, 1).await;
         rig.world.with(|w| w.deny_subscription_groups());
         let [verdict, note] = result(&rig).await.try_into().unwrap();
@@ -137,7 +141,8 @@ async fn a_cancellation_and_a_pause_end_the_wait() {
         let _worker = resize(&rig).await;
         rig.until("NodeUpdated", 4).await;
         rig.append(command, 7).await;
-        rig.ended(seconds(3)).await;
+
+        rig.until_end(seconds(3)).await;
         let [verdict, note] = result(&rig).await.try_into().unwrap();
         assert_eq!(verdict, expected);
         assert!(note.contains("not verified") && note.ends_with("check orders::billing"), "{note}");

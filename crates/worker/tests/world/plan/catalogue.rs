@@ -25,7 +25,10 @@ fn in_a_week(s: &mut Scenario, extra: serde_json::Value) {
 }
 
 fn without_data_of(ahead: i64, mut view: View) -> View {
-    the_replica(&mut view, |m| (m.writer, m.last_commit) = (m.writer - ahead, m.last_commit - ahead));
+    the_replica(&mut view, |m| {
+        m.writer -= ahead;
+        m.last_commit -= ahead;
+    });
     view
 }
 
@@ -40,7 +43,10 @@ fn two_leaders(mut view: View) -> View {
 fn voters_behind(mut view: View) -> View {
     let own = view.server.clone();
     let mut followers = view.members.iter_mut().filter(|m| m.address == own && m.state == NodeState::Follower);
-    followers.by_ref().for_each(|m| (m.writer, m.last_commit) = (1000, 1000));
+    followers.by_ref().for_each(|m| {
+        m.writer = 1000;
+        m.last_commit = 1000;
+    });
     view
 }
 
@@ -58,8 +64,14 @@ const TABLE: &[Row] = &[
         s.cluster_size = Some(5);
         s.handle = |h| h.voters = Some(Voters(5));
     }),
-    ("tooFewVoters", Failed, Refuse, |s| (s.config.voters, s.config.replicas) = (1, 3)),
-    ("evenVoters", Failed, Warn, |s| (s.config.voters, s.config.replicas) = (4, 0)),
+    ("tooFewVoters", Failed, Refuse, |s| {
+        s.config.voters = 1;
+        s.config.replicas = 3;
+    }),
+    ("evenVoters", Failed, Warn, |s| {
+        s.config.voters = 4;
+        s.config.replicas = 0;
+    }),
     ("unknownMember", Failed, Refuse, |s| s.view = a_newcomer),
     ("missingMember", Failed, Warn, |s| s.handle = |h| h.seeds.push(Address::new("10.0.1.9", 2113))),
     ("missingMember", Failed, Warn, |s| s.handle = |h| name(h, None, "i-0000000000000000f")),
@@ -88,7 +100,8 @@ const TABLE: &[Row] = &[
     ("ownMachine", Unknown, Warn, |s| {
         s.request.nodes = Some(vec!["esdb-4".into()]);
         s.handle = |h| {
-            let (inner, asked) = (h.fleet.clone(), Arc::default());
+            let inner = h.fleet.clone();
+            let asked = Arc::default();
             h.fleet = Arc::new(ScriptedEc2 { from_some_instance: true, ..ScriptedEc2::new(inner, asked) });
         };
     }),
@@ -163,7 +176,8 @@ const TABLE: &[Row] = &[
         s.world = |w| of_instance(w).capacity_reservation = Some("cr-1".into())
     }),
     ("creditsLost", Failed, Warn, |s| {
-        (s.config.instance_type, s.request) = ("t2.xlarge".into(), restart());
+        s.config.instance_type = "t2.xlarge".into();
+        s.request = restart();
         s.config.offered_types.push(("t2.xlarge".into(), "x86_64".into()));
     }),
     ("cpuOptions", Failed, Warn, |s| s.world = |w| of_instance(w).threads_per_core = Some(1)),
@@ -174,7 +188,10 @@ const TABLE: &[Row] = &[
     }),
     // The current type is needed for a rollback, and is the only type that a restart uses.
     ("presentTypeNotOffered", Failed, Refuse, |s| s.world = withdraw_current_type),
-    ("presentTypeNotOffered", Failed, Refuse, |s| (s.request, s.world) = (restart(), withdraw_current_type)),
+    ("presentTypeNotOffered", Failed, Refuse, |s| {
+        s.request = restart();
+        s.world = withdraw_current_type;
+    }),
     ("virtualizationDiffers", Failed, Refuse, |s| {
         s.world = |w| of_instance(w).virtualization = Some("paravirtual".into())
     }),
@@ -222,12 +239,18 @@ const TABLE: &[Row] = &[
     ("hypervisorChanges", Failed, Warn, |s| {
         s.world = |w| {
             of_type(w, "m6i.xlarge", |t| t.hypervisor = Some("xen".into()));
-            of_target(w, |t| (t.hypervisor, t.bare_metal) = (None, Some(true)));
+            of_target(w, |t| {
+                t.hypervisor = None;
+                t.bare_metal = Some(true);
+            });
         }
     }),
     ("hypervisorChanges", Failed, Warn, |s| {
         s.world = |w| {
-            of_type(w, "m6i.xlarge", |t| (t.hypervisor, t.bare_metal) = (None, Some(true)));
+            of_type(w, "m6i.xlarge", |t| {
+                t.hypervisor = None;
+                t.bare_metal = Some(true);
+            });
             of_target(w, |t| t.hypervisor = Some("xen".into()));
         }
     }),
@@ -300,7 +323,8 @@ const TOGETHER: &[(&[&str], Mutation)] = &[
     (&["presentTypeNotOffered", "instanceStoreData"], |s| {
         s.request = restart();
         s.handle = |h| {
-            let (inner, asked) = (h.fleet.clone(), Arc::default());
+            let inner = h.fleet.clone();
+            let asked = Arc::default();
             h.fleet = Arc::new(ScriptedEc2 { of_present: |_| Some(Ok(None)), ..ScriptedEc2::new(inner, asked) });
         };
     }),
@@ -386,10 +410,12 @@ fn the_checks_page_matches_the_catalogue_and_checks_tested_elsewhere_exist() {
         documented.remove(found.unwrap_or_else(|| panic!("docs/reference/checks.md lacks {entry:?}")));
     }
     assert!(documented.is_empty(), "docs/reference/checks.md has stale entries: {documented:?}");
+
     for (code, file) in ELSEWHERE {
         let source = std::fs::read_to_string(root.join(file)).unwrap();
         assert!(source.contains(&format!("\"{code}\"")), "{file} tests {code}");
     }
+
     let codes: BTreeSet<&str> = CATALOGUE.iter().map(|c| c.code).collect();
     assert_eq!(codes.len(), CATALOGUE.len(), "codes are unique");
     let held: BTreeSet<&str> = CATALOGUE.iter().map(|c| c.holds).collect();
@@ -413,16 +439,19 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
     let passed: BTreeSet<&str> =
         found.checks.iter().filter(|c| c.outcome == Some(CheckOutcome::Passed)).map(|c| c.code.as_str()).collect();
     assert_well_formed(&found, "the healthy scenario");
+
     let protection = found.checks.iter().find(|c| c.code == "stopProtection").unwrap();
     assert!(protection.found.starts_with("esdb-1, esdb-2, esdb-3, esdb-4: "), "{protection:?}");
     assert!(found.checks.iter().any(|c| c.code == "terminateOnShutdown" && c.found.ends_with("esdb-4: stop")));
     for code in DISCOVERY_CHECKS {
         assert!(passed.contains(code), "{code} passes in the healthy scenario");
     }
+
     let reported: Vec<&str> =
         found.checks.iter().filter(|c| c.severity == Some(Severity::Info)).map(|c| &*c.code).collect();
     assert_eq!(reported, ["diskUnknown", "restartPolicy", "vcpuQuota", "exposure"]);
     assert!(found.checks.iter().all(|c| c.code != "diskUnknown" || c.node.is_none()), "{:?}", found.checks);
+
     let silent = Scenario { world: |w| w.hide_disk(3), ..Scenario::healthy() }.assess().await;
     let unreported = silent.checks.iter().find(|c| c.code == "diskUnknown" && c.outcome == Some(Unknown));
     let unreported = unreported.map(|c| (c.severity, c.found.as_str()));
@@ -437,9 +466,11 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
         if *code == "ownMachine" && scenario.config.addresses[3].host == "127.0.0.1" {
             continue;
         }
+
         let found = scenario.assess().await;
         let findings = findings(&found);
         let codes: BTreeSet<&str> = findings.iter().map(|c| c.code.as_str()).collect();
+
         let allowed: BTreeSet<&str> = match *code {
             // A node whose instance is stopped is down.
             "instanceState" => ["instanceState", "memberDown", "licensedMachineChanges"].into(),
@@ -452,12 +483,15 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
             code => [code].into(),
         };
         assert!(codes.contains(code) && codes.is_subset(&allowed), "{code}: {findings:#?}");
+
         let of_it = findings.iter().find(|c| c.code == *code).unwrap();
-        assert_eq!((of_it.outcome, of_it.severity), (Some(*outcome), Some(*severity)), "{code}, row {n}: {of_it:?}");
+        assert_eq!(of_it.outcome, Some(*outcome), "{code}, row {n}: {of_it:?}");
+        assert_eq!(of_it.severity, Some(*severity), "{code}, row {n}: {of_it:?}");
         assert_well_formed(&found, code);
         assert_eq!(found.reasons.iter().any(|r| r.code == *code), *severity == Refuse, "{code}: {:?}", found.reasons);
         assert_eq!(found.warnings().any(|c| c.code == *code), *severity == Warn, "{code}");
     }
+
     for (wanted, mutate) in TOGETHER {
         let mut scenario = Scenario::healthy();
         mutate(&mut scenario);
@@ -465,6 +499,7 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
         let codes: BTreeSet<&str> = findings(&found).iter().map(|c| c.code.as_str()).collect();
         assert_eq!(codes, wanted.iter().copied().collect(), "{:#?}", findings(&found));
     }
+
     // Every check in the catalogue fails in some test, and every unconditional check passes in the healthy scenario.
     let info = ["diskUnknown", "restartPolicy", "exposure"];
     for check in CATALOGUE {
@@ -492,7 +527,12 @@ async fn harmless_variants_pass_every_check() {
         // A seed is an alias of a member, and does not respond under that name.
         |s| s.handle = |h| h.seeds.push(Address::new(ALIAS, 2113)),
         // An Elastic IP survives a stop.
-        |s| s.world = |w| (of_instance(w).public_ip, of_instance(w).elastic_ip) = (Some([10, 0, 1, 4].into()), true),
+        |s| {
+            s.world = |w| {
+                of_instance(w).public_ip = Some([10, 0, 1, 4].into());
+                of_instance(w).elastic_ip = true;
+            }
+        },
         // On Xen, disks keep the device names under which they were attached.
         |s| {
             s.world = |w| {
@@ -514,7 +554,10 @@ async fn harmless_variants_pass_every_check() {
             s.request.nodes = Some(vec!["esdb-1".into()]);
             s.world = |w| instance(w).stop_protected = true;
         },
-        |s| (s.request.nodes, s.world) = (Some(vec!["esdb-1".into()]), deny_the_replica),
+        |s| {
+            s.request.nodes = Some(vec!["esdb-1".into()]);
+            s.world = deny_the_replica;
+        },
         |s| {
             s.request = restart();
             s.request.resumes =
@@ -524,7 +567,8 @@ async fn harmless_variants_pass_every_check() {
         // A throttled lookup of the current type is retried.
         |s| {
             s.handle = |h| {
-                let (inner, asked) = (h.fleet.clone(), Arc::default());
+                let inner = h.fleet.clone();
+                let asked = Arc::default();
                 let of_present = |n| (n < 3).then(|| Err(failed("DescribeInstanceTypes", "RequestLimitExceeded")));
                 h.fleet = Arc::new(ScriptedEc2 { of_present, ..ScriptedEc2::new(inner, asked) });
             };
@@ -549,16 +593,30 @@ async fn harmless_variants_pass_every_check() {
             s.world = |w| {
                 of_instance(w).interfaces = 3;
                 of_type(w, "m6i.xlarge", |t| t.hypervisor = Some("xen".into()));
-                of_target(w, |t| (t.hypervisor, t.max_volumes) = (Some("xen".into()), Some(1)));
+                of_target(w, |t| {
+                    t.hypervisor = Some("xen".into());
+                    t.max_volumes = Some(1);
+                });
             }
         },
         // Bare metal names its disks as Nitro does.
-        |s| s.world = |w| of_target(w, |t| (t.hypervisor, t.bare_metal) = (None, Some(true))),
+        |s| {
+            s.world = |w| {
+                of_target(w, |t| {
+                    t.hypervisor = None;
+                    t.bare_metal = Some(true);
+                })
+            }
+        },
         // The volumes are provisioned beyond what the current type sustains.
         |s| {
             s.world = |w| {
-                (instance(w).volumes[0].iops, instance(w).volumes[0].throughput) = (Some(16_000), Some(1000));
-                of_target(w, |t| (t.baseline_iops, t.baseline_throughput) = (Some(6000), Some(160)));
+                instance(w).volumes[0].iops = Some(16_000);
+                instance(w).volumes[0].throughput = Some(1000);
+                of_target(w, |t| {
+                    t.baseline_iops = Some(6000);
+                    t.baseline_throughput = Some(160);
+                });
             }
         },
         // The update's own tag. A preview uses the nil id, because the update has not been requested yet.
@@ -580,7 +638,10 @@ async fn harmless_variants_pass_every_check() {
         |s| {
             s.world = |w| {
                 w.facts_mut().instances.iter_mut().for_each(|i| i.volumes.clear());
-                of_target(w, |t| (t.baseline_iops, t.baseline_throughput) = (None, None));
+                of_target(w, |t| {
+                    t.baseline_iops = None;
+                    t.baseline_throughput = None;
+                });
             }
         },
         // A type that is always EBS-optimized.
@@ -604,6 +665,7 @@ async fn harmless_variants_pass_every_check() {
             }
         },
     ];
+
     for (n, mutate) in table.iter().enumerate() {
         let mut scenario = Scenario::healthy();
         mutate(&mut scenario);

@@ -64,14 +64,20 @@ const RELEASED: &[(Mutation, &str)] = &[
     ),
     (
         |s| {
-            (s.config.instance_type, s.request) = ("t2.xlarge".into(), restart());
+            s.config.instance_type = "t2.xlarge".into();
+            s.request = restart();
             s.request.nodes = Some(vec!["esdb-4".into()]);
             s.config.offered_types.push(("t2.xlarge".into(), "x86_64".into()));
         },
         "creditsLost esdb-4 esdb-4 is t2.xlarge: a stop takes the credits that it has earned",
     ),
     (
-        |s| s.world = |w| (of_instance(w).cores, of_instance(w).threads_per_core) = (Some(2), Some(1)),
+        |s| {
+            s.world = |w| {
+                of_instance(w).cores = Some(2);
+                of_instance(w).threads_per_core = Some(1);
+            }
+        },
         "cpuOptions esdb-4 esdb-4 has 2 cores with 1 threads each, m6i.xlarge by itself 2 with 2",
     ),
     (
@@ -159,6 +165,7 @@ async fn only_lasting_findings_change_the_digest() {
     };
     let healthy = digest(|_| {}).await;
     assert_eq!(healthy, digest(|s| s.world = |w| _ = w.facts_mut().scavenges.insert(3, "9cd55be2".into())).await);
+
     let one = digest(|s| s.world = |w| instance(w).auto_scaling_group = Some("one".into())).await;
     let other = digest(|s| s.world = |w| instance(w).auto_scaling_group = Some("other".into())).await;
     assert_eq!(BTreeSet::from([healthy, one, other]).len(), 3, "the digest includes the finding's text");
@@ -172,6 +179,7 @@ async fn different_requests_have_different_digests() {
         serde_json::json!({ "cluster": "prod", "targetInstanceType": "r6i.large" }),
         serde_json::json!({ "cluster": "prod", "targetInstanceType": "r6i.large", "fallbackTypes": ["m6id.xlarge"] }),
     ];
+
     let mut digests = BTreeSet::new();
     for request in requests.clone() {
         let scenario = Scenario { request: serde_json::from_value(request).unwrap(), ..Scenario::healthy() };
@@ -185,7 +193,8 @@ async fn estimates_use_past_updates_and_the_digest_is_stable_until_the_cluster_c
     let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
     let assess = |request: UpdateRequested| {
-        let (handle, rig) = (handle.clone(), rig.share());
+        let handle = handle.clone();
+        let rig = rig.share();
         async move { preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment }
     };
     let exposure = |checks: &[PlannedCheck]| checks.iter().find(|c| c.code == "exposure").unwrap().outcome;
@@ -201,6 +210,7 @@ async fn estimates_use_past_updates_and_the_digest_is_stable_until_the_cluster_c
         assert!((step.out_of_service.unwrap() - was).abs() < 0.01, "{step:?}");
         assert!(was > 7.0, "the world takes 7 s to stop and start");
     }
+
     let plan = found.plan.unwrap();
     let each = found.steps.iter().filter_map(|step| step.out_of_service).sum::<f64>() / found.steps.len() as f64;
     assert!((foretold(&plan).unwrap() - each).abs() < 1.0, "the plan records the estimate: {each}");
@@ -218,7 +228,7 @@ async fn estimates_use_past_updates_and_the_digest_is_stable_until_the_cluster_c
 
     // The worker also rejects the stale digest.
     let next = Rig { update: UpdateId(Uuid::from_u128(78)), ..rig.share() };
-    let (_, state) = next.run_as(2, wanted, Duration::from_secs(600)).await;
-    let Some(End::Rejected(end)) = state.end else { panic!("{:?}", state.end) };
+    let next_stream = next.run_to_end_as(2, wanted, Duration::from_secs(600)).await;
+    let end = next_stream.expect_rejected();
     assert_eq!(end.reasons[0].code, "planDigestDiffers");
 }

@@ -11,13 +11,17 @@ async fn every_kms_key_of_a_nodes_volumes_is_listed() {
             |id: &str, key: Option<&str>| Volume { id: id.into(), kms_key: key.map(Into::into), ..first.clone() };
         let keys = [("vol-1", Some("key/b")), ("vol-2", Some("key/a")), ("vol-3", None), ("vol-4", Some("key/b"))];
         instance(w).volumes = keys.map(|(id, key)| volume(id, key)).to_vec();
-        instance(w).volumes.iter_mut().for_each(|v| (v.iops, v.throughput) = (Some(100), None));
+        instance(w).volumes.iter_mut().for_each(|v| {
+            v.iops = Some(100);
+            v.throughput = None;
+        });
     };
     let found = scenario.assess().await;
     let [check] = findings(&found)[..] else { panic!("{:?}", findings(&found)) };
     assert_eq!(check.found, "volumes are encrypted: vol-2 with key/a, vol-1 and vol-4 with key/b");
-    let (remedy, page) =
-        (check.remedy.as_deref().unwrap(), include_str!("../../../../../docs/how-to/aws-permissions.md"));
+
+    let remedy = check.remedy.as_deref().unwrap();
+    let page = include_str!("../../../../../docs/how-to/aws-permissions.md");
     assert!(remedy.contains("docs/how-to/aws-permissions.md"), "{remedy}");
     for right in ["CreateGrant", "Decrypt", "DescribeKey", "GenerateDataKeyWithoutPlaintext", "ReEncrypt*"] {
         assert!(page.contains(&format!("kms:{right}")), "{right}");
@@ -36,6 +40,7 @@ async fn a_throttled_inspection_is_retried_then_unknown_and_a_denied_one_rejects
         i.rights.insert(IamAction::Stop, error("StopInstances").into());
     }
     type Script = fn(u32, &mut Inspection);
+
     let table: [(Script, &[&str], &str); 4] = [
         (
             |n, i| {
@@ -62,27 +67,28 @@ async fn a_throttled_inspection_is_retried_then_unknown_and_a_denied_one_rejects
             "rejected",
         ),
     ];
+
     for (script, objects, end) in table {
         let rig = Rig::new(healthy());
         let asked = Arc::new(AtomicU32::new(0));
         let scripted = Arc::new(ScriptedEc2 { script, ..ScriptedEc2::new(rig.fleet.clone(), asked.clone()) });
         let rig = Rig { fleet: scripted, ..rig.share() };
-        let (history, state) = rig.run(request("r6i.large"), Duration::from_secs(3600)).await;
+        let stream = rig.run_to_end(request("r6i.large"), Duration::from_secs(3600)).await;
         let codes = |codes: Vec<&str>| codes.into_iter().map(str::to_owned).collect::<BTreeSet<_>>();
-        let found = match state.end {
+
+        let found = match &stream.state().end {
             Some(End::Completed(_)) if end == "completed" => {
-                let plan = state.plan.as_ref().unwrap();
+                let plan = stream.state().plan.as_ref().unwrap();
                 let objects =
                     |c: &&PlannedCheck| c.outcome != Some(CheckOutcome::Passed) && c.severity != Some(Severity::Info);
                 assert!(plan.checks.iter().filter(objects).all(|c| c.outcome == Some(CheckOutcome::Unknown)));
                 codes(plan.checks.iter().filter(objects).map(|c| c.code.as_str()).collect())
             }
-            Some(End::Rejected(ref e)) if end == "rejected" => {
-                codes(e.reasons.iter().map(|r| r.code.as_str()).collect())
-            }
-            _ => panic!("{}", lines(&history)),
+            Some(End::Rejected(e)) if end == "rejected" => codes(e.reasons.iter().map(|r| r.code.as_str()).collect()),
+            _ => panic!("{stream}"),
         };
         assert_eq!(found, codes(objects.to_vec()));
+
         let again = asked.load(SeqCst);
         assert!(
             // One retry for the plan, and one inspection for each node but the first.

@@ -30,6 +30,7 @@ async fn other_checks_still_run_after_a_discovery_failure() {
     };
     let found = scenario.assess().await;
     assert_well_formed(&found, "two swapped instances");
+
     let refused: BTreeSet<&str> = found.reasons.iter().map(|r| r.code.as_str()).collect();
     assert_eq!(refused, ["instanceAddressDiffers"].into());
     let passed: Vec<&str> =
@@ -43,8 +44,9 @@ async fn other_checks_still_run_after_a_discovery_failure() {
 async fn leader_agreement_is_checked_whenever_a_node_can_report_the_leader() {
     let assess = |voters: usize, down: usize| async move {
         let mut scenario = Scenario::healthy();
-        (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) =
-            (voters, 4 - voters, Some(true));
+        scenario.config.voters = voters;
+        scenario.config.replicas = 4 - voters;
+        scenario.request.accept_downtime = Some(true);
         scenario.world = match down {
             0 => |w| w.freeze(0),
             _ => |w| w.freeze(3),
@@ -52,8 +54,10 @@ async fn leader_agreement_is_checked_whenever_a_node_can_report_the_leader() {
         let found = scenario.assess().await;
         found.checks.into_iter().find(|c| c.code == "leaderNotAgreed").map(|c| c.found)
     };
+
     assert_eq!(assess(1, 0).await, None);
     assert_eq!(assess(1, 3).await.as_deref(), Some("all nodes agree on esdb-1"));
+
     let found = Scenario::healthy().assess().await;
     let leader = found.plan.iter().flat_map(|p| &p.members).find(|m| m.role == Role::Leader).unwrap().node.clone();
     let names = format!("all nodes agree on {leader}");
@@ -71,7 +75,10 @@ async fn an_unknown_leader_fails_the_leader_agreement_check() {
         for m in view.members.iter_mut().filter(|m| m.state == NodeState::Leader).take(members) {
             m.state = NodeState::Follower;
         }
-        view.members[members..].iter_mut().for_each(|m| (m.state, m.is_alive) = (NodeState::Leader, true));
+        view.members[members..].iter_mut().for_each(|m| {
+            m.state = NodeState::Leader;
+            m.is_alive = true;
+        });
         view
     };
     let found = scenario.assess().await;
@@ -83,7 +90,9 @@ async fn an_unknown_leader_fails_the_leader_agreement_check() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_single_voter_cluster_needs_no_election() {
     let mut scenario = Scenario::healthy();
-    (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) = (1, 3, Some(true));
+    scenario.config.voters = 1;
+    scenario.config.replicas = 3;
+    scenario.request.accept_downtime = Some(true);
     let found = scenario.assess().await;
     assert_eq!(found.steps.iter().map(|s| s.elections).collect::<Vec<_>>(), [0; 4]);
 }
@@ -101,6 +110,7 @@ async fn an_unhealthy_voter_fails_the_quorum_check_only_if_the_request_excludes_
     };
     let found = mutate(None).assess().await;
     assert_eq!(found.reasons, vec![]);
+
     let down = found.warnings().find(|c| c.code == "memberDown").and_then(|c| c.node.clone()).expect("a node is down");
     let others: Vec<&str> = ["esdb-1", "esdb-2", "esdb-3"].into_iter().filter(|n| *n != down.as_str()).collect();
     let found = mutate(Some(others)).assess().await;
@@ -121,7 +131,9 @@ async fn without_a_quorum_the_remedy_lists_the_manual_commands() {
                 |n: &usize| found.plan.iter().flat_map(|p| &p.members).nth(*n).map(|m| m.instance.to_string());
             nodes.filter_map(|n| members(&n)).collect()
         };
-        let (all, last) = (ids(down).join(" "), ids(2..3).join(" "));
+
+        let all = ids(down).join(" ");
+        let last = ids(2..3).join(" ");
         let calls = format!(
             "aws ec2 stop-instances --region eu-west-1 --instance-ids {all} && \
              aws ec2 wait instance-stopped --region eu-west-1 --instance-ids {all} && \
@@ -137,7 +149,8 @@ async fn without_a_quorum_the_remedy_lists_the_manual_commands() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_extra_voter_is_reported_and_not_accepted() {
     let mut scenario = Scenario::healthy();
-    (scenario.config.voters, scenario.config.replicas) = (4, 0);
+    scenario.config.voters = 4;
+    scenario.config.replicas = 0;
     scenario.handle = |h| h.voters = Some(Voters(3));
     scenario.cluster_size = Some(3);
     let found = scenario.assess().await;
@@ -152,13 +165,15 @@ async fn an_extra_voter_is_reported_and_not_accepted() {
 async fn replicas_that_hang_block_no_plan() {
     let assess = |nodes: &'static [&'static str], replicas: usize| async move {
         let mut scenario = Scenario::healthy();
-        (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) =
-            (4 - replicas, replicas, Some(true));
+        scenario.config.voters = 4 - replicas;
+        scenario.config.replicas = replicas;
+        scenario.request.accept_downtime = Some(true);
         scenario.request.nodes = Some(nodes.iter().copied().map(Into::into).collect());
         scenario.world = if replicas == 1 { |w| w.freeze(3) } else { |w| (2..4).for_each(|n| w.freeze(n)) };
         let found = scenario.assess().await;
         found.reasons.iter().map(|r| r.code.clone()).collect::<Vec<_>>()
     };
+
     assert_eq!(assess(&["esdb-1", "esdb-4"], 1).await, Vec::<String>::new());
     assert_eq!(assess(&["esdb-1", "esdb-2"], 1).await, Vec::<String>::new());
     assert_eq!(assess(&["esdb-1", "esdb-3", "esdb-4"], 2).await, ["tooFewVoters"], "two voters are their own store");
@@ -180,8 +195,10 @@ async fn a_worker_rejects_only_a_resize_that_would_stop_its_own_store() {
         rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
         let _worker = rig.spawn(0);
         tokio::time::sleep(Duration::from_secs(300)).await;
-        let history = rig.history().await;
-        let text = lines(&history);
-        assert_eq!((fold(&history).plan.is_none(), text.contains("--store")), (is_rejected, is_rejected), "{text}");
+
+        let stream = rig.read().await;
+        let text = stream.lines();
+        assert_eq!(stream.state().plan.is_none(), is_rejected, "{text}");
+        assert_eq!(text.contains("--store"), is_rejected, "{text}");
     }
 }

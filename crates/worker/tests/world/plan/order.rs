@@ -17,13 +17,15 @@ async fn a_voter_that_is_down_is_first_in_the_plan_and_in_the_update() {
     let found = preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment;
     assert_eq!(order_of(&found)[0], last_follower);
     assert_eq!(found.plan.as_ref().unwrap().digest, healthy.plan.unwrap().digest, "health is not part of the digest");
+
     rig.append(restart().into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
+
     // The next voter needs an approval, because it is unknown whether this one kept its data.
     rig.until("ApprovalAwaited", 1).await;
-    let state = fold(&rig.history().await);
-    assert_eq!(state.order, order_of(&found)[..2]);
-    assert_eq!(state.plan.unwrap().order, order_of(&found));
+    let stream = rig.read().await;
+    assert_eq!(stream.state().order, order_of(&found)[..2]);
+    assert_eq!(stream.state().plan.as_ref().unwrap().order, order_of(&found));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -39,6 +41,7 @@ async fn only_a_restart_that_no_update_caused_moves_a_voter_forward() {
         let stream = next.until_end(Duration::from_secs(3600)).await.assert_completed();
         stream.state().order.clone()
     };
+
     run(1, with(restart(), serde_json::json!({ "nodes": [by_role[2]] }))).await;
     let restarted = rig.clock.now();
     for n in 2..7 {
@@ -64,13 +67,15 @@ async fn a_worker_that_takes_over_knows_which_restarts_earlier_updates_caused() 
     let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
     let by_role = order_of(&preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment);
-    rig.run(with(restart(), serde_json::json!({ "nodes": [by_role[2]] })), Duration::from_secs(3600)).await;
+
+    rig.run_to_end(with(restart(), serde_json::json!({ "nodes": [by_role[2]] })), Duration::from_secs(3600)).await;
     let next = Rig { update: UpdateId(Uuid::from_u128(78)), ..rig.share() };
     next.append(restart().into(), 2).await;
     let (first, _stop) = next.spawn(2);
+
     next.until("InstanceStopped", 1).await;
     first.abort();
     let (_second, _stop) = next.spawn(3);
-    let (history, state) = next.ended(Duration::from_secs(3600)).await;
-    assert_eq!(state.order, by_role, "{}", lines(&history));
+    let next_stream = next.until_end(Duration::from_secs(3600)).await;
+    assert_eq!(next_stream.state().order, by_role, "{next_stream}");
 }

@@ -8,10 +8,12 @@ use super::*;
 async fn a_check_that_fails_between_nodes_blocks_the_next_node() {
     /// Injects the fault (`true`) or removes it (`false`).
     type Change = fn(&mut World, bool);
+
     let retires: Change = |w, is_so| {
         let next = w.facts_mut().instances.iter_mut().take(3);
         next.for_each(|i| i.events = if is_so { vec![event("2026-01-01T02:00:00Z", "")] } else { vec![] });
     };
+
     let denies: Change = |w, is_so| {
         w.facts_mut().denied = if is_so { ["StartInstances".to_owned()].into() } else { BTreeSet::new() };
     };
@@ -19,20 +21,26 @@ async fn a_check_that_fails_between_nodes_blocks_the_next_node() {
         let rig = Rig::new(healthy());
         rig.append(request("r6i.large").into(), 1).await;
         let (worker, stop) = rig.spawn(0);
+
         // Inject the fault once the first node is running again.
         rig.until("InstanceStarted", 1).await;
         rig.world.with(|w| change(w, true));
         rig.until("UpdateParked", 1).await;
         tokio::time::sleep(Duration::from_secs(300)).await;
-        let history = rig.history().await;
-        let so_far = outline(&history);
+
+        let stream = rig.read().await;
+        let so_far = stream.outline();
         let count = |fact: &str| so_far.lines().filter(|line| line.starts_with(fact)).count();
-        assert_eq!((count("NodeUpdated"), count("NodeSelected"), count("UpdateParked")), (1, 1, 1), "{so_far}");
-        let parked = fold(&history).parked.expect("the update is parked");
+        assert_eq!(count("NodeUpdated"), 1, "{so_far}");
+        assert_eq!(count("NodeSelected"), 1, "{so_far}");
+        assert_eq!(count("UpdateParked"), 1, "{so_far}");
+        let parked = stream.state().parked.as_ref().expect("the update is parked");
         assert_eq!(parked.code, code, "{parked:?}");
+
         rig.world.with(|w| change(w, false));
-        let (history, state) = rig.ended(Duration::from_secs(1800)).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{code}\n{}", lines(&history));
+        let stream = rig.until_end(Duration::from_secs(1800)).await;
+        assert_eq!(stream.verdict(), "completed", "{code}\n{stream}");
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }
@@ -48,17 +56,18 @@ async fn a_healthy_update_does_not_wait_for_the_checks_before_each_node() {
         let latency = Duration::from_secs(2);
         let scripted = Arc::new(ScriptedEc2 { latency, ..ScriptedEc2::new(rig.fleet.clone(), asked.clone()) });
         let rig = Rig { fleet: scripted, ..rig.share() };
-        let (history, _) = rig.run(request("m6i.xlarge"), Duration::from_secs(3600)).await;
-        let at = |fact: &str| -> Vec<jiff::Timestamp> {
-            let is = |r: &&Recorded| matches!(&r.body, Body::Event(e) if e.type_name() == fact);
-            history.iter().filter(is).map(|r| r.at).collect()
-        };
-        let (done, taken) = (at("NodeUpdated"), at("NodeSelected"));
-        let waited: f64 =
-            taken.iter().skip(1).zip(&done).map(|(next, done)| next.duration_since(*done).as_secs_f64()).sum();
-        assert!(taken.len() == 4 && waited < 1.0, "{waited} s\n{}", lines(&history));
+        let stream = rig.run_to_end(request("m6i.xlarge"), Duration::from_secs(3600)).await;
+
+        let updated = stream.times_of("NodeUpdated");
+        let selected = stream.times_of("NodeSelected");
+        assert_eq!(selected.len(), 4, "{stream}");
+
+        let gaps = selected[1..].iter().zip(&updated).map(|(next, previous)| next.duration_since(*previous));
+        let waited: f64 = gaps.map(|gap| gap.as_secs_f64()).sum();
+        assert!(waited < 1.0, "{waited} s\n{stream}");
+
         // Once for the plan, and once for each node but the first.
-        assert_eq!(asked.load(SeqCst), 4, "{}", lines(&history));
+        assert_eq!(asked.load(SeqCst), 4, "{stream}");
     }
 }
 
@@ -71,12 +80,12 @@ async fn a_scheduled_update_that_is_cancelled_ends_as_cancelled_and_frees_the_cl
 
     rig.until("WorkerAssigned", 1).await;
     rig.append(CancelRequested { by: Some("ada".into()), ..CancelRequested::default() }.into(), 3).await;
-    let (history, state) = rig.ended(Duration::from_secs(30)).await;
-    let is_cancelled = matches!(&state.end, Some(End::Cancelled(end)) if end.by.as_deref() == Some("ada"));
-    assert!(is_cancelled && state.broken.is_none(), "{}", lines(&history));
+    let stream = rig.until_end(Duration::from_secs(30)).await;
+    let is_cancelled = matches!(&stream.state().end, Some(End::Cancelled(end)) if end.by.as_deref() == Some("ada"));
+    assert!(is_cancelled && stream.state().broken.is_none(), "{stream}");
 
     let next = Rig { update: UpdateId(Uuid::from_u128(78)), ..rig.share() };
     next.append(request("m6i.xlarge").into(), 4).await;
     next.until_end(Duration::from_secs(120)).await.assert_completed();
-    assert!(fold(&rig.history().await).unanswered.is_empty());
+    assert!(rig.read().await.state().unanswered.is_empty());
 }

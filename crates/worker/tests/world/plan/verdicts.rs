@@ -37,6 +37,7 @@ async fn a_check_warns_if_ec2_omits_a_fact_about_a_type_that_it_needs() {
             of_type(w, "m6i.xlarge", |t| t.baseline_iops = None);
         }),
     ];
+
     for (code, omit) in omissions {
         assert_eq!(objection(in_world(omit), code).await, Some((Unknown, Warn)), "{code}");
     }

@@ -21,7 +21,8 @@ async fn a_tag_is_stale_only_on_the_node_for_which_it_is_waived() {
 
 fn waiver(check: &str, node: Option<&str>, until: Option<&str>) -> Waiver {
     let until = until.map(|t| t.parse().unwrap());
-    let (by, why) = (Some("ada".into()), Some("seen, and accepted".into()));
+    let by = Some("ada".into());
+    let why = Some("seen, and accepted".into());
     Waiver { revision: Revision(1), check: check.into(), node: node.map(Into::into), until, by, why }
 }
 
@@ -35,19 +36,22 @@ async fn a_waiver_applies_only_to_its_check_and_node_until_it_expires() {
         (waiver("stopProtection", None, Some("2025-12-31T00:00:00Z")), false),
         (waiver("spotInstance", None, None), false),
     ];
+
     let mut digests = BTreeSet::new();
-    for (waiver, holds) in table {
+    for (waiver, applies) in table {
         let mut scenario = Scenario::healthy();
         scenario.world = |w| instance(w).stop_protected = true;
         scenario.waivers = vec![waiver.clone()];
         let found = scenario.assess().await;
-        assert_eq!(found.reasons.is_empty(), holds, "{waiver:?}");
+        assert_eq!(found.reasons.is_empty(), applies, "{waiver:?}");
         let check = found.checks.iter().find(|c| c.code == "stopProtection").unwrap();
-        assert_eq!(check.waived_by.as_deref(), holds.then_some("ada"), "{waiver:?}");
-        assert_eq!(check.until, if holds { waiver.until } else { None });
+        assert_eq!(check.waived_by.as_deref(), applies.then_some("ada"), "{waiver:?}");
+        assert_eq!(check.until, if applies { waiver.until } else { None });
+
         digests.insert(found.plan.unwrap().digest);
     }
     assert_eq!(digests.len(), 1, "a waiver does not change the digest");
+
     // Checks that protect the quorum cannot be waived, whatever the stream contains.
     let mut scenario = Scenario::healthy();
     scenario.handle = |h| h.voters = Some(Voters(5));
@@ -55,15 +59,12 @@ async fn a_waiver_applies_only_to_its_check_and_node_until_it_expires() {
     assert_eq!(scenario.assess().await.reasons[0].code, "votersDiffer");
 }
 
-fn refusals(history: &[Recorded]) -> Vec<(u64, String)> {
-    let refused = |r: &Recorded| match &r.body {
-        Body::Event(e) => match &**e {
-            Event::CommandRefused(c) => Some((c.command.revision.0, c.reasons[0].code.clone())),
-            _ => None,
-        },
+fn refusals(stream: &Snapshot) -> Vec<(u64, String)> {
+    let refusals = stream.events().filter_map(|event| match event {
+        Event::CommandRefused(refused) => Some((refused.command.revision.0, refused.reasons[0].code.clone())),
         _ => None,
-    };
-    history.iter().filter_map(refused).collect()
+    });
+    refusals.collect()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -71,6 +72,7 @@ async fn a_worker_applies_valid_waivers_before_planning_and_refuses_the_others()
     let rig = Rig::new(healthy());
     rig.world.with(|w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]);
     rig.append(request("r6i.large").into(), 1).await;
+
     let commands = [
         waived("scheduledEvent", 0, Some("the event requires a stop")),
         waived("votersDiffer", 0, Some("x")),
@@ -78,31 +80,35 @@ async fn a_worker_applies_valid_waivers_before_planning_and_refuses_the_others()
         waived("stopProtection", 7, Some("x")),
         waived("stopProtection", 0, None),
     ];
+
     for (n, command) in commands.into_iter().enumerate() {
         rig.append(command, 10 + n as u128).await;
     }
+
     let (worker, _stop) = rig.spawn(0);
     rig.until("UpdatePlanned", 1).await;
     rig.append(waived("burstableType", 0, Some("late")), 20).await;
 
     let stream = rig.until_end(Duration::from_secs(3600)).await.assert_completed();
     worker.abort();
-    let mut refused = refusals(stream.recorded());
+    let mut refused = refusals(&stream);
     let late = refused.pop().unwrap();
     let expected = [(2, "notWaivable"), (3, "unknownCheck"), (4, "notSupported"), (5, "whyMissing")];
     assert_eq!(refused, expected.map(|(r, c)| (r, c.to_owned())));
     assert_eq!(late.1, "planned");
     assert!(stream.state().unanswered.is_empty());
+
     let plan = stream.state().plan.as_ref().unwrap();
     let check = plan.checks.iter().find(|c| c.code == "scheduledEvent" && c.waived_by.is_some()).expect("waived");
-    assert_eq!((check.severity, check.why.as_deref()), (Some(Refuse), Some("the event requires a stop")));
+    assert_eq!(check.severity, Some(Refuse));
+    assert_eq!(check.why.as_deref(), Some("the event requires a stop"));
     assert!(plan.checks.iter().any(|c| c.code == "ownMachine" && c.outcome == Some(CheckOutcome::Passed)));
     assert!(serde_json::to_string(&plan).unwrap().len() < 30_000, "a plan is a small event");
 
     // The next update of the cluster meets the same scheduled event.
     rig.world.with(|w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]);
     let next = Rig { update: UpdateId(Uuid::from_u128(77)), ..rig.share() };
-    let (history, state) = next.run_as(1, request("m6i.xlarge"), Duration::from_secs(3600)).await;
-    let End::Rejected(end) = state.end.unwrap() else { panic!("{}", lines(&history)) };
+    let next_stream = next.run_to_end_as(1, request("m6i.xlarge"), Duration::from_secs(3600)).await;
+    let End::Rejected(end) = next_stream.state().end.as_ref().unwrap() else { panic!("{next_stream}") };
     assert_eq!(end.reasons[0].code, "scheduledEvent", "no waiver outlives its update");
 }

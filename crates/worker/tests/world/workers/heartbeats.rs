@@ -13,23 +13,29 @@ use uuid::Uuid;
 async fn a_heartbeat_that_arrives_long_after_the_previous_one_does_not_show_a_live_worker() {
     let rig = Rig::new(quick_world(77));
     let heartbeats = Heartbeats::new(Some(ClusterName::from("prod")), rig.clock.now());
+
     let scenario = async {
         let (worker, _stop) = rig.spawn(0);
         sleep(Duration::from_secs(12)).await;
         worker.abort();
         sleep(Duration::from_secs(60)).await;
         let (died, name) = heartbeats.standing_worker().unwrap();
+
         let alive_after_another = async || {
             let last = rig.log.read_last(&name.stream()).await.unwrap().unwrap();
-            let (kind, data, metadata) = (last.event_type.clone(), last.data.clone(), last.metadata.clone());
+            let kind = last.event_type.clone();
+            let data = last.data.clone();
+            let metadata = last.metadata.clone();
             let event = NewEvent { id: Uuid::from_u128(last.revision.0.into()), event_type: kind, data, metadata };
             rig.log.append(&name.stream(), Expected::after(Some(last.revision)), vec![event]).await.unwrap();
             sleep(Duration::from_secs(5)).await;
             heartbeats.standing_worker().unwrap().0
         };
+
         assert_eq!(alive_after_another().await, died, "a frozen event store may have delayed this one");
         assert!(rig.clock.now().since(alive_after_another().await) < Duration::from_secs(20));
     };
+
     tokio::select! {
         never = heartbeats.monitor(&*rig.log, &*rig.clock) => match never {},
         () = scenario => {}

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use esdb_rollout_core::domain::ids::StreamName;
 use esdb_rollout_core::domain::instance::InstanceState;
-use esdb_rollout_rig::{outline, request};
+use esdb_rollout_rig::{Snapshot, request};
 use esdb_rollout_sim::model::WorldConfig;
 
 use super::*;
@@ -39,7 +39,7 @@ async fn no_takeover_relies_on_an_observation_from_before_a_failed_read() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_stopping_worker_hands_over_without_waiting_for_lease_expiry() {
-    for (step, fact) in ["NodeSelected", "InstanceStopRequested", "NodeUpdated"].into_iter().enumerate() {
+    for fact in ["NodeSelected", "InstanceStopRequested", "NodeUpdated"] {
         for same_name in [false, true] {
             let fleet = Fleet::new(9, 1, vec![]);
             let truth = fleet.rigs[0].watch_truth();
@@ -47,7 +47,8 @@ async fn a_stopping_worker_hands_over_without_waiting_for_lease_expiry() {
             let second = (!same_name).then(|| fleet.spawn("w1", 1, Limits::default()));
             fleet.request(0).await;
             fleet.rigs[0].until(fact, 1).await;
-            let holder = assigned(&fleet.rigs[0].history().await)[0].worker.clone();
+
+            let holder = assigned(&fleet.rigs[0].read().await)[0].worker.clone();
             let (leaver, _stays) = match second {
                 Some(second) if holder == "w1".into() => (second, Some(first)),
                 Some(second) => (first, Some(second)),
@@ -55,15 +56,17 @@ async fn a_stopping_worker_hands_over_without_waiting_for_lease_expiry() {
             };
             leaver.shut_down().await;
             let left = fleet.rigs[0].clock.now();
+
             // A restart under the same name supersedes the heartbeat that announced the handover.
             let _next = same_name.then(|| fleet.spawn("w0", 2, Limits::default()));
             fleet.rigs[0].until("WorkerAssigned", 2).await;
             let waited = fleet.rigs[0].clock.now().since(left);
             assert!(waited < Duration::from_secs(8), "{fact}, {same_name}: {waited:?}");
-            let (history, end) = fleet.ended(0).await;
-            let shown = format!("step {step} ({fact}), same name: {same_name}\n{}", lines(&history));
-            assert!(matches!(end, End::Completed(_)), "{shown}");
-            let reasons: Vec<AssignedBecause> = assigned(&history).iter().map(|a| a.reason).collect();
+
+            let stream = fleet.until_end(0).await;
+            let shown = format!("after {fact}, same name: {same_name}\n{stream}");
+            assert_eq!(stream.verdict(), "completed", "{shown}");
+            let reasons: Vec<AssignedBecause> = assigned(&stream).iter().map(|a| a.reason).collect();
             assert_eq!(reasons, [AssignedBecause::Admitted, AssignedBecause::HandedOver], "{shown}");
             assert_eq!(truth.check(), [1, 1, 1, 1], "{shown}");
         }
@@ -92,9 +95,12 @@ impl Fleet {
 }
 
 /// Returns the code of each `UpdateParked` event.
-fn parked(history: &[Recorded]) -> Vec<String> {
-    let events = history.iter().filter_map(|r| if let Body::Event(event) = &r.body { Some(&**event) } else { None });
-    events.filter_map(|e| if let Event::UpdateParked(p) = e { Some(p.code.clone()) } else { None }).collect()
+fn parked(stream: &Snapshot) -> Vec<String> {
+    let codes = stream.events().filter_map(|event| match event {
+        Event::UpdateParked(parked) => Some(parked.code.clone()),
+        _ => None,
+    });
+    codes.collect()
 }
 
 /// Preflight checks only the instance of the worker that plans. A worker that takes over may run on a cluster member.
@@ -115,33 +121,35 @@ async fn a_worker_never_stops_its_own_instance_and_another_worker_continues() {
             let request = json!({ "cluster": "c0", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 5 });
             rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
             rig.until(fact, times).await;
-            let plan = fold(&rig.history().await).plan.unwrap();
+
+            let plan = rig.read().await.state().plan.clone().unwrap();
             let next = plan.members.iter().find(|m| m.node == plan.order[1]).unwrap().instance.clone();
             let _colocated: Vec<RunningWorker> =
                 (0..colocated).map(|n| fleet.spawn_on(&format!("w1{n}"), 10 + n, &next)).collect();
             let elsewhere = another.then(|| fleet.spawn("w2", 2, MANY));
             first.shut_down().await;
+
             if !another {
                 rig.until("UpdateParked", 1).await;
                 tokio::time::sleep(Duration::from_secs(60)).await;
                 let index = (0..4).find(|n| rig.world.with(|w| w.instance_of(*n).clone()) == next).unwrap();
-                let history = rig.history().await;
-                assert_eq!(truth.stops()[index], 0, "{}", lines(&history));
-                assert_eq!(parked(&history), ["ownMachine"], "{}", lines(&history));
-                assert!(assigned(&history).len() <= 1 + colocated as usize, "{}", lines(&history));
+                let stream = rig.read().await;
+                assert_eq!(truth.stops()[index], 0, "{stream}");
+                assert_eq!(parked(&stream), ["ownMachine"], "{stream}");
+                assert!(assigned(&stream).len() <= 1 + colocated as usize, "{stream}");
             }
+
             let _elsewhere = elsewhere.unwrap_or_else(|| fleet.spawn("w2", 2, MANY));
-            let (history, end) = fleet.ended(0).await;
-            let shown = format!("seed {seed}, {colocated} on it, another: {another}\n{}", lines(&history));
-            assert!(matches!(end, End::Completed(_)), "{shown}");
-            let reasons: Vec<AssignedBecause> = assigned(&history).iter().map(|a| a.reason).collect();
+            let stream = fleet.until_end(0).await;
+            let shown = format!("seed {seed}, {colocated} on it, another: {another}\n{stream}");
+            assert_eq!(stream.verdict(), "completed", "{shown}");
+
+            let reasons: Vec<AssignedBecause> = assigned(&stream).iter().map(|a| a.reason).collect();
             assert_eq!(reasons[0], Admitted, "{shown}");
-            assert!(
-                reasons.len() <= 2 + colocated as usize && reasons[1..].iter().all(|r| *r == HandedOver),
-                "{shown}"
-            );
-            assert_eq!(assigned(&history).last().unwrap().worker, "w2".into(), "{shown}");
-            assert_eq!(parked(&history).is_empty(), another, "{shown}");
+            assert!(reasons.len() <= 2 + colocated as usize, "{shown}");
+            assert!(reasons[1..].iter().all(|reason| *reason == HandedOver), "{shown}");
+            assert_eq!(assigned(&stream).last().unwrap().worker, "w2".into(), "{shown}");
+            assert_eq!(parked(&stream).is_empty(), another, "{shown}");
             assert_eq!(truth.check(), [1, 1, 1, 1], "{shown}");
         }
     }
@@ -156,8 +164,9 @@ async fn a_second_worker_with_the_same_name_exits_and_takes_nothing_over() {
     let (newcomer, _stop) = rig.spawn(1);
     let left = tokio::time::timeout(Duration::from_secs(20), newcomer).await.expect("it exits before lease expiry");
     assert!(matches!(left.unwrap(), Err(WorkerError::NamesakeAlive(_))));
-    let (history, _) = rig.ended(LIMIT).await;
-    assert_eq!(outline(&history).matches("WorkerAssigned").count(), 1, "{}", lines(&history));
+
+    let stream = rig.until_end(LIMIT).await;
+    assert_eq!(stream.count("WorkerAssigned"), 1, "{stream}");
     stop.send(Stop::AtSafePoint).unwrap();
     first.await.unwrap().unwrap();
 }
@@ -184,19 +193,20 @@ async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exi
         } else {
             denies.on.store(true, std::sync::atomic::Ordering::SeqCst);
         }
+
         let left = tokio::time::timeout(LIMIT, worker).await.expect("the worker exits").unwrap();
-        let history = rig.history().await;
+        let stream = rig.read().await;
         let states = rig.world.with(|w| (0..4).map(|n| w.instance_state(n)).collect::<Vec<_>>());
-        assert_eq!(states, [InstanceState::Running; 4], "{left:?}\n{}", lines(&history));
+        assert_eq!(states, [InstanceState::Running; 4], "{left:?}\n{stream}");
         assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
-        assert_eq!(outline(&history).matches("CaughtUp").count(), nodes, "{}", lines(&history));
+        assert_eq!(stream.count("CaughtUp"), nodes, "{stream}");
 
         // A second worker with the same name is also denied its heartbeat stream. Without a heartbeat it cannot prove
         // that a lease has expired, so it takes over no update.
         let (same_name, _stop) = denied.spawn(1);
         let left = tokio::time::timeout(LIMIT, same_name).await.expect("the worker exits").unwrap();
         assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
-        assert_eq!(outline(&rig.history().await).matches("WorkerAssigned").count(), 1);
+        assert_eq!(rig.read().await.count("WorkerAssigned"), 1);
 
         // A worker with another name takes over once the first worker's lease has expired.
         let mut other = rig.worker(2);
@@ -204,6 +214,7 @@ async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exi
         let (other, stop) = rig.spawn_worker(other);
         let stream = rig.until_end(LIMIT).await.assert_completed();
         assert_eq!(truth.check(), [1, 1, 1, 1], "{stream}");
+
         stop.send(Stop::AtSafePoint).unwrap();
         other.await.unwrap().unwrap();
     }
@@ -216,7 +227,7 @@ async fn a_worker_with_one_slot_holds_one_lease_at_a_time() {
     fleet.request(1).await;
     let _worker = fleet.spawn("w0", 0, Limits { own: 1, ..MANY });
 
-    let mut spans = [span(fleet.completed(0).await.recorded()), span(fleet.completed(1).await.recorded())];
+    let mut spans = [span(&fleet.completed(0).await), span(&fleet.completed(1).await)];
     spans.sort();
 
     let [(_, first_ended), (second_assigned, _)] = spans;

@@ -28,7 +28,7 @@ fn scheduled_restart() -> Value {
 
 async fn has_started(rig: &Rig) -> bool {
     tokio::time::sleep(Duration::from_secs(10)).await;
-    !assigned(&rig.history().await).is_empty()
+    !assigned(&rig.read().await).is_empty()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -61,7 +61,7 @@ async fn an_undo_with_a_window_is_queued() {
     request["window"] = json!({ "cron": "0 2 * * *", "minutes": 180, "timeZone": "UTC" });
     let undo = fleet.submit(0, 0x80, request).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
-    assert_eq!(undo.history().await.len(), 1, "{}", lines(&undo.history().await));
+    assert_eq!(undo.read().await.recorded().len(), 1, "{}", undo.read().await);
     restart.append(CancelRequested::default().into(), 0x91).await;
     assert!(has_started(&undo).await);
 }
@@ -74,7 +74,7 @@ async fn an_undo_runs_after_consecutive_failures_and_does_not_replace_their_revi
     let request = fleet.resize(1).await;
     fleet.request(0).await;
 
-    assert!(matches!(fleet.ended(0).await.1, End::Failed(_)));
+    fleet.until_end(0).await.assert_verdict("failed");
     tokio::time::sleep(Duration::from_secs(5)).await;
     fleet.request(2).await;
 

@@ -42,7 +42,8 @@ impl AdminWrapper for Partitioned {
         &*self.nodes
     }
     async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
-        let (mut view, is_cut_off) = (self.nodes.gossip(node).await?, *node == self.voter);
+        let mut view = self.nodes.gossip(node).await?;
+        let is_cut_off = *node == self.voter;
         for member in &mut view.members {
             member.is_alive = (member.address == self.voter) == is_cut_off;
             member.state = if is_cut_off { NodeState::Unknown } else { member.state };
@@ -64,7 +65,8 @@ async fn a_partitioned_voter_that_responds_first_does_not_hide_the_majority() {
         let poll = ClusterPoller::of_handle(&handle).poll(&[], &*rig.clock).await.clone();
         let status = Status::of(&"prod".into(), Some(&poll), &History::default(), rig.clock.wall());
         let serving = status.members.iter().filter(|member| member.voter && member.serves).count();
-        assert_eq!((serving, status.alerts().count()), (2, 0), "{status}");
+        assert_eq!(serving, 2, "{status}");
+        assert_eq!(status.alerts().count(), 0, "{status}");
     }
 }
 
@@ -94,7 +96,8 @@ async fn the_number_of_voters_comes_from_any_node_or_else_from_the_configuration
         let rig = Rig::new(quick_world(80));
         let addresses = rig.world.with(|w| (0..failing).map(|n| w.address(n).clone()).collect());
         let mut handle = rig.worker(0).clusters[&"prod".into()].clone();
-        (handle.admin, handle.voters) = (Arc::new(WithoutOptions(rig.admin.clone(), addresses)), voters.map(Voters));
+        handle.admin = Arc::new(WithoutOptions(rig.admin.clone(), addresses));
+        handle.voters = voters.map(Voters);
         let ending = MemberCheck::new("prod".into(), &handle).confirm(&History::default(), &*rig.clock).await;
         assert_eq!(ending, expected, "{failing} nodes fail, {voters:?}");
     }

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::{ClusterName, InstanceId, Revision, UpdateId, WorkerName};
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{AssignedBecause, CancelRequested, Event, WorkerAssigned};
-use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
+use esdb_rollout_core::update::state::{End, State};
 use esdb_rollout_sim::model::{Fault, Write};
 use esdb_rollout_worker::{Limits, REVIEW_STREAM, REVIEWED, Stop, Worker, WorkerError};
 use serde_json::json;
@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, Snapshot, lines, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
@@ -91,29 +91,22 @@ impl Fleet {
         self.rigs[n].until_end(LIMIT).await.assert_completed()
     }
 
-    async fn ended(&self, n: usize) -> (Vec<Recorded>, End) {
-        let (history, state) = self.rigs[n].ended(LIMIT).await;
-        (history, state.end.unwrap())
+    async fn until_end(&self, n: usize) -> Snapshot {
+        self.rigs[n].until_end(LIMIT).await
     }
 }
 
-fn assigned(history: &[Recorded]) -> Vec<WorkerAssigned> {
-    history
-        .iter()
-        .filter_map(|r| match &r.body {
-            Body::Event(event) => match &**event {
-                Event::WorkerAssigned(assigned) => Some(assigned.clone()),
-                _ => None,
-            },
-            Body::Unreadable { .. } | Body::Newer { .. } => None,
-        })
-        .collect()
+fn assigned(stream: &Snapshot) -> Vec<WorkerAssigned> {
+    let assignments = stream.events().filter_map(|event| match event {
+        Event::WorkerAssigned(assigned) => Some(assigned.clone()),
+        _ => None,
+    });
+    assignments.collect()
 }
 
 /// Returns the times at which an update was assigned and at which it ended.
-fn span(history: &[Recorded]) -> (jiff::Timestamp, jiff::Timestamp) {
-    let taken = history.iter().find(|r| matches!(&r.body, Body::Event(e) if e.type_name() == "WorkerAssigned"));
-    (taken.unwrap().at, history.last().unwrap().at)
+fn span(stream: &Snapshot) -> (jiff::Timestamp, jiff::Timestamp) {
+    (stream.times_of("WorkerAssigned")[0], stream.recorded().last().unwrap().at)
 }
 
 const MANY: Limits = Limits { own: 10, fleet: 10, failures: None };
@@ -127,14 +120,16 @@ async fn updates_run_one_at_a_time_across_clusters_and_workers_oldest_first() {
         for n in [2, 0, 3, 1] {
             fleet.request(n).await;
         }
+
         let _workers = [0, 1, 2].map(|w| fleet.spawn(&format!("w{w}"), w, Limits::default()));
         let mut spans = BTreeMap::new();
         for n in 0..4 {
-            let (history, end) = fleet.ended(n).await;
-            assert!(matches!(end, End::Completed(_)), "seed {seed}: {}", lines(&history));
-            assert_eq!(assigned(&history).len(), 1, "seed {seed}: {}", lines(&history));
-            spans.insert(span(&history), n);
+            let stream = fleet.until_end(n).await;
+            assert_eq!(stream.verdict(), "completed", "seed {seed}: {stream}");
+            assert_eq!(stream.count("WorkerAssigned"), 1, "seed {seed}: {stream}");
+            spans.insert(span(&stream), n);
         }
+
         let order: Vec<usize> = spans.values().copied().collect();
         assert_eq!(order, [2, 0, 3, 1], "seed {seed}: the oldest first");
         let times: Vec<(jiff::Timestamp, jiff::Timestamp)> = spans.keys().copied().collect();
@@ -170,8 +165,10 @@ async fn an_unwritable_admission_stream_blocks_only_its_own_cluster() {
     fleet.request(0).await;
     fleet.request(1).await;
     let _worker = fleet.spawn("w0", 0, Limits::default());
-    let (_, state) = fleet.rigs[0].ended(LIMIT).await;
-    assert_eq!(refused(&state), "admissionRefused");
+
+    let stream = fleet.rigs[0].until_end(LIMIT).await;
+    assert_eq!(refused(stream.state()), "admissionRefused");
+
     // An update that ends but cannot be released does not block other clusters either.
     fleet.rigs[1].until("NodeUpdated", 1).await;
     store.tombstone("updatedCluster-c1").await;
@@ -196,8 +193,8 @@ async fn an_update_whose_stream_was_deleted_blocks_only_its_own_cluster() {
     // A new worker, which never saw the update, does not release the cluster either.
     let _next = fleet.spawn("w2", 2, Limits::default());
     tokio::time::sleep(Duration::from_secs(300)).await;
-    let (_, state) = fleet.request_again(0, 0x70).await.ended(LIMIT).await;
-    assert_eq!(refused(&state), "clusterBusy");
+    let stream = fleet.request_again(0, 0x70).await.until_end(LIMIT).await;
+    assert_eq!(refused(stream.state()), "clusterBusy");
 }
 
 /// An operator unlocks a cluster by deleting its admission stream.
@@ -288,7 +285,7 @@ async fn a_request_waits_for_the_release_of_an_update_that_has_ended() {
     fleet.completed(0).await;
     let again = fleet.request_again(0, 0x75).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(again.history().await.len(), 1, "{}", lines(&again.history().await));
+    assert_eq!(again.read().await.recorded().len(), 1, "{}", again.read().await);
 
     *store_faults.denied.lock().unwrap() = None;
     again.until_end(LIMIT).await.assert_completed();
@@ -304,13 +301,14 @@ async fn a_worker_at_its_limit_starts_no_update_but_still_takes_one_over() {
     let other = fleet.spawn("w1", 1, one_slot);
     fleet.request(1).await;
     fleet.rigs[1].until("InstanceStopRequested", 1).await;
-    assert_eq!(assigned(&fleet.rigs[1].history().await)[0].worker, "w1".into(), "w0 has no free slot");
+    assert_eq!(assigned(&fleet.rigs[1].read().await)[0].worker, "w1".into(), "w0 has no free slot");
+
     // The first worker crashes. The other has no free slot either, but takes over because a node may be down.
     first_worker.task.abort();
     fleet.rigs[0].until("WorkerAssigned", 2).await;
 
     let stream = fleet.completed(0).await;
-    assert_eq!(assigned(stream.recorded())[1].reason, AssignedBecause::Silent);
+    assert_eq!(assigned(&stream)[1].reason, AssignedBecause::Silent);
     drop(other);
 }
 
@@ -321,20 +319,17 @@ async fn after_consecutive_failures_no_update_starts_until_an_operator_reviews_t
     let limits = Limits { failures: Some(1), ..MANY };
     let _worker = fleet.spawn("w0", 0, limits);
     fleet.request(0).await;
-
-    let (history, end) = fleet.ended(0).await;
-    assert!(matches!(end, End::Failed(_)), "{}", lines(&history));
+    fleet.until_end(0).await.assert_verdict("failed");
 
     tokio::time::sleep(Duration::from_secs(5)).await;
     fleet.request(1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
-    assert_eq!(fleet.rigs[1].history().await.len(), 1, "the request is queued");
+    assert_eq!(fleet.rigs[1].read().await.recorded().len(), 1, "the request is queued");
 
     // A later request can still be cancelled in the meantime.
     fleet.request(2).await;
-    fleet.rigs[2].append(Event::CancelRequested(CancelRequested::default()), 77).await;
-    let (_, end) = fleet.ended(2).await;
-    assert!(matches!(end, End::Cancelled(_)));
+    fleet.rigs[2].append(CancelRequested::default().into(), 77).await;
+    fleet.until_end(2).await.expect_cancelled();
 
     let reviewed = NewEvent {
         id: Uuid::from_u128(0xfa11),
@@ -343,7 +338,6 @@ async fn after_consecutive_failures_no_update_starts_until_an_operator_reviews_t
         metadata: json!({}),
     };
     fleet.rigs[0].log.append(&REVIEW_STREAM.into(), Expected::NoStream, vec![reviewed]).await.unwrap();
-
     fleet.completed(1).await;
 
     // A completed update resets the failure count, and the cluster of the cancelled request is free.
@@ -362,13 +356,14 @@ async fn a_request_is_rejected_while_metadata_hides_the_admission_of_the_active_
             let event = NewEvent { id, event_type: "$metadata".into(), data, metadata: json!({}) };
             rig.log.append(&"$$updatedCluster-prod".into(), Expected::after(last), vec![event]).await.unwrap();
         };
+
         let rejection_of = async |number| {
             let next = Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
             next.append(request("m6i.2xlarge").into(), number).await;
-            let (history, state) = next.ended(Duration::from_secs(30)).await;
-            let Some(End::Rejected(mut end)) = state.end else { panic!("{}", lines(&history)) };
-            end.reasons.remove(0)
+            let stream = next.until_end(Duration::from_secs(30)).await;
+            stream.expect_rejected().reasons[0].clone()
         };
+
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (worker, _stop) = rig.spawn(0);
         rig.until("UpdatePlanned", 1).await;
