@@ -157,6 +157,7 @@ fn valid() -> Scenario {
         json!({ "node": name(n), "address": { "host": "10.0.0.1", "port": n }, "role": role, "instance": id(n), "oldType": "a.old",
                 "newType": "a.new", "priority": 0 })
     };
+
     let members = [member(0, "Follower"), member(1, "Leader"), member(2, "Follower"), member(3, "ReadOnlyReplica")];
     let request = json!({ "cluster": "prod", "targetInstanceType": "a.new" });
     let events = vec![
@@ -170,6 +171,7 @@ fn valid() -> Scenario {
             json!({ "node": name(0), "attempt": 1, "instance": id(0), "returnTypes": ["a.new", "a.old"], "baseline": null, "process": null }),
         ),
     ];
+
     let voter = |state| (state, 1, 500);
     Scenario {
         events,
@@ -244,6 +246,7 @@ impl Scenario {
                 }
             }
         }
+
         for (n, (age, is_ours)) in self.ages.iter().enumerate() {
             let process = ProcessId(Uuid::from_u128(n as u128 + 1));
             watch.absorb_age(&name(n), process, NOW, Duration::from_secs(*age), *is_ours);
@@ -281,6 +284,7 @@ impl Scenario {
             is_read_only_replica: self.replicas.contains(&n),
             version: None,
         };
+
         let members = (0..self.nodes.len()).map(|n| {
             let (state, epoch, writer) = self.nodes[n];
             let state = self
@@ -290,6 +294,7 @@ impl Scenario {
                 .map_or(state, |(.., reported)| *reported);
             entry(n, (state, epoch, writer), self.gossiping || !self.silent.contains(&n))
         });
+
         let unexpected_member = self.unexpected_member.map(|state| entry(9, (state, 1, 500), true));
         let members = members.chain(unexpected_member).collect();
         View { server: address(of as u16), members }
@@ -331,7 +336,8 @@ impl Scenario {
     }
 
     fn evaluate<T>(&self, evaluate: impl FnOnce(&State, &Observed<'_>) -> T) -> T {
-        let (state, watch) = (fold(&self.history()), self.watch(&self.observations(None), ago(self.polls - 1)));
+        let state = fold(&self.history());
+        let watch = self.watch(&self.observations(None), ago(self.polls - 1));
         assert_eq!(state.broken, None);
         self.evaluate_with(&state, &watch, evaluate)
     }
@@ -347,9 +353,11 @@ impl Scenario {
             let details = InstanceDetails { tags, ..InstanceDetails::default() };
             Instance { details, ..instance::instance(id(n), InstanceType::from(self.has), self.instance_state) }
         };
+
         let at = ago(self.described);
         let [mine, leaders] = &self.tags;
-        let (instance, leaders) = (described(0, mine), described(1, leaders));
+        let instance = described(0, mine);
+        let leaders = described(1, leaders);
         let seen = InstanceSeen { times: 2, pending_seen: self.pending_seen, ..InstanceSeen::first(instance, at) };
         let observed = Observed {
             me: self.me,
@@ -403,6 +411,7 @@ fn an_expired_stop_intent_is_retried_or_aborted_even_if_the_node_is_unresponsive
     s.intent = Some(intent(ago(6)));
     let asks_anew = |next| matches!(next, Next::Record(f) if matches!(f[..], [Event::InstanceStopRequested(_)]));
     assert!(asks_anew(s.next()), "{:?}", s.next());
+
     s.events.push(("CancelRequested", json!({})));
     let given_up = |next: Next| match next {
         Next::Record(facts) => {
@@ -422,14 +431,18 @@ fn a_start_that_was_not_called_has_not_failed() {
         data.as_object_mut().unwrap().extend(more);
         data
     };
+
     let stopped = serde_json::Map::from_iter([("ec2".to_owned(), json!({ "state": "stopped" }))]);
     s.events.push(("InstanceStopped", of(stopped)));
     s.events.push(("InstanceStartRequested", of(serde_json::Map::new())));
-    (s.instance_state, s.silent, s.pending_seen) = (InstanceState::Stopped, vec![0], true);
+    s.instance_state = InstanceState::Stopped;
+    s.silent = vec![0];
+    s.pending_seen = true;
     let read_back = |at| IntentInHand { revision: Revision(7), first_sent: at, acknowledged: None, called: None };
     s.intent = Some(read_back(ago(2)));
     assert!(matches!(s.next(), Next::Wait(w) if w.code == "storeAwaited"), "{:?}", s.next());
     s.intent = Some(read_back(ago(6)));
+
     // The slow event store is also reported.
     let asks_anew = |next| matches!(next, Next::Record(f) if matches!(f[..], [Event::TypeModificationRequested(_), Event::StepDelayed(_)]));
     assert!(asks_anew(s.next()), "{:?}", s.next());
@@ -455,13 +468,15 @@ fn node_recovery_comes_before_acknowledging_commands() {
     let stopped = json!({ "node": name(0), "attempt": 1, "instance": id(0), "type": "a.old", "ec2": { "state": "stopped" }, "observed": [] });
     s.events.push(("InstanceStopped", stopped));
     s.events.push(("PauseRequested", json!({})));
-    (s.instance_state, s.silent) = (InstanceState::Stopped, vec![0]);
+    s.instance_state = InstanceState::Stopped;
+    s.silent = vec![0];
     s.intent = None;
     assert!(
         matches!(s.next(), Next::Record(f) if matches!(f[..], [Event::TypeModificationRequested(_)])),
         "{:?}",
         s.next()
     );
+
     s.store = StoreSeen { away_since: Some(Moment::default()), leader_reported: Some(false), ..StoreSeen::default() };
     let starts = |next: Next| match next {
         Next::Act(a) => {
@@ -470,6 +485,7 @@ fn node_recovery_comes_before_acknowledging_commands() {
         Next::Record(_) | Next::Wait(_) | Next::Done(_) => false,
     };
     assert!(starts(s.next()), "{:?}", s.next());
+
     // Commands are acknowledged while the node's recovery only has to wait.
     s.store = StoreSeen::default();
     s.instance_state = InstanceState::Stopping;
@@ -530,7 +546,10 @@ fn each_unsafe_stop_violates_its_rule() {
         (
             "S2",
             "an unexpected member is the leader",
-            Box::new(|s| (s.nodes[1].0, s.unexpected_member) = (NodeState::Follower, Some(NodeState::Leader))),
+            Box::new(|s| {
+                s.nodes[1].0 = NodeState::Follower;
+                s.unexpected_member = Some(NodeState::Leader);
+            }),
         ),
         ("S3", "more voters are configured", Box::new(|s| s.events[3].1["voters"] = json!(5))),
         (
@@ -540,15 +559,18 @@ fn each_unsafe_stop_violates_its_rule() {
         ),
     ];
     assert_eq!(valid().blockers(), []);
+
     // For a node that has never responded, the plan determines whether it is a voter.
     let unheard = Scenario { silent: vec![2, 3], ..valid() };
     let not_ready = |b: Blocker| if let Blocker::VoterNotReady(n, _) = b { Some(n) } else { None };
     let waits_for: Vec<NodeName> = unheard.blockers().into_iter().filter_map(not_ready).collect();
     assert_eq!(waits_for, [name(2)]);
+
     // One lost response does not mean that a node is down. A node that is down need not agree on the leader.
     let silent = |polls| Scenario { silent: vec![0], polls, ..valid() }.blockers();
     assert!(matches!(silent(valid().polls)[..], [Blocker::NoAgreement(_)]), "{:?}", silent(valid().polls));
     assert_eq!(silent(11), []);
+
     for (rule, what, mutate) in table {
         // Accepting downtime makes no difference with three voters.
         for accepts in [false, true] {
@@ -557,6 +579,7 @@ fn each_unsafe_stop_violates_its_rule() {
             mutate(&mut scenario);
             let found = scenario.violations();
             assert!(rule == SAFETY || found.contains(&rule), "{what}: expected {rule}, found {found:?}");
+
             // The pre-stop checks also block it, independently of the audit.
             let waits =
                 !scenario.blockers().is_empty() || scenario.judge(|s| safety::restarted_beside(s, &name(0))).is_some();
@@ -620,11 +643,14 @@ fn a_replica_that_is_down_is_selected_first() {
     scenario.events.truncate(4);
     let (_, plan) = &mut scenario.events[3];
     let mut another = plan["members"][3].clone();
-    (another["node"], another["instance"], another["address"]["port"]) = (json!(name(4)), json!(id(4)), json!(4));
+    another["node"] = json!(name(4));
+    another["instance"] = json!(id(4));
+    another["address"]["port"] = json!(4);
     plan["members"].as_array_mut().unwrap().push(another);
     plan["order"] = json!([name(3), name(4)]);
     scenario.nodes.push((NodeState::ReadOnlyReplica, 1, 500));
     scenario.polls = DOWN;
+
     for down in [3, 4] {
         scenario.silent = vec![down];
         let next = scenario.evaluate(|state, observed| {
@@ -662,6 +688,7 @@ fn a_restored_priority_needs_a_refreshed_gossip_entry() {
         ("PriorityLowered", lowered),
         ("PriorityRestorationRequested", json!({ "priority": 3 })),
     ];
+
     for (refreshed, is_given_back) in [(5, true), (4, false)] {
         let restoring = calling(Call::SetPriority { address: address(1), priority: 3 }, 1, &facts);
         let mut scenario = Scenario { refreshed, priority: 3, ..restoring };
@@ -678,7 +705,9 @@ fn a_tag_is_confirmed_by_two_recent_descriptions() {
         let next = scenario.evaluate(|state, observed| {
             let mut instances = observed.instances.clone();
             let seen = instances.get_mut(&id(0)).unwrap();
-            (seen.at, seen.fence_since, seen.fence_times) = (ago(age), ago(age + apart), times);
+            seen.at = ago(age);
+            seen.fence_since = ago(age + apart);
+            seen.fence_times = times;
             react(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
         });
         assert_eq!(matches!(next, Next::Record(_)), stands, "{times} times, {apart} s apart, {age} s ago: {next:?}");
@@ -707,6 +736,7 @@ fn each_unsafe_tag_call_violates_its_rule() {
         s.events[3].1["members"][0]["staleFence"] = json!(tag(OTHER, 4));
     };
     let call = |value: String| Call::Tag { instance: id(0), value };
+
     let table: [(Option<&str>, &str, Mutation); 15] = [
         (None, "none", Box::new(|_| ())),
         (None, "the instance has this update's tag", Box::new(|s| s.tags[0] = Some(tag(UPDATE, 3)))),
@@ -735,6 +765,7 @@ fn each_unsafe_tag_call_violates_its_rule() {
             Box::new(|s| s.action.call = Call::Tag { instance: id(2), value: tag(UPDATE, 5) }),
         ),
     ];
+
     let judge = |scenario: Scenario, rule: Option<&str>, what: &str| {
         let found = scenario.violations();
         match rule {
@@ -742,11 +773,13 @@ fn each_unsafe_tag_call_violates_its_rule() {
             Some(rule) => assert!(found.contains(&rule), "{what}: expected {rule}, found {found:?}"),
         }
     };
+
     for (rule, what, mutate) in table {
         let mut scenario = tagging();
         mutate(&mut scenario);
         judge(scenario, rule, what);
     }
+
     let untag = |n: usize, value: String| Call::Untag { instance: id(n), value };
     let table: [(Option<&str>, &str, Mutation); 6] = [
         (None, "none", Box::new(|_| ())),
@@ -756,6 +789,7 @@ fn each_unsafe_tag_call_violates_its_rule() {
         (Some("S4"), "its call was made", Box::new(|s| s.intent.iter_mut().for_each(|i| i.called = Some((NOW, None))))),
         (Some("S5"), "another node's instance", Box::new(move |s| s.action.call = untag(2, tag(UPDATE, 5)))),
     ];
+
     for (rule, what, mutate) in table {
         let mut scenario = untagging();
         mutate(&mut scenario);
@@ -771,6 +805,7 @@ fn a_recovery_start_authorizes_only_the_start() {
         voters: 3,
         folded_from_majority: false,
     };
+
     let ticket = |call: Call, store: StoreSeen, state: InstanceState| Scenario {
         action: Action { node: name(0), call, warrant: Warrant::ReturnTicket(Revision(5)) },
         instance_state: state,
@@ -779,6 +814,7 @@ fn a_recovery_start_authorizes_only_the_start() {
         store,
         ..valid()
     };
+
     let start = || Call::StartInstance { instance: id(0) };
     let modify = |to: &str| Call::ModifyType { instance: id(0), to: InstanceType::from(to) };
     let stopped = InstanceState::Stopped;
@@ -803,6 +839,7 @@ fn a_recovery_start_authorizes_only_the_start() {
         (ticket(stop(0), away(10, Some(false)), InstanceState::Running), Some("S4")),
         (ticket(Call::StartInstance { instance: id(2) }, away(10, Some(false)), stopped), Some("S5")),
     ];
+
     for (i, (scenario, rule)) in table.into_iter().enumerate() {
         let found = scenario.violations();
         match rule {
@@ -839,6 +876,7 @@ fn a_worker_without_the_lease_waits_longer_and_starts_the_instance_unchanged() {
         assert!(audit_rescue(&action, &state, &anothers).is_err(), "the instance has another update's tag");
         audit_rescue(&action, &state, &scenario).is_ok()
     };
+
     let start = |n: usize| Call::StartInstance { instance: id(n) };
     assert!(judge(start(0), 5, 60, 2));
     assert!(!judge(start(0), 5, 59, 2), "a minute");
@@ -862,6 +900,7 @@ fn calling(call: Call, of: usize, facts: &[(&'static str, Value)]) -> Scenario {
         }
         s.events.push((event_type, data));
     }
+
     let revision = Revision(s.events.len() as u64 - 1);
     s.intent = Some(IntentInHand { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called: None });
     s.action = Action { node: name(of), call, warrant: Warrant::Intent(revision) };
@@ -936,7 +975,9 @@ fn taken_for_leader() -> Scenario {
     let members = s.events[3].1["members"].as_array_mut().unwrap();
     members[3]["role"] = json!("Follower");
     let mut fifth = members[3].clone();
-    (fifth["node"], fifth["address"]["port"], fifth["instance"]) = (json!(name(4)), json!(4), json!(id(4)));
+    fifth["node"] = json!(name(4));
+    fifth["address"]["port"] = json!(4);
+    fifth["instance"] = json!(id(4));
     members.push(fifth);
     s
 }
@@ -947,6 +988,7 @@ fn each_other_unsafe_call_violates_its_rule() {
         let intent = s.intent.as_mut().unwrap();
         intent.first_sent = Moment(NOW.0 - Duration::from_millis(ms));
     };
+
     let another = |call: Call| move |s: &mut Scenario| s.action.call = call.clone();
     let quiet = |s: &mut Scenario| s.took_over_at = Some(ago(9));
     let rows: Vec<(&str, Scenario, Mutation, Option<&str>)> = vec![
@@ -1037,6 +1079,7 @@ fn each_other_unsafe_call_violates_its_rule() {
         ("stops the leader of two", few(2), Box::new(|s| s.nodes.swap(0, 1)), Some("S2")),
         ("the other of two is unresponsive", few(2), Box::new(|s| s.silent = vec![1]), Some("S3")),
     ];
+
     for (what, mut scenario, mutate, rule) in rows {
         mutate(&mut scenario);
         let found = scenario.violations();
@@ -1057,6 +1100,7 @@ fn a_stop_needs_a_free_reservation_for_each_type() {
     let taken = vec![reservation("a.old", false), reservation("a.new", true)];
     let elsewhere = vec![reservation("a.old", true), reservation_in(Some("b"), "a.new", true)];
     let scenario = valid();
+
     let violations = |reported: Option<(u64, &[Reservation])>, scenario: &Scenario| {
         let reported = reported.map(|(age, there)| (ago(age), there));
         scenario
@@ -1064,6 +1108,7 @@ fn a_stop_needs_a_free_reservation_for_each_type() {
             .err()
             .map_or(0, |found| found.len())
     };
+
     for (reported, expected) in [
         (Some((2, &*both)), 0),
         (Some((9, &*both)), 2),
@@ -1073,6 +1118,7 @@ fn a_stop_needs_a_free_reservation_for_each_type() {
     ] {
         assert_eq!(violations(reported, &scenario), expected, "{reported:?}");
     }
+
     let start = Call::StartInstance { instance: id(0) };
     let starts = Scenario { action: Action { call: start, ..scenario.action.clone() }, ..scenario };
     assert_eq!(violations(None, &starts), 0, "recovering a node needs no reservation");

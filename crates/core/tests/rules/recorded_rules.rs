@@ -176,6 +176,7 @@ impl Restart {
             let live = (1..).zip(&sample.health).map(|(n, h)| (n, h.map(|code| code == 204))).collect();
             polls.push(Poll { at: seconds(sample.t), live, own: sample.own, views: views.clone() });
         }
+
         let (node, t) = started.expect("a start");
         Restart { node, start: seconds(t), summary: seconds(t + after_start), polls }
     }
@@ -274,10 +275,12 @@ impl Observer {
             let refreshes = self.last.get(node).map_or(0, |(before, n)| n + u64::from(before != own));
             self.last.insert(*node, (own.clone(), refreshes + u64::from(also == Some(*node))));
         }
+
         let mut nodes: Vec<Number> = poll.own.keys().copied().collect();
         if matches!(self.order, Order::Down) {
             nodes.reverse();
         }
+
         for node in nodes {
             let answer = self.answer(poll, node);
             self.watch.absorb(&name(node), at, answer);
@@ -288,6 +291,7 @@ impl Observer {
         let (Some(own), Some(Some(seen))) = (&poll.own[&node], poll.views.get(&node)) else {
             return Answer::Silent { why: "recorded".into() };
         };
+
         let mut members = Vec::new();
         for (member, (word, alive)) in seen {
             if *member == node {
@@ -298,6 +302,7 @@ impl Observer {
             let process = self.process(*member, &inst);
             members.push(entry(*member, process, state(word), *alive));
         }
+
         let process = self.process(node, &own.inst);
         members.push(MemberEntry {
             time_stamp: self.last[&node].1.to_string(),
@@ -343,6 +348,7 @@ fn replay(restart: &Restart, order: Order) -> Fired {
     let mut observer = Observer::new(restart, order);
     let mut fired = None;
     let mut refreshed = (0, Moment::default());
+
     for poll in &restart.polls {
         observer.absorb(poll, poll.at, None);
         if let Some((_, refreshes)) = observer.last.get(&restart.node)
@@ -350,6 +356,7 @@ fn replay(restart: &Restart, order: Order) -> Fired {
         {
             refreshed = (*refreshes, poll.at);
         }
+
         let caught_up = observer.caught_up(poll.at);
         let held = poll.at.since(restart.held());
         match observer.level(poll.at) {
@@ -368,22 +375,27 @@ fn replay(restart: &Restart, order: Order) -> Fired {
             }
             Err(_) => {}
         }
+
         if fired.is_none() && caught_up {
             fired = Some(poll.at);
         }
         assert!(fired.is_none() || caught_up, "{}: caught up at {fired:?}, and then not any more", poll.at);
     }
+
     if let Some(at) = fired {
         return Fired { at, continued: false };
     }
+
     let last = restart.polls.last().unwrap();
     assert!(observer.agreed(last.at), "the recording ends without agreement");
+
     match observer.level(last.at) {
         Err(NotCaughtUp::Confirming { refreshes, .. }) => {
             assert!(refreshes >= REFRESHES_NEEDED, "only {refreshes} refreshes")
         }
         other => panic!("at the end of the recording only time may be missing, not {other:?}"),
     }
+
     let round = refreshed.1.after(GOSSIP_ROUND);
     let mut now = last.at;
     while now < round {
@@ -411,13 +423,16 @@ fn caught_up_is_never_true_before_the_node_is_back_and_soon_after_it_is() {
     println!("{:<48} {:>8} {:>8} {:>8} {:>8}", "recording", "start", "back", "agreed", "fired");
     for file in RESTARTS {
         let restart = Restart::read(file);
-        let (truth, agreed) = (restart.truth(), restart.agreed());
+        let truth = restart.truth();
+        let agreed = restart.agreed();
         assert!(truth >= restart.summary, "{file}: back at {truth}, by its own observer at {}", restart.summary);
+
         for order in [Order::Up, Order::Down] {
             let fired = replay(&restart, order);
             let note = if fired.continued { " (after the recording's end)" } else { "" };
             println!("{file:<48} {:>8} {truth:>8} {agreed:>8} {:>8}{note}", restart.start, fired.at);
             assert!(fired.at >= truth, "{file} {order:?}: true at {}, back at {truth}", fired.at);
+
             if fired.continued {
                 // The refreshes must span 2 s, and the last one can take another gossip round.
                 let bound = truth.after(SPAN_NEEDED + GOSSIP_ROUND);
@@ -441,8 +456,10 @@ fn lag_in_seconds_distinguishes_a_healthy_node_from_one_with_a_backlog() {
         let mut worst = Duration::ZERO;
         let mut measured = 0;
         let mut fetching = Vec::new();
+
         // Measure the other nodes only if the leader does not change, because an election disturbs healthy nodes too.
         let led = restart.polls.iter().all(|l| l.own.values().flatten().any(|o| o.state == "Leader"));
+
         for poll in &restart.polls {
             observer.absorb(poll, poll.at, None);
             for node in 1..=4 {
@@ -462,8 +479,10 @@ fn lag_in_seconds_distinguishes_a_healthy_node_from_one_with_a_backlog() {
                 }
             }
         }
+
         assert!(worst <= healthy, "{file}: a healthy node measured {worst:?} behind");
         assert!(!led || measured > 10, "{file}: {measured} measurements");
+
         println!(
             "{file}: at worst {worst:?} behind; while fetching {:?} to {:?}",
             fetching.iter().min(),
@@ -486,10 +505,13 @@ fn a_leader_change_causes_no_index_lag() {
         for order in [Order::Up, Order::Down] {
             let restart = Restart::read(file);
             let mut observer = Observer::new(&restart, order);
-            let (mut first, mut measured) = (None, 0);
+            let mut first = None;
+            let mut measured = 0;
+
             for poll in &restart.polls {
                 observer.absorb(poll, poll.at, None);
                 let epoch = observer.watch.samples().leader().map(|(_, epoch)| epoch);
+
                 // Skip the initial epoch, because its history before the first poll is unknown.
                 if epoch == *first.get_or_insert(epoch) {
                     continue;
@@ -551,9 +573,11 @@ enum Served {
 fn timeline(file: &str) -> (Vec<(Moment, Number, Served)>, Vec<Moment>) {
     let mut served = Vec::new();
     let mut done = Vec::new();
+
     for line in recorded(file).lines() {
         let mut words = line.split_whitespace();
-        let (t, what) = (words.next().unwrap(), words.next().unwrap());
+        let t = words.next().unwrap();
+        let what = words.next().unwrap();
         if what != "gossip" {
             assert!(["health", "info", "------"].contains(&what), "{file}: {line}");
             if what == "------" {
@@ -561,6 +585,7 @@ fn timeline(file: &str) -> (Vec<(Moment, Number, Served)>, Vec<Moment>) {
             }
             continue;
         }
+
         let node = words.next().and_then(|n| n.strip_prefix('n')).unwrap().parse().unwrap();
         let rest: Vec<&str> = words.collect();
         let answer = match rest.as_slice() {
@@ -635,6 +660,7 @@ fn replay_timeline(file: &str) -> TimelineResult {
             };
             standing.insert(*node, view);
         }
+
         for (node, view) in &standing {
             let answer = match view.clone() {
                 Some(view) => Answer::View { view, live: None },
@@ -642,6 +668,7 @@ fn replay_timeline(file: &str) -> TimelineResult {
             };
             watch.absorb(&name(*node), now, answer);
         }
+
         let silent = standing.values().any(Option::is_none);
         let voters: Vec<&MemberEntry> =
             standing.range(1..=3).filter_map(|(_, view)| view.as_ref().and_then(View::own)).collect();
@@ -650,6 +677,7 @@ fn replay_timeline(file: &str) -> TimelineResult {
         let one_epoch = voters.iter().all(|own| own.epoch == voters[0].epoch);
         let yes = matches!(judge(&watch, &expected, &BTreeSet::new(), now), Agreement::Yes { .. });
         assert_eq!(yes, !silent && (leading, following) == (1, 2) && one_epoch, "{file} {now}: {voters:?}");
+
         result.yes += usize::from(yes);
         result.contested += usize::from(standing.values().flatten().any(|view| led_by(view).len() > 1));
         let epoch = voters.iter().map(|own| own.epoch).max().unwrap_or_default();
@@ -671,6 +699,7 @@ fn replay_timeline(file: &str) -> TimelineResult {
 fn agreement_uses_each_voters_own_entry_and_is_never_withdrawn() {
     let timelines = files("timeline-");
     assert_eq!(timelines.len(), 14, "{timelines:?}");
+
     let mut contested = Vec::new();
     for file in &timelines {
         let result = replay_timeline(file);
@@ -702,10 +731,13 @@ fn a_new_leader_is_agreed_on_within_two_seconds_of_its_election() {
     let text = recorded("23.10.5/view-after-resignation.jsonl");
     let trials: Vec<Trial> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(trials.len(), 10);
+
     for (n, trial) in trials.iter().enumerate() {
         let expected: BTreeSet<NodeName> = trial.changes.keys().copied().map(name).collect();
         let mut watch = ClusterWatch::new(expected.iter().cloned());
-        let (mut led, mut agreed) = (None, None);
+        let mut led = None;
+        let mut agreed = None;
+
         for poll in 0..120 {
             let t = f64::from(poll) / 10.0;
             for (node, changes) in &trial.changes {
@@ -719,6 +751,7 @@ fn a_new_leader_is_agreed_on_within_two_seconds_of_its_election() {
                 let view = View { server: address(*node), members: std::iter::once(own).chain(others).collect() };
                 watch.absorb(&name(*node), seconds(t), Answer::View { view, live: None });
             }
+
             let agreement = judge(&watch, &expected, &BTreeSet::new(), seconds(t));
             if agreement.leader_node() == Some(&name(trial.new_leader)) {
                 agreed.get_or_insert(t);
@@ -726,6 +759,7 @@ fn a_new_leader_is_agreed_on_within_two_seconds_of_its_election() {
                 assert_eq!(agreed, None, "trial {n}: agreement withdrawn at {t}");
             }
         }
+
         let took = agreed.unwrap() - led.unwrap();
         assert!((0.0..2.0).contains(&took), "trial {n}: {took:.1} s after the election");
     }
@@ -751,7 +785,8 @@ fn judged(before: (i64, i64), after: &[(f64, MemberEntry)], leader: (i64, i64), 
 fn assert_kept(case: &str, before: (i64, i64), after: &[(f64, MemberEntry)], leader: (i64, i64)) {
     let bytes = u64::try_from((leader.0 - before.0) * 107 / 100).unwrap();
     let sent = Sent { subscription: Uuid::nil(), bytes, unbroken: true, at: Moment::default() };
-    let (with, without) = (judged(before, after, leader, Some(sent)), judged(before, after, leader, None));
+    let with = judged(before, after, leader, Some(sent));
+    let without = judged(before, after, leader, None);
     assert_eq!(with.kept, DataKept::Yes, "{case}: {}", with.how);
     assert!(without.kept == DataKept::Yes || without.how.contains("already replicating"), "{case}: {}", without.how);
 }
@@ -770,6 +805,7 @@ fn data_that_was_kept_is_judged_kept() {
         let after: Vec<_> = restart.polls.iter().filter(|l| l.at > restart.start).collect();
         let last = after.last().unwrap().own.values().flatten().find(|own| own.state == "Leader").unwrap();
         let own = after.iter().filter_map(|poll| own_of(poll).map(|own| (poll.at.0.as_secs_f64(), own)));
+
         let own: Vec<_> = own
             .map(|(t, own)| {
                 let entry = entry(restart.node, process(restart.node, 1), state(&own.state), true);
@@ -801,9 +837,11 @@ fn data_that_was_kept_is_judged_kept() {
         writer_checkpoint: i64,
         epoch_number: i32,
     }
+
     let text = recorded("23.10.5/restart-unindexed-tail.jsonl");
     let cases: Vec<Unindexed> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(cases.len(), 2);
+
     for case in cases {
         let node = if case.case == "follower" { 1 } else { 4 };
         // Until the process responds, the sample holds an error instead of an entry.
@@ -815,6 +853,7 @@ fn data_that_was_kept_is_judged_kept() {
             })
             .collect();
         assert!(own[0].1.last_commit < case.before.last_commit_position / 2, "{}: as it was recorded", case.case);
+
         let before = (case.before.writer_checkpoint, case.before.last_commit_position);
         let leader = (case.leader_after.writer_checkpoint, case.leader_after.last_commit_position);
         assert_kept(&case.case, before, &own, leader);
@@ -837,6 +876,7 @@ fn data_that_was_lost_is_judged_lost() {
     let text = recorded("23.10.5/data-kept-or-lost.jsonl");
     let cases: Vec<Case> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let mut found = BTreeMap::new();
+
     for case in cases {
         let node = if case.case.starts_with("replica") { 4 } else { 1 };
         let (t, word, epoch, writer) = case.first;
@@ -851,6 +891,7 @@ fn data_that_was_lost_is_judged_lost() {
             let result = judged(before, &[(t, with_positions(entry.clone(), epoch, writer, writer))], leader, sent);
             assert_eq!(result.kept, wanted, "{}: {}", case.case, result.how);
         }
+
         let late = with_positions(entry, 1, case.leader_now, case.leader_now);
         let result = judged(before, &[(t + 20.0, late)], leader, Some(sent));
         assert_eq!(result.kept, wanted, "{}, first observed late: {}", case.case, result.how);

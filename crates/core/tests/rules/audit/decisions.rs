@@ -109,6 +109,7 @@ impl Situation {
             }
             self.next(&state, &observations, since)
         };
+
         // The decision changes about once between two of these times. Bisection finds each change.
         let seconds =
             [1, 3, 6, 9, 12, 16, 20, 25, 31, 40, 46, 61, 90, 121, 181, 301, 601, 901, 1_201, 1_801, 3_601, LONGEST];
@@ -118,7 +119,8 @@ impl Situation {
         for ms in seconds.map(|s| s * 1_000) {
             while outline(&next(ms, &told)) != outline(&outcomes) {
                 // Find the first millisecond with a different decision.
-                let (mut low, mut high) = (at, ms);
+                let mut low = at;
+                let mut high = ms;
                 while high - low > 1 {
                     let middle = low.midpoint(high);
                     if outline(&next(middle, &told)) == outline(&outcomes) { low = middle } else { high = middle }
@@ -151,6 +153,7 @@ impl Situation {
             CallStatus::Announced => Some(intent(Some(since), None)),
             CallStatus::Made(outcome) => Some(intent(Some(since), Some((since, outcome.clone())))),
         };
+
         let trouble = FleetTrouble { why: "throttled".into(), since };
         self.scenario.evaluate_with(state, watch, |state, observed| {
             let current = self.scenario.current_node();
@@ -163,18 +166,23 @@ impl Situation {
                     instance.details.tags.extend(tag.map(|tag| (FENCE_TAG.to_owned(), tag)));
                     InstanceSeen::first(instance, NOW)
                 };
-                (seen.state_since, seen.fence_since) = (since, since);
-                (seen.times, seen.fence_times) = (2, 2);
+                seen.state_since = since;
+                seen.fence_since = since;
+                seen.times = 2;
+                seen.fence_times = 2;
                 match self.reported {
                     Ec2Report::Once if n == current => {
-                        (seen.state_since, seen.fence_since) = (NOW, NOW);
-                        (seen.times, seen.fence_times) = (1, 1);
+                        seen.state_since = NOW;
+                        seen.fence_since = NOW;
+                        seen.times = 1;
+                        seen.fence_times = 1;
                     }
                     Ec2Report::NotPolled | Ec2Report::Unavailable => {
                         seen.at = since;
                         // Descriptions from before a call do not show its outcome.
                         if matches!(self.call_status, CallStatus::Made(_)) {
-                            (seen.times, seen.fence_times) = (0, 0);
+                            seen.times = 0;
+                            seen.fence_times = 0;
                         }
                     }
                     Ec2Report::Stable | Ec2Report::Once | Ec2Report::Omitted => {}
@@ -228,10 +236,16 @@ fn record_due_events(
     loop {
         let next = next(ms, told);
         let fact = match &next {
-            Next::Wait(w) if w.delay => {
-                let (node, step, reason) = (w.node.clone(), w.step.clone(), w.code.to_owned());
-                Some(StepDelayed { node, step, reason, detail: String::new(), numbers: vec![] }.into())
-            }
+            Next::Wait(w) if w.delay => Some(
+                StepDelayed {
+                    node: w.node.clone(),
+                    step: w.step.clone(),
+                    reason: w.code.to_owned(),
+                    detail: String::new(),
+                    numbers: vec![],
+                }
+                .into(),
+            ),
             Next::Record(facts) => match &facts[..] {
                 [Event::UpdateParked(p)] => {
                     // A start that fails for another cause parks again, with another remedy.
@@ -242,10 +256,12 @@ fn record_due_events(
             },
             Next::Wait(_) | Next::Act(_) | Next::Done(_) => None,
         };
+
         let is_news = fact.filter(|fact| !told.iter().any(|(_, known)| known == fact));
         if is_news.is_none() || matches!(next, Next::Record(_)) {
             text += &outline(&next);
         }
+
         let Some(fact) = is_news else {
             if let Next::Wait(waiting) = &next {
                 let left = waiting.numbers.iter().find(|number| number.name == "seconds left");
@@ -253,6 +269,7 @@ fn record_due_events(
             }
             return (text, next);
         };
+
         told.push((ms, fact));
         if matches!(next, Next::Record(_)) {
             text += ", ";
@@ -297,6 +314,7 @@ fn fact(event: &Event) -> String {
         "because",
         "seconds",
     ];
+
     let mut telling: Vec<String> = telling
         .iter()
         .filter_map(|key| match data.get(key)? {
@@ -308,15 +326,18 @@ fn fact(event: &Event) -> String {
             value => Some(value.to_string()),
         })
         .collect();
+
     let texts = |of: &str, key: &str| -> Vec<String> {
         let all = data[of].as_array().into_iter().flatten();
         all.map(|value| value[key].as_str().unwrap_or_default().to_owned()).collect()
     };
     telling.extend(texts("reasons", "code"));
+
     // Every instance event must keep EC2's description as evidence.
     let evidence = texts("observed", "what");
     let of_an_instance = ["Instance", "Type", "Tag"].iter().any(|of| event.type_name().starts_with(of));
     assert!(!of_an_instance || !evidence.is_empty(), "{event:?}");
+
     // EC2's descriptions do not show who made a change, so the evidence points to CloudTrail.
     telling.extend(evidence.iter().any(|what| what.contains("CloudTrail")).then(|| "see CloudTrail".into()));
     telling.extend(data["dataKept"]["kept"].as_str().map(|kept| format!("data kept: {kept}")));
@@ -345,6 +366,7 @@ fn node_update(leads: bool, [from, to]: [&str; 2]) -> Vec<(&'static str, &'stati
             ("follows", "LeadershipTransferred", json!({ "newLeader": name(2), "epoch": 2 })),
         ]);
     }
+
     let positions = json!({ "nodeWriter": 500, "nodeCommit": 500, "leaderWriter": 500, "leaderCommit": 500 });
     let stop = json!({ "returnTypes": [to, from], "baseline": positions, "process": BEFORE, "type": from });
     let back = json!({ "instanceIdOfProcess": process, "state": "Follower", "epoch": 1, "writer": 500, "commit": 500 });
@@ -362,9 +384,11 @@ fn node_update(leads: bool, [from, to]: [&str; 2]) -> Vec<(&'static str, &'stati
         ("catching up", "NodeRejoined", back),
         ("caught up", "CaughtUp", level),
     ]);
+
     if leads {
         facts.push(("its priority restored", "PriorityRestored", json!({ "priority": 3, "by": "restart" })));
     }
+
     facts.extend([("removing the tag", "TagRequested", tag(true)), ("without its tag", "Untagged", tag(true))]);
     facts
 }
@@ -397,6 +421,7 @@ fn call_status_variations() -> Vec<(String, Change)> {
     for (what, call_status) in call_statuses() {
         all.push((what.to_owned(), change(move |s| s.call_status = call_status.clone())));
     }
+
     for (what, call_status) in call_statuses() {
         let tries: &[u64] = match what {
             "read back" | "called" | "accepted" => &[],
@@ -423,14 +448,19 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
     for state in ["pending", "running", "stopping", "stopped", "shutting-down", "terminated", "some-day"] {
         let state: InstanceState = serde_json::from_value(json!(state)).unwrap();
         add(&format!("EC2 reports {state}"), change(move |s| s.scenario.instance_state = state));
-        let once = change(move |s| (s.scenario.instance_state, s.reported) = (state, Ec2Report::Once));
+        let once = change(move |s| {
+            s.scenario.instance_state = state;
+            s.reported = Ec2Report::Once;
+        });
         add(&format!("EC2 reports {state} for the first time"), once);
     }
+
     add(
         "EC2 reports the other type",
         change(|s| s.scenario.has = if s.scenario.has == "a.old" { "a.new" } else { "a.old" }),
     );
     add("EC2 reports an unexpected type", change(|s| s.scenario.has = "a.strange"));
+
     add(
         "EC2 reports a fallback type",
         change(|s| {
@@ -444,6 +474,7 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
     let other =
         move |s: &mut Situation| s.scenario.silent = if silent { vec![] } else { vec![s.scenario.current_node()] };
     add(silence, change(other));
+
     for (what, reported) in [
         ("EC2 was not polled since", Ec2Report::NotPolled),
         ("EC2 stops responding", Ec2Report::Unavailable),
@@ -456,12 +487,14 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
         });
         add(&format!("{what}, and {silence}"), both);
     }
+
     add("EC2 reported pending in between", change(|s| s.scenario.pending_seen = true));
     add("polling of the nodes started late", change(|s| s.unwatched = 5));
     let another_leads = |s: &mut Situation| {
         let nodes = &mut s.scenario.nodes;
         if s.scenario.action.node == name(1) { nodes.swap(1, 2) } else { nodes.swap(0, 1) }
     };
+
     add("another node is the leader", change(another_leads));
     for (what, state, writer) in [
         ("it catches up", NodeState::CatchingUp, 500),
@@ -472,14 +505,17 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
             let n = s.scenario.current_node();
             s.unmoved = true;
             s.scenario.silent.retain(|silent| *silent != n);
-            (s.scenario.nodes[n].0, s.scenario.nodes[n].2) = (state, writer);
+            s.scenario.nodes[n].0 = state;
+            s.scenario.nodes[n].2 = writer;
         });
         add(what, behind);
     }
+
     add("/health/live fails", change(|s| s.scenario.unhealthy = true));
     for priority in [-1, 0, 3] {
         add(&format!("the leader's priority is {priority}"), change(move |s| s.scenario.priority = priority));
     }
+
     for (what, tag) in [
         ("another update's tag", Some(tag(OTHER, 4))),
         ("another tag of this update", Some(tag(UPDATE, 7))),
@@ -487,6 +523,7 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
     ] {
         add(what, change(move |s| s.scenario.tags[s.scenario.current_node()] = tag.clone()));
     }
+
     add("another update's tag on another instance", change(|s| s.other.1 = Some(tag(OTHER, 4))));
     add("another voter is unresponsive", change(|s| s.scenario.silent.push(2)));
     add("another voter catches up", change(|s| s.scenario.nodes[2].0 = NodeState::CatchingUp));
@@ -497,10 +534,12 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
         });
         add(&format!("another voter's instance is {state}"), off);
     }
+
     add("on this worker's machine", change(|s| s.scenario.own_instance = Some(id(s.scenario.current_node()))));
     let away = |s: &mut Situation| s.store = [true, false];
     add("the store accepts no writes", change(|s| s.store = [false, true]));
     add("the store has no leader", change(away));
+
     if silent {
         for (what, more) in [
             ("EC2 has reported the state only once", change(|s| s.reported = Ec2Report::Once)),
@@ -515,6 +554,7 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
             add(&format!("the store has no leader, and {what}"), both);
         }
     }
+
     let shut = json!({ "cron": "0 0 1 7 *", "minutes": 60, "timeZone": "UTC" });
     add("the window is closed", change(move |s| s.scenario.events[0].1["window"] = shut.clone()));
     let last = healthy.scenario.events.len() - 1;
@@ -524,10 +564,12 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
     let accepted = || ("UpdateAccepted", json!({ "request": request, "clusterId": "c" }));
     let retried = |answers: usize| vec![("RetryRequested", json!({ "answers": answers }))];
     let paused = || vec![("PauseRequested", json!({})), ("UpdatePaused", json!({}))];
+
     let and = |mut facts: Vec<Fact>, more: Fact| {
         facts.push(more);
         facts
     };
+
     let invalid_and_cancelled = || vec![accepted(), ("CancelRequested", json!({}))];
     for (what, facts) in [
         ("paused", paused()),
@@ -558,17 +600,21 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
         {
             continue;
         }
+
         let then = change(move |s| {
             s.scenario.events.extend(facts.clone());
             s.broken = broken;
         });
         add(what, then);
     }
+
     let forgotten = invalid_and_cancelled();
     let forgotten = change(move |s| {
         s.scenario.events.extend(forgotten.clone());
-        (s.broken, s.reported) = (true, Ec2Report::Omitted);
+        s.broken = true;
+        s.reported = Ec2Report::Omitted;
     });
+
     add("the history is invalid, it is cancelled, and EC2 omits the instance", forgotten);
     let before = [("UpdateParked", parked()), ("StepDelayed", told("windowClosed"))];
     let called_before = change(move |s| {
@@ -576,6 +622,7 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
         s.scenario.events.splice(last..last, before.clone());
         s.scenario.intent.as_mut().unwrap().revision = Revision(last as u64 + 2);
     });
+
     add("parked before the last event", called_before);
     all
 }
@@ -588,6 +635,7 @@ fn changes(healthy: &Situation) -> Vec<(String, Change)> {
     if intent {
         all.extend(call_status_variations());
     }
+
     for (what, of_the_world) in environment_variations(healthy) {
         all.push((what.clone(), of_the_world.clone()));
         if intent {
@@ -604,9 +652,11 @@ fn changes(healthy: &Situation) -> Vec<(String, Change)> {
             }
         }
     }
+
     if healthy.has_ended() {
         return all;
     }
+
     for (what, store) in [
         ("taken over", [false; 2]),
         ("taken over, and the store has no leader", [true, false]),
@@ -614,7 +664,9 @@ fn changes(healthy: &Situation) -> Vec<(String, Change)> {
     ] {
         let assigned = json!({ "worker": "w", "incarnation": ME, "reason": "silent" });
         let taken_over = change(move |s| {
-            (s.took_over, s.store, s.call_status) = (true, store, CallStatus::ReadBack);
+            s.took_over = true;
+            s.store = store;
+            s.call_status = CallStatus::ReadBack;
             s.scenario.events.push(("WorkerAssigned", assigned.clone()));
         });
         all.push((what.into(), taken_over));
@@ -629,6 +681,7 @@ fn after(leads: bool, facts: &[Fact], request: &Value) -> Situation {
     for (key, value) in request.as_object().unwrap() {
         scenario.events[0].1[key] = value.clone();
     }
+
     let node_update = facts.iter().rposition(|(fact, _)| *fact == "NodeSelected").map_or(0, |at| at + 1);
     let told = |fact: &str| facts[node_update..].iter().any(|(told, _)| *told == fact);
     let is_stopped = told("InstanceStopped") && !told("InstanceStarted");
@@ -640,12 +693,15 @@ fn after(leads: bool, facts: &[Fact], request: &Value) -> Situation {
     if told("InstanceStopped") && !told("NodeRejoined") {
         scenario.silent = vec![of];
     }
+
     if told("PriorityLowered") && !told("InstanceStopped") {
         scenario.priority = -1;
     }
+
     if told("LeadershipTransferred") {
         scenario.nodes.swap(1, 2);
     }
+
     scenario.polls = 16;
     Situation {
         scenario,
@@ -672,6 +728,7 @@ fn steps() -> Vec<(String, Situation)> {
         ("selected, with the beforeLeader gate".to_owned(), after(false, &[], &gated)),
         ("selected, as the leader, resumed from another update".to_owned(), after(true, &[], &resumed)),
     ];
+
     for leads in [false, true] {
         let mut facts = Vec::new();
         for (step, fact, data) in node_update(leads, ["a.old", "a.new"]) {
@@ -682,6 +739,7 @@ fn steps() -> Vec<(String, Situation)> {
                     all.push((step.to_owned(), after(leads, facts, request)));
                 }
             };
+
             add(step, &facts, &plain);
             match step {
                 "lowering priority" => {
@@ -696,7 +754,8 @@ fn steps() -> Vec<(String, Situation)> {
                     let failed = |instance_type: &str, code: &str, again: bool| {
                         ("InstanceStartFailed", json!({ "type": instance_type, "code": code, "again": again }))
                     };
-                    let (lacking, busy) = ("InsufficientInstanceCapacity", "RequestLimitExceeded");
+                    let lacking = "InsufficientInstanceCapacity";
+                    let busy = "RequestLimitExceeded";
                     add("start failed, temporarily", &and(&[failed("a.new", lacking, true)]), &plain);
                     add("start failed, permanently", &and(&[failed("a.new", "Unsupported", false)]), &plain);
                     let start = |instance_type: &str| ("InstanceStartRequested", json!({ "type": instance_type }));
@@ -722,7 +781,8 @@ fn steps() -> Vec<(String, Situation)> {
                     for (what, state) in [("", "CatchingUp"), (", while initializing", "Initializing")] {
                         let mut facts = facts.clone();
                         let (_, rejoined) = facts.last_mut().unwrap();
-                        (rejoined["epoch"], rejoined["state"]) = (json!(-1), json!(state));
+                        rejoined["epoch"] = json!(-1);
+                        rejoined["state"] = json!(state);
                         add(&format!("catching up, at first without an epoch{what}"), &facts, &plain);
                     }
                 }
@@ -736,21 +796,25 @@ fn steps() -> Vec<(String, Situation)> {
             }
         }
     }
+
     let mut more: Vec<(String, Situation)> = Vec::new();
     let mut as_in = |step: &str, but: &str, change: &dyn Fn(&mut Situation)| {
         let (_, mut situation) = all.iter().find(|(known, _)| known == step).unwrap().clone();
         change(&mut situation);
         more.push((format!("{step}, {but}"), situation));
     };
+
     as_in("selected, as the leader, resumed from another update", "where others have lower priorities", &|s| {
         s.scenario.others_priority = -3;
     });
+
     as_in("resigning", "and another node is the leader", &|s| {
         s.scenario.nodes.swap(1, 2);
         s.scenario.nodes[1].0 = NodeState::PreReplica;
     });
     as_in("starting", "and EC2 reports the state from before the stop", &|s| {
-        (s.scenario.instance_state, s.scenario.has) = (InstanceState::Running, "a.old");
+        s.scenario.instance_state = InstanceState::Running;
+        s.scenario.has = "a.old";
     });
     as_in(
         "start failed with its original type",
@@ -766,18 +830,23 @@ fn steps() -> Vec<(String, Situation)> {
     as_in("booting, to be rebooted if it stays unresponsive", "and others report it alive", &|s| {
         s.scenario.gossiping = true
     });
+
     as_in("without its tag", "and EC2 reports the previous type once", &|s| {
-        (s.scenario.has, s.reported) = ("a.old", Ec2Report::Once);
+        s.scenario.has = "a.old";
+        s.reported = Ec2Report::Once;
     });
     all.extend(more);
+
     // The node was started with its original type, because another voter failed or the change was no longer wanted.
     let mut kept = facts_of(node_update(false, ["a.old", "a.new"]));
     kept.retain(|(fact, _)| !fact.starts_with("TypeModif"));
     let starts = kept.iter_mut().filter(|(fact, _)| fact.starts_with("InstanceStart"));
     starts.for_each(|(_, data)| data["type"] = json!("a.old"));
     all.push(("without its tag, with its original type".to_owned(), after(false, &kept, &plain)));
+
     // Rollbacks: one requested by an operator, and one after a failure.
-    let (done, failed) = (done(), failed_later());
+    let done = done();
+    let failed = failed_later();
     let wanted = [&done[..], &[("RollbackRequested", json!({}))]].concat();
     for (why, before, request) in
         [("", wanted, plain), (" after a failure", failed, json!({ "onFailure": "rollBackAll" }))]
@@ -804,7 +873,10 @@ pub(super) fn done() -> Vec<Fact> {
 /// The events of a successful update of node `n`, including its selection.
 pub(super) fn done_of(n: usize) -> Vec<Fact> {
     let mut facts = [&[selected(n)], &done()[..]].concat();
-    facts.iter_mut().for_each(|(_, data)| (data["node"], data["instance"]) = (json!(name(n)), json!(id(n))));
+    facts.iter_mut().for_each(|(_, data)| {
+        data["node"] = json!(name(n));
+        data["instance"] = json!(id(n));
+    });
     facts
 }
 
@@ -828,6 +900,7 @@ fn failed_later() -> Vec<Fact> {
 fn between() -> Vec<(String, Situation)> {
     let done = done();
     let and = |more: &[Fact]| [&done[..], more].concat();
+
     // The target type lacked capacity, so the node got a fallback type.
     let mut spare = done.clone();
     for (fact, data) in &mut spare {
@@ -843,23 +916,27 @@ fn between() -> Vec<(String, Situation)> {
             _ => {}
         }
     }
+
     let at = spare.iter().position(|(fact, _)| *fact == "InstanceStopped").unwrap() + 1;
     let lacking = json!({ "type": "a.new", "code": "InsufficientInstanceCapacity", "again": true });
     spare.splice(at..at, [("InstanceStartRequested", json!({ "type": "a.new" })), ("InstanceStartFailed", lacking)]);
     let changed = json!({ "node": name(2), "what": "instanceType", "found": "a.strange", "expected": "a.old" });
     let changed = and(&[("ForeignChangeSeen", changed)]);
     let accepted = json!({ "node": name(0), "what": "instanceType", "found": "a.strange", "expected": "a.new" });
+
     let accepted = and(&[
         ("ForeignChangeSeen", accepted),
         ("UpdatePaused", json!({})),
         ("ResumeRequested", json!({})),
         ("UpdateResumed", json!({})),
     ]);
+
     let end = |more: Value| {
         let mut end = json!({ "seconds": 1.0, "nodes": [], "elections": 0, "notRunning": [] });
         end.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         end
     };
+
     let plain = json!({});
     let rows = [
         ("before the first node", vec![], plain.clone()),
@@ -895,6 +972,7 @@ fn between() -> Vec<(String, Situation)> {
             plain.clone(),
         ),
     ];
+
     let mut all: Vec<(String, Situation)> = rows
         .into_iter()
         .map(|(what, facts, request)| {
@@ -910,6 +988,7 @@ fn between() -> Vec<(String, Situation)> {
             (what.to_owned(), situation)
         })
         .collect();
+
     let find = |what: &str| all.iter().find(|(known, _)| known == what).unwrap().1.clone();
     let mut wanted = find("before the first node");
     wanted.scenario.has = "a.new";
@@ -918,6 +997,7 @@ fn between() -> Vec<(String, Situation)> {
     let mut called = wanted.clone();
     called.scenario.wrong_entries = vec![(2, 0, NodeState::Leader)];
     all.push(("before the first node, which already has the target type".to_owned(), wanted));
+
     all.push((
         "before the first node, which already has the target type, and is the leader in another node's view".to_owned(),
         called,
@@ -967,6 +1047,7 @@ impl Row {
         };
         let limit =
             outcomes[0].1.rsplit_once("; ").map(|(_, last)| last).filter(|last| is_late(last)).map(str::to_owned);
+
         let without_limit = |then: &str| {
             let Some(limit) = &limit else { return then.to_owned() };
             let ended = then.strip_suffix(limit.as_str()).and_then(|then| then.strip_suffix("; "));
@@ -974,6 +1055,7 @@ impl Row {
             let waits = last.split_once(" s: ").map_or(last, |(_, last)| last).contains("wait ");
             ended.map_or_else(|| format!("{then}{}", if waits { "; no limit" } else { "" }), str::to_owned)
         };
+
         let alone = |part: &str, of_it: &str| outcomes.iter().any(|(change, then)| change == part && then == of_it);
         let is_news = |change: &str, then: &str| {
             !change.rsplit_once(", and ").is_some_and(|(one, other)| alone(one, then) || alone(other, then))
@@ -1002,6 +1084,7 @@ fn usual(rows: &[Row]) -> Vec<(&str, &str)> {
         }
         of_it.push((row, c));
     }
+
     let of_most = |change: &'_ &str| {
         let of_it = &by_change[*change];
         let is_told = |(row, c): &(&Row, &Outcome)| c.is_news && c.then != row.rule();
@@ -1057,12 +1140,14 @@ fn table(situations: Vec<(String, Situation)>) -> String {
     let usual = usual(&rows);
     let mut text = format!("{HOW_TO_READ}\nat every step, unless listed there\n");
     write_lines(&mut text, &by_outcome(usual.iter().copied()));
+
     let usual: BTreeMap<&str, &str> = usual.into_iter().collect();
     for (n, row) in rows.iter().enumerate() {
         writeln!(text, "\n{}\n    default\n        {}", row.step, row.rule()).unwrap();
         if let Some(limit) = &row.limit {
             writeln!(text, "    node timeout\n        {limit}").unwrap();
         }
+
         let mut shortest = (None, differs(row, None, &usual));
         for like in &rows[..n] {
             let by = differs(row, Some(like), &usual);
@@ -1070,6 +1155,7 @@ fn table(situations: Vec<(String, Situation)>) -> String {
                 shortest = (Some(like), by);
             }
         }
+
         if let Some(like) = shortest.0 {
             writeln!(text, "    otherwise as at the step\n        {}", like.step).unwrap();
         }

@@ -43,13 +43,15 @@ fn the_node_timeout_is_suspended_while_waiting_for_an_operator_or_a_window() {
         (vec![awaited], vec![("ApprovalGranted", json!({ "answers": 5 }))]),
         (vec![delayed("windowClosed")], vec![delayed("throttled")]),
     ];
+
     for (begins, ends) in waits {
         let mut history = calling(stop(0), 0, &and(&begins, &ends)).history();
         let goes_on = history.len() - ends.len();
         history[..goes_on].iter_mut().for_each(|recorded| recorded.seen = ago(300));
         history[goes_on..].iter_mut().for_each(|recorded| recorded.seen = ago(200));
         let state = fold(&history);
-        assert_eq!((state.in_hand.unwrap().selected_seen, state.broken), (ago(200), None), "{begins:?}");
+        assert_eq!(state.in_hand.unwrap().selected_seen, ago(200), "{begins:?}");
+        assert_eq!(state.broken, None, "{begins:?}");
     }
 }
 
@@ -63,7 +65,8 @@ fn an_externally_changed_node_is_selected_again_after_a_resume() {
     let resumed = [("ResumeRequested", json!({})), ("UpdateResumed", json!({}))];
     for (before, is_left) in [(vec![], false), (vec![("RollbackRequested", json!({}))], true)] {
         let state = after(&[&left[..], &before, &resumed].concat());
-        assert_eq!((state.results.contains_key(&name(0)), state.broken), (is_left, None), "{before:?}");
+        assert_eq!(state.results.contains_key(&name(0)), is_left, "{before:?}");
+        assert_eq!(state.broken, None, "{before:?}");
     }
 }
 
@@ -72,7 +75,8 @@ fn a_final_event_acknowledges_only_the_commands_that_it_fulfils() {
     let end = json!({ "seconds": 1.0, "nodes": [], "elections": 0, "notRunning": [] });
     let state = after(&[("PauseRequested", json!({})), ("CancelRequested", json!({})), ("UpdateCancelled", end)]);
     let unanswered: Vec<&str> = state.unanswered.iter().map(|u| &*u.type_name).collect();
-    assert_eq!((unanswered, state.broken), (vec!["PauseRequested"], None));
+    assert_eq!(unanswered, vec!["PauseRequested"]);
+    assert_eq!(state.broken, None);
 }
 
 #[test]
@@ -123,7 +127,8 @@ fn an_invalid_history_only_lets_a_stopped_node_recover() {
     let stopped = ("InstanceStopped", json!({}));
     for (before, then, counts) in [(vec![], lowering, false), (done_upto("InstanceStopRequested"), stopped, true)] {
         let broken = and(&before, &twice);
-        let (state, went_on) = (after(&broken), after(&and(&broken, &[then])));
+        let state = after(&broken);
+        let went_on = after(&and(&broken, &[then]));
         assert!(state.broken.is_some());
         assert_eq!(went_on.in_hand != state.in_hand, counts, "{:?}", went_on.in_hand);
     }
@@ -158,18 +163,22 @@ fn a_capacity_shortage_is_recorded_per_zone() {
     let failed = |code: &str| ("InstanceStartFailed", json!({ "type": "a.new", "code": code, "again": true }));
     let busy = and(&done_upto("InstanceStartRequested"), &[failed("RequestLimitExceeded")]);
     assert_eq!(after(&busy).lacked.len(), 0);
+
     let mut scenario = calling(stop(0), 0, &and(&busy, &[start.clone(), failed("InsufficientInstanceCapacity")]));
     for n in 0..4 {
         scenario.events[3].1["members"][n]["zone"] = json!(format!("zone {n}"));
     }
+
     let state = fold(&scenario.history());
     let lacked: Vec<_> = state.lacked.into_keys().collect();
     assert_eq!((lacked, state.broken), (vec![("a.new".into(), Some("zone 0".to_owned()))], None));
+
     // A later successful start clears the record.
     let started = ("InstanceStarted", json!({ "type": "a.new", "ec2": { "state": "running" } }));
     let came = [start.clone(), failed("InsufficientInstanceCapacity"), start, started];
     let state = after(&and(&busy, &came));
-    assert_eq!((state.lacked.len(), state.broken), (0, None));
+    assert_eq!(state.lacked.len(), 0);
+    assert_eq!(state.broken, None);
 }
 
 /// Only a permanent error parks the update.
@@ -181,10 +190,12 @@ fn only_a_permanent_error_counts_as_a_refused_reboot() {
         (Some("outcomeUnknown"), None),
         (Some("UnauthorizedOperation"), Some("UnauthorizedOperation")),
     ];
+
     for (code, refused) in codes {
         let reboot = [("InstanceRebootRequested", json!({})), ("InstanceRebooted", json!({ "code": code }))];
         let state = after(&and(&done_upto("InstanceStarted"), &reboot));
-        assert_eq!((state.in_hand.unwrap().reboot_refused.as_deref(), state.broken), (refused, None), "{code:?}");
+        assert_eq!(state.in_hand.unwrap().reboot_refused.as_deref(), refused, "{code:?}");
+        assert_eq!(state.broken, None, "{code:?}");
     }
 }
 

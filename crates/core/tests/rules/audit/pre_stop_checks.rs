@@ -13,6 +13,7 @@ fn stops_and_resignations_report_exactly_their_blockers() {
         s.events[0].1["acceptDowntime"] = json!(false);
         s
     };
+
     let unselected = |mut s: Scenario| {
         s.events.truncate(4);
         s
@@ -21,6 +22,7 @@ fn stops_and_resignations_report_exactly_their_blockers() {
         s.nodes.swap(0, 1);
         s
     };
+
     let voters = |mut s: Scenario, voters: usize| {
         s.events[3].1["voters"] = json!(voters);
         s
@@ -28,11 +30,13 @@ fn stops_and_resignations_report_exactly_their_blockers() {
     let beside =
         |unexpected_member: NodeState, s: Scenario| Scenario { unexpected_member: Some(unexpected_member), ..s };
     let wrong_entries = |by: usize, who: usize, state| Scenario { wrong_entries: vec![(by, who, state)], ..valid() };
+
     let of = |n: usize, state: NodeState| {
         let mut s = valid();
         s.nodes[n].0 = state;
         s
     };
+
     let listed_alive = |polls: u64| Scenario { silent: vec![3], gossiping: true, polls, ..unselected(valid()) };
     let rows: Vec<Blocked> = vec![
         ("a follower", 0, valid(), &[], &["agreementAwaited"]),
@@ -169,6 +173,7 @@ fn stops_and_resignations_report_exactly_their_blockers() {
             &["agreementAwaited"],
         ),
     ];
+
     for (what, n, scenario, stop, resignation) in rows {
         let codes = |blockers: Vec<Blocker>| blockers.iter().map(Blocker::code).collect::<Vec<_>>();
         let found =
@@ -206,6 +211,7 @@ fn a_recently_restarted_voter_blocks_stopping_the_others() {
         ("it has run for long enough", 0, ages([DAY, DAY, 300]), None),
         ("an update caused the restart", 0, began(&[(DAY, false), (DAY, false), (60, true)]), None),
     ];
+
     for (what, n, scenario, found) in rows {
         assert_eq!(beside(n, scenario), found, "{what}");
     }

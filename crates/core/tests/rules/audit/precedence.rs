@@ -167,6 +167,7 @@ fn a_gate_that_only_reads_precedes_every_preparation() {
     fn freeze(case: &mut Case) {
         case.signals.freeze = Some(Ok(Some(ActiveFreeze::new(Revision(0), "frozen".into()))));
     }
+
     fn expire_the_credentials(case: &mut Case) {
         let at = jiff::Timestamp::UNIX_EPOCH + Duration::from_secs(60);
         case.environment.credentials = CredentialsState::Expiring { at, remedy: String::new() };
@@ -187,6 +188,7 @@ fn a_gate_that_only_reads_precedes_every_preparation() {
         case.fail_the_health_check();
         case.record(&[("HealthChanged", json!({ "command": "alarm", "healthy": false }))]);
     }
+
     let gates: [Gate; 8] = [
         (freeze, "StepDelayed frozen"),
         (expire_the_credentials, "StepDelayed credentialsExpiring"),

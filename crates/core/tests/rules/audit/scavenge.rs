@@ -75,7 +75,8 @@ fn no_run_starts_after_the_time_limit() {
 
     case.age_events(TIME_LIMIT + 1);
     let (result, code) = case.next_task_end();
-    assert_eq!((result.outcome, &*code), (Outcome::Failed, OUT_OF_TIME));
+    assert_eq!(result.outcome, Outcome::Failed);
+    assert_eq!(&*code, OUT_OF_TIME);
 }
 
 #[test]
@@ -89,7 +90,8 @@ fn a_task_that_ends_between_runs_first_polls_for_another_scavenge_unless_the_nod
 
     case.scenario.silent = vec![0];
     let (result, code) = case.next_task_end();
-    assert_eq!((result.left_running, &*code), (None, OUT_OF_TIME));
+    assert_eq!(result.left_running, None);
+    assert_eq!(&*code, OUT_OF_TIME);
 }
 
 /// A node that lacks the latest scavenge point would report success without reaching it.
@@ -170,7 +172,8 @@ fn a_run_that_is_stopped_at_the_time_limit_fails_the_task_for_that_reason() {
 
     case.record(&[stop_intent()]);
     let (result, code) = case.next_task_end();
-    assert_eq!((result.outcome, &*code), (Outcome::Failed, OUT_OF_TIME));
+    assert_eq!(result.outcome, Outcome::Failed);
+    assert_eq!(&*code, OUT_OF_TIME);
 }
 
 #[test]
@@ -200,6 +203,7 @@ fn a_stop_of_the_previous_worker_is_requested_again_once_its_call_can_no_longer_
 fn a_scavenge_completes_only_if_each_node_is_known_to_have_reached_a_new_point() {
     let mut updated = done().pop().unwrap();
     updated.1["type"] = json!("a.old");
+
     let end_after = |runs: &[Fact]| {
         let mut case = before_a_run();
         case.scenario.events[3].1["order"] = json!([name(0)]);

@@ -53,6 +53,7 @@ fn each_condition_refuses_a_call_on_its_own() {
             &["S6: the node is responding"],
         ),
     ];
+
     for (what, scenario, expected) in rows {
         assert_eq!(violations(&scenario), expected, "{what}");
     }

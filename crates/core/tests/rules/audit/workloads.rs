@@ -34,11 +34,12 @@ fn running(names: &[String]) -> WorkloadList {
 }
 
 /// Adds a record to an event, in which these projections are awaited since a resignation in `epoch`.
-fn awaiting(names: &[String], epoch: i32, (fact, mut data): Fact) -> Fact {
+fn awaiting(names: &[String], epoch: i32, fact: Fact) -> Fact {
+    let (event_type, mut data) = fact;
     let names: BTreeMap<_, _> = names.iter().map(|name| (name, "awaited")).collect();
     data["workloads"] =
         json!({ "epoch": epoch, "leader": name(1), "projections": { "names": names }, "subscriptions": {} });
-    (fact, data)
+    (event_type, data)
 }
 
 /// An update of only node `n`, which was selected as the leader and has a lowered priority.
@@ -96,7 +97,8 @@ fn a_projection_that_is_already_awaited_counts_once_towards_the_size_limit() {
     };
 
     let same = recorded_with(&thousand("a"));
-    assert_eq!((same.names.len(), same.unverified), (1000, None));
+    assert_eq!(same.names.len(), 1000);
+    assert_eq!(same.unverified, None);
 
     let others = recorded_with(&thousand("b"));
     assert!(others.names.len() < 2000 && others.unverified.is_some(), "{:?}", others.unverified);
