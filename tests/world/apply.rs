@@ -23,10 +23,10 @@ use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::exit::Exit;
 use esdb_rollout::sim::model::{Fault, WorldConfig};
 use esdb_rollout::update::event::{CancelRequested, PauseRequested, Reason, ResumeRequested};
-use esdb_rollout::update::state::{State, fold};
+use esdb_rollout::update::state::State;
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, checkpoint};
-use esdb_rollout_rig::{Rig, Truth, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, Truth, quick_world, request};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -159,7 +159,7 @@ impl Fixture {
     }
 
     async fn state(&self) -> State {
-        fold(&self.rig.history().await)
+        self.rig.read().await.state().clone()
     }
 
     /// What `status` shows a minute from now.
@@ -178,7 +178,7 @@ impl Fixture {
     /// Asserts that the update is paused after one node, with nothing left behind.
     async fn assert_paused_cleanly(&self) {
         let state = self.state().await;
-        assert!(state.paused.is_some() && state.in_hand.is_none(), "{}", outline(&self.rig.history().await));
+        assert!(state.paused.is_some() && state.in_hand.is_none(), "{}", self.rig.read().await);
         assert_eq!((self.not_running(), self.truth.stops().iter().sum::<u32>()), (vec![], 1));
         assert_eq!(*self.drain.0.lock().unwrap(), 0, "no node stays drained");
     }
@@ -235,7 +235,8 @@ async fn after_a_kill_the_same_command_finishes_the_update_even_if_it_is_interru
     drop(killed);
     let impatient = fixture.apply(RESIZE);
     impatient.signals.send_replace(Interrupt::Pause("SIGTERM"));
-    assert_eq!((fixture.not_running(), impatient.result().await), (vec![down], Ok(Exit::Interrupted)));
+    assert_eq!(fixture.not_running(), vec![down]);
+    assert_eq!(impatient.result().await, Ok(Exit::Interrupted));
     fixture.assert_paused_cleanly().await;
 
     let killed = fixture.apply(RESIZE);
@@ -275,8 +276,9 @@ async fn a_park_ends_the_command_only_when_no_node_is_down() {
     sleep(Duration::from_secs(1400)).await;
     assert!(fixture.state().await.parked.is_some() && !process.task.is_finished());
     assert_eq!(process.result().await, Ok(Exit::Waiting));
+
     let state = fixture.state().await;
-    assert!(state.awaited.is_some() && state.results.len() == 1, "{}", outline(&fixture.rig.history().await));
+    assert!(state.awaited.is_some() && state.results.len() == 1, "{}", fixture.rig.read().await);
     assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 1));
 }
 
@@ -292,7 +294,7 @@ async fn a_cancelled_update_is_ended_although_its_group_cannot_be_resumed() {
     let process = fixture.apply_by_id();
     fixture.voter_goes_down().await;
     fixture.rig.append(CancelRequested::default().into(), 2).await;
-    assert_eq!(process.result().await, Ok(Exit::Cancelled), "{}", outline(&fixture.rig.history().await));
+    assert_eq!(process.result().await, Ok(Exit::Cancelled), "{}", fixture.rig.read().await);
 }
 
 #[test]
@@ -312,9 +314,11 @@ async fn a_lost_store_does_not_end_the_command_before_its_node_runs() {
         let mut fixture = Fixture::new(vec![]).await;
         let mut process = fixture.apply(RESIZE);
         let down = fixture.voter_goes_down().await;
+
         // With one voter left that can read, the event store has no leader until the stopped voter is back.
         let others: Vec<usize> = (0..3).filter(|n| *n != down).take(if is_killed { 1 } else { 2 }).collect();
         fixture.rig.world.with(|w| others.iter().for_each(|n| w.freeze(*n)));
+
         if is_killed {
             drop(process);
             sleep(Duration::from_secs(60)).await;
@@ -333,15 +337,17 @@ async fn a_lost_store_does_not_end_the_command_before_its_node_runs() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn two_commands_at_once_run_one_update() {
     let mut fixture = Fixture::new(vec![]).await;
-    let (first, second) = (fixture.apply(RESIZE), fixture.apply(RESIZE));
+    let first = fixture.apply(RESIZE);
+    let second = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     let late = fixture.apply(RESIZE);
     let mut exits = [first.result().await.unwrap(), second.result().await.unwrap()];
     exits.sort();
+
     // The loser of the race either joins the winner's update or is rejected.
     assert!(matches!(exits, [Exit::Completed, Exit::Completed | Exit::Refused]), "{exits:?}");
     assert_eq!(late.result().await, Ok(Exit::Completed));
-    assert_eq!(outline(&fixture.rig.history().await).matches("WorkerAssigned").count(), 1);
+    assert_eq!(fixture.rig.read().await.count("WorkerAssigned"), 1);
     fixture.assert_completed().await;
 }
 
@@ -353,6 +359,7 @@ async fn recover_pauses_an_update_that_a_standing_worker_runs() {
     fixture.voter_goes_down().await;
     drop(killed);
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
+
     fixture.assert_paused_cleanly().await;
     sleep(Duration::from_secs(300)).await;
     fixture.assert_paused_cleanly().await;
@@ -369,6 +376,7 @@ async fn the_following_command_takes_over_from_a_dead_standing_worker() {
         let following = fixture.apply(RESIZE);
         fixture.voter_goes_down().await;
         assert_eq!(fixture.state().await.holder.unwrap().worker.as_str(), "w1");
+
         worker.abort();
         if is_interrupted {
             // The signal arrives before the command can know that the worker is dead.
@@ -405,11 +413,13 @@ async fn a_retry_that_waits_for_a_worker_is_run_instead_of_a_second_update() {
     let fixture = Fixture::new(vec![]).await;
     let done = serde_json::json!([{ "node": "esdb-1", "done": true }]);
     let mut retry = request("m6i.xlarge");
-    (retry.resumes, retry.target_instance_type) = (serde_json::from_value(done).unwrap(), None);
+    retry.resumes = serde_json::from_value(done).unwrap();
+    retry.target_instance_type = None;
     retry.strategy = serde_json::from_str(r#""Ec2InstanceRestart""#).unwrap();
     fixture.rig.append(retry.into(), 1).await;
     assert_eq!(fixture.apply("--strategy Ec2InstanceRestart --yes").result().await, Ok(Exit::Completed));
-    assert_eq!((fixture.updates().await, fixture.truth.check()), (vec![fixture.rig.update], vec![0, 1, 1]));
+    assert_eq!(fixture.updates().await, vec![fixture.rig.update]);
+    assert_eq!(fixture.truth.check(), vec![0, 1, 1]);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -420,21 +430,25 @@ async fn other_requests_are_left_to_a_standing_worker() {
     let other = Rig { update: UpdateId(Uuid::from_u128(7)), ..fixture.rig.share() };
     other.append(request("m6i.2xlarge").into(), 1).await;
     assert_eq!(process.result().await, Ok(Exit::Completed));
-    assert_eq!(outline(&other.history().await), "UpdateRequested\n");
+    assert_eq!(other.read().await.outline(), "UpdateRequested\n");
+
     let first = fixture.rig.log.read(&fixture.rig.update.stream(), Revision(0), 1).await.unwrap()[0].position;
-    let (advanced, requested) = (checkpoint(&*fixture.rig.log).await.unwrap().1, other.update.stream());
+    let advanced = checkpoint(&*fixture.rig.log).await.unwrap().1;
+    let requested = other.update.stream();
     assert!(first < advanced && advanced < fixture.rig.log.read_last(&requested).await.unwrap().unwrap().position);
 
     let (_worker, _stop) = fixture.rig.spawn(1);
-    other.ended(PATIENCE).await;
+    other.until_end(PATIENCE).await;
     sleep(Duration::from_secs(10)).await;
     let following = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     following.signals.send_replace(Interrupt::Pause("SIGTERM"));
     assert_eq!(following.result().await, Ok(Exit::Interrupted));
-    let (history, state) = fixture.rig.ended(PATIENCE).await;
-    assert_eq!((Exit::of(&state), state.holder.unwrap().worker.as_str()), (Some(Exit::Completed), "w1"));
-    assert_eq!(outline(&history).matches("WorkerAssigned").count(), 1);
+
+    let stream = fixture.rig.until_end(PATIENCE).await;
+    assert_eq!(Exit::of(stream.state()), Some(Exit::Completed));
+    assert_eq!(stream.state().holder.as_ref().unwrap().worker.as_str(), "w1");
+    assert_eq!(stream.count("WorkerAssigned"), 1);
 }
 
 #[cfg(feature = "esdb")]
@@ -446,6 +460,7 @@ async fn after_a_kill_with_a_node_down_the_one_next_command_is_recover() {
     drop(process);
     sleep(Duration::from_secs(10)).await;
     assert_eq!(fixture.status().await.progress.seconds_left, None);
+
     sleep(Duration::from_secs(30)).await;
     let status = fixture.status().await;
     assert_eq!(status.status.next_command(), Some("esdb-rollout apply --recover --cluster prod"), "{status}");

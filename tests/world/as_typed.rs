@@ -30,7 +30,8 @@ fn request(options: &[&str]) -> Result<UpdateRequested, String> {
 
 /// The plan on Thursday, 1 January 2026.
 async fn plan(options: &[&str], spec: Spec) -> String {
-    let (rig, request) = (Rig::new(quick_world(761)), request(options).unwrap());
+    let rig = Rig::new(quick_world(761));
+    let request = request(options).unwrap();
     let handle = rig.worker(0).clusters.values().next().unwrap().clone();
     let found = preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment;
     OperationPlan::new((&request, spec.into()), &found, vec![], HookNames::default(), None, rig.clock.wall())
@@ -102,6 +103,7 @@ fn a_refusal_has_the_cause() {
         ("--window=0-59 0-23 30 2 */1/UTC", "never opens"),
         (&nodes, "`nodes` is the largest"),
     ];
+
     let unexplained = rows.iter().filter(|(typed, cause)| !request(&[typed]).is_err_and(|error| error.contains(cause)));
     assert_eq!(unexplained.map(|(_, cause)| *cause).collect::<Vec<_>>(), [""; 0]);
 }

@@ -11,7 +11,7 @@ use esdb_rollout::domain::ids::UpdateId;
 use esdb_rollout::exit::Exit;
 use esdb_rollout::sim::model::Write;
 use esdb_rollout::update::event::{CancelRequested, UpdateRequested};
-use esdb_rollout_rig::{Rig, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -32,7 +32,8 @@ fn resize(node: &str) -> UpdateRequested {
 /// The exit codes of `list` and of `status --exit-code`.
 async fn exits(rig: &Rig) -> [Result<Exit, String>; 2] {
     capture_output();
-    let (log, clock) = (&*rig.log, &*rig.clock);
+    let log = &*rig.log;
+    let clock = &*rig.clock;
     let listed = ListArgs { cluster: None, limit: 20, no_projections: false, output: Output::Table };
     let shown = StatusArgs { id: None, cluster: None, output: StatusOutput::Table, exit_code: true };
     [list::run(listed, &config(), log, None, clock).await, status::run(shown, &config(), log, clock).await]
@@ -48,18 +49,19 @@ async fn a_released_update_without_a_stream_hides_nothing_and_an_unreleased_one_
         let [deleted, third, active] = [2, 3, 4].map(|number| another(&first, number));
         for (rig, node) in [(&deleted, "esdb-4"), (&first, "esdb-1")] {
             rig.append(resize(node).into(), rig.update.0.as_u128()).await;
-            rig.ended(LIMIT).await;
+            rig.until_end(LIMIT).await;
         }
         deleted.delete(deleted.update.stream().as_str(), how.clone()).await;
 
         // The deleted update does not hide that the first one restarted a voter.
         third.append(resize("esdb-2").into(), 3).await;
         third.until("InstanceStopRequested", 1).await;
-        let history = third.history().await;
-        let waited = history.last().unwrap().at.duration_since(history[0].at);
-        assert!(waited.as_secs() < 120, "{how:?}: {waited:?}\n{}", outline(&history));
+        let third_stream = third.read().await;
+        let waited = third_stream.recorded().last().unwrap().at.duration_since(third_stream.recorded()[0].at);
+        assert!(waited.as_secs() < 120, "{how:?}: {waited:?}\n{third_stream}");
         third.append(CancelRequested::default().into(), 30).await;
-        third.ended(LIMIT).await;
+
+        third.until_end(LIMIT).await;
         sleep(Duration::from_secs(10)).await;
         third.delete(third.update.stream().as_str(), how.clone()).await;
         assert_eq!(exits(&first).await, [Ok(Exit::Completed), Ok(Exit::Completed)], "{how:?}");

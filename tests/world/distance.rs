@@ -65,11 +65,13 @@ async fn a_poll_waits_for_distant_nodes_but_not_for_a_frozen_one() {
     let rig = Rig::new(quick_world(901));
     let healthy = status(&far(&rig, 500, None)).await;
     assert!(healthy.leader.is_some() && healthy.notices.is_empty(), "{healthy}");
+
     let too_far = status(&far(&rig, 1500, None)).await.to_string();
     assert!(too_far.contains("every request timed out"), "{too_far}");
     let started = Instant::now();
     let frozen = status(&far(&rig, 1, Some(3))).await;
     assert!(frozen.notices.len() == 1 && started.elapsed() < Duration::from_millis(1250), "{frozen}");
+
     rig.world.with(|w| (0..w.node_count()).for_each(|n| w.freeze(n)));
     let started = Instant::now();
     let all = status(&far(&rig, 1, None)).await.to_string();
@@ -118,7 +120,8 @@ async fn distance_hides_no_slow_canary_and_fails_no_healthy_one() {
         let event = NewEvent { id: rig.update.0, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
         rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
         let _worker = far(&rig, 300, None).spawn(0);
-        rig.ended(HOUR).await;
+
+        rig.until_end(HOUR).await;
         let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
         let shown = Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()).to_string();
         wrong.extend(Some(shown).filter(|shown| !expected.iter().all(|part| shown.contains(part))));

@@ -158,6 +158,7 @@ fn documented_defaults_match_the_source() {
         ("clusters.NAME.max_reserved_places", RESERVED_PLACES.to_string()),
         ("clusters.NAME.nodes.NODE.address_translated", node.address_translated.to_string()),
     ]);
+
     let rows = table(CONFIGURATION, KEYS);
     let values = rows.iter().filter(|row| row[2].starts_with('`'));
     let documented: BTreeMap<&str, String> =
@@ -241,13 +242,15 @@ fn actions(statement: &Value) -> Vec<&str> {
 
 #[test]
 fn the_policies_allow_exactly_the_calls_that_are_made() {
-    let (mut made, mut named) = (BTreeSet::new(), BTreeSet::new());
+    let mut made = BTreeSet::new();
+    let mut named = BTreeSet::new();
     for source in sources("crates/ec2/src") {
         made.extend(calls(&source));
         named.extend(named_in_errors(&source));
     }
     named.extend(IamAction::ALL.map(|verb| verb.action().to_owned()));
     assert!(made.is_subset(&named), "no error names these calls: {:?}", &made - &named);
+
     // The other policies are for the packaged scripts and for EC2's own use of keys, which the adapter does not call.
     let all: Vec<Value> =
         [DEFAULT_POLICY, CAPACITY_POLICY, AUTO_SCALING_POLICY].into_iter().flat_map(statements).collect();
@@ -266,6 +269,7 @@ fn the_capacity_policy_allows_changes_only_to_the_workers_reservations() {
         "StringEquals": { "ec2:EndDateType": "limited" },
         "Null": { format!("aws:RequestTag/{FENCE_TAG}"): "false" },
     });
+
     let bound = [
         ("DescribeCapacityReservations", &no),
         ("CreateCapacityReservation", &single),
@@ -276,8 +280,10 @@ fn the_capacity_policy_allows_changes_only_to_the_workers_reservations() {
     let placeholder = statements.pop().unwrap();
     assert!(placeholder["Resource"][0].as_str().unwrap().ends_with(DRY_RUN_RESERVATION), "{placeholder}");
     assert_eq!(statements.len(), bound.len());
+
     for (statement, (action, condition)) in statements.iter().zip(bound) {
-        assert_eq!((actions(statement), &statement["Condition"]), (vec![action], condition));
+        assert_eq!(actions(statement), vec![action]);
+        assert_eq!(&statement["Condition"], condition);
         let of_reservations = statement["Resource"][0].as_str().unwrap().ends_with(":capacity-reservation/*");
         assert_eq!(of_reservations, !action.starts_with("Describe"), "{statement}");
     }
@@ -297,12 +303,15 @@ fn the_policy_is_limited_to_tagged_instances_their_type_and_the_fencing_tag() {
     let mut with_condition_keys = BTreeSet::new();
     for statement in statements(DEFAULT_POLICY) {
         assert_eq!(statement["Effect"], "Allow");
-        let (actions, condition) = (actions(&statement), &statement["Condition"]);
+        let actions = actions(&statement);
+        let condition = &statement["Condition"];
         if actions.iter().any(|action| UNBOUND.contains(action)) {
             assert!(actions.iter().all(|action| UNBOUND.contains(action)), "bound without need: {statement}");
-            assert_eq!((&statement["Resource"], condition), (&serde_json::json!(["*"]), &Value::Null));
+            assert_eq!(&statement["Resource"], &serde_json::json!(["*"]));
+            assert_eq!(condition, &Value::Null);
             continue;
         }
+
         if statement["Sid"] == "StartLicensed" {
             assert!(
                 actions == ["StartInstances"] && !statement["Resource"].to_string().contains(":ec2:"),
@@ -311,9 +320,11 @@ fn the_policy_is_limited_to_tagged_instances_their_type_and_the_fencing_tag() {
             continue;
         }
         assert!(statement["Resource"][0].as_str().is_some_and(|arn| arn.ends_with(":instance/*")), "{statement}");
+
         let tags = condition["StringEquals"].as_object().expect("a tag").keys();
         let tags: Vec<&str> = tags.filter_map(|key| key.strip_prefix("aws:ResourceTag/")).collect();
         assert!(tags.len() == 1 && tags[0] != FENCE_TAG, "{statement}");
+
         if condition["StringLike"]["ec2:Attribute/InstanceType"].is_string() {
             with_condition_keys.extend(actions.iter().map(|action| (*action).to_owned()));
         }
@@ -341,6 +352,7 @@ fn documented_variables_match_the_source() {
     let documented: BTreeSet<String> = rows.iter().map(|row| code_span(row[0]).to_owned()).collect();
     assert_eq!(documented.len(), rows.len(), "a variable is listed twice");
     assert_eq!(documented, read);
+
     // The prose must not mention any other variable.
     let words = [SET_UP, RUN_WORKERS, WEB_PAGE, WORKERS, CONFIGURATION]
         .into_iter()
@@ -365,9 +377,11 @@ fn the_unit_matches_the_exit_codes_and_timeouts_in_the_source() {
     for line in [usage, stop_timeout] {
         assert!(UNIT.lines().any(|l| l == line), "the unit does not say {line}");
     }
+
     let codes: Vec<&str> = table(WORKERS, EXIT_CODES).iter().map(|row| row[0]).collect();
     let ends = [Exit::Completed, Exit::Other, Exit::Usage, Exit::Unreachable].map(|exit| exit.code().to_string());
     assert_eq!(codes, ends);
+
     let [stop, start, answer] = minutes;
     let day = 24 * 60 * 60 / HEARTBEAT_EVERY.as_secs();
     let prose = prose();
@@ -385,6 +399,7 @@ fn the_manual_installation_matches_the_package() {
     let scripts = blocks(RUN_WORKERS, "sh");
     let script = scripts.iter().find(|script| script.contains("useradd")).expect("the commands for Amazon Linux");
     assert!(!RUN_WORKERS.contains("cargo "), "a worker's machine is too small to compile");
+
     let mut installed = BTreeSet::new();
     let commands = script.lines().map(|line| line.trim().trim_end_matches(" &&"));
     for line in commands.filter(|line| line.starts_with("sudo install -m")) {
@@ -393,6 +408,7 @@ fn the_manual_installation_matches_the_package() {
         assert!(from == "esdb-rollout" || is_there, "{line}");
         installed.insert(to);
     }
+
     let started = UNIT.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
     let wanted = started.split(' ').filter(|word| word.starts_with('/'));
     assert_eq!(installed, wanted.chain(["/etc/systemd/system/esdb-rollout.service"]).collect());

@@ -115,6 +115,7 @@ fn every_link_resolves_in_the_package() {
     if Command::new("dpkg-deb").arg("--version").output().is_err() {
         return;
     }
+
     // Compressing the real program is slow. A script takes its place, so the tools for binaries must do nothing.
     let directory = run(r#"
         printf '#!/bin/sh\necho esdb-rollout 1.0.0\n' > program
@@ -167,6 +168,7 @@ fn every_page_that_a_source_names_exists() {
         if file.starts_with(repository().join("tests/fixtures/streams")) {
             continue;
         }
+
         // Binary files have no links.
         let Ok(text) = fs::read_to_string(&file) else { continue };
         // The notification tests cite a page of ntfy's manual.

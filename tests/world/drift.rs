@@ -17,7 +17,7 @@ use esdb_rollout::views::timeline::Line;
 use esdb_rollout::views::trouble::{Account, Heard};
 use esdb_rollout::worker::{preview, read_all};
 use esdb_rollout_core::aggregate::{Entry, History};
-use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
@@ -55,7 +55,8 @@ impl Receiver for Forwards {
 /// returns their sorted types.
 async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> Vec<String> {
     let (sender, mut messages) = mpsc::unbounded_channel();
-    let (receiver, on) = (Arc::new(Forwards(sender)), [Occasion::Ended].into());
+    let receiver = Arc::new(Forwards(sender));
+    let on = [Occasion::Ended].into();
     let notifier = Notifier {
         writer: rig.worker(0).writer,
         clusters: vec!["prod".into()],
@@ -64,6 +65,7 @@ async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> 
         addressees: vec![Addressee { name: "test".into(), clusters: [].into(), on, receiver }],
         heartbeat: None,
     };
+
     let (_end, ending) = watch::channel(false);
     tokio::spawn(notifier.run(ending));
     let _worker = rig.spawn(0);
@@ -71,30 +73,36 @@ async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> 
     rig.until("NodeUpdated", 1).await;
     let running = status(rig).await.0.to_string();
     assert!(running.contains("Terraform manages these instances. Do not apply it until"), "{running}");
+
     if let Some(command) = command {
         rig.append(command, 2).await;
     }
-    let (recorded, _) = rig.ended(LIMIT).await;
+
+    let stream = rig.until_end(LIMIT).await;
     let message = tokio::time::timeout(LIMIT, messages.recv()).await.unwrap().unwrap();
 
     let (account, history) = status(rig).await;
-    let (text, json) = (account.to_string(), json!(account));
-    let report = html_of(&account, &recorded, rig.clock.wall(), None);
+    let text = account.to_string();
+    let json = json!(account);
+    let report = html_of(&account, stream.recorded(), rig.clock.wall(), None);
     let instances: Vec<(String, String)> = rig
         .world
         .with(|w| (0..w.node_count()).map(|n| (w.instance_of(n).to_string(), w.instance_type(n).to_owned())).collect());
     let last_lines: Vec<&str> =
         text.lines().skip_while(|line| !line.starts_with("DRIFT: ")).take_while(|line| !line.is_empty()).collect();
     assert_eq!(last_lines.len(), 1 + instances.len(), "{text}");
+
     for output in [&last_lines.join("\n"), &report, &message.text] {
         assert!(output.contains("Terraform manages these instances. Before the next apply"), "{output}");
         for (n, (id, actual)) in instances.iter().enumerate() {
-            assert!(output.contains(&format!("esdb-{} ({id}): {actual}, ", n + 1)), "{output}\n{}", lines(&recorded));
+            assert!(output.contains(&format!("esdb-{} ({id}): {actual}, ", n + 1)), "{output}\n{stream}");
         }
     }
+
     let (id, actual) = &instances[3];
     let replica = json!({ "node": "esdb-4", "tool": "Terraform", "instance": id, "fromType": OLD, "type": actual });
-    assert_eq!((&json["drift"]["nodes"][3], &json!(message)["drift"]), (&replica, &json["drift"]));
+    assert_eq!(&json["drift"]["nodes"][3], &replica);
+    assert_eq!(&json!(message)["drift"], &json["drift"]);
     let mut rows = history.recorded().iter().map(|event| Line::in_history(event, &history));
     assert!(rows.any(|row| row.type_name == "UpdatePlanned" && row.essence.contains("managed by Terraform")));
 
@@ -147,10 +155,10 @@ async fn a_launch_template_is_given_one_type() {
     ] {
         let rig = launched_by_terraform(vec![]);
         let _worker = resize_suspended_group(&rig, nodes).await;
-        let (recorded, _) = rig.ended(LIMIT).await;
+        let stream = rig.until_end(LIMIT).await;
         let text = status(&rig).await.0.to_string();
         let is_complete = text.contains(expected) && text.contains("Do not start an instance refresh");
-        assert!(is_complete, "{text}\n{}", lines(&recorded));
+        assert!(is_complete, "{text}\n{stream}");
     }
 }
 
@@ -160,7 +168,8 @@ async fn a_rollback_asks_for_no_new_type_in_the_launch_template() {
     let _worker = resize_suspended_group(&rig, None).await;
     rig.until("NodeUpdated", 1).await;
     rig.append(RollbackRequested::default().into(), 3).await;
-    rig.ended(LIMIT).await;
+
+    rig.until_end(LIMIT).await;
     let drift = status(&rig).await.0.progress.drift.unwrap();
     assert_eq!(
         drift.message,
@@ -173,8 +182,8 @@ async fn a_rollback_asks_for_no_new_type_in_the_launch_template() {
 async fn a_restart_causes_no_drift() {
     let rig = launched_by_terraform(vec![]);
     let restart = serde_json::from_value(json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" })).unwrap();
-    let (_, state) = rig.run(restart, LIMIT).await;
-    assert!(state.plan.unwrap().checks.iter().all(|check| check.code != "infrastructureAsCode"));
+    let stream = rig.run_to_end(restart, LIMIT).await;
+    assert!(stream.state().plan.as_ref().unwrap().checks.iter().all(|check| check.code != "infrastructureAsCode"));
     assert_eq!(status(&rig).await.0.progress.drift, None);
 }
 
@@ -185,6 +194,7 @@ async fn the_plan_warns_of_a_client_token_without_changing_its_digest() {
         if is_tagged {
             rig.world.with(|w| w.facts_mut().instances[3].details.tags.insert("ManagedBy".into(), "pulumi".into()));
         }
+
         let cluster = rig.worker(0).clusters.values().next().unwrap().clone();
         let plan = async |token: &str| {
             rig.world.with(|w| [0, 3].map(|n| w.set_client_token(n, token)));
@@ -194,6 +204,7 @@ async fn the_plan_warns_of_a_client_token_without_changing_its_digest() {
         let (before, check) = plan("3f1c-by-hand").await;
         assert_eq!(check.outcome == Some(CheckOutcome::Failed), is_tagged, "{check:?}");
         assert_eq!(passed_parts(&check).0, "no infrastructure as code recognised");
+
         let (after, check) = plan("terraform-1").await;
         let found = if is_tagged { "esdb-4 managed by Pulumi; esdb-1" } else { "esdb-1, esdb-4" };
         assert_eq!(check.found, format!("{found} managed by Terraform"));
@@ -204,18 +215,23 @@ async fn the_plan_warns_of_a_client_token_without_changing_its_digest() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_owner_of_a_stack_is_never_told_just_to_edit_the_type() {
-    let (stack, terraform) = (("aws:cloudformation:stack-name", "db"), ("ManagedBy", "Terraform"));
+    let stack = ("aws:cloudformation:stack-name", "db");
+    let terraform = ("ManagedBy", "Terraform");
     for (tags, is_in_group) in [(vec![stack], false), (vec![terraform, stack], true), (vec![("IaC", "cdk")], false)] {
-        let (rig, nodes) = (Rig::new(quick_world(61)), Some(vec!["esdb-4".into()]));
+        let rig = Rig::new(quick_world(61));
+        let nodes = Some(vec!["esdb-4".into()]);
         let tags = tags.iter().map(|(key, value)| (key.to_string(), value.to_string()));
         rig.world.with(|w| w.facts_mut().instances.iter_mut().for_each(|i| i.details.tags.extend(tags.clone())));
-        let (_, state) = if is_in_group {
+
+        let stream = if is_in_group {
             let _worker = resize_suspended_group(&rig, nodes).await;
-            rig.ended(LIMIT).await
+            rig.until_end(LIMIT).await
         } else {
-            rig.run(UpdateRequested { nodes, ..request(TARGET) }, LIMIT).await
+            rig.run_to_end(UpdateRequested { nodes, ..request(TARGET) }, LIMIT).await
         };
-        let check = state.plan.unwrap().checks.into_iter().find(|check| check.code == "infrastructureAsCode");
+
+        let checks = stream.state().plan.clone().unwrap().checks;
+        let check = checks.into_iter().find(|check| check.code == "infrastructureAsCode");
         for advice in [check.unwrap().remedy.unwrap(), status(&rig).await.0.progress.drift.unwrap().message] {
             assert!(advice.contains("UpdatePolicy") && advice.contains("no change set that replaces"), "{advice}");
             assert!(!advice.contains("next apply") && !advice.contains("launch template"), "{advice}");

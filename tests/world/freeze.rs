@@ -11,10 +11,9 @@ use esdb_rollout::config::{Config, parse};
 use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::update::event::{Event, RollbackRequested};
-use esdb_rollout::update::state::{Body, End, Recorded};
 use esdb_rollout::worker::{CLUSTER_FROZEN, Stop, freeze_stream, frozen};
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -36,15 +35,12 @@ async fn freeze_until(rig: &Rig, until: &str) -> Result<Exit, String> {
 }
 
 /// Returns the number of selected nodes, and the details of the delays that a freeze caused.
-fn freeze_delays(history: &[Recorded]) -> (usize, Vec<String>) {
-    let delays = history.iter().filter_map(|r| match &r.body {
-        Body::Event(event) => match &**event {
-            Event::StepDelayed(e) if e.reason == "frozen" => Some(e.detail.clone()),
-            _ => None,
-        },
-        Body::Unreadable { .. } | Body::Newer { .. } => None,
+fn freeze_delays(stream: &Snapshot) -> (usize, Vec<String>) {
+    let delays = stream.events().filter_map(|event| match event {
+        Event::StepDelayed(delayed) if delayed.reason == "frozen" => Some(delayed.detail.clone()),
+        _ => None,
     });
-    (outline(history).matches("NodeSelected").count(), delays.collect())
+    (stream.count("NodeSelected"), delays.collect())
 }
 
 /// The times in this test assume that the simulated clock starts at midnight on 1 January 2026.
@@ -57,17 +53,22 @@ async fn an_update_waits_for_the_freeze_to_end_and_continues_automatically() {
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("StepDelayed", 1).await;
+
     // A new end time is recorded as a second delay.
     freeze_until(&rig, "2026-01-01T03:00:00Z").await.unwrap();
     tokio::time::sleep(Duration::from_secs(2 * 3600 + 1800)).await;
-    let (selected, delays) = freeze_delays(&rig.history().await);
-    assert_eq!((selected, delays.len()), (0, 2), "{delays:?}");
+
+    let (selected, delays) = freeze_delays(&rig.read().await);
+    assert_eq!(selected, 0, "{delays:?}");
+    assert_eq!(delays.len(), 2, "{delays:?}");
     assert!(
         ["ann", "prod", "until Thu 1 Jan 03:00 (UTC)", "sales"].iter().all(|part| delays[1].contains(part)),
         "{delays:?}"
     );
-    let (history, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Completed(_))) && state.parked.is_none(), "{}", lines(&history));
+
+    let stream = rig.until_end(LIMIT).await.assert_completed();
+    assert!(stream.state().parked.is_none(), "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -77,20 +78,19 @@ async fn a_freeze_lets_the_current_node_finish_and_does_not_block_a_rollback() {
     let rig = Rig::new(quick_world(52));
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("InstanceStopped", 1).await;
     freeze_until(&rig, "2026-01-02T00:00:00Z").await.unwrap();
     rig.until("StepDelayed", 1).await;
-    let history = rig.history().await;
-    assert_eq!(
-        (freeze_delays(&history).0, outline(&history).matches("NodeUpdated").count()),
-        (1, 1),
-        "{}",
-        lines(&history)
-    );
-    rig.append(Event::RollbackRequested(RollbackRequested::default()), 2).await;
-    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-    assert!(matches!(state.end, Some(End::Cancelled(_))), "{}", lines(&history));
-    assert!(rig.world.with(|w| w.instance_type(3).to_owned()) == "m6i.large", "{}", lines(&history));
+    let stream = rig.read().await;
+    assert_eq!(freeze_delays(&stream).0, 1, "{stream}");
+    assert_eq!(stream.count("NodeUpdated"), 1, "{stream}");
+
+    rig.append(RollbackRequested::default().into(), 2).await;
+    let stream = rig.until_end(Duration::from_secs(3600)).await;
+    stream.expect_cancelled();
+    assert!(rig.world.with(|w| w.instance_type(3).to_owned()) == "m6i.large", "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -106,6 +106,7 @@ async fn an_unreadable_freeze_lasts_until_it_is_thawed() {
         data: json!({ "until": "Monday" }),
         metadata: Value::Null,
     };
+
     rig.log.append(&freeze_stream(&prod), Expected::NoStream, vec![typed]).await.unwrap();
     let now = rig.clock.wall();
     let held = frozen(&*rig.log, &prod, now).await.unwrap().unwrap();
@@ -134,7 +135,8 @@ impl Tap for Unreadable {
 /// Freezes `prod` with this configuration, and thaws it again. Returns the refusal, if there is one.
 async fn refusal(rig: &Rig, config: &Config) -> Option<String> {
     capture_output();
-    let (log, clock) = (&*rig.log, &*rig.clock);
+    let log = &*rig.log;
+    let clock = &*rig.clock;
     let until = "2026-02-01T00:00:00Z".parse().unwrap();
     let result = freeze(FreezeArgs { cluster: Some("prod".into()), until, asked: ann("x") }, config, log, clock).await;
     assert_eq!(frozen(log, &"prod".into(), clock.wall()).await.unwrap().is_some(), result.is_ok());
@@ -149,6 +151,7 @@ async fn a_freeze_is_refused_only_if_nothing_knows_the_cluster() {
     let refused = refusal(&rig, &staging).await.expect("a refusal");
     assert!(refused.contains("staging") && refused.contains("--config"), "{refused}");
     assert_eq!(refusal(&rig, &Config::default()).await, None, "no cluster is configured");
+
     for prefix in ["$all", "updatedCluster-"] {
         assert_eq!(refusal(&tapped(&rig, Arc::new(Unreadable(prefix))), &staging).await, None, "{prefix}");
     }

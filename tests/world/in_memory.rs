@@ -5,7 +5,7 @@ use std::time::Duration;
 use esdb_rollout::sim::model::WorldConfig;
 use esdb_rollout::update::event::Event;
 use esdb_rollout::update::state::{DATA_LOST, End};
-use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_node_is_stopped_without_a_waiver_and_only_one_voter_with_it() {
@@ -18,14 +18,15 @@ async fn no_node_is_stopped_without_a_waiver_and_only_one_voter_with_it() {
             let waiver = serde_json::json!({ "answers": 0, "check": "inMemoryDatabase", "why": "test data" });
             rig.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 2).await;
         }
+
         let _worker = rig.spawn(0);
-        let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-        let code = match &state.end {
+        let stream = rig.until_end(Duration::from_secs(3600)).await;
+        let code = match &stream.state().end {
             Some(End::Rejected(end)) => &end.reasons[0].code,
             Some(End::Failed(end)) => &end.code,
-            _ => panic!("{}", lines(&history)),
+            _ => panic!("{stream}"),
         };
         let expected = if is_waived { (DATA_LOST, 1) } else { ("inMemoryDatabase", 0) };
-        assert_eq!((code.as_str(), truth.stops().iter().sum::<u32>()), expected, "{}", lines(&history));
+        assert_eq!((code.as_str(), truth.stops().iter().sum::<u32>()), expected, "{stream}");
     }
 }

@@ -28,14 +28,14 @@ use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::sim::world::World;
 use esdb_rollout::update::event::{CancelRequested, Reason, UpdateRequested, Window};
-use esdb_rollout::update::state::{Body, Recorded};
+use esdb_rollout::update::state::Recorded;
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{
     AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, events_of_aws, look_for_events_of_aws,
 };
 use esdb_rollout_rig::access::Access;
 use esdb_rollout_rig::tap::{Away, Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -262,7 +262,9 @@ impl Process {
 /// Starts a process with a crash point.
 fn with_crash_point(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox, crash: &Arc<CrashPoint>) -> Process {
     Process::start(&tapped(rig, crash.clone()), name, number, |from| {
-        let (mailbox, from, crash) = (mailbox.clone(), from.clone(), crash.clone());
+        let mailbox = mailbox.clone();
+        let from = from.clone();
+        let crash = crash.clone();
         vec![addressee("a", Arc::new(Accepts { mailbox, from, crash }))]
     })
 }
@@ -274,26 +276,31 @@ fn healthy(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox) -> Process {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_alert_names_the_node_the_time_the_cause_and_the_remedy() {
-    let (code, for_) = ("InsufficientInstanceCapacity".to_owned(), Duration::from_secs(600));
-    let rig = with(31, Fault::EveryStartFails { code, for_ });
+    let for_ = Duration::from_secs(600);
+    let rig = with(31, Fault::EveryStartFails { code: "InsufficientInstanceCapacity".to_owned(), for_ });
     let mailbox = Mailbox::default();
     let _worker = healthy(&rig, "w1", 0, &mailbox);
     rig.append(request("m6i.xlarge").into(), 1).await;
     let alert = mailbox.until("needsPerson").await;
-    let (history, _) = rig.ended(LIMIT).await;
+
+    let stream = rig.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
-    let count = |event_type| outline(&history).matches(event_type).count();
-    assert!(count("InstanceStartFailed") > 4 && count("UpdateParked") == 1, "{}", lines(&history));
-    assert_eq!(mailbox.moments(), ["started", "needsPerson", "ended"], "{}", lines(&history));
+    let count = |event_type| stream.outline().matches(event_type).count();
+    assert!(count("InstanceStartFailed") > 4 && count("UpdateParked") == 1, "{stream}");
+    assert_eq!(mailbox.moments(), ["started", "needsPerson", "ended"], "{stream}");
+
     let incidents: Vec<_> = mailbox.messages().iter().map(|message| message.incident).collect();
     assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
     assert_eq!(incidents, [None, Some(Incident::Trigger), Some(Incident::Resolve)]);
 
     let down = &alert.down[0];
-    assert_eq!((alert.down.len(), alert.code.as_deref()), (1, Some("instanceWillNotStart")));
+    assert_eq!(alert.down.len(), 1);
+    assert_eq!(alert.code.as_deref(), Some("instanceWillNotStart"));
     assert_eq!(alert.subject, format!("prod: {} is DOWN; the resize to m6i.xlarge needs attention", down.node));
-    let (instance, since) = (down.instance.as_ref().unwrap(), down.since.unwrap());
+
+    let instance = down.instance.as_ref().unwrap();
+    let since = down.since.unwrap();
     let sent = [
         format!("{} ({instance}) has been down for ", down.node),
         format!("since {}", since.strftime("%Y-%m-%d %H:%M:%S UTC")),
@@ -302,6 +309,7 @@ async fn an_alert_names_the_node_the_time_the_cause_and_the_remedy() {
         "Next: ".to_owned(),
         "requested by test".to_owned(),
     ];
+
     for part in &sent {
         assert!(alert.text.contains(part), "{part}\n{}", alert.text);
     }
@@ -337,10 +345,12 @@ async fn a_failing_after_node_hook_sends_an_alert_that_names_the_operation_and_r
     let run = json!({ "command": "upgrade", "arguments": { "version": "24.10.14" } });
     let data = json!({ "cluster": "prod", "strategy": "Command", "run": run });
     let request = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
-    let (worker, mailbox) = (rig.worker(0), Mailbox::default());
+    let worker = rig.worker(0);
+    let mailbox = Mailbox::default();
     let accepts =
         Accepts { mailbox: mailbox.clone(), from: worker.writer.worker.clone(), crash: CrashPoint::new(None) };
-    let ((_stop, stopped), (_end, ending)) = (watch::channel(Stop::No), watch::channel(false));
+    let (_stop, stopped) = watch::channel(Stop::No);
+    let (_end, ending) = watch::channel(false);
     tokio::spawn(notifier(&rig, &worker.writer, vec![addressee("a", Arc::new(accepts))]).run(ending));
     tokio::spawn(worker.run_with(Arc::new(UndrainFails), StartPoint::CheckpointOrBeginning, stopped));
     tokio::time::sleep(AT_ONCE).await;
@@ -351,6 +361,7 @@ async fn a_failing_after_node_hook_sends_an_alert_that_names_the_operation_and_r
     assert!(alert.text.contains("Or: to skip after_node") && !alert.command.contains("retry"), "{shown}");
     assert!(alert.subject.contains("command `upgrade") && !alert.subject.contains("restart"), "{shown}");
     assert!(["undrain", "esdb-4", "exit code 3"].iter().all(|part| alert.text.contains(part)), "{shown}");
+
     // Retries of the hook send no further alerts.
     tokio::time::sleep(2 * QUIET).await;
     assert_eq!(mailbox.moments(), ["started", "needsPerson"], "{}", mailbox.shown());
@@ -364,8 +375,9 @@ async fn data_loss_is_sent_to_a_channel_that_only_gets_alerts() {
         let receiver = Accepts { mailbox: mailbox.clone(), from: from.clone(), crash: CrashPoint::new(None) };
         vec![Addressee { on: [Occasion::NeedsPerson].into(), ..addressee("phone", Arc::new(receiver)) }]
     });
+
     rig.append(request("m6i.xlarge").into(), 1).await;
-    rig.ended(LIMIT).await;
+    rig.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     let last = mailbox.messages().pop().expect("an alert was sent");
     assert_eq!((last.code.as_deref(), last.incident), (Some("dataLost"), Some(Incident::Trigger)), "{}", last.text);
@@ -375,7 +387,8 @@ async fn data_loss_is_sent_to_a_channel_that_only_gets_alerts() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_goes_down_after_its_update_is_not_dated_by_its_planned_stop() {
-    let (rig, mailbox) = (Rig::new(quick_world(43)), Mailbox::default());
+    let rig = Rig::new(quick_world(43));
+    let mailbox = Mailbox::default();
     let _worker = healthy(&rig, "w1", 0, &mailbox);
     rig.append(UpdateRequested { dwell_seconds: Some(600.0), ..request("m6i.xlarge") }.into(), 1).await;
     rig.until("NodeUpdated", 1).await;
@@ -396,27 +409,34 @@ async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
         (|w| _ = w.facts_mut().denied.insert("ResumeProcesses".into()), &["groupNotResumed"]),
         (|w| w.group_mut("db").unwrap().suspended.clear(), &["groupSuspensionLifted", "groupNotResumed"]),
     ];
+
     for (change, expected) in rows {
         let rig = Rig::new(quick_world(44));
         rig.world.with(|w| _ = w.add_to_group("db", 0..4));
-        let (worker, mailbox) = (rig.worker(0), Mailbox::default());
+        let worker = rig.worker(0);
+        let mailbox = Mailbox::default();
         let accepts =
             Accepts { mailbox: mailbox.clone(), from: worker.writer.worker.clone(), crash: CrashPoint::new(None) };
-        let ((_stop, stopped), (_end, ending)) = (watch::channel(Stop::No), watch::channel(false));
+        let (_stop, stopped) = watch::channel(Stop::No);
+        let (_end, ending) = watch::channel(false);
         tokio::spawn(notifier(&rig, &worker.writer, vec![addressee("a", Arc::new(accepts))]).run(ending));
         let access = Arc::new(Access(GroupAccess::Suspend));
         tokio::spawn(worker.run_with(access, StartPoint::CheckpointOrBeginning, stopped));
         rig.append(request("m6i.xlarge").into(), 1).await;
+
         rig.until("InstanceStopped", 1).await;
         rig.append(CancelRequested::default().into(), 2).await;
         rig.world.with(change);
+
         let ended = mailbox.until("ended").await;
         let warnings: Vec<&str> = ended.warnings.iter().map(|warning| warning.code).collect();
         let alerts: Vec<String> = mailbox.messages().into_iter().filter_map(|message| message.code).collect();
         let mut alerts: Vec<&str> = alerts.iter().map(String::as_str).collect();
         alerts.dedup();
-        let (open, expected_open) = (mailbox.open_incidents().len(), expected.len().min(1));
+        let open = mailbox.open_incidents().len();
+        let expected_open = expected.len().min(1);
         assert_eq!((&*warnings, &*alerts, open), (expected, expected, expected_open), "{}", mailbox.shown());
+
         let suggests_retry = |message: &Message| message.command.contains("retry");
         assert!(!mailbox.messages().iter().any(suggests_retry), "a cancelled update refuses it: {}", mailbox.shown());
     }
@@ -426,28 +446,38 @@ async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
 async fn an_aws_scheduled_event_is_sent_once_and_opens_no_incident() {
     let rig = Rig::new(quick_world(44));
     let mailbox = Mailbox::default();
-    let (mut first, mut second) = (rig.worker(0), rig.worker(1));
-    (first.writer.worker, second.writer.worker) = ("w1".into(), "w2".into());
+    let mut first = rig.worker(0);
+    let mut second = rig.worker(1);
+    first.writer.worker = "w1".into();
+    second.writer.worker = "w2".into();
     for worker in [&first, &second] {
-        let (mailbox, from) = (mailbox.clone(), worker.writer.worker.clone());
-        let receiver = Accepts { mailbox, from, crash: CrashPoint::new(None) };
+        let receiver =
+            Accepts { mailbox: mailbox.clone(), from: worker.writer.worker.clone(), crash: CrashPoint::new(None) };
         tokio::spawn(look_out_for_aws(worker.clone(), vec![addressee("a", Arc::new(receiver))]));
     }
+
     tokio::time::sleep(QUIET).await;
     assert_eq!(mailbox.messages().len(), 0, "{}", mailbox.shown());
+
     let retired = |w: &mut World| {
         let not_before = Some("2026-01-15T02:00:00Z".parse().unwrap());
-        let (code, description) = ("instance-retirement".to_owned(), "degraded hardware".to_owned());
+        let code = "instance-retirement".to_owned();
+        let description = "degraded hardware".to_owned();
         w.facts_mut().instances[1].events = vec![ScheduledEvent { code, description, not_before }];
     };
+
     rig.world.with(retired);
     tokio::time::sleep(Duration::from_secs(3600)).await;
     let sent = mailbox.messages();
-    assert_eq!((sent.len(), sent[0].incident, sent[0].code.as_deref()), (1, None, Some("scheduledEvent")));
+    assert_eq!(sent.len(), 1);
+    assert_eq!(sent[0].incident, None);
+    assert_eq!(sent[0].code.as_deref(), Some("scheduledEvent"));
     assert!(sent[0].subject.contains("retire") && sent[0].subject.contains("esdb-2"), "{}", mailbox.shown());
     assert_eq!(sent[0].command, "esdb-rollout start --cluster prod --strategy Ec2InstanceRestart --nodes esdb-2");
+
     let known = events_of_aws(&*rig.log, &"prod".into(), rig.clock.wall()).await.unwrap();
     assert_eq!(known.iter().map(|event| event.node.as_str()).collect::<Vec<_>>(), ["esdb-2"]);
+
     // Running that command moves the node, which clears the event.
     let moves = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-2"] });
 
@@ -461,10 +491,12 @@ async fn an_aws_scheduled_event_is_sent_once_and_opens_no_incident() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_due_reboot_event_stays_visible_until_the_advised_reboot_clears_it() {
     let rig = Rig::new(quick_world(39));
-    let (cluster, worker) = ("prod".into(), rig.worker(0));
+    let cluster = "prod".into();
+    let worker = rig.worker(0);
     let not_before = Some(rig.clock.wall() - Duration::from_secs(60));
     let event = ScheduledEvent { code: "system-reboot".into(), description: String::new(), not_before };
     rig.world.with(|w| w.facts_mut().instances[1].events = vec![event]);
+
     let current = async || {
         tokio::time::sleep(Duration::from_secs(60)).await;
         look_for_events_of_aws(&worker, &cluster).await.unwrap();
@@ -473,6 +505,7 @@ async fn a_due_reboot_event_stays_visible_until_the_advised_reboot_clears_it() {
     let [due] = &current().await[..] else { panic!("the event is not listed") };
     assert!(due.what(rig.clock.wall()).contains("at any moment"), "{due:?}");
     assert_eq!(due.command(&cluster), "esdb-rollout start --cluster prod --strategy Ec2InstanceReboot --nodes esdb-2");
+
     rig.fleet.reboot(&due.instance).await.unwrap();
     assert_eq!(current().await, []);
 }
@@ -481,17 +514,21 @@ async fn a_due_reboot_event_stays_visible_until_the_advised_reboot_clears_it() {
 /// update has fewer points.
 async fn crash_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
     let rig = expired_credentials(32);
-    let (mailbox, crash) = (Mailbox::default(), CrashPoint::new(Some(at)));
+    let mailbox = Mailbox::default();
+    let crash = CrashPoint::new(Some(at));
     let dying = with_crash_point(&rig, "w1", 0, &mailbox, &crash);
     // The delay keeps the update running for long enough to report its recovery.
     rig.append(UpdateRequested { dwell_seconds: Some(10.0), ..request("m6i.xlarge") }.into(), 1).await;
+
     // Let the first worker acquire the lease.
     rig.until("WorkerAssigned", 1).await;
     let beside = is_there.then(|| healthy(&rig, next, 1, &mailbox));
+
     let whole = async {
         mailbox.until("ended").await;
         tokio::time::sleep(AT_ONCE).await;
     };
+
     tokio::select! {
         () = crash.crashed.notified() => {}
         () = whole => return None,
@@ -499,7 +536,8 @@ async fn crash_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
     dying.kill().await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let _next = beside.unwrap_or_else(|| healthy(&rig, next, 1, &mailbox));
-    rig.ended(LIMIT).await;
+    rig.until_end(LIMIT).await;
+
     // A duplicate of the last message is sent once the first worker's lease has expired.
     mailbox.until("ended").await;
     tokio::time::sleep(2 * LEASE).await;
@@ -508,7 +546,8 @@ async fn crash_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
 
 /// Crashes a worker at each point in turn. Returns the number of points and of duplicates.
 async fn crash_at_each_point(next: &str, is_there: bool) -> (usize, usize) {
-    let (mut at, mut repeated) = (0, 0);
+    let mut at = 0;
+    let mut repeated = 0;
     while let Some(mailbox) = crash_at(at, next, is_there).await {
         let (sent, repeats) = mailbox.sent();
         let which = format!("crashed at point {at}, {next} continues\n{}", mailbox.shown());
@@ -528,7 +567,8 @@ async fn a_crash_during_delivery_loses_nothing_and_causes_at_most_one_duplicate(
     let (points, repeats) = crash_at_each_point("w1", false).await;
     // One point is the initial checkpoint. Each of the four messages adds a claim, a delivery and a confirmation. A
     // crash before the confirmation causes a duplicate.
-    assert_eq!((points, repeats), (13, 4));
+    assert_eq!(points, 13);
+    assert_eq!(repeats, 4);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -548,13 +588,12 @@ async fn started_is_sent_when_the_first_node_is_selected() {
     let window = Window { cron: "10 0 * * *".into(), minutes: 60, time_zone: "UTC".into() };
     rig.append(UpdateRequested { window: Some(window), ..request("m6i.xlarge") }.into(), 1).await;
     rig.until("UpdatePlanned", 1).await;
+
     let sent = mailbox.until("started").await;
-    let history = rig.history().await;
-    let is_taken =
-        |recorded: &&Recorded| matches!(&recorded.body, Body::Event(event) if event.type_name() == "NodeSelected");
-    let taken = history.iter().find(is_taken).unwrap_or_else(|| panic!("{}", lines(&history))).at;
+    let stream = rig.read().await;
+    let taken = stream.times_of("NodeSelected")[0];
     let opens: jiff::Timestamp = "2026-01-01T00:10:00Z".parse().unwrap();
-    assert!(taken >= opens, "{}", lines(&history));
+    assert!(taken >= opens, "{stream}");
     assert!(sent.at >= taken && sent.at.duration_since(taken).unsigned_abs() < AT_ONCE, "{taken}\n{}", mailbox.shown());
     assert_eq!(mailbox.moments(), ["started"]);
 }
@@ -567,7 +606,8 @@ async fn only_the_lease_holder_sends() {
         ["w1", "w2", "w3"].iter().zip(0..).map(|(name, number)| healthy(&rig, name, number, &mailbox)).collect();
     tokio::time::sleep(Duration::from_secs(30)).await;
     rig.append(request("m6i.xlarge").into(), 1).await;
-    rig.ended(LIMIT).await;
+
+    rig.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn", "ended"], "{}", mailbox.shown());
     for (from, message) in mailbox.0.lock().unwrap().iter() {
@@ -577,9 +617,12 @@ async fn only_the_lease_holder_sends() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failing_channel_blocks_neither_other_channels_nor_the_update() {
-    let (quick, slow) = (expired_credentials(34), expired_credentials(34));
-    let undisturbed = quick.run(request("m6i.xlarge"), LIMIT).await.0;
-    let (mailbox, late) = (Mailbox::default(), Mailbox::default());
+    let quick = expired_credentials(34);
+    let slow = expired_credentials(34);
+    let undisturbed = quick.run_to_end(request("m6i.xlarge"), LIMIT).await;
+    let mailbox = Mailbox::default();
+    let late = Mailbox::default();
+
     let _worker = Process::start(&slow, "w1", 0, |from| {
         let accepts = Accepts { mailbox: mailbox.clone(), from: from.clone(), crash: CrashPoint::new(None) };
         let refuses = FailsAtFirst { times: AtomicUsize::new(4), mailbox: late.clone() };
@@ -590,15 +633,19 @@ async fn a_failing_channel_blocks_neither_other_channels_nor_the_update() {
         ]
     });
     slow.append(request("m6i.xlarge").into(), 1).await;
-    let (history, _) = slow.ended(LIMIT).await;
+
+    let slow_stream = slow.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn", "ended"], "{}", mailbox.shown());
     assert_eq!(late.sent(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", late.shown());
-    let last = |history: &[esdb_rollout::update::state::Recorded]| {
-        history.last().unwrap().at.duration_since(history[0].at).as_secs_f64()
+
+    let duration = |stream: &Snapshot| {
+        let recorded = stream.recorded();
+        recorded.last().unwrap().at.duration_since(recorded[0].at).as_secs_f64()
     };
-    assert_eq!(outline(&history), outline(&undisturbed));
-    assert!((last(&history) - last(&undisturbed)).abs() < 30.0, "{} s, {} s", last(&history), last(&undisturbed));
+    let delay = duration(&slow_stream) - duration(&undisturbed);
+    assert_eq!(slow_stream.outline(), undisturbed.outline());
+    assert!(delay.abs() < 30.0, "{delay} s");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -629,21 +676,25 @@ async fn an_alert_is_sent_from_memory_while_the_store_is_unavailable() {
     tokio::time::sleep(Duration::from_secs(6)).await;
     away.0.store(true, Ordering::SeqCst);
     let started = world.clock.now();
+
     let alert = mailbox.until("needsPerson").await;
     let after = world.clock.now().since(started);
     assert!(after < Duration::from_secs(90), "{after:?}\n{}", alert.text);
-    assert_eq!((alert.code.as_deref(), alert.incident), (Some("storeAway"), Some(Incident::Trigger)));
+    assert_eq!(alert.code.as_deref(), Some("storeAway"));
+    assert_eq!(alert.incident, Some(Incident::Trigger));
     assert!(
         alert.command.starts_with("aws ec2 start-instances --region eu-west-1 --instance-ids i-"),
         "{}",
         alert.text
     );
+
     // The workers cannot coordinate, so each sends the alert once.
     tokio::time::sleep(2 * QUIET).await;
     let sent = |moment: &str| mailbox.moments().iter().filter(|m| **m == moment).count();
     assert_eq!((sent("needsPerson"), mailbox.senders().len()), (2, 2), "{}", mailbox.shown());
+
     away.0.store(false, Ordering::SeqCst);
-    world.ended(LIMIT).await;
+    world.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
     assert!(sent("needsPerson") == 2 && sent("ended") == 1, "{}", mailbox.shown());
@@ -660,14 +711,16 @@ async fn a_second_problem_opens_its_own_incident() {
     let mailbox = Mailbox::default();
     let _worker = healthy(&rig, "w1", 0, &mailbox);
     world.append(request("m6i.xlarge").into(), 1).await;
+
     mailbox.until("needsPerson").await;
     away.0.store(true, Ordering::SeqCst);
     tokio::time::sleep(QUIET).await;
     let codes: Vec<_> = mailbox.messages().into_iter().filter_map(|message| message.code).collect();
     assert_eq!((codes.len(), codes.last().map(String::as_str)), (2, Some("storeAway")), "{}", mailbox.shown());
     assert_eq!(mailbox.open_incidents().len(), 2, "{}", mailbox.shown());
+
     away.0.store(false, Ordering::SeqCst);
-    world.ended(LIMIT).await;
+    world.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
 }
@@ -683,12 +736,15 @@ async fn every_running_worker_sends_a_test_message() {
     };
     let ((workers, outcomes), took) = ask(90).await;
     assert!(workers.is_empty() && outcomes.is_empty() && took < Duration::from_secs(15), "{workers:?}, {took:?}");
+
     let mailbox = Mailbox::default();
     let _workers = (healthy(&rig, "w1", 0, &mailbox), healthy(&rig, "w2", 1, &mailbox));
     tokio::time::sleep(AT_ONCE).await;
     assert_eq!(mailbox.moments(), [""; 0], "workers ignore a test that is over");
+
     let ((workers, outcomes), took) = ask(91).await;
     assert!(workers.len() == 2 && took < Duration::from_secs(5), "{workers:?}, {took:?}");
+
     let by: Vec<_> = outcomes
         .iter()
         .map(|TrialOutcome { receiver, taken, worker, .. }| (&**receiver, *taken, worker.clone()))
@@ -710,6 +766,7 @@ async fn an_unresponsive_lease_holder_is_reported_by_another_worker() {
     rig.until("InstanceStopRequested", 1).await;
     mailbox.until("started").await;
     dies.kill().await;
+
     // This worker runs only a notifier, so it cannot take the update over.
     let mut writer = rig.worker(1).writer;
     writer.worker = WorkerName::from("w2");
@@ -720,9 +777,11 @@ async fn an_unresponsive_lease_holder_is_reported_by_another_worker() {
     assert_eq!(alert.code.as_deref(), Some("noWorker"), "{}", alert.text);
     assert!(alert.text.contains("worker w1") && alert.down.len() == 1, "{}", alert.text);
     notifying.abort();
+
     // This worker takes the update over.
     let _other = healthy(&rig, "w3", 2, &mailbox);
-    rig.ended(LIMIT).await;
+
+    rig.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
     assert_eq!(mailbox.sent(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", mailbox.shown());
@@ -735,7 +794,7 @@ async fn an_unresponsive_lease_holder_is_reported_by_another_worker() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_new_channel_is_not_notified_of_past_updates() {
     let rig = Rig::new(quick_world(37));
-    rig.run(request("m6i.xlarge"), LIMIT).await;
+    rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
     let mailbox = Mailbox::default();
     let _worker = healthy(&rig, "w1", 1, &mailbox);
     tokio::time::sleep(QUIET).await;
@@ -744,7 +803,8 @@ async fn a_new_channel_is_not_notified_of_past_updates() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_channel_that_has_missed_many_updates_hears_of_the_last_five() {
-    let (rig, mailbox) = (Rig::new(quick_world(37)), Mailbox::default());
+    let rig = Rig::new(quick_world(37));
+    let mailbox = Mailbox::default();
     let worker = healthy(&rig, "w1", 0, &mailbox);
     tokio::time::sleep(QUIET).await;
     worker.kill().await;
@@ -752,9 +812,10 @@ async fn a_channel_that_has_missed_many_updates_hears_of_the_last_five() {
     for number in 1..=9 {
         let rig = Rig { update: esdb_rollout::domain::ids::UpdateId(Uuid::from_u128(number)), ..rig.share() };
         rig.append(request("m6i.large").into(), 1).await;
-        rig.ended(LIMIT).await;
+        rig.until_end(LIMIT).await;
         tokio::time::sleep(AT_ONCE).await;
     }
+
     worker.abort();
     let _worker = healthy(&rig, "w1", 2, &mailbox);
     tokio::time::sleep(10 * QUIET).await;
@@ -790,10 +851,10 @@ impl Tap for Counted {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_idle_notifier_reads_once_a_minute() {
     let rig = Rig::new(quick_world(38));
-    rig.run(request("m6i.xlarge"), LIMIT).await;
+    rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
     let counted = Arc::new(Counted::default());
-    let (mailbox, writer) = (Mailbox::default(), rig.worker(1).writer);
-    let accepts = Accepts { mailbox, from: writer.worker.clone(), crash: CrashPoint::new(None) };
+    let writer = rig.worker(1).writer;
+    let accepts = Accepts { mailbox: Mailbox::default(), from: writer.worker.clone(), crash: CrashPoint::new(None) };
     let notifying = notifier(&tapped(&rig, counted.clone()), &writer, vec![addressee("a", Arc::new(accepts))]);
     let (_end, ending) = watch::channel(false);
     tokio::spawn(notifying.run(ending));
@@ -806,7 +867,8 @@ async fn an_idle_notifier_reads_once_a_minute() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_takeover_from_an_apply_asks_for_no_restart() {
-    let (rig, mailbox) = (Rig::new(quick_world(46)), Mailbox::default());
+    let rig = Rig::new(quick_world(46));
+    let mailbox = Mailbox::default();
     let killed = healthy(&rig, "laptop-apply-0a1b2c3d", 0, &mailbox);
     rig.append(request("m6i.xlarge").into(), 1).await;
     rig.until("InstanceStopped", 1).await;

@@ -108,6 +108,7 @@ fn read(html: &str) -> String {
         }
         text.push_str(rest);
     }
+
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     unescaped(&lines.map(|line| format!("{line}\n")).collect::<String>())
 }
@@ -122,6 +123,7 @@ fn between<'a>(html: &'a str, from: &str, to: &str) -> &'a str {
 fn reports_match_the_golden_file() {
     let mut actual = String::new();
     let in_progress = recorded("completed")[..21].to_vec();
+
     let histories = [
         "completed",
         "rolled-back-on-request",
@@ -133,6 +135,7 @@ fn reports_match_the_golden_file() {
         "rejected",
         "steered",
     ];
+
     let histories = histories.map(|name| (name, recorded(name))).into_iter().chain([("under way", in_progress)]);
     for (name, events) in histories {
         let html = report(&events);
@@ -140,10 +143,12 @@ fn reports_match_the_golden_file() {
         let end = if html.contains("<h2 id=\"checks\">") { "<h2 id=\"checks\">" } else { "<h2 id=\"events\">" };
         actual.push_str(&format!("==== {name}\n{}\n", read(between(&html, "</header>", end))));
     }
+
     let path = file("golden/reports.txt");
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_GOLDEN").is_some() {
         std::fs::write(&path, &actual).unwrap();
     }
+
     let golden = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     let differs = golden.lines().zip(actual.lines()).find(|(golden, actual)| golden != actual);
     assert!(
@@ -181,6 +186,7 @@ fn a_node_has_the_same_colour_in_the_timeline_and_in_its_row() {
         (through("InstanceStartFailed"), "running", ["waiting", "queued", "queued", "queued"]),
         (through("UpdateParked"), "parked", ["failed", "queued", "queued", "queued"]),
     ];
+
     for (events, update, nodes) in cases {
         let html = report(&events);
         let states = between(&html, "<main>", "</main>").split("data-state=\"").skip(1);
@@ -199,8 +205,10 @@ fn the_report_lists_every_event() {
         let rows: Vec<String> = rows.map(|row| read(&row.replace("</td>", "|</td>")).replace("|\n", "|")).collect();
         let history = history(&events);
         assert_eq!(rows.len(), history.len(), "{name}");
+
         for (row, line) in rows.iter().zip(history.iter().map(Line::of)) {
-            let (at, node) = (line.at.strftime("%H:%M:%S"), line.node.map(|node| node.0).unwrap_or_default());
+            let at = line.at.strftime("%H:%M:%S");
+            let node = line.node.map(|node| node.0).unwrap_or_default();
             assert!(row.starts_with(&format!("{at}|{}|", line.revision)), "{row}");
             assert!(row.contains(&format!("|{node}|")) && row.contains(&line.essence), "{row}\n{}", line.essence);
         }
@@ -224,6 +232,7 @@ fn each_freeze_is_reported_and_ends_when_capacity_is_reserved() {
     let mut events = recorded("restart-with-capacity");
     let requested = positions(&events, "CapacityRequested")[0];
     events.truncate(requested + 1);
+
     let delay = |detail: &str| {
         let data = json!({ "step": "between nodes", "reason": "frozen", "detail": detail });
         json!({ "type": "StepDelayed", "data": data, "metadata": events[requested]["metadata"] })
@@ -279,11 +288,12 @@ fn with_words(value: &Value, words: &str) -> Value {
         Value::Array(all) => all.iter().map(|one| with_words(one, words)).collect(),
         Value::Object(map) => {
             let free = ["by", "why", "found", "wanted", "remedy", "detail", "because", "leftIn"];
-            let change = |(key, value): (&String, &Value)| {
+            let mut changed = map.clone();
+            for (key, value) in &mut changed {
                 let is_free = free.contains(&key.as_str()) && value.is_string();
-                (key.clone(), if is_free { json!(words) } else { with_words(value, words) })
-            };
-            Value::Object(map.iter().map(change).collect())
+                *value = if is_free { json!(words) } else { with_words(value, words) };
+            }
+            Value::Object(changed)
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
     }
@@ -298,7 +308,8 @@ fn stream_content_is_escaped() {
             events[0]["data"]["why"] = json!("x");
             report(&events.iter().map(|event| json!({ "type": event["type"], "metadata": event["metadata"], "data": with_words(&event["data"], words) })).collect::<Vec<_>>())
         };
-        let (harmless, attacked) = (render("x"), render(hostile));
+        let harmless = render("x");
+        let attacked = render(hostile);
         assert_eq!(tags(&attacked), tags(&harmless), "{name}");
         let shown = read(&attacked);
         assert!(shown.contains(&hostile.replace('\u{202e}', "·")), "{name}: {shown}");
@@ -316,6 +327,7 @@ fn the_report_allows_only_its_own_style_and_loads_nothing() {
     for forbidden in ["<script", "<link", "<img", " src=", " href=", " style=", "url(", "@import"] {
         assert!(!html.contains(forbidden), "{forbidden}");
     }
+
     // Every colour variable must come from the page's style sheet, which also has a dark theme.
     let named = |before: &'static str| {
         style.split(before).skip(1).filter_map(|rest| rest.split([')', ':', ',']).next()).collect::<BTreeSet<_>>()

@@ -68,6 +68,7 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
     for update in [rig.update, found.update] {
         assert_eq!(find(ShortId::Begins(update.to_string()[..20].to_owned())).await, Ok(update));
     }
+
     worker.abort();
     let other = Rig { update: UpdateId(Uuid::from_u128(rig.update.0.as_u128() + 1)), ..rig.share() };
     other.append(UpdateRequested { supersedes: Some(rig.update), ..request("m6i.2xlarge") }.into(), 3).await;
@@ -84,6 +85,7 @@ async fn a_missing_worker_is_reported_with_its_cause() {
     let prod = ClusterName::from("prod");
     let why = async || unattended(&*rig.log, &*rig.clock, &prod).await.map(|reason| (reason.code, reason.found));
     assert_eq!(why().await.unwrap().0, "storeNotInitialised");
+
     run_init(&rig).await;
     assert_eq!(why().await.unwrap().0, "noWorker");
     let started = rig.clock.now();
@@ -118,16 +120,17 @@ async fn a_request_from_another_client_is_normalized() {
             metadata: json!({}),
         };
         while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event.clone()]).await.is_err() {}
-        rig.ended(Duration::from_secs(3600)).await.1
+        rig.until_end(Duration::from_secs(3600)).await
     };
+
     let (_worker, _stop) = rig.spawn(0);
     let typed =
         json!({ "cluster": " prod ", "targetInstanceType": "M6I.XLARGE", "dwellSeconds": "1", "nodes": "esdb-4" });
-    let state = append(1, typed).await;
-    assert!(matches!(state.end, Some(End::Completed(_))), "{:?}", state.end);
+    append(1, typed).await.assert_completed();
     assert_eq!(rig.world.with(|w| w.instance_type(3).to_owned()), "m6i.xlarge");
-    let state =
+
+    let stream =
         append(2, json!({ "cluster": "prod", "targetInstanceType": "m6i.large", "dwellSeconds": "soon" })).await;
-    let Some(End::Rejected(rejected)) = &state.end else { panic!("{:?}", state.end) };
+    let rejected = stream.expect_rejected();
     assert!(rejected.reasons[0].found.contains("`dwellSeconds` is \"soon\": expected a number"), "{rejected:?}");
 }

@@ -22,7 +22,7 @@ use esdb_rollout::update::task::Run;
 use esdb_rollout::views::article::status_document;
 use esdb_rollout::views::trouble::{Account, Heard};
 use esdb_rollout::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms, read_all, read_history};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -94,7 +94,8 @@ async fn start_from(rig: &Rig, document: &Value, options: &str) -> Result<Value,
     if read_history(&*rig.log, started.update, rig.clock.now()).await.unwrap().state().end.is_none() {
         started.append(CancelRequested::default().into(), 2).await;
     }
-    started.ended(LIMIT).await;
+
+    started.until_end(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     Ok(request)
 }
@@ -120,6 +121,7 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
     let command = json!({ "strategy": "Command", "run": run("set", json!({ "a": "1", "b": "2" })) });
     let held = json!({ "strategy": "Ec2InstanceTypeUpdateWithCapacity" });
     let threshold = json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 20, "threshold": 7 } });
+
     for (document, options, stored) in [
         (
             &reboot,
@@ -160,6 +162,7 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         let request = start_from(&rig, document, options).await.unwrap_or_else(|e| panic!("{document} {options}: {e}"));
         assert_eq!(spec_of(&request), stored, "{document} {options}");
     }
+
     for (document, options, error) in [
         (reboot.clone(), "--hold-capacity", "no capacity to reserve"),
         (reboot, "--throttle 5", "add --strategy scavenge"),
@@ -189,6 +192,7 @@ async fn replicas_together_is_refused_and_never_offered() {
     let with = |field: &str| json!({ "targetInstanceType": "m6i.xlarge", field: true });
     let refused = start_from(&rig, &with("replicasTogether"), "").await.unwrap_err();
     assert!(refused.exit() == Exit::Refused && refused.to_string().contains("unsupportedField"), "{refused}");
+
     let unknown = start_from(&rig, &with("other"), "").await.unwrap_err().to_string();
     for fields in [&unknown, esdb_rollout::cli::request::FROM_HELP] {
         assert!(fields.contains("acceptDowntime") && !fields.contains("replicasTogether"), "{fields}");
@@ -211,10 +215,12 @@ async fn a_status_document_continues_the_same_operation() {
         append(&rig, spec.clone()).await;
         rig.until("NodeUpdated", 1).await;
         rig.append(CancelRequested::default().into(), 2).await;
-        rig.ended(LIMIT).await;
+
+        rig.until_end(LIMIT).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         let request = start_from(&rig, &article(&rig).await, "").await.unwrap();
-        assert_eq!((spec_of(&request), &request["nodeTimeoutSeconds"]), (spec, &json!(hours * 3600.0)));
+        assert_eq!(spec_of(&request), spec);
+        assert_eq!(request["nodeTimeoutSeconds"], json!(hours * 3600.0));
         assert_eq!(request["resumes"][0]["done"], true, "{request}");
     }
 }
@@ -228,7 +234,8 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
     let mut request = spec.clone();
     request["targetInstanceType"] = "m6i.xlarge".into();
     append(&rig, request).await;
-    rig.ended(LIMIT).await;
+
+    rig.until_end(LIMIT).await;
     let until =
         FreezeArgs { cluster: None, until: "2026-02-01T00:00:00Z".parse().unwrap(), asked: ByAndWhy::default() };
     freeze(until, &config(), &*rig.log, &*rig.clock).await.unwrap();
@@ -239,7 +246,8 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
     assert_eq!(spec_of(&request), spec);
     back.until("NodeUpdated", 1).await;
     back.append(CancelRequested::default().into(), 2).await;
-    back.ended(LIMIT).await;
+
+    back.until_end(LIMIT).await;
     assert!(!article(&back).await.to_string().to_lowercase().contains("rollback"), "`--from` gets no exemption");
 
     retry(same_update(&back), &*rig.log, &*rig.clock).await.unwrap();
@@ -247,7 +255,7 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
     assert_eq!(spec_of(&request), spec);
 
     let stream = retried.until_end(LIMIT).await.assert_completed();
-    assert!(outline(stream.recorded()).contains("CapacityRequested"), "{stream}");
+    assert!(stream.outline().contains("CapacityRequested"), "{stream}");
     assert!(rig.world.with(|w| (0..w.node_count()).all(|node| w.instance_type(node) == "m6i.large")));
 }
 
@@ -259,14 +267,16 @@ async fn a_retry_and_a_status_document_keep_the_canary_and_a_rollback_drops_it()
     append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "canary": { "seconds": 10 } })).await;
     rig.until("NodeUpdated", 1).await;
     rig.append(CancelRequested::default().into(), 2).await;
-    rig.ended(LIMIT).await;
+
+    rig.until_end(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(spec_of(&start_from(&rig, &article(&rig).await, "").await.unwrap()), spec);
 
     retry(same_update(&rig), &*rig.log, &*rig.clock).await.unwrap();
     let (retried, request) = newest(&rig).await;
     assert_eq!(spec_of(&request), spec);
-    retried.ended(LIMIT).await;
+
+    retried.until_end(LIMIT).await;
     rollback(same_update(&retried), &*rig.log, &*rig.clock).await.unwrap();
     let back = json!({ "strategy": "Ec2InstanceTypeUpdateWithProbe", "rollbackOf": retried.update });
     assert_eq!(spec_of(&newest(&rig).await.1), back);
@@ -277,13 +287,15 @@ async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_sta
     capture_output();
     let (rig, _stop) = world(404).await;
     append(&rig, json!({ "strategy": "Command", "run": { "command": "upgrade" } })).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Failed(_))), "{}", lines(&history));
+
+    let stream = rig.until_end(LIMIT).await.assert_verdict("failed");
     let expected = format!(
         "nothing is undone, since the command `upgrade` cannot be rolled back: it has already run on {}; \
          it may have run on {}",
-        state.order[0], state.order[1]
+        stream.state().order[0],
+        stream.state().order[1]
     );
+
     for in_window in [false, true] {
         let mut when = RollbackArgs::default();
         when.in_window = in_window;
@@ -299,6 +311,7 @@ async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry
     let (active, _stop) = world(763).await;
     append(&active, json!({ "targetInstanceType": "m6i.xlarge", "notBefore": "2026-06-01T00:00:00Z" })).await;
     active.until("WorkerAssigned", 1).await;
+
     let rows = [
         (json!({ "not_before": "2026-06-01T00:00:00Z" }), ["`not_before`", "`notBefore`"]),
         (json!({ "windwo": {} }), ["`windwo`", "`window`"]),
@@ -316,18 +329,21 @@ async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry
         (json!({ "maintenanceWindow": {} }), ["`maintenanceWindow`", "`window`"]),
         (json!({ "dryRun": true }), ["`dryRun`", "plan --from"]),
     ];
+
     for ((mut data, names), n) in rows.into_iter().zip(1..) {
         let rig = Rig { update: UpdateId(Uuid::from_u128(n)), ..active.share() };
-        (data["targetInstanceType"], data["supersedes"]) = (json!("m6i.xlarge"), json!(active.update));
+        data["targetInstanceType"] = json!("m6i.xlarge");
+        data["supersedes"] = json!(active.update);
         append(&rig, data).await;
-        let (history, state) = rig.ended(LIMIT).await;
-        let Some(End::Rejected(rejected)) = state.end else { panic!("{}", outline(&history)) };
+
+        let stream = rig.until_end(LIMIT).await;
+        let rejected = stream.expect_rejected();
         let retried = retry(same_update(&rig), &*rig.log, &*rig.clock).await.unwrap_err();
         for text in [format!("{rejected:?}"), retried.to_string()] {
             assert!(names.iter().all(|name| text.contains(name)), "{text}");
         }
     }
-    assert!(!outline(&active.history().await).contains("CancelRequested"));
+    assert!(!active.read().await.outline().contains("CancelRequested"));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -338,7 +354,9 @@ async fn other_fields_are_only_mentioned_and_an_accepted_update_continues() {
     {
         let rig = Rig::new(quick_world(764));
         append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "nodes": ["esdb-4"], field: "x" })).await;
-        let (older, now, cluster) = (rig.worker(5).writer, rig.clock.wall(), ClusterName::from("prod"));
+        let older = rig.worker(5).writer;
+        let now = rig.clock.wall();
+        let cluster = ClusterName::from("prod");
         let admitted = AdmissionEvent::UpdateAdmitted(Admission { update: rig.update });
         let admitted = encode_admission(&cluster, &admitted, None, &older, now).unwrap();
         rig.log.append(&cluster.admission_stream(), Expected::NoStream, vec![admitted]).await.unwrap();
@@ -347,12 +365,14 @@ async fn other_fields_are_only_mentioned_and_an_accepted_update_continues() {
             serde_json::from_value::<WorkerAssigned>(assigned).unwrap().into(),
             UpdateAccepted { request: request("m6i.xlarge"), cluster_id: String::new() }.into(),
         ];
+
         let events = encode_facts(rig.update, &all[..facts], Some((Revision(0), Uuid::nil())), &older, now).unwrap();
         rig.log.append(&rig.update.stream(), Expected::after(Some(Revision(0))), events).await.unwrap();
         let _worker = rig.spawn(0);
-        let (_, state) = rig.ended(LIMIT).await;
+
+        let stream = rig.until_end(LIMIT).await;
         let status = status(&rig).await;
-        assert_eq!(matches!(state.end, Some(End::Completed(_))), completes, "{status}");
+        assert_eq!(matches!(stream.state().end, Some(End::Completed(_))), completes, "{status}");
         assert!(status.contains(field), "{status}");
     }
 }
@@ -366,7 +386,7 @@ async fn status(rig: &Rig) -> String {
 async fn run(rig: &Rig, n: u128, data: Value) -> (Rig, End) {
     let rig = Rig { update: UpdateId(Uuid::from_u128(n)), ..rig.share() };
     append(&rig, data).await;
-    let end = rig.ended(LIMIT).await.1.end.unwrap();
+    let end = rig.until_end(LIMIT).await.expect_end().clone();
     tokio::time::sleep(Duration::from_secs(5)).await;
     (rig, end)
 }
@@ -378,6 +398,7 @@ async fn null_means_unset_and_an_empty_limit_is_rejected() {
         "nodes": ["esdb-4"], "strategy": null, "dryRun": false, "node": null, "not_before": null,
         "resumes": [{ "node": "esdb-4", "done": null }],
     });
+
     let rows = [
         (json!({ "nodes": [] }), "`nodes` is empty"),
         (json!({ "nodeTimeoutSeconds": 0 }), "nodeTimeoutSeconds 0"),
@@ -395,15 +416,17 @@ async fn null_means_unset_and_an_empty_limit_is_rejected() {
 async fn status_shows_a_misspelt_command_until_it_is_corrected() {
     let rig = Rig::new(quick_world(766));
     append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "gates": ["afterFirst"] })).await;
-    let (id, event_type) = (Uuid::from_u128(2), "cancelRequested".into());
-    let misspelt = NewEvent { id, event_type, data: json!({}), metadata: json!({}) };
+    let id = Uuid::from_u128(2);
+    let misspelt = NewEvent { id, event_type: "cancelRequested".into(), data: json!({}), metadata: json!({}) };
     rig.log.append(&rig.update.stream(), Expected::Exact(Revision(0)), vec![misspelt]).await.unwrap();
     let unread = status(&rig).await;
     let _worker = rig.spawn(0);
+
     rig.until("ApprovalAwaited", 1).await;
     for shown in [unread, status(&rig).await] {
         assert!(shown.contains("cancelRequested") && shown.contains("CancelRequested"), "{shown}");
     }
+
     rig.append(CancelRequested::default().into(), 3).await;
     assert!(!status(&rig).await.contains("cancelRequested"));
 }
@@ -412,16 +435,18 @@ async fn status_shows_a_misspelt_command_until_it_is_corrected() {
 async fn an_old_resize_does_not_overwrite_a_later_one() {
     capture_output();
     let (rig, _stop) = world(767).await;
-    let (log, clock) = (&*rig.log, &*rig.clock);
+    let log = &*rig.log;
+    let clock = &*rig.clock;
     let resize = |node: &str, to: &str| json!({ "targetInstanceType": to, "nodes": [node] });
     let mut in_a_window = resize("esdb-4", "m6i.xlarge");
     in_a_window["window"] = json!({ "cron": "0 * * * *", "minutes": 60, "timeZone": "UTC" });
     let first = Rig { update: UpdateId(Uuid::from_u128(1)), ..rig.share() };
     append(&first, in_a_window).await;
     first.until("WorkerAssigned", 1).await;
+
     // The cluster is busy, so this one is never admitted.
     let (rejected, _) = run(&rig, 2, resize("esdb-4", "m6i.large")).await;
-    first.ended(LIMIT).await;
+    first.until_end(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let (later, _) = run(&rig, 3, resize("esdb-4", "m6i.2xlarge")).await;
     run(&rig, 4, resize("esdb-1", "m6i.2xlarge")).await;
@@ -433,7 +458,8 @@ async fn an_old_resize_does_not_overwrite_a_later_one() {
         (rollback_when(same_update(&first), in_window, log, clock).await.unwrap_err(), " --window '0 * * * */1h/UTC'"),
         (retry(same_update(&rejected), log, clock).await.unwrap_err(), ""),
     ] {
-        let (text, cause) = (refused.to_string(), format!("{} left esdb-4 as m6i.2xlarge", later.update));
+        let text = refused.to_string();
+        let cause = format!("{} left esdb-4 as m6i.2xlarge", later.update);
         assert!(refused.exit() == Exit::Refused && text.contains(&cause), "{text}");
         let apply = format!("`esdb-rollout apply --cluster prod --target-type m6i.large --nodes esdb-4{window}`");
         assert!(text.contains(&apply), "{text}");
@@ -442,7 +468,7 @@ async fn an_old_resize_does_not_overwrite_a_later_one() {
     // Resizes can be undone in reverse order, whatever has happened to other nodes. A repetition changes nothing.
     for (undone, expected) in [(&later, "m6i.xlarge"), (&first, "m6i.large"), (&first, "m6i.large")] {
         rollback(same_update(undone), log, clock).await.unwrap();
-        newest(&rig).await.0.ended(LIMIT).await;
+        newest(&rig).await.0.until_end(LIMIT).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(rig.world.with(|w| w.instance_type(3).to_owned()), expected);
     }

@@ -10,12 +10,12 @@ use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::exit::Exit;
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::update::event::*;
-use esdb_rollout::update::state::{Body, End, Recorded, State, Step, fold};
+use esdb_rollout::update::state::{Body, End, Recorded, State, Step};
 use esdb_rollout::worker::{Stop, read_all};
 use serde_json::json;
 use uuid::Uuid;
 
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 const OLD: &str = "m6i.large";
@@ -43,12 +43,12 @@ fn retry_of(answers: Revision) -> RetryRequested {
     RetryRequested { answers, check: None, node: None, until: None, by: Some("ann".into()), why: None }
 }
 
-fn last<T>(history: &[Recorded], find: impl Fn(&Event) -> Option<T>) -> (Revision, T) {
-    let found = history.iter().rev().find_map(|r| match &r.body {
+fn last<T>(stream: &Snapshot, find: impl Fn(&Event) -> Option<T>) -> (Revision, T) {
+    let found = stream.recorded().iter().rev().find_map(|r| match &r.body {
         Body::Event(event) => find(event).map(|found| (r.revision, found)),
         Body::Unreadable { .. } | Body::Newer { .. } => None,
     });
-    found.unwrap_or_else(|| panic!("no matching event\n{}", lines(history)))
+    found.unwrap_or_else(|| panic!("no matching event\n{stream}"))
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -57,25 +57,30 @@ async fn a_rollback_reverts_updated_nodes_and_ends_as_cancelled() {
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("NodeUpdated", 2).await;
     rig.until("InstanceStopped", 3).await;
     rig.append(Event::RollbackRequested(RollbackRequested { by: Some("ann".into()), why: Some("slower".into()) }), 2)
         .await;
-    rig.append(Event::RollbackRequested(RollbackRequested::default()), 3).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    let Some(End::Cancelled(end)) = &state.end else { panic!("{shown}") };
-    assert_eq!((end.why.as_deref(), end.not_running.len()), (Some("slower"), 0), "{shown}");
-    assert_eq!(types(&rig), [OLD; 4], "{shown}");
-    let back = results(&state).into_iter().filter(|(_, r)| *r == NodeResult::RolledBack).count();
-    assert_eq!((back, state.unanswered.len()), (3, 0), "{shown}");
-    assert!(outline(&history).contains("CommandRefused"), "a second rollback is refused\n{shown}");
+    rig.append(RollbackRequested::default().into(), 3).await;
+
+    let stream = rig.until_end(LIMIT).await;
+    let end = stream.expect_cancelled();
+    assert_eq!(end.why.as_deref(), Some("slower"), "{stream}");
+    assert_eq!(end.not_running.len(), 0, "{stream}");
+    assert_eq!(types(&rig), [OLD; 4], "{stream}");
+    let back = results(stream.state()).into_iter().filter(|(_, r)| *r == NodeResult::RolledBack).count();
+    assert_eq!(back, 3, "{stream}");
+    assert_eq!(stream.state().unanswered.len(), 0, "{stream}");
+    assert!(stream.outline().contains("CommandRefused"), "a second rollback is refused\n{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
+
     // Two nodes were updated and rolled back. The third was rolled back either during its update or just after it.
     let stops = truth.check().iter().sum::<u32>();
-    assert_eq!(stops as usize, outline(&history).matches("InstanceStopped").count(), "{shown}");
-    assert!(matches!(stops, 5 | 6), "{shown}");
+    assert_eq!(stops as usize, stream.count("InstanceStopped"), "{stream}");
+    assert!(matches!(stops, 5 | 6), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -85,23 +90,27 @@ async fn rollback_reports_whether_it_was_accepted() {
         let rig = Rig::new(quick_world(18));
         rig.append(request(TARGET).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
+
         rig.until("InstanceStopped", 2).await;
         if cancelled {
-            rig.append(Event::CancelRequested(CancelRequested::default()), 2).await;
+            rig.append(CancelRequested::default().into(), 2).await;
         }
+
         let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
         let outcome = rollback(asked, &*rig.log, &*rig.clock).await;
-        let so_far = rig.history().await;
-        let shown = lines(&so_far);
+
+        let so_far = rig.read().await;
+        let shown = so_far.lines();
         if cancelled {
             let refused = outcome.expect_err(&shown);
             assert_eq!(refused.exit(), Exit::Refused, "{refused}");
             assert!(refused.to_string().contains("nothingToRollBack"), "{refused}");
         } else {
             assert_eq!(outcome.unwrap_or_else(|e| panic!("{e}\n{shown}")), Exit::Completed);
-            assert!(fold(&so_far).end.is_none(), "the command returns before the update ends\n{shown}");
+            assert!(so_far.state().end.is_none(), "the command returns before the update ends\n{shown}");
         }
-        rig.ended(LIMIT).await;
+
+        rig.until_end(LIMIT).await;
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }
@@ -114,13 +123,14 @@ async fn roll_back_all_reverts_every_node_after_a_failure() {
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
-    let (history, state) = rig.run(request_with(json!({ "onFailure": "rollBackAll" })), LIMIT).await;
+
+    let stream = rig.run_to_end(request_with(json!({ "onFailure": "rollBackAll" })), LIMIT).await;
     truth.check();
-    let shown = lines(&history);
-    let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
-    assert_eq!((end.code.as_str(), end.not_running.len()), ("Client.InternalError", 0), "{shown}");
-    assert_eq!(types(&rig), [OLD; 4], "{shown}");
-    assert!(results(&state).iter().all(|(_, r)| *r == NodeResult::RolledBack), "{shown}");
+    let end = stream.expect_failed();
+    assert_eq!(end.code, "Client.InternalError", "{stream}");
+    assert_eq!(end.not_running.len(), 0, "{stream}");
+    assert_eq!(types(&rig), [OLD; 4], "{stream}");
+    assert!(results(stream.state()).iter().all(|(_, r)| *r == NodeResult::RolledBack), "{stream}");
     assert!(all_run(&rig));
 }
 
@@ -130,15 +140,16 @@ async fn data_loss_prevents_an_automatic_rollback() {
     let mut config = quick_world(19);
     config.faults.push(Fault::ComesBackEmpty { node: 1 });
     let rig = Rig::new(config);
-    let (history, state) = rig.run(request_with(json!({ "onFailure": "rollBackAll" })), LIMIT).await;
-    let shown = lines(&history);
-    let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
-    assert_eq!((end.code.as_str(), end.not_running.len()), ("dataLost", 0), "{shown}");
-    let results = results(&state);
-    assert!(results.iter().any(|(_, r)| *r == NodeResult::Updated), "{shown}");
-    assert!(results.iter().all(|(_, r)| *r != NodeResult::RolledBack), "{shown}");
-    let after: String = outline(&history).split("NodeFailed").skip(1).collect();
-    assert!(!after.is_empty() && !after.contains("InstanceStopRequested"), "{shown}");
+
+    let stream = rig.run_to_end(request_with(json!({ "onFailure": "rollBackAll" })), LIMIT).await;
+    let end = stream.expect_failed();
+    assert_eq!(end.code, "dataLost", "{stream}");
+    assert_eq!(end.not_running.len(), 0, "{stream}");
+    let results = results(stream.state());
+    assert!(results.iter().any(|(_, r)| *r == NodeResult::Updated), "{stream}");
+    assert!(results.iter().all(|(_, r)| *r != NodeResult::RolledBack), "{stream}");
+    let after: String = stream.outline().split("NodeFailed").skip(1).collect();
+    assert!(!after.is_empty() && !after.contains("InstanceStopRequested"), "{stream}");
 }
 
 /// The operator who requested the rollback did not know about the data loss.
@@ -149,15 +160,17 @@ async fn data_loss_aborts_a_rollback_requested_earlier() {
     let rig = Rig::new(config);
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
-    let starts = |state: State| state.in_hand.is_some_and(|h| h.node == "esdb-2".into() && h.step == Step::Started);
-    while !starts(fold(&rig.history().await)) {
+    let starts =
+        |state: &State| state.in_hand.as_ref().is_some_and(|h| h.node == "esdb-2".into() && h.step == Step::Started);
+    while !starts(rig.read().await.state()) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    rig.append(Event::RollbackRequested(RollbackRequested::default()), 2).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(&state.end, Some(End::Failed(end)) if end.code == "dataLost"), "{shown}");
-    assert!(results(&state).iter().all(|(_, r)| *r != NodeResult::RolledBack), "{shown}");
+    rig.append(RollbackRequested::default().into(), 2).await;
+
+    let stream = rig.until_end(LIMIT).await;
+    assert_eq!(stream.expect_failed().code, "dataLost", "{stream}");
+    assert!(results(stream.state()).iter().all(|(_, r)| *r != NodeResult::RolledBack), "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -170,17 +183,19 @@ async fn cancelling_an_automatic_rollback_leaves_updated_nodes_updated() {
     let rig = Rig::new(config);
     rig.append(request_with(json!({ "onFailure": "rollBackAll" })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("NodeRolledBack", 1).await;
-    let selected = outline(&rig.history().await).matches("NodeSelected").count();
+    let selected = rig.read().await.count("NodeSelected");
     rig.until("NodeSelected", selected + 1).await;
     rig.append(Event::CancelRequested(CancelRequested { superseded_by: None, by: None, why: None }), 2).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
-    assert_eq!((end.code.as_str(), end.not_running.len()), ("Client.InternalError", 0), "{shown}");
-    assert!(results(&state).iter().all(|(_, r)| *r != NodeResult::Failed), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await;
+    let end = stream.expect_failed();
+    assert_eq!(end.code, "Client.InternalError", "{stream}");
+    assert_eq!(end.not_running.len(), 0, "{stream}");
+    assert!(results(stream.state()).iter().all(|(_, r)| *r != NodeResult::Failed), "{stream}");
     let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: None, why: None } };
-    rollback(asked, &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{shown}"));
+    rollback(asked, &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{stream}"));
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -193,23 +208,26 @@ async fn on_failure_hold_waits_for_a_retry() {
     let truth = rig.watch_truth();
     rig.append(request_with(json!({ "onFailure": "hold" })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("UpdateParked", 1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
-    let held = rig.history().await;
+    let held = rig.read().await;
     let (parked, code) = last(&held, |e| if let Event::UpdateParked(p) = e { Some(p.code.clone()) } else { None });
-    assert_eq!(code, "heldAfterFailure", "{}", lines(&held));
+    assert_eq!(code, "heldAfterFailure", "{held}");
     assert!(all_run(&rig), "held with every node running");
+
     rig.append(retry_of(Revision(0)).into(), 2).await;
     rig.append(retry_of(parked).into(), 3).await;
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig), [TARGET; 4], "{stream}");
-    let refused = outline(stream.recorded()).matches("CommandRefused").count();
+    let refused = stream.count("CommandRefused");
     assert_eq!(
         (refused, stream.state().unanswered.len()),
         (1, 0),
         "the retry with the wrong revision is refused\n{stream}"
     );
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -233,10 +251,11 @@ async fn an_unresponsive_node_is_rebooted_once_if_allowed_and_otherwise_alerts()
                 w.reboot_instance(&id).unwrap();
             });
         }
-        let (history, state) = rig.ended(LIMIT).await;
-        let shown = lines(&history);
-        assert!(matches!(state.end, Some(End::Completed(_))), "{policy}\n{shown}");
-        assert_eq!(outline(&history).matches("InstanceRebooted").count(), reboots, "{policy}\n{shown}");
+
+        let stream = rig.until_end(LIMIT).await;
+        assert_eq!(stream.verdict(), "completed", "{policy}\n{stream}");
+        assert_eq!(stream.count("InstanceRebooted"), reboots, "{policy}\n{stream}");
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
         truth.check();
@@ -267,18 +286,22 @@ async fn an_external_type_change_pauses_the_update() {
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     let changed = change_type_externally(&rig).await;
+
     rig.until("UpdatePaused", 1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
-    let paused = rig.history().await;
-    assert!(all_run(&rig), "paused once the current node is running again\n{}", lines(&paused));
+
+    let paused = rig.read().await;
+    assert!(all_run(&rig), "paused once the current node is running again\n{paused}");
     assert_eq!(types(&rig)[changed], "r6i.large", "the external change is kept");
     let (_, seen) = last(&paused, |e| if let Event::ForeignChangeSeen(f) = e { Some(f.clone()) } else { None });
-    assert_eq!((seen.what.as_str(), seen.found.as_str()), ("instanceType", "r6i.large"));
+    assert_eq!(seen.what, "instanceType");
+    assert_eq!(seen.found.as_str(), "r6i.large");
     assert_ne!(seen.expected, seen.found);
     rig.append(Event::ResumeRequested(ResumeRequested { by: Some("ann".into()), why: None }), 2).await;
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig), [TARGET; 4], "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -294,12 +317,13 @@ async fn a_restart_keeps_an_accepted_external_type_change() {
     let (worker, stop) = rig.spawn(0);
     let changed = change_type_externally(&rig).await;
     rig.until("UpdatePaused", 1).await;
-    rig.append(Event::ResumeRequested(ResumeRequested::default()), 2).await;
+    rig.append(ResumeRequested::default().into(), 2).await;
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(stream.state().left_changed().count(), 0, "a restart changes no type\n{stream}");
     let kept: Vec<&str> = (0..4).map(|n| if n == changed { "r6i.large" } else { OLD }).collect();
     assert_eq!(types(&rig), kept, "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -312,21 +336,25 @@ async fn a_resume_does_not_accept_an_unreported_external_change() {
     let rig = Rig::new(config);
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("InstanceStopRequested", 1).await;
-    rig.append(Event::PauseRequested(PauseRequested::default()), 2).await;
+    rig.append(PauseRequested::default().into(), 2).await;
     let changed = change_type_externally(&rig).await;
+
     rig.until("ForeignChangeSeen", 1).await;
-    rig.append(Event::ResumeRequested(ResumeRequested::default()), 3).await;
+    rig.append(ResumeRequested::default().into(), 3).await;
     rig.until("NodeRolledBack", 1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
-    let history = rig.history().await;
-    let shown = lines(&history);
-    assert!(fold(&history).paused.is_some_and(|p| p.by.is_none()), "{shown}");
+
+    let stream = rig.read().await;
+    let shown = stream.lines();
+    assert!(stream.state().paused.as_ref().is_some_and(|p| p.by.is_none()), "{shown}");
     assert_eq!(types(&rig)[changed], "r6i.large", "{shown}");
-    rig.append(Event::ResumeRequested(ResumeRequested::default()), 4).await;
+    rig.append(ResumeRequested::default().into(), 4).await;
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig), [TARGET; 4], "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -337,14 +365,16 @@ async fn cancelling_a_rollback_is_not_a_failure() {
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("NodeUpdated", 1).await;
-    rig.append(Event::RollbackRequested(RollbackRequested::default()), 2).await;
+    rig.append(RollbackRequested::default().into(), 2).await;
     rig.until("InstanceStopped", 2).await;
     rig.append(Event::CancelRequested(CancelRequested { superseded_by: None, by: None, why: None }), 3).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Cancelled(_))), "{shown}");
-    assert!(all_run(&rig), "{shown}");
+
+    let stream = rig.until_end(LIMIT).await;
+    stream.expect_cancelled();
+    assert!(all_run(&rig), "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -358,15 +388,15 @@ async fn no_node_is_selected_outside_the_window() {
     let window = json!({ "window": { "cron": "5 1 * * *", "minutes": 60, "timeZone": "UTC" } });
     rig.append(request_with(window).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("StepDelayed", 1).await;
     tokio::time::sleep(Duration::from_secs(3600)).await;
-    let waits = rig.history().await;
-    assert!(!outline(&waits).contains("NodeSelected"), "{}", lines(&waits));
+    let waits = rig.read().await;
+    assert!(!waits.outline().contains("NodeSelected"), "{waits}");
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
-    let started =
-        stream.recorded().iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::NodeSelected(_))));
-    assert!(started.unwrap().at >= "2026-01-01T01:05:00Z".parse().unwrap(), "{stream}");
+    assert!(stream.times_of("NodeSelected")[0] >= "2026-01-01T01:05:00Z".parse().unwrap(), "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -376,9 +406,7 @@ async fn an_update_starts_at_not_before() {
     let rig = Rig::new(quick_world(17));
     let stream =
         rig.run_to_end(request_with(json!({ "notBefore": "2026-01-01T01:00:00Z" })), LIMIT).await.assert_completed();
-    let started =
-        stream.recorded().iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::UpdateAccepted(_))));
-    let late = started.unwrap().at.duration_since("2026-01-01T01:00:00Z".parse().unwrap());
+    let late = stream.times_of("UpdateAccepted")[0].duration_since("2026-01-01T01:00:00Z".parse().unwrap());
     assert!((0..60).contains(&late.as_secs()), "{stream}");
 }
 
@@ -391,8 +419,7 @@ async fn retry_and_rollback_of_an_ended_update_request_a_new_one() {
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
-    let (history, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Failed(_))), "{}", lines(&history));
+    rig.until_end(LIMIT).await.assert_verdict("failed");
 
     let again = |update| AgainArgs { id: update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
     retry(again(rig.update), &*rig.log, &*rig.clock).await.unwrap();
@@ -413,6 +440,7 @@ async fn retry_and_rollback_of_an_ended_update_request_a_new_one() {
 
     let stream = back.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig).iter().filter(|t| *t == OLD).count(), changed, "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -427,9 +455,10 @@ async fn retrying_a_restart_restarts_only_the_remaining_nodes() {
     let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" });
     rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("NodeUpdated", 2).await;
-    rig.append(Event::CancelRequested(CancelRequested::default()), 2).await;
-    rig.ended(LIMIT).await;
+    rig.append(CancelRequested::default().into(), 2).await;
+    rig.until_end(LIMIT).await;
     let again = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
     retry(again, &*rig.log, &*rig.clock).await.unwrap();
     let retried = Rig { update: admitted(&rig, 2).await, ..rig.share() };
@@ -448,22 +477,26 @@ async fn a_rollback_skips_a_manually_reverted_node_once() {
     let rig = Rig::new(config);
     rig.append(request_with(json!({ "onFailure": "hold" })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("UpdateParked", 1).await;
     rig.world.with(|w| {
         let id = w.instance_of(3).clone();
         w.stop_instances(&[id]).unwrap();
     });
     tokio::time::sleep(Duration::from_secs(10)).await;
+
     rig.world.with(|w| {
         let id = w.instance_of(3).clone();
         w.modify_instance_type(&id, &OLD.into()).unwrap();
         w.start_instances(&[id]).unwrap();
     });
     tokio::time::sleep(Duration::from_secs(15)).await;
-    rig.append(Event::RollbackRequested(RollbackRequested::default()), 2).await;
-    let (history, _) = rig.ended(LIMIT).await;
-    assert_eq!(types(&rig), [OLD; 4], "{}", lines(&history));
-    assert!(outline(&history).matches("NodeSkipped").count() <= 1, "{}", lines(&history));
+    rig.append(RollbackRequested::default().into(), 2).await;
+
+    let stream = rig.until_end(LIMIT).await;
+    assert_eq!(types(&rig), [OLD; 4], "{stream}");
+    assert!(stream.count("NodeSkipped") <= 1, "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -473,22 +506,29 @@ async fn a_rollback_skips_a_manually_reverted_node_once() {
 async fn a_second_rollback_reverts_nodes_that_the_first_could_not() {
     capture_output();
     let mut config = quick_world(22);
-    let (instance_type, code) = (OLD.to_owned(), "InsufficientInstanceCapacity".to_owned());
-    config.faults.push(Fault::StartFails { instance_type, code, times: u32::MAX });
+    config.faults.push(Fault::StartFails {
+        instance_type: OLD.to_owned(),
+        code: "InsufficientInstanceCapacity".to_owned(),
+        times: u32::MAX,
+    });
     let rig = Rig::new(config);
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("NodeUpdated", 1).await;
-    rig.append(Event::RollbackRequested(RollbackRequested::default()), 2).await;
-    let (history, state) = rig.ended(LIMIT).await;
+    rig.append(RollbackRequested::default().into(), 2).await;
+
+    let stream = rig.until_end(LIMIT).await;
     let left = types(&rig).iter().filter(|t| *t == TARGET).count();
-    assert!(left > 0 && results(&state).iter().any(|(_, r)| *r == NodeResult::Failed), "{}", lines(&history));
+    assert!(left > 0 && results(stream.state()).iter().any(|(_, r)| *r == NodeResult::Failed), "{stream}");
+
     rig.world.with(|w| w.cease_faults());
     let again = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
-    rollback(again, &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{}", lines(&history)));
+    rollback(again, &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{stream}"));
     let back = Rig { update: admitted(&rig, 2).await, ..rig.share() };
-    let (history, _) = back.ended(LIMIT).await;
-    assert_eq!(types(&rig), [OLD; 4], "{}", lines(&history));
+    let back_stream = back.until_end(LIMIT).await;
+    assert_eq!(types(&rig), [OLD; 4], "{back_stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -516,16 +556,18 @@ async fn a_pause_suspends_resignation_requests_and_the_node_timeout() {
     let truth = rig.watch_truth();
     rig.append(request_with(json!({ "nodeTimeoutSeconds": 120 })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("ResignationRequested", 1).await;
     rig.append(PauseRequested::default().into(), 2).await;
     tokio::time::sleep(Duration::from_secs(3600)).await;
-    let paused = outline(&rig.history().await);
+    let paused = rig.read().await.outline();
     assert_eq!(paused.matches("ResignationRequested").count(), 1, "{paused}");
+
     rig.append(ResumeRequested::default().into(), 3).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
-    assert_eq!(end.code, "leaderDoesNotResign", "the timeout was suspended during the pause\n{shown}");
+    let stream = rig.until_end(LIMIT).await;
+    let end = stream.expect_failed();
+    assert_eq!(end.code, "leaderDoesNotResign", "the timeout was suspended during the pause\n{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -534,28 +576,31 @@ async fn a_pause_suspends_resignation_requests_and_the_node_timeout() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_data_unknown_approval_does_not_cover_later_nodes() {
     let rig = Rig::new(quick_world(19));
-    let (history, _) = rig.run(request_with(json!({})), LIMIT).await;
+    let stream = rig.run_to_end(request_with(json!({})), LIMIT).await;
     let mut played = State::default();
     let apply = |state: &mut State, like: &Recorded, event: Event| {
         let revision = state.last_revision().map_or(Revision(0), Revision::next);
         state.evolve(&Recorded { revision, body: Body::Event(Box::new(event)), ..like.clone() });
         revision
     };
+
     let mut doubts = Vec::new();
-    for recorded in &history {
+    for recorded in stream.recorded() {
         let Body::Event(event) = &recorded.body else { panic!("{recorded:?}") };
         let mut event = (**event).clone();
         if let Event::CaughtUp(e) = &mut event {
             e.data_kept.kept = DataKept::Unknown;
         }
+
         let done = matches!(event, Event::NodeUpdated(_));
         apply(&mut played, recorded, event);
         if done {
             doubts.push(played.data_unknown.len());
         }
+
         if done && doubts.len() == 1 {
-            let (gate, node) = (Gate::DataUnknown, Some("esdb-2".into()));
-            let asked = ApprovalAwaited { gate, node, detail: String::new() };
+            let node = Some("esdb-2".into());
+            let asked = ApprovalAwaited { gate: Gate::DataUnknown, node, detail: String::new() };
             let answers = apply(&mut played, recorded, asked.into());
             let granted = ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None };
             apply(&mut played, recorded, granted.into());
@@ -563,6 +608,7 @@ async fn a_data_unknown_approval_does_not_cover_later_nodes() {
             assert_eq!(played.data_unknown, [], "the approval covers the node");
         }
     }
+
     assert_eq!(played.broken, None);
     assert_eq!(doubts, [1, 1, 2, 3], "later nodes are not covered");
 }
@@ -575,10 +621,11 @@ async fn a_rollback_ignores_the_requests_approval_gates() {
     let (worker, stop) = rig.spawn(0);
     rig.until("ApprovalAwaited", 1).await;
     rig.append(RollbackRequested::default().into(), 2).await;
-    let (history, state) = rig.ended(LIMIT).await;
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Cancelled(_))), "{shown}");
-    assert_eq!(types(&rig), [OLD; 4], "{shown}");
+
+    let stream = rig.until_end(LIMIT).await;
+    stream.expect_cancelled();
+    assert_eq!(types(&rig), [OLD; 4], "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -593,26 +640,24 @@ async fn the_dwell_time_also_applies_before_a_retry() {
     let truth = rig.watch_truth();
     rig.append(request_with(json!({ "onFailure": "hold", "dwellSeconds": 60 })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("UpdateParked", 1).await;
-    let held = rig.history().await;
-    let (parked, _) = last(&held, |e| matches!(e, Event::UpdateParked(_)).then_some(()));
+    let held = rig.read().await;
+    let parked = held.of_type("UpdateParked").last().unwrap().revision;
     rig.append(retry_of(parked).into(), 2).await;
-    let (history, _) = rig.ended(LIMIT).await;
-    let at = |kind: &str, n: usize| {
-        let is = |r: &&Recorded| matches!(&r.body, Body::Event(e) if e.type_name() == kind);
-        history.iter().filter(is).nth(n).unwrap_or_else(|| panic!("no {kind}\n{}", lines(&history))).at
-    };
-    let dwell = at("NodeSelected", 1).duration_since(at("NodeRolledBack", 0)).as_secs_f64();
-    assert!(dwell >= 60.0, "{dwell} s\n{}", lines(&history));
+
+    let stream = rig.until_end(LIMIT).await;
+    let dwell = stream.times_of("NodeSelected")[1].duration_since(stream.times_of("NodeRolledBack")[0]).as_secs_f64();
+    assert!(dwell >= 60.0, "{dwell} s\n{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
 }
 
 /// The time of each stop request, in seconds past the hour.
-fn stops(history: &[Recorded]) -> Vec<i64> {
-    let is_stop = |r: &&Recorded| matches!(&r.body, Body::Event(e) if matches!(**e, Event::InstanceStopRequested(_)));
-    history.iter().filter(is_stop).map(|r| r.at.as_second() % 3600).collect()
+fn stops(stream: &Snapshot) -> Vec<i64> {
+    stream.times_of("InstanceStopRequested").iter().map(|at| at.as_second() % 3600).collect()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -622,29 +667,33 @@ async fn a_rollback_starts_immediately_or_in_the_window_as_requested() {
     for in_window in [false, true] {
         let rig = Rig::new(quick_world(24));
         let truth = rig.watch_truth();
+
         // The window closes after one node.
         let window = json!({ "cron": "0 * * * *", "minutes": 10, "timeZone": "UTC" });
         rig.append(request_with(json!({ "window": window, "dwellSeconds": 1200 })).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
+
         rig.until("NodeUpdated", 1).await;
         tokio::time::sleep(Duration::from_secs(1800)).await;
         let mut added = RollbackArgs::default();
         added.in_window = in_window;
         let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
         rollback_when(asked, added, &*rig.log, &*rig.clock).await.unwrap();
-        let (history, state) = rig.ended(LIMIT).await;
-        let shown = lines(&history);
+
+        let stream = rig.until_end(LIMIT).await;
+        let shown = stream.lines();
         if in_window {
-            assert!(matches!(state.end, Some(End::Superseded(_))) && all_run(&rig), "{shown}");
+            assert!(matches!(stream.state().end, Some(End::Superseded(_))) && all_run(&rig), "{shown}");
             let back = Rig { update: admitted(&rig, 2).await, ..rig.share() };
 
             let stream = back.until_end(LIMIT).await.assert_completed();
-            assert!(stops(stream.recorded()).iter().all(|at| *at <= 601), "{stream}");
+            assert!(stops(&stream).iter().all(|at| *at <= 601), "{stream}");
         } else {
-            assert!(matches!(state.end, Some(End::Cancelled(_))), "{shown}");
-            assert!(stops(&history).last().is_some_and(|at| (1800..2400).contains(at)), "{shown}");
+            assert!(matches!(stream.state().end, Some(End::Cancelled(_))), "{shown}");
+            assert!(stops(&stream).last().is_some_and(|at| (1800..2400).contains(at)), "{shown}");
         }
         assert_eq!(types(&rig), [OLD; 4], "{shown}");
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
         truth.check();
@@ -658,13 +707,12 @@ async fn an_automatic_rollback_respects_the_window() {
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
     let window = json!({ "cron": "0 * * * *", "minutes": 1, "timeZone": "UTC" });
-    let (history, state) =
-        rig.run(request_with(json!({ "onFailure": "rollBackAll", "window": window })), 12 * LIMIT).await;
+    let stream =
+        rig.run_to_end(request_with(json!({ "onFailure": "rollBackAll", "window": window })), 12 * LIMIT).await;
     truth.check();
-    let shown = lines(&history);
-    assert!(matches!(state.end, Some(End::Failed(_))), "{shown}");
-    assert_eq!(types(&rig), [OLD; 4], "{shown}");
-    assert!(stops(&history).iter().all(|at| *at <= 61), "{shown}");
+    assert_eq!(stream.verdict(), "failed", "{stream}");
+    assert_eq!(types(&rig), [OLD; 4], "{stream}");
+    assert!(stops(&stream).iter().all(|at| *at <= 61), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -674,14 +722,16 @@ async fn a_closed_window_suspends_the_current_node_and_its_timeout() {
     config.faults.push(Fault::ResignationsIgnored { times: 2 });
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
+
     // The simulation starts at midnight. The window closes after the leader has been asked to resign.
     let window = json!({ "cron": "0 * * * *", "minutes": 1, "timeZone": "UTC" });
     rig.append(request_with(json!({ "window": window, "nodeTimeoutSeconds": 120 })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("ResignationRequested", 1).await;
     rig.until("StepDelayed", 1).await;
     tokio::time::sleep(Duration::from_secs(1800)).await;
-    let held = outline(&rig.history().await);
+    let held = rig.read().await.outline();
     assert!(held.trim_end().ends_with("StepDelayed esdb-1"), "{held}");
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
@@ -692,6 +742,7 @@ async fn a_closed_window_suspends_the_current_node_and_its_timeout() {
             assert!(recorded.at.as_second() % 3600 <= 60, "at {}\n{stream}", recorded.at);
         }
     }
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -705,11 +756,13 @@ async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
     rig.append(request_with(json!({ "gates": ["beforeLeader"], "nodeTimeoutSeconds": 120 })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("NodeSelected", 2).await;
-    let node = last(&rig.history().await, |e| match e {
+
+    let node = last(&rig.read().await, |e| match e {
         Event::NodeSelected(e) => Some(e.node.clone()),
         _ => None,
     })
     .1;
+
     // Force elections until the node is the leader. It cannot be stopped while the nodes disagree on the leader.
     let next = rig.world.with(|w| w.config().names.iter().position(|n| *n == node.as_str()).unwrap());
     rig.world.with(|w| w.set_priority(next, 5));
@@ -721,20 +774,26 @@ async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
+
     rig.until("ApprovalAwaited", 1).await;
     tokio::time::sleep(Duration::from_secs(3600)).await;
-    let history = rig.history().await;
-    let (answers, awaited) = last(&history, |e| match e {
+
+    let stream = rig.read().await;
+    let (answers, awaited) = last(&stream, |e| match e {
         Event::ApprovalAwaited(e) => Some(e.clone()),
         _ => None,
     });
-    assert_eq!((awaited.gate, awaited.node), (Gate::BeforeLeader, Some(node.clone())), "{}", lines(&history));
-    assert_eq!(history.last().unwrap().revision, answers, "{}", lines(&history));
+    assert_eq!(awaited.gate, Gate::BeforeLeader, "{stream}");
+    assert_eq!(awaited.node, Some(node.clone()), "{stream}");
+    assert_eq!(stream.recorded().last().unwrap().revision, answers, "{stream}");
+
     let approval = |answers| ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None };
     rig.append(approval(answers).into(), 2).await;
+
     // The next leader needs an approval too.
     rig.until("ApprovalAwaited", 2).await;
-    let (answers, second) = last(&rig.history().await, |e| match e {
+
+    let (answers, second) = last(&rig.read().await, |e| match e {
         Event::ApprovalAwaited(e) => Some(e.clone()),
         _ => None,
     });
@@ -743,6 +802,7 @@ async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig), [TARGET; 4], "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -754,13 +814,13 @@ async fn a_rollback_restores_per_node_instance_types() {
     let rig = Rig::new(quick_world(27));
     let truth = rig.watch_truth();
     let mixed = ["m6i.xlarge", "m6i.xlarge", "m6i.xlarge", "m6i.2xlarge"];
-    let (history, _) =
-        rig.run(request_with(json!({ "targetInstanceType": "m6i.xlarge, esdb-4=M6i.2xlarge" })), LIMIT).await;
-    assert_eq!(types(&rig), mixed, "{}", lines(&history));
+    let stream =
+        rig.run_to_end(request_with(json!({ "targetInstanceType": "m6i.xlarge, esdb-4=M6i.2xlarge" })), LIMIT).await;
+    assert_eq!(types(&rig), mixed, "{stream}");
 
     let all = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
-    let (history, _) = all.run_as(1, request_with(json!({ "targetInstanceType": OLD })), LIMIT).await;
-    assert_eq!(types(&rig), [OLD; 4], "{}", lines(&history));
+    let all_stream = all.run_to_end_as(1, request_with(json!({ "targetInstanceType": OLD })), LIMIT).await;
+    assert_eq!(types(&rig), [OLD; 4], "{all_stream}");
 
     let (worker, stop) = all.spawn(3);
     let asked = AgainArgs { id: all.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
@@ -768,7 +828,9 @@ async fn a_rollback_restores_per_node_instance_types() {
     let back = Rig { update: admitted(&rig, 3).await, ..rig.share() };
 
     back.until_end(LIMIT).await.assert_completed();
-    assert_eq!((types(&rig), truth.check()), (mixed.map(str::to_owned).to_vec(), vec![3; 4]));
+    assert_eq!(types(&rig), mixed.map(str::to_owned).to_vec());
+    assert_eq!(truth.check(), vec![3; 4]);
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }

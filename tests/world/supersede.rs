@@ -10,7 +10,7 @@ use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::ports::{Expected, NewEvent, Position};
 use esdb_rollout::sim::model::{ExpectedRevision, Fault, Write};
 use esdb_rollout::update::event::*;
-use esdb_rollout::update::state::{Body, End, Recorded, State, fold};
+use esdb_rollout::update::state::{End, State};
 use esdb_rollout::views::why::Why;
 use esdb_rollout::worker::{StartPoint, Stop, WorkerError, heir, preview, read_all};
 use serde_json::json;
@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use esdb_rollout_rig::bomb::{Bomb, When, mined};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 const OLD: &str = "m6i.large";
@@ -58,15 +58,12 @@ fn all_run(rig: &Rig) -> bool {
 }
 
 /// The superseding update of each `CancelRequested` in the history.
-fn superseded_by(history: &[Recorded]) -> Vec<UpdateId> {
-    let claim = |r: &Recorded| match &r.body {
-        Body::Event(event) => match &**event {
-            Event::CancelRequested(c) => c.superseded_by,
-            _ => None,
-        },
-        Body::Unreadable { .. } | Body::Newer { .. } => None,
-    };
-    history.iter().filter_map(claim).collect()
+fn superseded_by(stream: &Snapshot) -> Vec<UpdateId> {
+    let claims = stream.events().filter_map(|event| match event {
+        Event::CancelRequested(cancel) => cancel.superseded_by,
+        _ => None,
+    });
+    claims.collect()
 }
 
 fn rejected(state: &State) -> &str {
@@ -89,28 +86,34 @@ async fn admissions(rig: &Rig) -> Vec<(char, UpdateId)> {
 
 /// The wait reason that `status` shows for the update.
 async fn waiting(rig: &Rig) -> Option<Why> {
-    let state = fold(&rig.history().await);
-    awaited_turn(&*rig.log, &*rig.clock, rig.update, &state).await.unwrap()
+    let stream = rig.read().await;
+    awaited_turn(&*rig.log, &*rig.clock, rig.update, stream.state()).await.unwrap()
 }
 
 async fn until_superseded(rig: &Rig, new: UpdateId) {
     for _ in 0..600 {
-        if superseded_by(&rig.history().await).contains(&new) {
+        if superseded_by(&rig.read().await).contains(&new) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    panic!("the update was not superseded\n{}", lines(&rig.history().await));
+    panic!("the update was not superseded\n{}", rig.read().await);
 }
 
 /// Asserts that `next` cancelled the update of `rig` exactly once, was admitted after its release, and completed.
 async fn assert_handover(rig: &Rig, next: &Rig) {
-    let (old, new) = (rig.history().await, next.history().await);
-    let shown = format!("{}\n{}", lines(&old), lines(&new));
+    let old = rig.read().await;
+    let new = next.read().await;
+    let shown = format!("{}\n{}", old.lines(), new.lines());
     assert_eq!(superseded_by(&old), [next.update], "{shown}");
-    assert!(matches!(fold(&new).end, Some(End::Completed(_))), "{shown}");
-    assert!(old.last().unwrap().at <= new.iter().find(|r| r.revision > Revision(0)).unwrap().at, "{shown}");
-    let (a, b) = (rig.update, next.update);
+    assert_eq!(new.verdict(), "completed", "{shown}");
+    assert!(
+        old.recorded().last().unwrap().at <= new.recorded().iter().find(|r| r.revision > Revision(0)).unwrap().at,
+        "{shown}"
+    );
+
+    let a = rig.update;
+    let b = next.update;
     let mut found = admissions(rig).await;
     for _ in 0..100 {
         if found.len() == 4 {
@@ -129,13 +132,15 @@ async fn a_running_update_finishes_its_current_node_before_the_new_one_starts() 
         let truth = rig.watch_truth();
         rig.append(request(TARGET).into(), 1).await;
         let (_worker, _stop) = rig.spawn(0);
+
         rig.until(at, 1).await;
         let next = another(&rig, 77);
         next.append(superseding(rig.update).into(), 2).await;
         until_superseded(&rig, next.update).await;
         let why = waiting(&next).await;
+
         // If the old update was between two nodes, it has already ended, and the new update has a different wait reason.
-        if fold(&rig.history().await).end.is_none() {
+        if rig.read().await.state().end.is_none() {
             let why = why.expect("the new update is waiting");
             assert_eq!(why.code, "waitsForSuperseded", "{at}");
             assert!(
@@ -143,17 +148,20 @@ async fn a_running_update_finishes_its_current_node_before_the_new_one_starts() 
                 "{why:?}"
             );
         }
-        let (old, state) = rig.ended(LIMIT).await;
-        let shown = lines(&old);
-        let Some(End::Superseded(end)) = &state.end else { panic!("{at}\n{shown}") };
-        assert_eq!((end.superseded_by, end.not_running.len()), (next.update, 0), "{at}\n{shown}");
-        assert!(state.unanswered.is_empty(), "{shown}");
-        let outline = outline(&old);
+
+        let old = rig.until_end(LIMIT).await;
+        let Some(End::Superseded(end)) = &old.state().end else { panic!("{at}\n{old}") };
+        assert_eq!(end.superseded_by, next.update, "{at}\n{old}");
+        assert_eq!(end.not_running.len(), 0, "{at}\n{old}");
+        assert!(old.state().unanswered.is_empty(), "{old}");
+
+        let outline = old.outline();
         let stopped = outline.matches("InstanceStopped ").count();
-        assert_eq!(outline.matches("CaughtUp").count(), stopped, "{at}: every stopped node caught up\n{shown}");
+        assert_eq!(outline.matches("CaughtUp").count(), stopped, "{at}: every stopped node caught up\n{old}");
         let since = outline.split("CancelRequested").nth(1).unwrap();
-        assert!(!since.contains("NodeSelected"), "{at}: no other node was selected\n{shown}");
-        next.ended(LIMIT).await;
+        assert!(!since.contains("NodeSelected"), "{at}: no other node was selected\n{old}");
+
+        next.until_end(LIMIT).await;
         assert_handover(&rig, &next).await;
         assert_eq!(types(&rig), [OTHER; 4]);
         truth.check();
@@ -205,6 +213,7 @@ async fn a_waiting_update_ends_immediately() {
         },
         Waiting { name: "paused", request: json!({}), fault: None, at: "NodeSelected", end: "superseded" },
     ];
+
     for case in table {
         let mut config = quick_world(25);
         config.faults.extend(case.fault);
@@ -212,27 +221,31 @@ async fn a_waiting_update_ends_immediately() {
         let truth = rig.watch_truth();
         rig.append(request_with(case.request).into(), 1).await;
         let (_worker, _stop) = rig.spawn(0);
+
         rig.until(case.at, 1).await;
         if case.name == "paused" {
-            rig.append(Event::PauseRequested(PauseRequested::default()), 2).await;
+            rig.append(PauseRequested::default().into(), 2).await;
             rig.until("UpdatePaused", 1).await;
         }
+
         tokio::time::sleep(Duration::from_secs(120)).await;
         let next = another(&rig, 77);
         next.append(superseding(rig.update).into(), 3).await;
         let requested_at = rig.clock.now();
-        let (old, state) = rig.ended(LIMIT).await;
+
+        let old = rig.until_end(LIMIT).await;
         let took = rig.clock.now().since(requested_at);
-        let shown = format!("{}\n{}", case.name, lines(&old));
-        let end = match &state.end {
+        let shown = format!("{}\n{}", case.name, old.lines());
+        let end = match &old.state().end {
             Some(End::Superseded(_)) => "superseded".to_owned(),
             Some(End::Failed(_)) => "failed".to_owned(),
-            Some(End::Rejected(_)) => format!("rejected {}", rejected(&state)),
+            Some(End::Rejected(_)) => format!("rejected {}", rejected(old.state())),
             other => panic!("{other:?}\n{shown}"),
         };
         assert_eq!(end, case.end, "{shown}");
         assert!(took < Duration::from_secs(30), "{took:?}: {shown}");
-        next.ended(LIMIT).await;
+
+        next.until_end(LIMIT).await;
         assert_handover(&rig, &next).await;
         assert_eq!(types(&rig), [OTHER; 4], "{shown}");
         truth.check();
@@ -246,16 +259,19 @@ async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelle
         let code = "InsufficientInstanceCapacity".into();
         config.faults.push(Fault::StartFails { instance_type: instance_type.into(), code, times: u32::MAX });
     }
+
     let rig = Rig::new(config);
     rig.append(request(TARGET).into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
+
     rig.until("InstanceStartFailed", 1).await;
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 2).await;
     rig.until("UpdateParked", 1).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(next.history().await.len(), 1, "the new update is waiting");
-    let parked = fold(&rig.history().await).parked.expect("parked while its node is down");
+    assert_eq!(next.read().await.recorded().len(), 1, "the new update is waiting");
+
+    let parked = rig.read().await.state().parked.clone().expect("parked while its node is down");
     let why = waiting(&next).await.unwrap();
     assert!(why.detail.contains(&parked.code) && why.remedy.as_deref() == Some(&*parked.remedy), "{why:?}");
     assert_eq!(
@@ -265,24 +281,25 @@ async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelle
     );
 
     next.append(Event::CancelRequested(CancelRequested { by: Some("ann".into()), ..Default::default() }), 3).await;
-    let (_, state) = next.ended(Duration::from_secs(30)).await;
-    assert!(matches!(state.end, Some(End::Cancelled(_))), "{:?}", state.end);
+    let next_stream = next.until_end(Duration::from_secs(30)).await;
+    assert!(matches!(next_stream.state().end, Some(End::Cancelled(_))), "{:?}", next_stream.state().end);
     assert_eq!(heir(&*rig.log, &*rig.clock, rig.update, &"prod".into()).await, Ok(None));
-    let state = fold(&rig.history().await);
-    assert!(state.end.is_none() && state.cancelled.is_some(), "the old update stays cancelled");
+    let stream = rig.read().await;
+    assert!(stream.state().end.is_none() && stream.state().cancelled.is_some(), "the old update stays cancelled");
 
     // Another request can now supersede the update.
     let third = another(&rig, 78);
     third.append(superseding(rig.update).into(), 4).await;
     until_superseded(&rig, third.update).await;
     rig.world.with(|w| w.cease_faults());
-    let (old, state) = rig.ended(LIMIT).await;
-    let shown = lines(&old);
-    assert!(matches!(&state.end, Some(End::Failed(e)) if e.not_running.is_empty()), "{shown}");
-    assert_eq!(superseded_by(&old), [next.update, third.update], "{shown}");
-    let obeyed = next.history().await;
-    assert!(!outline(&obeyed).contains("CommandRefused"), "the cancellation is accepted\n{}", lines(&obeyed));
-    next.append(Event::CancelRequested(CancelRequested::default()), 5).await;
+
+    let old = rig.until_end(LIMIT).await;
+    assert!(matches!(&old.state().end, Some(End::Failed(e)) if e.not_running.is_empty()), "{old}");
+    assert_eq!(superseded_by(&old), [next.update, third.update], "{old}");
+
+    let obeyed = next.read().await;
+    assert!(!obeyed.outline().contains("CommandRefused"), "the cancellation is accepted\n{obeyed}");
+    next.append(CancelRequested::default().into(), 5).await;
     next.until("CommandRefused", 1).await;
 
     third.until_end(LIMIT).await.assert_completed();
@@ -294,28 +311,32 @@ async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelle
 async fn a_node_without_capacity_starts_with_the_superseding_updates_type() {
     for has_capacity in [true, false] {
         let mut config = quick_world(29);
-        let lacking = [TARGET, OLD].into_iter().chain([OTHER].into_iter().filter(|_| !has_capacity));
-        for instance_type in lacking {
+        let lacking: &[&str] = if has_capacity { &[TARGET, OLD] } else { &[TARGET, OLD, OTHER] };
+        for &instance_type in lacking {
             let code = "InsufficientInstanceCapacity".into();
             config.faults.push(Fault::StartFails { instance_type: instance_type.into(), code, times: u32::MAX });
         }
+
         let rig = Rig::new(config);
         rig.append(request(TARGET).into(), 1).await;
         let (_worker, _stop) = rig.spawn(0);
+
         rig.until("UpdateParked", 1).await;
         let next = another(&rig, 77);
         next.append(superseding(rig.update).into(), 2).await;
         if !has_capacity {
             // The update keeps retrying with the node's original type.
             tokio::time::sleep(Duration::from_secs(3600)).await;
-            let tried = lines(&rig.history().await);
-            assert!(tried.contains(OTHER) && fold(&rig.history().await).end.is_none(), "{tried}");
+            let tried = rig.read().await.lines();
+            assert!(tried.contains(OTHER) && rig.read().await.state().end.is_none(), "{tried}");
             rig.world.with(|w| w.cease_faults());
         }
-        let (old, _) = rig.ended(LIMIT).await;
-        let (new, state) = next.ended(LIMIT).await;
-        let shown = lines(&old) + &lines(&new);
-        assert!(matches!(state.end, Some(End::Completed(_))) && all_run(&rig), "{shown}");
+
+        let old = rig.until_end(LIMIT).await;
+        let new = next.until_end(LIMIT).await;
+        let shown = old.lines() + &new.lines();
+        assert_eq!(new.verdict(), "completed", "{shown}");
+        assert!(all_run(&rig), "{shown}");
         assert_eq!(types(&rig), [OTHER; 4], "{shown}");
     }
 }
@@ -328,9 +349,11 @@ async fn the_handover_survives_event_store_outages() {
     let truth = cluster.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
+
     rig.until("InstanceStopped", 1).await;
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 2).await;
+
     // All outages end before the new update stops a node. An outage while a node is down would cause a rollback.
     for pause in [0, 100, 2_000, 1_000] {
         tokio::time::sleep(Duration::from_millis(pause)).await;
@@ -338,23 +361,24 @@ async fn the_handover_survives_event_store_outages() {
         tokio::time::sleep(Duration::from_secs(40)).await;
         store.world.with(|w| (0..2).for_each(|n| w.unfreeze(n)));
     }
-    rig.ended(LIMIT).await;
-    next.ended(LIMIT).await;
+
+    rig.until_end(LIMIT).await;
+    next.until_end(LIMIT).await;
     assert_handover(&rig, &next).await;
     assert_eq!(types(&cluster), [OTHER; 4]);
     truth.check();
 }
 
 /// Asserts that no event is recorded twice, except intents, delays and assignments, which may repeat after a crash.
-fn assert_no_duplicates(history: &[Recorded]) {
-    let outline = outline(history);
+fn assert_no_duplicates(stream: &Snapshot) {
+    let outline = stream.outline();
     let may_repeat =
         |l: &&str| l.contains("Requested") || l.starts_with("StepDelayed") || l.starts_with("WorkerAssigned");
     let mut once: Vec<&str> = outline.lines().filter(|l| !may_repeat(l)).collect();
     let all = once.len();
     once.sort_unstable();
     once.dedup();
-    assert_eq!(once.len(), all, "{}", lines(history));
+    assert_eq!(once.len(), all, "{stream}");
 }
 
 /// Crashes the worker at append or call number `at` of the handover and restarts it. Returns whether it crashed.
@@ -362,32 +386,34 @@ async fn crashes_at(at: usize, when: When) -> bool {
     let rig = Rig::new(quick_world(29));
     rig.append(request_with(json!({ "gates": ["afterFirst"] })).into(), 1).await;
     let (first, _stop) = rig.spawn(0);
+
     rig.until("ApprovalAwaited", 1).await;
     first.abort();
     let next = another(&rig, 77);
-    next.append(
-        request_with(json!({ "targetInstanceType": OTHER, "nodes": ["esdb-4"], "supersedes": rig.update })).into(),
-        2,
-    )
-    .await;
+    let superseding = json!({ "targetInstanceType": OTHER, "nodes": ["esdb-4"], "supersedes": rig.update });
+    next.append(request_with(superseding).into(), 2).await;
+
     let bomb = Bomb::new(at, when);
     let (worker, _stop) = mined(&rig, &bomb).spawn(1);
+
     let died = tokio::select! {
         () = bomb.gone.notified() => true,
-        _ = next.ended(LIMIT) => false,
+        _ = next.until_end(LIMIT) => false,
     };
     worker.abort();
     let _ = worker.await;
     if died {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
+
     let (successor, _stop) = rig.spawn(2);
-    next.ended(LIMIT).await;
+    next.until_end(LIMIT).await;
     assert_handover(&rig, &next).await;
+
     successor.abort();
-    assert_no_duplicates(&rig.history().await);
-    assert_no_duplicates(&next.history().await);
-    assert!(matches!(fold(&rig.history().await).end, Some(End::Superseded(_))), "{}", lines(&rig.history().await));
+    assert_no_duplicates(&rig.read().await);
+    assert_no_duplicates(&next.read().await);
+    assert!(matches!(rig.read().await.state().end, Some(End::Superseded(_))), "{}", rig.read().await);
     died
 }
 
@@ -411,21 +437,25 @@ async fn the_first_superseding_request_in_the_log_wins() {
         let workers = [0, 1, 2].map(|n| spawn_named(&rig, &format!("w{n}"), u128::from(n as u8)));
         rig.append(request(TARGET).into(), 1).await;
         rig.until("InstanceStopRequested", 1).await;
-        let (next, late) = (another(&rig, 77), another(&rig, 78));
+        let next = another(&rig, 77);
+        let late = another(&rig, 78);
         next.append(superseding(rig.update).into(), 2).await;
         late.append(superseding(rig.update).into(), 3).await;
+
         // On odd seeds, the old update's lease holder crashes before that update ends.
         if seed % 2 == 1 {
-            let state = fold(&rig.history().await);
-            let holder = state.holder.unwrap().worker;
+            let stream = rig.read().await;
+            let holder = stream.state().holder.clone().unwrap().worker;
             let of = workers.iter().enumerate().find(|(n, _)| holder == format!("w{n}").as_str().into()).unwrap();
             of.1.0.abort();
         }
-        let (history, state) = late.ended(LIMIT).await;
-        let shown = || format!("seed {seed}\n{}", lines(&history));
-        assert_eq!(rejected(&state), "clusterBusy", "{}", shown());
-        rig.ended(LIMIT).await;
-        next.ended(LIMIT).await;
+
+        let late_stream = late.until_end(LIMIT).await;
+        let shown = || format!("seed {seed}\n{late_stream}");
+        assert_eq!(rejected(late_stream.state()), "clusterBusy", "{}", shown());
+
+        rig.until_end(LIMIT).await;
+        next.until_end(LIMIT).await;
         assert_handover(&rig, &next).await;
         assert_eq!(types(&rig), [OTHER; 4], "seed {seed}");
         truth.check();
@@ -437,20 +467,24 @@ async fn a_waiting_request_survives_its_workers_and_cannot_be_superseded() {
     let rig = Rig::new(quick_world(37));
     rig.append(request(TARGET).into(), 1).await;
     let workers = [spawn_named(&rig, "w0", 0), spawn_named(&rig, "w1", 1)];
+
     rig.until("InstanceStopRequested", 1).await;
-    let (second, third) = (another(&rig, 77), another(&rig, 78));
+    let second = another(&rig, 77);
+    let third = another(&rig, 78);
     second.append(superseding(rig.update).into(), 2).await;
     until_superseded(&rig, second.update).await;
     assert_eq!(waiting(&second).await.unwrap().code, "waitsForSuperseded");
+
     third.append(superseding(second.update).into(), 3).await;
-    let (_, state) = third.ended(LIMIT).await;
-    assert_eq!(rejected(&state), "clusterBusy");
-    let Some(End::Rejected(end)) = &state.end else { panic!() };
+    let third_stream = third.until_end(LIMIT).await;
+    assert_eq!(rejected(third_stream.state()), "clusterBusy");
+    let end = third_stream.expect_rejected();
     assert!(end.reasons[0].remedy.contains(&format!("cancel {}", second.update)), "{end:?}");
+
     // A new worker can reconstruct the wait from the streams.
     workers.iter().for_each(|(task, _)| task.abort());
     let _next = spawn_named(&rig, "w2", 2);
-    second.ended(LIMIT).await;
+    second.until_end(LIMIT).await;
     assert_handover(&rig, &second).await;
     assert_eq!(types(&rig), [OTHER; 4]);
 }
@@ -460,14 +494,18 @@ async fn an_invalid_superseding_request_is_rejected_and_cancels_nothing() {
     let rig = Rig::new(quick_world(38));
     rig.append(request_with(json!({ "gates": ["afterFirst"] })).into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
+
     rig.until("ApprovalAwaited", 1).await;
     let elsewhere = another(&rig, 0xe15e);
     elsewhere.append(request_with(json!({ "cluster": "elsewhere" })).into(), 2).await;
     let ended = another(&rig, 0xdead);
     ended.append(request(OTHER).into(), 3).await;
-    let (_, state) = ended.ended(LIMIT).await;
-    assert_eq!(rejected(&state), "clusterBusy");
-    let (active, unknown) = (rig.update, UpdateId(Uuid::from_u128(0x404)));
+
+    let ended_stream = ended.until_end(LIMIT).await;
+    assert_eq!(rejected(ended_stream.state()), "clusterBusy");
+
+    let active = rig.update;
+    let unknown = UpdateId(Uuid::from_u128(0x404));
     let itself = UpdateId(Uuid::from_u128(0x5e1f));
     let table = [
         (0x900, json!({ "supersedes": unknown }), "supersedesUnknown"),
@@ -478,26 +516,28 @@ async fn an_invalid_superseding_request_is_rejected_and_cancels_nothing() {
         (0x903, json!({ "supersedes": active, "dwellSeconds": -1 }), "badNumber"),
         (0x904, json!({ "supersedes": active, "targetInstanceType": null }), "targetTypeMissing"),
     ];
+
     for (number, more, code) in table {
         let new = another(&rig, number);
         new.append(request_with(more.clone()).into(), number).await;
-        let (history, state) = new.ended(LIMIT).await;
-        assert_eq!(rejected(&state), code, "{more}: {}", lines(&history));
-        assert_eq!(superseded_by(&rig.history().await), [], "{more}");
+        let new_stream = new.until_end(LIMIT).await;
+        assert_eq!(rejected(new_stream.state()), code, "{more}: {new_stream}");
+        assert_eq!(superseded_by(&rig.read().await), [], "{more}");
         if code == "clusterBusy" {
-            let Some(End::Rejected(e)) = &state.end else { panic!() };
+            let e = new_stream.expect_rejected();
             assert!(e.reasons[0].found.contains(&active.to_string()), "the reason names the active update: {e:?}");
         }
     }
+
     // If the named update has ended and none is active, the request runs normally.
-    rig.append(Event::CancelRequested(CancelRequested::default()), 4).await;
-    rig.ended(LIMIT).await;
+    rig.append(CancelRequested::default().into(), 4).await;
+    rig.until_end(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let new = another(&rig, 77);
     new.append(superseding(rig.update).into(), 5).await;
 
     new.until_end(LIMIT).await.assert_completed();
-    assert_eq!(superseded_by(&rig.history().await), []);
+    assert_eq!(superseded_by(&rig.read().await), []);
 }
 
 /// Previews a request as `plan` does. Returns the refusal codes and the outcomes of the fencing tag checks.
@@ -512,14 +552,17 @@ async fn previewed(rig: &Rig, request: &UpdateRequested) -> (Vec<String>, Vec<Ch
 async fn plan_predicts_admission_while_another_update_is_active() {
     let rig = Rig::new(quick_world(49));
     let nothing: &[&str] = &[];
-    let (passed, failed) = (CheckOutcome::Passed, CheckOutcome::Failed);
+    let passed = CheckOutcome::Passed;
+    let failed = CheckOutcome::Failed;
     assert_eq!(previewed(&rig, &request_with(json!({}))).await.0, nothing, "before any request");
+
     rig.append(request(TARGET).into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
     rig.until("Tagged", 1).await;
     let (codes, fences) = previewed(&rig, &request_with(json!({}))).await;
     assert_eq!(codes, ["clusterBusy"]);
     assert!(!fences.contains(&failed), "its remedy would be to delete the active update's tag");
+
     rig.until("Tagged", 2).await;
     let (codes, fences) = previewed(&rig, &superseding(rig.update)).await;
     assert_eq!(codes, nothing);
@@ -527,16 +570,18 @@ async fn plan_predicts_admission_while_another_update_is_active() {
         !fences.is_empty() && fences.iter().all(|f| *f == passed),
         "the tag belongs to the superseded update: {fences:?}"
     );
+
     let unknown = previewed(&rig, &superseding(UpdateId(Uuid::from_u128(0x404)))).await.0;
     assert_eq!(unknown, ["supersedesUnknown"]);
+
     // Only one superseding request can wait at a time.
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 2).await;
     until_superseded(&rig, next.update).await;
     assert_eq!(previewed(&rig, &superseding(rig.update)).await.0, ["clusterBusy"]);
     assert_eq!(previewed(&rig, &superseding(next.update)).await.0, ["clusterBusy"]);
-    assert_eq!(superseded_by(&rig.history().await), [next.update], "a preview cancels nothing");
-    assert_eq!(superseded_by(&next.history().await), []);
+    assert_eq!(superseded_by(&rig.read().await), [next.update], "a preview cancels nothing");
+    assert_eq!(superseded_by(&next.read().await), []);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -545,22 +590,26 @@ async fn the_new_requests_conditions_do_not_delay_the_end_of_the_old_update() {
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
+
     rig.until("InstanceStopped", 1).await;
     let next = another(&rig, 77);
     next.append(request_with(json!({ "supersedes": rig.update, "notBefore": "2026-01-01T01:00:00Z" })).into(), 2).await;
-    let (_, state) = rig.ended(Duration::from_secs(600)).await;
-    assert!(matches!(state.end, Some(End::Superseded(_))));
+
+    let stream = rig.until_end(Duration::from_secs(600)).await;
+    assert!(matches!(stream.state().end, Some(End::Superseded(_))));
+
     next.until("WorkerAssigned", 1).await;
     tokio::time::sleep(Duration::from_secs(1200)).await;
-    assert_eq!(next.history().await.len(), 2, "the update waits for notBefore: {}", lines(&next.history().await));
+    assert_eq!(next.read().await.recorded().len(), 2, "the update waits for notBefore: {}", next.read().await);
 
     // The second update is superseded too, by a request whose plan digest does not match and which is then rejected.
     let third = another(&rig, 78);
     third.append(request_with(json!({ "supersedes": next.update, "planDigest": "0000000000000000" })).into(), 3).await;
-    let (_, state) = next.ended(Duration::from_secs(60)).await;
-    assert!(matches!(state.end, Some(End::Superseded(_))), "{:?}", state.end);
-    let (_, state) = third.ended(Duration::from_secs(600)).await;
-    assert_eq!(rejected(&state), "planDigestDiffers", "{:?}", state.end);
+
+    let next_stream = next.until_end(Duration::from_secs(60)).await;
+    assert!(matches!(next_stream.state().end, Some(End::Superseded(_))), "{:?}", next_stream.state().end);
+    let third_stream = third.until_end(Duration::from_secs(600)).await;
+    assert_eq!(rejected(third_stream.state()), "planDigestDiffers", "{:?}", third_stream.state().end);
     assert_eq!(truth.check().iter().sum::<u32>(), 1, "only the first update's current node was stopped");
 }
 
@@ -573,37 +622,45 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
     for instance_type in [TARGET, OLD, OTHER] {
         config.faults.push(Fault::StartFails { instance_type: instance_type.into(), code: code(), times: u32::MAX });
     }
+
     let rig = Rig::new(config);
     rig.append(request(TARGET).into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
+
     rig.until("InstanceStartFailed", 1).await;
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 2).await;
     until_superseded(&rig, next.update).await;
+
     // Other requests arrive and are rejected over the next minute.
     for n in 0..10 {
         let other = another(&rig, 0x1000 + n);
         other.append(request(OTHER).into(), 0x1000 + n).await;
-        let (_, state) = other.ended(LIMIT).await;
-        assert_eq!(rejected(&state), "clusterBusy");
+        let other_stream = other.until_end(LIMIT).await;
+        assert_eq!(rejected(other_stream.state()), "clusterBusy");
         tokio::time::sleep(Duration::from_secs(6)).await;
     }
+
     let request_position = rig.log.read_last(&next.update.stream()).await.unwrap().unwrap().position.unwrap();
     let moved = rig.log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await.unwrap();
     let moved = moved.filter(|e| e.event_type == CHECKPOINT).expect("a checkpoint");
     let at = Position::from(serde_json::from_value::<CheckpointMoved>(moved.data).unwrap());
     assert!(at < request_position, "{at:?} is past the request at {request_position:?}");
+
     worker.abort();
     rig.world.with(|w| w.cease_faults());
+
     // A new worker process finds both updates.
     let (_successor, _stop) = rig.spawn(1);
-    next.ended(LIMIT).await;
+    next.until_end(LIMIT).await;
     assert_handover(&rig, &next).await;
+
     // The checkpoint advances once the request has been admitted.
     let other = another(&rig, 0x2000);
     tokio::time::sleep(Duration::from_secs(15)).await;
     other.append(request_with(json!({ "dwellSeconds": -1 })).into(), 0x2000).await;
-    other.ended(LIMIT).await;
+
+    other.until_end(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let moved = rig.log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await.unwrap().unwrap();
     assert!(Position::from(serde_json::from_value::<CheckpointMoved>(moved.data).unwrap()) > request_position);
@@ -619,30 +676,36 @@ async fn an_update_that_waits_for_a_slot_can_be_superseded() {
     let handle = |rig: &Rig| rig.worker(0).clusters.values().next().unwrap().clone();
     worker.clusters = Arc::new([("prod".into(), handle(&rig)), ("far".into(), handle(&far))].into());
     let (_stop, stopped) = watch::channel(Stop::No);
+
     let _worker = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
     let far = Rig { update: UpdateId(Uuid::from_u128(0xfa4)), ..far };
     far.append(request_with(json!({ "cluster": "far", "gates": ["afterFirst"] })).into(), 1).await;
     far.until("ApprovalAwaited", 1).await;
     rig.append(request(TARGET).into(), 2).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert_eq!(rig.history().await.len(), 1, "the update waits for a slot");
+    assert_eq!(rig.read().await.recorded().len(), 1, "the update waits for a slot");
+
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 3).await;
-    let (history, state) = rig.ended(Duration::from_secs(60)).await;
-    assert!(matches!(state.end, Some(End::Superseded(_))), "{:?}", state.end);
-    assert_eq!(superseded_by(&history), [next.update]);
-    far.append(Event::CancelRequested(CancelRequested::default()), 4).await;
-    next.ended(LIMIT).await;
+
+    let stream = rig.until_end(Duration::from_secs(60)).await;
+    assert!(matches!(stream.state().end, Some(End::Superseded(_))), "{:?}", stream.state().end);
+    assert_eq!(superseded_by(&stream), [next.update]);
+
+    far.append(CancelRequested::default().into(), 4).await;
+    next.until_end(LIMIT).await;
     assert_handover(&rig, &next).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waiting_request_describes_the_operation_of_its_predecessor() {
     let old = Rig::new(quick_world(77));
-    let (id, data) = (Uuid::from_u128(1), json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
+    let id = Uuid::from_u128(1);
+    let data = json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" });
     let reboot = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     old.log.append(&old.update.stream(), Expected::NoStream, vec![reboot]).await.unwrap();
     let (worker, _stop) = old.spawn(0);
+
     old.until("TaskStarted", 1).await;
     worker.abort();
     let new = another(&old, 2);

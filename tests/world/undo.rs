@@ -9,11 +9,11 @@ use esdb_rollout::domain::ids::{Revision, UPDATE_PREFIX, UpdateId};
 use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::update::event::{ApprovalGranted, CancelRequested, PauseRequested};
-use esdb_rollout::update::state::{End, fold};
+use esdb_rollout::update::state::End;
 use esdb_rollout::views::trouble::{Account, Heard};
 use esdb_rollout::worker::{Stop, read_history};
 use esdb_rollout_core::aggregate::follow_up::{Instruction, Recent, RecentUpdate, Verb};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world};
+use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -46,7 +46,7 @@ async fn request(rig: &Rig, more: Value) {
 }
 
 async fn ended(rig: &Rig) -> End {
-    let end = rig.ended(LIMIT).await.1.end.unwrap();
+    let end = rig.until_end(LIMIT).await.expect_end().clone();
     sleep(Duration::from_secs(5)).await;
     end
 }
@@ -108,11 +108,12 @@ async fn a_repeated_rollback_continues_its_undo_and_never_approves() {
     let rig = world(501).await;
     request(&rig, json!({ "gates": ["afterFirst"] })).await;
     let approve = async |rig: &Rig| {
-        let answers = fold(&rig.history().await).awaited.unwrap().revision;
+        let answers = rig.read().await.state().awaited.clone().unwrap().revision;
         rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 7)
             .await;
     };
     let (worker, stop) = rig.spawn(0);
+
     rig.until("ApprovalAwaited", 1).await;
     approve(&rig).await;
     ended(&rig).await;
@@ -134,9 +135,10 @@ async fn a_repeated_rollback_continues_its_undo_and_never_approves() {
     undo.until("NodeUpdated", 1).await;
     roll_back(&rig, false).await.unwrap();
     undo.until("ApprovalAwaited", 1).await;
-    let at_the_gate = undo.history().await.len();
+
+    let at_the_gate = undo.read().await.recorded().len();
     roll_back(&rig, false).await.unwrap();
-    assert_eq!(undo.history().await.len(), at_the_gate);
+    assert_eq!(undo.read().await.recorded().len(), at_the_gate);
 
     approve(&undo).await;
     assert!(matches!(ended(&only_follow_up(&rig).await).await, End::Completed(_)));
@@ -162,13 +164,14 @@ async fn a_rollback_of_a_running_resize_is_stored_once_and_resumed() {
     let rig = world(503).await;
     request(&rig, json!({})).await;
     let _worker = rig.spawn(0);
+
     rig.until("InstanceStarted", 2).await;
     roll_back(&rig, false).await.unwrap();
     rig.append(PauseRequested::default().into(), 2).await;
     sleep(Duration::from_secs(120)).await;
     roll_back(&rig, false).await.unwrap();
     ended(&rig).await;
-    assert_eq!(outline(&rig.history().await).matches("RollbackRequested").count(), 1);
+    assert_eq!(rig.read().await.count("RollbackRequested"), 1);
     assert_eq!(types(&rig), [OLD; 4]);
 }
 
@@ -204,7 +207,7 @@ async fn a_resize_whose_undo_was_reversed_is_not_rolled_back() {
     request(&rig, json!({})).await;
     let _worker = rig.spawn(0);
     ended(&rig).await;
-    assert_eq!(fold(&rig.history().await).rollback_target(), " to m6i.large", "esdb-1 was not selected");
+    assert_eq!(rig.read().await.state().rollback_target(), " to m6i.large", "esdb-1 was not selected");
 
     let mut updates = vec![rig.share()];
     for expected in [true, false, true] {
@@ -216,7 +219,8 @@ async fn a_resize_whose_undo_was_reversed_is_not_rolled_back() {
             histories.push((*update, read_history(&*rig.log, *update, rig.clock.now()).await.unwrap()));
         }
         let recent = Vec::from_iter(histories.iter().map(|(id, read)| RecentUpdate { id: *id, update: read.update() }));
-        assert_eq!((Recent(&recent).is_rolled_back(recent[0]), types(&rig)[3] == OLD), (expected, expected));
+        assert_eq!(Recent(&recent).is_rolled_back(recent[0]), expected);
+        assert_eq!(types(&rig)[3] == OLD, expected);
     }
 }
 
@@ -233,15 +237,17 @@ async fn an_immediate_rollback_replaces_one_that_waits_for_its_window() {
             stop.send(Stop::AtSafePoint).unwrap();
             worker.await.unwrap().unwrap();
         }
+
         for in_window in [true, true, false, false] {
             roll_back(&rig, in_window).await.unwrap();
         }
         let _second = rig.spawn(1);
         let all = follow_ups(&rig).await;
         assert_eq!(all.len(), 2, "{has_ended} {has_a_worker}");
+
         // Without the resize's delay between nodes, it would end sooner.
-        let (history, state) = all[1].ended(2 * LIMIT).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{has_ended} {has_a_worker}\n{}", lines(&history));
+        let stream = all[1].until_end(2 * LIMIT).await;
+        assert_eq!(stream.verdict(), "completed", "{has_ended} {has_a_worker}\n{stream}");
         assert!(matches!(ended(&all[0]).await, End::Superseded(_) | End::Cancelled(_)));
         assert_eq!(types(&rig), [OLD; 4]);
     }
@@ -276,6 +282,7 @@ async fn the_command_that_restores_a_reverted_node_keeps_the_safeguards() {
     let window = json!({ "cron": "0 0 * * *", "minutes": 180, "timeZone": "UTC" });
     request(&rig, json!({ "window": window, "dwellSeconds": 300, "onFailure": "hold", "probe": {} })).await;
     let _worker = rig.spawn(0);
+
     rig.until("NodeUpdated", 1).await;
     let replica = rig.world.with(|w| w.instance_of(3).clone());
     rig.world.with(|w| w.stop_instances(std::slice::from_ref(&replica)).unwrap());
@@ -330,6 +337,7 @@ async fn the_rollback_of_a_retry_that_changed_nothing_names_the_node_of_the_firs
     let rig = world(511).await;
     request(&rig, json!({})).await;
     let _worker = rig.spawn(0);
+
     rig.until("NodeUpdated", 1).await;
     rig.world.with(|world| world.sell_out(NEW, true));
     ended(&rig).await;
@@ -366,5 +374,6 @@ async fn a_retry_keeps_a_start_time_that_has_not_passed() {
     request(&undo, json!({ "targetInstanceType": OLD, "rollbackOf": again.update, "notBefore": start + LIMIT })).await;
     undo.append(CancelRequested::default().into(), 2).await;
     ended(&undo).await;
-    assert_eq!(fold(&retried(&undo).await.history().await).request.unwrap().not_before, None);
+    let retry = retried(&undo).await.read().await;
+    assert_eq!(retry.state().request.as_ref().unwrap().not_before, None);
 }

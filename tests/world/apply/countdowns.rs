@@ -34,6 +34,7 @@ async fn a_canarys_baseline_counts_down_after_a_takeover() {
     let process = fixture.apply(&format!("{RESIZE} --canary 120 --gates beforeLeader"));
     fixture.voter_goes_down().await;
     assert_eq!(process.result().await, Ok(Exit::Waiting));
+
     sleep(Duration::from_secs(300)).await;
     let answers = fixture.state().await.awaited.unwrap().revision;
     let approval = serde_json::from_value::<ApprovalGranted>(serde_json::json!({ "answers": answers })).unwrap();

@@ -46,7 +46,7 @@ impl Fixture {
         let is_tagged = self.rig.fleet.describe(&ids).await.unwrap().iter().any(|i| i.fence().is_some());
         let is_suspended = self.rig.world.with(|w| w.groups().values().any(|group| !group.suspended.is_empty()));
         let left = (self.not_running(), is_tagged, is_suspended, *self.drain.0.lock().unwrap());
-        assert_eq!(left, (vec![], false, false, 0), "{}", outline(&self.rig.history().await));
+        assert_eq!(left, (vec![], false, false, 0), "{}", self.rig.read().await);
     }
 }
 
@@ -83,6 +83,7 @@ async fn no_command_succeeds_while_a_member_is_down_that_the_update_did_not_stop
     process.signals.send_replace(Interrupt::Pause("Ctrl-C"));
     assert_eq!(process.result().await, Ok(Exit::Interrupted));
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
+
     fixture.rig.world.with(|w| w.freeze(down));
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::NodeNotRunning));
     fixture.rig.world.with(|w| w.unfreeze(down));
@@ -94,14 +95,15 @@ async fn no_command_succeeds_while_a_member_is_down_that_the_update_did_not_stop
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_finishes_an_update_that_is_ending() {
     for is_cancelled in [false, true] {
-        let faults = (0..3).filter(|_| !is_cancelled).map(|node| Fault::ComesBackEmpty { node }).collect();
+        let faults = if is_cancelled { vec![] } else { (0..3).map(|node| Fault::ComesBackEmpty { node }).collect() };
         let fixture = Fixture::killed_in_a_group(faults).await;
         if is_cancelled {
             fixture.rig.append(CancelRequested::default().into(), 1).await;
         }
+
         assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
         let end = if is_cancelled { Exit::Cancelled } else { Exit::Failed };
-        assert_eq!(Exit::of(&fixture.state().await), Some(end), "{}", outline(&fixture.rig.history().await));
+        assert_eq!(Exit::of(&fixture.state().await), Some(end), "{}", fixture.rig.read().await);
         fixture.assert_nothing_is_left().await;
     }
 }
@@ -112,6 +114,7 @@ async fn recover_ends_a_paused_scavenge_that_was_cancelled_since() {
     let process = fixture.scavenges().await;
     process.signals.send_replace(Interrupt::Pause("Ctrl-C"));
     assert_eq!(process.result().await, Ok(Exit::Interrupted));
+
     fixture.rig.append(CancelRequested::default().into(), 1).await;
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
     fixture.assert_nothing_is_left().await;
@@ -137,8 +140,10 @@ async fn a_repeated_scavenge_erases_what_was_deleted_since_the_first() {
     let process = fixture.scavenges().await;
     process.signals.send_replace(Interrupt::Pause("Ctrl-C"));
     assert_eq!(process.result().await, Ok(Exit::Interrupted));
-    let (data, metadata) = (serde_json::json!("secret"), serde_json::Value::Null);
-    let secret = NewEvent { id: Uuid::from_u128(1), event_type: "written".into(), data, metadata };
+
+    let data = serde_json::json!("secret");
+    let secret =
+        NewEvent { id: Uuid::from_u128(1), event_type: "written".into(), data, metadata: serde_json::Value::Null };
     fixture.rig.log.append(&StreamName::from("customer-1"), Expected::NoStream, vec![secret]).await.unwrap();
     fixture.rig.tombstone("customer-1").await;
     sleep(Duration::from_secs(5)).await;
@@ -147,7 +152,8 @@ async fn a_repeated_scavenge_erases_what_was_deleted_since_the_first() {
     assert_eq!(copies(), 3);
 
     assert_eq!(fixture.scavenge("--yes --why erasure").result().await, Ok(Exit::Completed));
-    assert_eq!((copies(), Exit::of(&fixture.state().await)), (0, Some(Exit::Completed)));
+    assert_eq!(copies(), 0);
+    assert_eq!(Exit::of(&fixture.state().await), Some(Exit::Completed));
     fixture.rig.update = fixture.updates().await[1];
     assert_eq!(fixture.state().await.request.unwrap().why.as_deref(), Some("erasure"));
 }
@@ -161,6 +167,7 @@ async fn watch_waits_for_the_cancellation_of_a_parked_update() {
     fixture.rig.until("NodeUpdated", 1).await;
     fixture.rig.world.with(|w| _ = w.stop_instances(&[w.instance_of(down).clone()]));
     assert_eq!(process.result().await, Ok(Exit::NodeNotRunning));
+
     let Rig { log, clock, update, .. } = &fixture.rig;
     let watch = async || {
         let args = WatchArgs { id: *update, timeout: None, stay: false, output: Output::Json };
@@ -169,10 +176,12 @@ async fn watch_waits_for_the_cancellation_of_a_parked_update() {
     assert_eq!(watch().await, Exit::Waiting);
 
     fixture.rig.append(CancelRequested::default().into(), 1).await;
+
     let later = async {
         sleep(Duration::from_secs(300)).await;
         fixture.apply("--recover").result().await
     };
+
     assert_eq!(tokio::join!(watch(), later), (Exit::NodeNotRunning, Ok(Exit::NodeNotRunning)));
 }
 
@@ -184,6 +193,7 @@ async fn recover_succeeds_only_once_a_failing_cleanup_has_run() {
     fixture.voter_goes_down().await;
     assert_eq!(process.result().await, Ok(Exit::Waiting));
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Waiting));
+
     // The resumption clears the park, which must not be recorded again without a new attempt.
     fixture.drain.1.store(false, Ordering::SeqCst);
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
@@ -198,6 +208,7 @@ async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
     let mut fixture = Fixture::new(vec![]).await;
     fixture.drain.1.store(true, Ordering::SeqCst);
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Waiting));
+
     fixture.rig.update = fixture.updates().await[0];
     fixture.rig.append(RollbackRequested { by: None, why: None }.into(), 1).await;
     let pending = fixture.later_status().await;
@@ -229,10 +240,12 @@ async fn the_status_accounts_for_commands_that_no_process_has_read() {
         ("pause rollback", "waiting", "apply", Exit::Cancelled),
         ("rollback pause", "paused", "resume apply", Exit::Cancelled),
     ];
+
     let mut found = Vec::new();
     for (stored, _, advised, _) in cases {
         let mut fixture = Fixture::new(vec![]).await;
         assert_eq!(fixture.apply(&format!("{RESIZE} --gates afterFirst")).result().await, Ok(Exit::Waiting));
+
         fixture.rig.update = fixture.updates().await[0];
         let answers = fixture.state().await.awaited.unwrap().revision;
         let send = async |commands: &str, first_id| {
@@ -248,6 +261,7 @@ async fn the_status_accounts_for_commands_that_no_process_has_read() {
                 fixture.rig.append(event, id).await;
             }
         };
+
         send(stored, 1).await;
         let account = fixture.later_status().await;
         assert!(!account.progress.paused, "the released field says what a worker has recorded");

@@ -33,7 +33,8 @@ async fn supersede_tries_its_type_on_a_node_that_cannot_start() {
         }
         assert_eq!(fixture.supersede("m6i.2xlarge").result().await, Ok(Exit::Completed));
         assert!(fixture.rig.world.with(|w| (0..3).all(|n| w.live(n) && w.instance_type(n) == "m6i.2xlarge")));
-        assert_eq!((*fixture.drain.0.lock().unwrap(), fixture.truth.check()), (0, vec![1, 1, 1]));
+        assert_eq!(*fixture.drain.0.lock().unwrap(), 0);
+        assert_eq!(fixture.truth.check(), vec![1, 1, 1]);
     }
 }
 
@@ -51,8 +52,11 @@ async fn a_supersede_that_is_refused_or_withdrawn_keeps_starting_the_node() {
             assert!(advice.iter().all(|command| refusal.contains(command)), "{refusal}");
             Rig { update, ..fixture.rig.share() }.append(CancelRequested::default().into(), 1).await;
         }
+
         sleep(Duration::from_secs(200)).await;
-        assert_eq!((fixture.not_running(), process.task.is_finished()), (vec![down], false));
+        assert_eq!(fixture.not_running(), vec![down]);
+        assert!(!process.task.is_finished());
+
         fixture.rig.world.with(|w| w.sell_out("m6i.large", false));
         assert_eq!(process.result().await.unwrap_or_else(|(exit, _)| exit), exit);
         assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 1));
@@ -84,9 +88,10 @@ async fn a_parked_update_can_be_cancelled_although_a_stopped_member_keeps_its_gr
         fixture.rig.until("NodeUpdated", 1).await;
         fixture.rig.world.with(|w| w.stop_instances(&[w.instance_of(node).clone()])).unwrap();
         assert!(process.result().await.is_ok() && fixture.state().await.needs_a_person());
+
         fixture.rig.append(CancelRequested::default().into(), 2).await;
         let found = (fixture.apply_by_id().result().await, fixture.state().await.end.is_some());
-        assert_eq!(found, (Ok(Exit::NodeNotRunning), true), "{}", outline(&fixture.rig.history().await));
+        assert_eq!(found, (Ok(Exit::NodeNotRunning), true), "{}", fixture.rig.read().await);
     }
 }
 
@@ -94,6 +99,7 @@ async fn a_parked_update_can_be_cancelled_although_a_stopped_member_keeps_its_gr
 async fn cancel_and_another_apply_finish_a_resize_whose_voter_was_replaced() {
     let mut fixture = Fixture::of(quick_world(49)).await;
     assert_eq!(fixture.apply(&format!("{RESIZE} --gates afterFirst")).result().await, Ok(Exit::Waiting));
+
     fixture.rig.update = fixture.updates().await[0];
     fixture.rig.world.with(|w| w.replace_instance((w.leader().unwrap() + 1) % 3));
     sleep(Duration::from_secs(400)).await;
@@ -102,6 +108,7 @@ async fn cancel_and_another_apply_finish_a_resize_whose_voter_was_replaced() {
     fixture.rig.append(approval.into(), 1).await;
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Waiting));
     assert!(fixture.state().await.parked.unwrap().remedy.starts_with("cancel this update"));
+
     fixture.rig.append(CancelRequested::default().into(), 2).await;
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
@@ -113,6 +120,7 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     use esdb_rollout::update::event::{ResumeRequested, RollbackRequested};
     let mut fixture = Fixture::new(vec![]).await;
     assert_eq!(fixture.apply(&format!("{RESIZE} --gates beforeLeader")).result().await, Ok(Exit::Waiting));
+
     fixture.rig.update = fixture.updates().await[0];
     let Rig { clock, update, world, .. } = &fixture.rig;
     let follower = world.with(|w| [w.instance_of(usize::from(w.leader() == Some(0))).clone()]);
@@ -128,7 +136,8 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     let shown = fixture.later_status().await;
     let is_dated_after_the_stop = shown.problem().unwrap().since >= Some(stopped_at);
     let advises_resume = shown.to_string().contains(&format!("esdb-rollout resume {update}"));
-    assert_eq!((is_dated_after_the_stop, advises_resume), (true, true), "{shown}");
+    assert!(is_dated_after_the_stop, "{shown}");
+    assert!(advises_resume, "{shown}");
     assert_eq!(shown.to_string().matches("is DOWN").count(), 1, "{shown}");
     let live = Screen::of_lines(shown.status.attention_lines(shown.problem())).to_string();
     assert_eq!(["is DOWN", "start-instances"].map(|part| live.matches(part).count()), [1, 1], "{live}");
@@ -140,6 +149,7 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     sleep(Duration::from_secs(400)).await;
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
     assert!(world.with(|w| (0..3).all(|n| w.live(n) && w.instance_type(n) == "m6i.large")));
+
     // Nothing watched the voter return, so the length of its outage is unknown.
     let shown = fixture.status().await.to_string();
     assert!(shown.contains("was down from") && !shown.contains("was down for"), "{shown}");
@@ -162,10 +172,12 @@ async fn a_parked_cancellation_whose_apply_was_forced_to_exit_asks_to_recover_it
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_approval_or_pause_is_not_given_as_the_cause_of_an_outage() {
     let fixture = Fixture::new(vec![]).await;
-    let (_worker, rig) = (fixture.standing_worker(), &fixture.rig);
+    let _worker = fixture.standing_worker();
+    let rig = &fixture.rig;
     let mut gated = request("m6i.xlarge");
     gated.gates = Some(vec![esdb_rollout::update::event::Gate::AfterFirst]);
     rig.append(gated.into(), 1).await;
+
     rig.until("ApprovalAwaited", 1).await;
     rig.world.with(|w| w.stop_instances(&[w.instance_of(2).clone()])).unwrap();
     let awaiting = fixture.later_status().await;

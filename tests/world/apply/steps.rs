@@ -39,8 +39,15 @@ impl FleetWrapper for ExpiringKeys {
         if !self.have_expired.fetch_or(is_stopping, Ordering::SeqCst) {
             return Ok(instances);
         }
-        let (call, code, message) = ("DescribeInstances".into(), "RequestExpired", "Request has expired.".into());
-        Err(FleetError { call, class: classify(code), code: code.into(), message, request_id: None })
+
+        let code = "RequestExpired";
+        Err(FleetError {
+            call: "DescribeInstances".into(),
+            class: classify(code),
+            code: code.into(),
+            message: "Request has expired.".into(),
+            request_id: None,
+        })
     }
 }
 
@@ -54,7 +61,8 @@ async fn recover_with_new_keys_starts_the_node_of_a_running_apply_whose_keys_hav
     let down = fixture.voter_goes_down().await;
     fixture.rig.until("UpdateParked", 1).await;
     let shown = fixture.later_status().await;
-    assert_eq!((fixture.not_running(), first.task.is_finished()), (vec![down], false));
+    assert_eq!(fixture.not_running(), vec![down]);
+    assert!(!first.task.is_finished());
 
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
     assert_eq!(first.result().await, Ok(Exit::Waiting));
@@ -71,6 +79,7 @@ async fn a_rollback_is_offered_for_a_dead_voter_only_if_it_was_resized() {
         let mut fixture = Fixture::new(vec![]).await;
         let process = fixture.apply(&format!("{RESIZE} --gates afterFirst --stay"));
         let resized = fixture.voter_goes_down().await;
+
         fixture.rig.until("ApprovalAwaited", 1).await;
         let world = &fixture.rig.world;
         let dead = world.with(|w| (0..3).find(|n| w.leader() != Some(*n) && (*n == resized) == is_resized)).unwrap();
@@ -78,7 +87,9 @@ async fn a_rollback_is_offered_for_a_dead_voter_only_if_it_was_resized() {
         sleep(Duration::from_secs(30)).await;
         drop(process);
         let shown = fixture.later_status().await;
-        assert_eq!((&*actions(&shown), shown.only_needs_apply()), (expected, false), "{shown}");
+        assert_eq!(&*actions(&shown), expected, "{shown}");
+        assert!(!shown.only_needs_apply(), "{shown}");
+
         if is_resized {
             fixture.rig.append(RollbackRequested::default().into(), 1).await;
             assert!(fixture.status().await.only_needs_apply());
@@ -90,30 +101,36 @@ async fn a_rollback_is_offered_for_a_dead_voter_only_if_it_was_resized() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lack_of_capacity_names_the_type_that_returns_and_then_the_options() {
-    let (instance_type, code) = ("m6i.xlarge".into(), "InsufficientInstanceCapacity".into());
+    let instance_type = "m6i.xlarge".into();
+    let code = "InsufficientInstanceCapacity".into();
     let mut fixture = Fixture::new(vec![Fault::StartFails { instance_type, code, times: u32::MAX }]).await;
     let process = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
+
     fixture.rig.until("InstanceStartFailed", 1).await;
     sleep(Duration::from_secs(1)).await;
     let meanwhile = fixture.status().await.to_string();
     process.result().await.unwrap();
     let ended = fixture.status().await.to_string();
     let has_options = ["--target-type", "--fallback-types", "--hold-capacity"].iter().all(|flag| ended.contains(flag));
-    assert_eq!((meanwhile.contains("returns as m6i.large"), has_options), (true, true), "{meanwhile}{ended}");
+    assert!(meanwhile.contains("returns as m6i.large"), "{meanwhile}{ended}");
+    assert!(has_options, "{meanwhile}{ended}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_status_has_the_last_five_operator_actions() {
     let fixture = Fixture::new(vec![]).await;
-    let (_worker, rig) = (fixture.standing_worker(), &fixture.rig);
+    let _worker = fixture.standing_worker();
+    let rig = &fixture.rig;
     rig.append(request("m6i.xlarge").into(), 10).await;
     rig.until("UpdatePlanned", 1).await;
     for n in 1..=6 {
-        let (by, why) = (Some(format!("user{n}")), Some(format!("reason {n}")));
+        let by = Some(format!("user{n}"));
+        let why = Some(format!("reason {n}"));
         rig.append(if n == 5 { ResumeRequested { by, why }.into() } else { PauseRequested { by, why }.into() }, n)
             .await;
     }
+
     let shown = fixture.later_status().await.to_string();
     let rows = shown.lines().filter_map(|line| line.split_once("Z  "));
     let rows = Vec::from_iter(rows.map(|(_, row)| Vec::from_iter(row.split_whitespace()).join(" ")));

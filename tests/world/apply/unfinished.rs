@@ -58,6 +58,7 @@ async fn a_cancellation_gives_a_failed_after_node_one_more_attempt() {
         assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
         let later = fixture.rig.log.read(&fixture.rig.update.stream(), cancelled_at, 100).await.unwrap();
         let attempts = later.iter().filter(|event| event.event_type == "HookStarted").count();
-        assert_eq!((attempts, *fixture.drain.0.lock().unwrap()), (1, i32::from(!is_repaired)));
+        assert_eq!(attempts, 1);
+        assert_eq!(*fixture.drain.0.lock().unwrap(), i32::from(!is_repaired));
     }
 }

@@ -45,6 +45,7 @@ fn imports(module: &[&str], code: &str) -> Vec<(usize, String)> {
     for at in occurrences(code, "cli::") {
         found.extend(expanded_paths(&code[at + "cli::".len()..]).into_iter().map(|path| (at, path)));
     }
+
     for at in occurrences(code, "super::").filter(|at| !code[..*at].ends_with("super::")) {
         let rest = code[at..].trim_start_matches("super::");
         let levels = (code[at..].len() - rest.len()) / "super::".len();

@@ -44,10 +44,12 @@ pub fn check_stream(bytes: &[u8]) {
     let cut = usize::from(hash) % (history.len() + 1);
     let mut resumed = fold(&history[..cut]);
     history[cut..].iter().for_each(|recorded| resumed.evolve(recorded));
+
     // Events that were already applied are ignored.
     history[..cut].iter().for_each(|recorded| resumed.evolve(recorded));
     assert_eq!(resumed, whole, "folded in two parts");
     assert_eq!(fold(&history), whole, "folded again");
+
     let instance_states =
         [None, Some(InstanceState::Running), Some(InstanceState::Stopped), Some(InstanceState::Terminated)];
     for now in [Duration::from_secs(1), Duration::from_secs(100_000_000)] {

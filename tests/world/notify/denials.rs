@@ -2,7 +2,6 @@
 
 use esdb_rollout::sim::model::WorldConfig;
 use esdb_rollout::update::event::{ApprovalGranted, Gate, UpdateRequested};
-use esdb_rollout::update::state::fold;
 use esdb_rollout_rig::logs::LoggedErrors;
 use tokio::time::sleep;
 
@@ -23,11 +22,13 @@ async fn a_denial_is_alerted_with_its_cause_before_the_worker_exits() {
         link.deny(denial);
         sleep(Duration::from_secs(55)).await;
         assert_eq!(mailbox.moments(), ["started", "needsPerson"], "{denial:?}\n{}", mailbox.shown());
+
         let alert = mailbox.until("needsPerson").await;
         assert_eq!((alert.code.as_deref(), alert.down.len()), (Some("storeAway"), 1), "{}", alert.text);
         for part in ["access denied", "esdb-rollout doctor", "aws ec2 start-instances"] {
             assert!(alert.text.contains(part), "{part}\n{}", alert.text);
         }
+
         link.repair();
         mailbox.until("ended").await;
         assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
@@ -42,7 +43,8 @@ async fn no_all_clear_is_sent_while_the_update_cannot_be_read() {
     let _worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
     rig.append(UpdateRequested { gates: Some(vec![Gate::AfterFirst]), ..request("m6i.xlarge") }.into(), 1).await;
     mailbox.until("needsPerson").await;
-    let answers = fold(&rig.history().await).awaited.unwrap().revision;
+
+    let answers = rig.read().await.state().awaited.clone().unwrap().revision;
     rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 2).await;
     rig.until("InstanceStopRequested", 2).await;
     sleep(Duration::from_secs(10)).await;
@@ -66,6 +68,7 @@ async fn a_denial_between_two_nodes_is_alerted() {
         sleep(Duration::from_secs(55)).await;
         assert_eq!(mailbox.moments(), ["started", "needsPerson"], "{denial:?}\n{}", mailbox.shown());
         assert!(mailbox.until("needsPerson").await.text.contains("access denied"), "{}", mailbox.shown());
+
         link.repair();
         sleep(Duration::from_secs(70)).await;
         assert!(mailbox.open_incidents().is_empty(), "{denial:?}\n{}", mailbox.shown());
@@ -79,6 +82,7 @@ async fn each_error_of_a_denial_is_logged_once() {
         let link = Link::default();
         let _worker = healthy(&link.to(&rig), "w1", 0, &Mailbox::default());
         rig.append(request("m6i.xlarge").into(), 1).await;
+
         // The second denial is a new one, although its errors are the same.
         for stops in [1, 2] {
             rig.until("InstanceStopRequested", stops).await;

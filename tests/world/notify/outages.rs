@@ -19,7 +19,8 @@ async fn paused(seed: u64) -> (Rig, Mailbox, Process, [usize; 2]) {
 }
 
 async fn paused_behind(link: &Link, seed: u64) -> (Rig, Mailbox, Process, [usize; 2]) {
-    let (rig, mailbox) = (Rig::new(quick_world(seed)), Mailbox::default());
+    let rig = Rig::new(quick_world(seed));
+    let mailbox = Mailbox::default();
     let worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
     rig.append(request("m6i.xlarge").into(), 1).await;
     rig.until("InstanceStopRequested", 1).await;
@@ -44,7 +45,9 @@ async fn a_voter_that_goes_down_during_a_pause_is_alerted_once_and_resolves_itse
         }
         sleep(HALF_A_MINUTE).await;
         assert_eq!(codes(&mailbox), ["voterDown"], "{}", mailbox.shown());
-        let (alert, node) = (mailbox.until("needsPerson").await, format!("esdb-{}", follower + 1));
+
+        let alert = mailbox.until("needsPerson").await;
+        let node = format!("esdb-{}", follower + 1);
         assert!(alert.subject.starts_with(&format!("prod: {node} is DOWN")), "{}", alert.subject);
         assert_eq!(alert.down[0].node.as_str(), node);
         assert_eq!(
@@ -53,6 +56,7 @@ async fn a_voter_that_goes_down_during_a_pause_is_alerted_once_and_resolves_itse
             "{}",
             alert.text
         );
+
         sleep(QUIET).await;
         match is_stopped {
             true => drop(rig.fleet.start(&instance).await.unwrap()),
@@ -60,10 +64,11 @@ async fn a_voter_that_goes_down_during_a_pause_is_alerted_once_and_resolves_itse
         }
         sleep(QUIET).await;
         assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn"], "{}", mailbox.shown());
+
         let resolved = mailbox.until("goesOn").await;
         assert!(mailbox.open_incidents().is_empty() && resolved.text.contains(&format!("{node} was down for 2m")));
         assert!(resolved.text.contains(&format!("esdb-rollout resume {}", rig.update)), "{}", resolved.text);
-        assert!(!outline(&rig.history().await).contains("UpdateParked"));
+        assert!(!rig.read().await.outline().contains("UpdateParked"));
     }
 }
 
@@ -74,6 +79,7 @@ async fn a_lost_quorum_is_alerted_without_the_event_store() {
     sleep(Duration::from_secs(20)).await;
     assert_eq!(codes(&mailbox), ["quorumLost"], "{}", mailbox.shown());
     assert_eq!(mailbox.until("needsPerson").await.down.len(), 2, "{}", mailbox.shown());
+
     sleep(QUIET).await;
     rig.world.with(|w| followers.map(|n| w.reboot_instance(&w.instance_of(n).clone()).unwrap()));
     sleep(QUIET).await;
@@ -98,7 +104,9 @@ async fn a_blip_an_election_and_a_replica_page_nobody() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_store_outage_during_a_scavenge_does_not_report_its_node_as_out_of_service() {
-    let (world, away, mailbox) = (Rig::new(quick_world(63)), Arc::new(Away::default()), Mailbox::default());
+    let world = Rig::new(quick_world(63));
+    let away = Arc::new(Away::default());
+    let mailbox = Mailbox::default();
     let _worker = healthy(&tapped(&world, away.clone()), "w1", 0, &mailbox);
     let data = json!({ "cluster": "prod", "strategy": "Scavenge", "scavenge": { "throttlePercent": 1 } });
     let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
@@ -106,6 +114,7 @@ async fn a_store_outage_during_a_scavenge_does_not_report_its_node_as_out_of_ser
     world.until("TaskStarted", 1).await;
     sleep(AT_ONCE).await;
     away.0.store(true, Ordering::SeqCst);
+
     let alert = mailbox.until("needsPerson").await;
     assert_eq!(alert.code.as_deref(), Some("storeAway"));
     assert!(!alert.text.contains("out of service") && !alert.text.contains("start-instances"), "{}", alert.text);
@@ -130,6 +139,7 @@ async fn an_incident_stays_open_while_no_node_responds() {
         let link = Link::default();
         let (rig, mailbox, _worker, followers) = paused_behind(&link, 67).await;
         rig.world.with(|w| followers.map(|n| w.shutdown(n)));
+
         let incident = mailbox.until("needsPerson").await.opens.unwrap();
         match loses_its_route {
             true => link.set(LinkFaults::NO_ROUTE),
@@ -137,6 +147,7 @@ async fn an_incident_stays_open_while_no_node_responds() {
         }
         sleep(QUIET).await;
         assert_eq!(mailbox.open_incidents(), [incident], "{}", mailbox.shown());
+
         link.repair();
         rig.world.with(|w| [0, 1, 2, 3].map(|n| w.restart_from_inside(n, AT_ONCE)));
         sleep(QUIET).await;
@@ -160,19 +171,21 @@ async fn a_stop_that_could_not_be_read_is_alerted_as_possible() {
     let mailbox = Mailbox::default();
     let _worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
     rig.append(request("m6i.xlarge").into(), 1).await;
+
     let voter = rig.world.until(|w| (0..3).find(|n| w.instance_state(*n) != InstanceState::Running)).await;
     link.set(LinkFaults::NO_ROUTE);
     sleep(Duration::from_secs(100)).await;
     assert_eq!(codes(&mailbox), ["storeAway"], "{}", mailbox.shown());
+
     let alert = mailbox.until("needsPerson").await;
     let title = format!("esdb-{} may be DOWN", voter + 1);
     let instance = rig.world.with(|w| w.instance_of(voter).clone());
     assert!(alert.subject.contains(&title) && alert.text.contains(instance.as_str()), "{}", mailbox.shown());
 
     // `apply` and `watch` print this problem in a pipe. They have no poll of the nodes.
-    let mut history = rig.history().await;
-    let is_tag = |r: &Recorded| matches!(&r.body, Body::Event(event) if event.type_name() == "TagRequested");
-    history.truncate(history.iter().rposition(is_tag).unwrap() + 1);
+    let stream = rig.read().await;
+    let tag = stream.of_type("TagRequested").last().unwrap().revision;
+    let history: Vec<Recorded> = stream.recorded().iter().filter(|r| r.revision <= tag).cloned().collect();
     let account = Account::of(rig.update, &fold(&history), &history, &Heard::with_store_away(AT_ONCE), alert.at);
     assert_eq!(account.trouble.map(|trouble| trouble.title), Some(title));
 }

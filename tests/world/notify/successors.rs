@@ -26,15 +26,19 @@ async fn supersede(old: &Rig, request: UpdateRequested) -> Rig {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_incident_of_a_suspended_group_is_resolved_with_its_resumption_despite_a_crash() {
     for at in 0.. {
-        let (rig, mailbox, crash) = (Rig::new(quick_world(3)), Mailbox::default(), CrashPoint::new(Some(at)));
+        let rig = Rig::new(quick_world(3));
+        let mailbox = Mailbox::default();
+        let crash = CrashPoint::new(Some(at));
         rig.world.with(|w| w.add_to_group("db", 0..4).load_balancer = true);
         let first = with_crash_point(&rig, "w1", 0, &mailbox, &crash);
+
         let restarts = async {
             crash.crashed.notified().await;
             first.kill().await;
             let _second = healthy(&rig, "w1", 1, &mailbox);
             std::future::pending::<()>().await;
         };
+
         let updates = async {
             rig.append(request("m6i.xlarge").into(), 1).await;
             rig.until("InstanceStopped", 1).await;
@@ -42,11 +46,13 @@ async fn the_incident_of_a_suspended_group_is_resolved_with_its_resumption_despi
             let incident = mailbox.until("ended").await.opens.expect("the group is left suspended");
             rig.world.until(|w| w.groups()["db"].suspended.is_empty().then_some(())).await;
             assert!(mailbox.open_incidents().contains(&incident), "{}", mailbox.shown());
-            new.ended(LIMIT).await;
+            new.until_end(LIMIT).await;
             sleep(MINUTE / 2).await;
         };
+
         tokio::select! { () = restarts => {}, () = updates => {} }
         assert!(mailbox.open_incidents().is_empty(), "crash at {at}\n{}", mailbox.shown());
+
         rig.world.stop();
         if crash.count.load(Ordering::SeqCst) <= at {
             break;
@@ -56,7 +62,8 @@ async fn the_incident_of_a_suspended_group_is_resolved_with_its_resumption_despi
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_incident_of_a_node_is_resolved_only_once_it_serves() {
-    let (rig, mailbox) = (Rig::new(quick_world(3)), Mailbox::default());
+    let rig = Rig::new(quick_world(3));
+    let mailbox = Mailbox::default();
     let _worker = healthy(&rig, "w1", 0, &mailbox);
     rig.append(gated(request("m6i.xlarge")).into(), 1).await;
     rig.until("ApprovalAwaited", 1).await;
@@ -64,7 +71,8 @@ async fn the_incident_of_a_node_is_resolved_only_once_it_serves() {
     sleep(MINUTE).await;
     let rejected = supersede(&rig, request("m6i.nonesuch")).await;
     let incident = mailbox.until("ended").await.opens.unwrap();
-    rejected.ended(LIMIT).await;
+
+    rejected.until_end(LIMIT).await;
     sleep(MINUTE).await;
     assert_eq!(mailbox.open_incidents(), [incident], "{}", mailbox.shown());
 
@@ -77,15 +85,19 @@ async fn the_incident_of_a_node_is_resolved_only_once_it_serves() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_later_update_resolves_a_data_loss() {
-    let (rig, mailbox) = (with(3, Fault::ComesBackEmpty { node: 0 }), Mailbox::default());
+    let rig = with(3, Fault::ComesBackEmpty { node: 0 });
+    let mailbox = Mailbox::default();
     let _worker = healthy(&rig, "w1", 0, &mailbox);
+
     // A node that is down gives the incident another key.
     rig.world.with(|w| w.shutdown(3));
     rig.append(resize(&["esdb-1", "esdb-2"]).into(), 1).await;
     let ended = mailbox.until("ended").await;
-    assert_eq!((ended.code.as_deref(), ended.down.len()), (Some("dataLost"), 1));
+    assert_eq!(ended.code.as_deref(), Some("dataLost"));
+    assert_eq!(ended.down.len(), 1);
     assert!(ended.subject.contains("esdb-1 LOST ITS DATA and esdb-4 was left DOWN"), "{}", ended.subject);
-    supersede(&rig, resize(&["esdb-4"])).await.ended(LIMIT).await;
+
+    supersede(&rig, resize(&["esdb-4"])).await.until_end(LIMIT).await;
     sleep(MINUTE).await;
     assert!(rig.world.with(|w| w.live(3)));
     assert_eq!(mailbox.open_incidents(), [ended.opens.unwrap()], "{}", mailbox.shown());

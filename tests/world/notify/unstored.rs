@@ -51,6 +51,7 @@ async fn a_standby_resolves_its_own_incident_after_the_update_has_ended() {
         rig.append(CancelRequested::default().into(), 2).await;
         let ended = mailbox.until("ended").await;
         assert_eq!((ended.incident, ended.closes), (None, vec![]), "one process has held the lease");
+
         if has_next_update {
             let next = Rig { update: UpdateId(Uuid::from_u128(7)), ..rig.share() };
             next.append(UpdateRequested { dwell_seconds: Some(3600.0), ..request("m6i.xlarge") }.into(), 3).await;

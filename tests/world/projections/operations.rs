@@ -13,7 +13,6 @@ use esdb_rollout::sim::world::{Shape, SimWorld, World};
 use esdb_rollout::update::event::{
     ApprovalGranted, CancelRequested, PauseRequested, Reason, ResumeRequested, RetryRequested,
 };
-use esdb_rollout::update::state::fold;
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms};
 use esdb_rollout_rig::{Rig, quick_world};
@@ -92,22 +91,27 @@ pub async fn generate(name: &str) -> Vec<Record> {
         }
         _ => json!({ "strategy": "Ec2InstanceRestartWithCapacity" }),
     };
-    (data["cluster"], data["nodes"]) = (json!("prod"), json!(["esdb-4", "esdb-1"]));
+
+    data["cluster"] = json!("prod");
+    data["nodes"] = json!(["esdb-4", "esdb-1"]);
     if name == "restart-without-replica" {
         data["dwellSeconds"] = json!(30);
     }
+
     let mut shape = Shape::default();
     if name == "restart-with-priorities" {
         let leader = World::new(quick_world(11)).leader().unwrap();
         shape.priorities = (0..3).map(|n| i32::from(n == leader)).collect();
         data["nodes"] = json!([format!("esdb-{}", leader + 1)]);
     }
+
     let rig = Rig::shaped(quick_world(11), shape);
     let leader = rig.world.with(|w| w.leader().unwrap());
     if name == "restart-in-doubt" {
         rig.world.with(|w| w.shutdown(0));
         sleep(Duration::from_secs(30)).await;
     }
+
     if name == "restart-without-failover" {
         let follower = (leader + 1) % 3;
         data["nodes"] = json!([leader, follower].map(|n| format!("esdb-{}", n + 1)));
@@ -116,9 +120,11 @@ pub async fn generate(name: &str) -> Vec<Record> {
             w.shutdown(follower);
         });
     }
+
     if name.ends_with("group") {
         rig.world.with(|w| _ = w.add_to_group("esdb", 0..4));
     }
+
     let request = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
     let scripts = Scripts { world: rig.world.clone(), has_hooks: name == "command-with-hooks", polls: 0.into() };
@@ -127,6 +133,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
     if name == "command-with-hooks" {
         retry(&rig, 1).await;
     }
+
     if name == "restart-in-lifted-group" {
         rig.until("InstanceStopRequested", 1).await;
         rig.world.with(|w| [1, 2].map(|n| w.freeze(n)));
@@ -143,6 +150,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
         sleep(Duration::from_secs(900)).await;
         retry(&rig, 2).await;
     }
+
     if name == "resize-with-canary" {
         // The canary fails under a load that arrives when it leads, and passes after the retry.
         while !rig.world.with(|w| w.leader().is_some_and(|leader| w.instance_type(leader) == "m6i.xlarge")) {
@@ -153,21 +161,24 @@ pub async fn generate(name: &str) -> Vec<Record> {
         rig.world.with(|w| w.set_leader_load(1.0));
         retry(&rig, 1).await;
     }
+
     if name == "restart-without-replica" {
         rig.until("NodeUpdated", 1).await;
         rig.world.with(|w| w.shutdown(3));
         retry(&rig, 1).await;
     }
+
     if name == "restart-with-outage" {
         rig.until("InstanceStopRequested", 1).await;
         rig.world.with(|w| [1, 2].map(|n| w.freeze(n)));
         sleep(Duration::from_secs(25)).await;
         rig.world.with(|w| [1, 2].map(|n| w.unfreeze(n)));
     }
+
     if name == "restart-without-failover" {
         // The doubt about the follower is answered, and the leader dies with its lowered priority.
         rig.until("ApprovalAwaited", 1).await;
-        let answers = fold(&rig.history().await).awaited.unwrap().revision;
+        let answers = rig.read().await.state().awaited.clone().unwrap().revision;
         rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 2)
             .await;
         rig.until("ResignationRequested", 1).await;
@@ -178,6 +189,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
         });
         rig.append(CancelRequested::default().into(), 3).await;
     }
+
     if name == "scavenge-with-probe" {
         rig.until("TaskStarted", 1).await;
         sleep(Duration::from_secs(25)).await;
@@ -185,7 +197,8 @@ pub async fn generate(name: &str) -> Vec<Record> {
         rig.until("TaskEnded", 1).await;
         rig.append(ResumeRequested::default().into(), 3).await;
     }
-    rig.ended(Duration::from_secs(3600)).await;
+
+    rig.until_end(Duration::from_secs(3600)).await;
     worker.abort();
     let stream = rig.update.stream().to_string();
     rig.world.with(|w| w.committed()).into_iter().filter(|record| record.stream == stream).collect()
@@ -194,7 +207,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
 /// Waits until the update has parked `times` times, and retries it.
 async fn retry(rig: &Rig, times: usize) {
     rig.until("UpdateParked", times).await;
-    let answers = fold(&rig.history().await).parked_at.unwrap();
+    let answers = rig.read().await.state().parked_at.unwrap();
     let retry = RetryRequested { answers, check: None, node: None, until: None, by: None, why: None };
     rig.append(retry.into(), 1 + times as u128).await;
 }

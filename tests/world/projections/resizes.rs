@@ -11,7 +11,6 @@ use esdb_rollout::update::event::{
     ApprovalGranted, CancelRequested, Event, Gate, OnFailure, OnSilentNode, PauseRequested, ResumeRequested,
     RetryRequested, RollbackRequested, UpdateRequested,
 };
-use esdb_rollout::update::state::fold;
 
 use serde_json::json;
 use uuid::Uuid;
@@ -19,7 +18,7 @@ use uuid::Uuid;
 use esdb_rollout_rig::{Rig, quick_world, request, world};
 
 async fn current_instance(rig: &Rig) -> InstanceId {
-    fold(&rig.history().await).in_hand.unwrap().instance
+    rig.read().await.state().in_hand.clone().unwrap().instance
 }
 
 /// Simulates an external change of an instance's type.
@@ -34,13 +33,14 @@ fn change_type_externally(rig: &Rig, instance: &InstanceId, state: InstanceState
 /// Appends an operator's command with a timestamp.
 async fn append_command(rig: &Rig, event: impl Into<Event>, id: u128) {
     let command = encode_command(&event.into(), Uuid::from_u128(id), json!({ "at": rig.clock.wall() })).unwrap();
-    let last = || async { rig.history().await.last().map(|recorded| recorded.revision) };
+    let last = || async { rig.read().await.recorded().last().map(|recorded| recorded.revision) };
     while rig.log.append(&rig.update.stream(), Expected::after(last().await), vec![command.clone()]).await.is_err() {}
 }
 
 /// A scenario with a pause, a temporarily unresponsive voter, an approval, and finally a rollback.
 async fn steered(rig: &Rig, limit: Duration) {
-    let (ada, bob) = (Some("ada".to_owned()), Some("bob".to_owned()));
+    let ada = Some("ada".to_owned());
+    let bob = Some("bob".to_owned());
     let reason = |why: &str| Some(why.to_owned());
     let request = UpdateRequested {
         gates: Some(vec![Gate::BeforeLeader]),
@@ -49,6 +49,7 @@ async fn steered(rig: &Rig, limit: Duration) {
         why: reason("more memory for the index"),
         ..request("m6i.xlarge")
     };
+
     append_command(rig, request, 1).await;
     let (_worker, _stop) = rig.spawn(0);
     rig.until("InstanceStopped", 1).await;
@@ -57,20 +58,22 @@ async fn steered(rig: &Rig, limit: Duration) {
     tokio::time::sleep(Duration::from_secs(150)).await;
     append_command(rig, ResumeRequested { by: ada.clone(), why: None }, 3).await;
     rig.until("NodeUpdated", 2).await;
+
     // Freeze the voter that was updated last.
-    let done = fold(&rig.history().await).order.last().cloned().unwrap();
+    let done = rig.read().await.state().order.last().cloned().unwrap();
     let frozen = rig.world.with(|w| (0..w.node_count()).find(|n| w.config().names[*n] == done.as_str())).unwrap();
     rig.world.with(|w| w.freeze(frozen));
     tokio::time::sleep(Duration::from_secs(100)).await;
     rig.world.with(|w| w.unfreeze(frozen));
     rig.until("ApprovalAwaited", 1).await;
     tokio::time::sleep(Duration::from_secs(200)).await;
-    let answers = fold(&rig.history().await).awaited.unwrap().revision;
+
+    let answers = rig.read().await.state().awaited.clone().unwrap().revision;
     let granted = ApprovalGranted { answers, check: None, node: None, until: None, by: bob, why: reason("looks fine") };
     append_command(rig, granted, 4).await;
     rig.until("InstanceStopped", 4).await;
     append_command(rig, RollbackRequested { by: ada, why: reason("queries got slower") }, 5).await;
-    rig.ended(limit).await;
+    rig.until_end(limit).await;
 }
 
 /// Runs the named scenario and returns the update's stream.
@@ -80,13 +83,16 @@ pub async fn generate(name: &str) -> Vec<Record> {
     if matches!(name, "rolled-back" | "held-and-retried") {
         config.faults.extend(Fault::by_name("capacity", &config, "m6i.xlarge"));
     }
+
     if name == "rebooted" {
         config.faults.push(Fault::StaysSilent { node: 0, for_: None });
     }
+
     if name == "data-lost" {
         config.initial_log_bytes = 50_000_000;
         config.faults.extend(Fault::by_name("data-lost", &config, "m6i.xlarge"));
     }
+
     let rig = Rig::new(config);
     match name {
         "paused-and-cancelled" => {
@@ -95,11 +101,11 @@ pub async fn generate(name: &str) -> Vec<Record> {
             rig.until("InstanceStopped", 1).await;
             rig.append(Event::PauseRequested(PauseRequested { by: Some("ann".into()), why: None }), 2).await;
             rig.until("UpdatePaused", 1).await;
-            rig.append(Event::ResumeRequested(ResumeRequested::default()), 3).await;
+            rig.append(ResumeRequested::default().into(), 3).await;
             rig.until("InstanceStopped", 2).await;
             let enough = CancelRequested { by: Some("ann".into()), why: Some("enough".into()), superseded_by: None };
             rig.append(Event::CancelRequested(enough), 4).await;
-            rig.ended(limit).await;
+            rig.until_end(limit).await;
         }
         "superseded" => {
             rig.append(request("m6i.xlarge").into(), 1).await;
@@ -108,7 +114,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
             let request = UpdateRequested { supersedes: Some(rig.update), ..request("m6i.2xlarge") };
             let next = Rig { update: UpdateId(uuid::Uuid::from_u128(0x5)), ..rig.share() };
             next.append(request.into(), 2).await;
-            rig.ended(limit).await;
+            rig.until_end(limit).await;
         }
         "rolled-back-on-request" => {
             rig.append(request("m6i.xlarge").into(), 1).await;
@@ -116,7 +122,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
             rig.until("InstanceStopped", 2).await;
             let slow = RollbackRequested { by: Some("ann".into()), why: Some("slow".into()) };
             rig.append(Event::RollbackRequested(slow), 2).await;
-            rig.ended(limit).await;
+            rig.until_end(limit).await;
         }
         "changed-by-others" => {
             rig.append(request("m6i.xlarge").into(), 1).await;
@@ -127,31 +133,32 @@ pub async fn generate(name: &str) -> Vec<Record> {
             rig.until("UpdatePaused", 1).await;
             let other = rig.world.with(|w| (0..3).map(|n| w.instance_of(n).clone()).find(|i| *i != first)).unwrap();
             change_type_externally(&rig, &other, InstanceState::Running);
-            rig.append(Event::ResumeRequested(ResumeRequested::default()), 2).await;
+            rig.append(ResumeRequested::default().into(), 2).await;
             rig.until("UpdatePaused", 2).await;
-            rig.append(Event::CancelRequested(CancelRequested::default()), 3).await;
-            rig.ended(limit).await;
+            rig.append(CancelRequested::default().into(), 3).await;
+            rig.until_end(limit).await;
         }
         "rebooted" => {
             let request = UpdateRequested { on_silent_node: Some(OnSilentNode::Reboot), ..request("m6i.xlarge") };
-            rig.run(request, limit).await;
+            rig.run_to_end(request, limit).await;
         }
         "held-and-retried" => {
             let request = UpdateRequested { on_failure: Some(OnFailure::Hold), ..request("m6i.xlarge") };
             rig.append(request.into(), 1).await;
             let (_worker, _stop) = rig.spawn(0);
             rig.until("UpdateParked", 1).await;
-            let answers = fold(&rig.history().await).failure.unwrap().revision;
+            let answers = rig.read().await.state().failure.clone().unwrap().revision;
             let retry = RetryRequested { answers, check: None, node: None, until: None, by: None, why: None };
             rig.append(Event::RetryRequested(retry), 2).await;
             rig.until("UpdateParked", 2).await;
-            rig.append(Event::CancelRequested(CancelRequested::default()), 3).await;
-            rig.ended(limit).await;
+            rig.append(CancelRequested::default().into(), 3).await;
+            rig.until_end(limit).await;
         }
         "steered" => steered(&rig, limit).await,
-        "rejected" => drop(rig.run(request("m5.huge"), limit).await),
-        _ => drop(rig.run(request("m6i.xlarge"), limit).await),
+        "rejected" => drop(rig.run_to_end(request("m5.huge"), limit).await),
+        _ => drop(rig.run_to_end(request("m6i.xlarge"), limit).await),
     }
+
     let stream = rig.update.stream().to_string();
     rig.world.with(|w| w.committed()).into_iter().filter(|r| r.stream == stream).collect()
 }

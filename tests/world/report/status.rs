@@ -20,7 +20,8 @@ fn and(mut events: Vec<Value>, event_type: &str, data: Value) -> Vec<Value> {
 
 /// The status five seconds after the last event.
 fn status_with(events: &[Value], heard: &Heard) -> Account {
-    let (history, update) = (full_history(events), UpdateId::from_stream(&StreamName::from(STREAM)).unwrap());
+    let history = full_history(events);
+    let update = UpdateId::from_stream(&StreamName::from(STREAM)).unwrap();
     Account::in_history(update, &history, heard, history.state().last_at.unwrap() + Duration::from_secs(5))
 }
 
@@ -30,11 +31,13 @@ pub(super) fn status(events: &[Value]) -> Account {
 
 #[test]
 fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
-    let (requested, planned) = (until("completed", "UpdateRequested"), until("completed", "UpdatePlanned"));
+    let requested = until("completed", "UpdateRequested");
+    let planned = until("completed", "UpdatePlanned");
     let mut scheduled = until("completed", "WorkerAssigned");
     scheduled[0]["data"]["notBefore"] = json!("2036-01-05T00:00:00Z");
     let delay = |reason: &str| json!({ "step": "between nodes", "reason": reason, "detail": "x" });
     let mut wrong = Vec::new();
+
     for (events, word, verdict) in [
         (requested.clone(), "queued", "running"),
         (and(requested, "CancelRequested", json!({})), "cancelled", "running"),
@@ -51,8 +54,11 @@ fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
         (recorded("rolled-back-on-request"), "rolled back", "cancelled"),
         (recorded("superseded"), "superseded", "cancelled"),
     ] {
-        let (status, report) = (status(&events), read(&report(&events)).to_lowercase());
-        let (headline, json) = (status.progress.headline(), json!(status));
+        let status = status(&events);
+        let report = read(&report(&events)).to_lowercase();
+        let headline = status.progress.headline();
+        let json = json!(status);
+
         // The released JSON has no state of its own for a pause that waits for a node.
         let state = if word == "pausing" { "paused" } else { word };
         let is_one_word = headline.contains(&format!(": {word}"))
@@ -86,7 +92,8 @@ fn a_rollback_shows_the_types_in_its_own_direction() {
 #[test]
 fn an_observer_that_reaches_nothing_suspects_its_own_network() {
     let events = until("completed", "InstanceStopped");
-    let (history, mut poll) = (full_history(&events), ClusterPoll::default());
+    let history = full_history(&events);
+    let mut poll = ClusterPoll::default();
     let members = &history.state().plan.as_ref().unwrap().members;
     poll.nodes = members.iter().map(|member| PolledNode::silent(member.address.clone())).collect();
     let heard = Heard::with_store_away(Duration::from_secs(70)).with_poll(history.state(), Some(&poll));
@@ -145,6 +152,7 @@ fn a_projection_that_stopped_on_the_new_leader_is_a_warning_with_a_command() {
         "node": transfer["node"], "attempt": 1, "what": "projectionsStopped",
         "found": "$by_category, a b", "expected": "running"
     });
+
     let events = [and(events, "ForeignChangeSeen", change), rest].concat();
     let url = |name: &str| format!("://{}/projection/{name}/command/enable", member("newLeader").address);
     let status = status(&events);

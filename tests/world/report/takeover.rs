@@ -14,6 +14,7 @@ fn killed_after(name: &str, event_type: &str) -> Vec<Value> {
         }
         event
     };
+
     let metadata = events.last().unwrap()["metadata"].clone();
     for (event_type, data, seconds) in [
         ("PauseRequested", json!({ "by": "apply", "why": "recovering (operator ann)" }), 30),
@@ -21,6 +22,7 @@ fn killed_after(name: &str, event_type: &str) -> Vec<Value> {
     ] {
         events.push(delayed(json!({ "type": event_type, "data": data, "metadata": metadata }), seconds));
     }
+
     let of_the_node = rest.into_iter().take_while(|event| event["type"] != "NodeSelected");
     events.extend(of_the_node.map(|event| delayed(event, 47)));
     events

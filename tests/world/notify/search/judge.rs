@@ -53,10 +53,12 @@ impl Facts {
         if !is_majority(self.responds) {
             problems.push((Problem::Quorum, sees_a_node && !is_majority(self.is_listed)));
         }
+
         for voter in (0..VOTERS).filter(|voter| !self.responds[*voter]) {
             let is_unplanned = self.can_read(process) && self.restarting != Some(voter);
             problems.push((Problem::Voter(voter), sees_a_node && is_unplanned && !self.is_listed[voter]));
         }
+
         if process.link.denial.is_some() {
             problems.push((Problem::Denial, self.store_responds_to(process)));
         } else if !self.store_responds_to(process) || self.volumes_hang {
@@ -157,9 +159,11 @@ impl Judge {
                 }
             }
         }
+
         if let Some((incident, problem)) = message.opens.zip(Problem::alerted_by(message)) {
             self.open.insert(incident, (problem, *incarnation));
         }
+
         if message.moment == "ended" && self.has_an_incident_of_a_former_holder() {
             return Err("missing recovery: `ended` leaves a former holder's incident open".into());
         }
@@ -170,11 +174,13 @@ impl Judge {
     pub fn check_second(&mut self, facts: &Facts) -> Result<(), String> {
         let extend = |seconds: u64, continues: bool| if continues { seconds + 1 } else { 0 };
         self.observers.retain(|incarnation, _| facts.processes.iter().any(|live| live.incarnation == *incarnation));
+
         for process in &facts.processes {
             let observer = self.observers.entry(process.incarnation).or_default();
             let is_informed = observer.could_read_for >= INFORMED_AFTER;
             observer.name.clone_from(&process.name);
             observer.could_read_for = extend(observer.could_read_for, is_informed || facts.can_read(process));
+
             let earlier = std::mem::take(&mut observer.problems);
             for (problem, is_visible) in facts.problems(process) {
                 let before = earlier.get(&problem).copied().unwrap_or_default();
@@ -185,6 +191,7 @@ impl Judge {
                     .insert(problem, Durations { existed: before.existed + 1, visible, visible_with_lease });
                 let is_overdue =
                     visible_with_lease.max(visible.saturating_sub(STANDBY_DELAY)) > problem.alerted_within();
+
                 // The alert about the quorum stands for the voters and for the event store.
                 let is_open = self.open.values().any(|(open, _)| [problem.incident(), Problem::Quorum].contains(open));
                 if is_overdue && !is_open && !self.has_update_ended {
@@ -199,7 +206,7 @@ impl Judge {
     /// have been unable to store it. The exception is the one that `ended` closes.
     pub fn has_an_open_outage(&self) -> bool {
         let has_living_sender = self.open.values().any(|(_, sender)| self.observers.contains_key(sender));
-        has_living_sender || self.has_update_ended && self.has_an_incident_of_a_former_holder()
+        has_living_sender || (self.has_update_ended && self.has_an_incident_of_a_former_holder())
     }
 
     /// Whether an incident about the event store is open, whose sender has passed the lease to another process.

@@ -62,6 +62,7 @@ pub fn play(seed: u64, scenario: &Scenario) -> Result<(), String> {
         judged_messages: 0,
         trace: Vec::new(),
     };
+
     // A voter may die a moment before another one is stopped, when no worker can know that yet.
     play.rig.accept_downtime();
     let result = runtime.block_on(play.run(scenario));
@@ -72,6 +73,7 @@ impl Play {
     async fn run(&mut self, scenario: &Scenario) -> Result<(), String> {
         self.disturb_workers(&[], 0);
         self.rig.append(scenario.request().into(), 1).await;
+
         self.rig.until("UpdatePlanned", 1).await;
         let mut second = 0;
         while second < scenario.repaired_at().max(self.stream.ended_at.unwrap_or_default()) + RESOLVED_WITHIN {
@@ -91,6 +93,7 @@ impl Play {
             }
             second += 1;
         }
+
         if self.judge.has_an_open_outage() {
             return Err(format!("missing recovery: an incident is open {RESOLVED_WITHIN} s after the last repair"));
         }
@@ -131,6 +134,7 @@ impl Play {
                     _ => {}
                 }
             }
+
             host.link.set(link);
             if host.process.take_if(|(_, process)| has_crashed || process.has_exited()).is_some() {
                 self.trace.push(format!("{second:>4} {} ends", host.name));
@@ -183,6 +187,7 @@ impl Play {
                     }
                     _ => {}
                 }
+
                 let details = Vec::from_iter(["node", "worker", "code"].iter().filter_map(|key| data[key].as_str()));
                 self.trace.push(format!("{second:>4} {} {}", record.event_type, details.join(" ")));
             }
