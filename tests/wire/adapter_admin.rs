@@ -104,6 +104,7 @@ async fn credentials_are_sent_only_to_endpoints_that_need_them() {
     let basic = Some("Basic YWRtaW46czNjcmV0".to_owned());
     let seen: Vec<(String, Option<String>)> =
         seen.lock().unwrap().iter().map(|(w, u, _)| (w.clone(), u.clone())).collect();
+
     let expected = [
         ("GET /gossip", None),
         ("GET /health/live", None),
@@ -124,6 +125,7 @@ async fn database_disk_is_read_from_stats_when_reported() {
     }
     let disk_with = |available| Disk::new("/var/lib/eventstore", 3_145_728_000, available);
     type Answer = fn(&str) -> Response<Body>;
+
     let rows: [(Answer, Option<Disk>); 8] = [
         (|_| stats(include_str!("../fixtures/recorded/stats-23.10.5.json")), disk_with(3_145_572_352)),
         (|_| stats(include_str!("../fixtures/recorded/stats-24.10.14.json")), disk_with(2_877_132_800)),
@@ -142,6 +144,7 @@ async fn database_disk_is_read_from_stats_when_reported() {
         (|_| status(401), None),
         (|_| status(404), None),
     ];
+
     for (n, (answer, disk)) in rows.into_iter().enumerate() {
         let (node, _) = serve(answer).await;
         assert_eq!(admin().disk(&node).await, Ok(disk), "response {n}");
@@ -161,10 +164,12 @@ async fn missing_process_start_time_is_not_an_error() {
         |_| json(r#"{"proc": {"startTime": "a while ago"}}"#),
         |_| json("<html>"),
     ];
+
     for (n, answer) in nothing.into_iter().enumerate() {
         let (node, _) = serve(answer).await;
         assert_eq!(admin().process_start(&node).await, Ok(None), "response {n}");
     }
+
     let (node, _) = serve(|_| status(503)).await;
     assert!(matches!(admin().process_start(&node).await, Err(NodeError::Status { status: 503, .. })));
 }
@@ -177,10 +182,12 @@ async fn admin_calls_fall_back_to_grpc_when_http_routes_are_disabled() {
         _ => status(404),
     })
     .await;
+
     let admin = admin();
     admin.set_priority(&node, -1).await.unwrap();
     admin.resign(&node).await.unwrap();
     let seen = seen.lock().unwrap().clone();
+
     // Field 1, the varint of −1 in ten bytes, behind the five-byte prefix.
     assert_eq!(seen[1].2, [&[0, 0, 0, 0, 11, 8][..], &[0xff; 9], &[1]].concat());
     assert_eq!(seen[3].2, [0; 5]);
@@ -201,18 +208,21 @@ async fn http_and_grpc_errors_map_to_status_codes() {
     })
     .await;
     let admin = admin();
+
     let code = |e: NodeError| match e {
         NodeError::Status { status, .. } => status,
         NodeError::Refused { .. } | NodeError::TimedOut { .. } | NodeError::Tls { .. } | NodeError::Other { .. } => {
             panic!("{e}")
         }
     };
+
     assert_eq!(code(admin.resign(&node).await.unwrap_err()), 403);
     assert_eq!(code(admin.set_priority(&node, 0).await.unwrap_err()), 401);
     assert_eq!(code(admin.set_priority(&node, 5).await.unwrap_err()), 401);
     assert_eq!(code(admin.replication(&node).await.unwrap_err()), 401);
     assert_eq!(code(admin.cluster_size(&node).await.unwrap_err()), 307, "a redirect is not followed");
     assert!(!admin.live(&node).await.unwrap());
+
     let error = admin.gossip(&node).await.unwrap_err();
     assert!(matches!(&error, NodeError::Other { .. }), "{error}");
     assert!(!error.to_string().contains("s3cret"));
@@ -261,12 +271,15 @@ async fn tls_mismatch_error_names_the_setting_to_change() {
     let certificates = Certificates::make(&[vec!["127.0.0.1".to_owned()]]).unwrap();
     let secure = {
         let mut world = crate::support::config(crate::support::VERSION);
-        (world.voters, world.replicas) = (1, 0);
-        (world.names, world.addresses) = (vec!["n".into()], world.addresses[..1].to_vec());
+        world.voters = 1;
+        world.replicas = 0;
+        world.names = vec!["n".into()];
+        world.addresses = world.addresses[..1].to_vec();
         let addresses = world.addresses.clone();
         let options = Options { security: Some(Security::new(certificates, vec![])), atom_pub: false };
         (serve_nodes(SimWorld::new(World::new(world)), options).await.unwrap(), addresses[0].clone())
     };
+
     for (node, tls, says) in [
         (&plain, true, "the node does not use TLS; set `clusters.NAME.tls` to false in the configuration"),
         (
@@ -321,7 +334,8 @@ fn missing_ca_file_is_named_in_the_error() {
 async fn subscription_groups_are_read_as_recorded_and_only_404_means_none() {
     let (node, _) = serve(|_| json(include_str!("../fixtures/recorded/subscriptions-26.0.3.json"))).await;
     let groups = admin().subscription_groups(&node).await.unwrap();
-    assert_eq!((groups["$all::js-all"], groups["js-orders::js-unused"]), (1, 0), "{groups:?}");
+    assert_eq!(groups["$all::js-all"], 1, "{groups:?}");
+    assert_eq!(groups["js-orders::js-unused"], 0, "{groups:?}");
 
     let (node, _) = serve(|_| status(404)).await;
     assert_eq!(admin().subscription_groups(&node).await, Ok([].into()));

@@ -83,28 +83,32 @@ impl Streams for Script {
             vec![read_resp::Content::Confirmation(read_resp::SubscriptionConfirmation { subscription_id: "x".into() })]
         } else {
             let held = self.holds.lock().unwrap();
-            let event = |(id, at): (&Uuid, u64)| {
-                let event = read_resp::ReadEvent { event: Some(recorded(*id, at)), link: None, position: None };
+            let event = |id: &Uuid, revision: u64| {
+                let event = read_resp::ReadEvent { event: Some(recorded(*id, revision)), link: None, position: None };
                 read_resp::Content::Event(event)
             };
-            held.iter().zip(5..).map(event).collect()
+            held.iter().zip(5..).map(|(id, revision)| event(id, revision)).collect()
         };
+
         let responses = content.into_iter().map(|content| Ok(ReadResp { content: Some(content) }));
         Ok(Response::new(Box::pin(futures::stream::iter(responses.collect::<Vec<_>>()))))
     }
 
     async fn append(&self, request: Request<Streaming<AppendReq>>) -> Result<Response<AppendResp>, Status> {
         let mut messages = request.into_inner();
-        let (mut ids, mut is_late) = (Vec::new(), false);
+        let mut ids = Vec::new();
+        let mut is_late = false;
         while let Some(message) = messages.message().await? {
             if let Some(append_req::Content::ProposedMessage(m)) = message.content {
                 is_late |= serde_json::from_slice::<Uuid>(&m.data).unwrap() != *self.event.lock().unwrap();
                 ids.push(format!("{:?}", m.id));
             }
         }
+
         if is_late {
             return Err(Status::unavailable("Server Is Not Ready"));
         }
+
         self.appends.lock().unwrap().push(ids);
         let step = self.steps.lock().unwrap().pop_front();
         let result = match step {
@@ -199,16 +203,20 @@ async fn child_process() {
     let log =
         EventStoreLog::new(StoreConfig { connection: format!("esdb://{address}?tls=false"), ..StoreConfig::default() })
             .unwrap();
-    let (s, four) = (StreamName::from("s"), Expected::Exact(Revision(4)));
+    let s = StreamName::from("s");
+    let four = Expected::Exact(Revision(4));
     let aborted = || Step::Fails(Status::aborted("Operation timed out: Request canceled by server"));
 
     // An unknown outcome followed by a conflict with our own event means that the append succeeded.
-    let (script, log) = (&script, &log);
+    let script = &script;
+    let log = &log;
     let s = &s;
+
     let run = |steps: Vec<Step>, holds: Held| async move {
         let ours = fresh_id();
         *script.event.lock().unwrap() = ours;
         *script.steps.lock().unwrap() = steps.into();
+
         *script.holds.lock().unwrap() = match holds {
             Held::Ours => vec![ours],
             Held::Other => vec![fresh_id()],
@@ -225,39 +233,50 @@ async fn child_process() {
     let conflict = Err(AppendError::Conflict { stream: s.clone() });
 
     let (result, tries, _) = run(vec![aborted(), Step::Conflicts], Held::Ours).await;
-    assert_eq!((result, tries), (Ok(5), 2));
+    assert_eq!(result, Ok(5));
+    assert_eq!(tries, 2);
     let (result, tries, _) = run(vec![aborted(), Step::Conflicts], Held::Other).await;
-    assert_eq!((result, tries), (conflict.clone(), 2));
+    assert_eq!(result, conflict.clone());
+    assert_eq!(tries, 2);
+
     let (result, tries, _) = run(vec![Step::Conflicts], Held::Ours).await;
     assert_eq!((result, tries), (Ok(5), 1), "an append sent by an earlier call also counts");
     let (result, _, _) = run(vec![Step::Conflicts], Held::Nothing).await;
     assert_eq!(result, conflict);
     let (result, tries, _) = run(vec![aborted(), Step::Succeeds(5)], Held::Nothing).await;
-    assert_eq!((result, tries), (Ok(5), 2));
+    assert_eq!(result, Ok(5));
+    assert_eq!(tries, 2);
+
     // The adapter times out a hanging call and retries with a new client.
     let (result, tries, _) = run(vec![Step::Hangs, Step::Succeeds(5)], Held::Nothing).await;
-    assert_eq!((result, tries), (Ok(5), 2));
+    assert_eq!(result, Ok(5));
+    assert_eq!(tries, 2);
+
     // After 4.4 s, a fourth attempt could not finish in time. The adapter skips it, and returns the last known error.
     let (result, tries, _) = run(vec![Step::NotReadyAfter(Duration::from_millis(1360)); 4], Held::Nothing).await;
     assert!(
         matches!(&result, Err(AppendError::Unavailable { found, .. }) if found.contains("Not Ready")) && tries == 3,
         "{result:?} after {tries} tries"
     );
+
     // If every response is "not ready", the timeout error states that nothing was written.
     let (result, tries, took) = run(vec![], Held::Nothing).await;
     assert!(matches!(result, Err(AppendError::Unavailable { .. })), "{result:?}");
     assert!(tries > 5 && took > Duration::from_secs(4), "{tries} tries in {took:?}");
+
     // After one unknown outcome, later failures leave the result unknown.
     let (result, _, _) = run(vec![aborted()], Held::Nothing).await;
     assert!(matches!(result, Err(AppendError::Unknown { .. })), "{result:?}");
     let refusal = || Step::Fails(Status::invalid_argument("Maximum Append Size Exceeded"));
     let (result, tries, _) = run(vec![refusal()], Held::Nothing).await;
     assert!(matches!(result, Err(AppendError::Refused { .. })) && tries == 1, "{result:?}");
+
     let (result, _, _) = run(vec![aborted(), refusal()], Held::Nothing).await;
     assert!(matches!(result, Err(AppendError::Unknown { .. })), "{result:?}");
     let denied = || Step::Fails(Status::permission_denied("Access Denied"));
     let (result, tries, _) = run(vec![denied(), denied(), Step::Succeeds(5)], Held::Nothing).await;
     assert_eq!((result, tries), (Ok(5), 3), "a starting node denies access temporarily");
+
     let (result, tries, took) = run(vec![denied(), denied(), denied(), denied(), denied()], Held::Nothing).await;
     assert!(
         matches!(result, Err(AppendError::Denied { .. })) && tries == 4 && took < Duration::from_secs(2),
@@ -267,7 +286,9 @@ async fn child_process() {
     // A read handles non-JSON data and keeps fractional seconds.
     *script.holds.lock().unwrap() = vec![fresh_id()];
     let read = log.read(s, Revision(5), 1).await.unwrap();
-    assert_eq!((read[0].is_json, &read[0].data, &read[0].metadata), (false, &Value::Null, &Value::Null));
+    assert!(!read[0].is_json);
+    assert_eq!(read[0].data, Value::Null);
+    assert_eq!(read[0].metadata, Value::Null);
     assert_eq!(read[0].created, "2023-11-14T22:13:20.1234567Z".parse().unwrap());
 
     // If the server ends a subscription with OK, the adapter resubscribes and leaves no busy-looping thread.

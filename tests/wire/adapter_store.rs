@@ -28,6 +28,7 @@ struct Store {
 async fn store() -> Store {
     let nodes = 4;
     let addresses = free_addresses(nodes);
+
     let world = SimWorld::new(World::new(WorldConfig {
         seed: 7,
         voters: 3,
@@ -45,11 +46,13 @@ async fn store() -> Store {
         faults: vec![],
         addresses: addresses.clone(),
     }));
+
     let wire = serve(world.clone(), None).await.unwrap();
     let hosts: Vec<String> = addresses.iter().take(3).map(ToString::to_string).collect();
     let connection = format!("esdb://{}?tls=false", hosts.join(","));
     let log = EventStoreLog::new(StoreConfig { connection, ..StoreConfig::default() }).unwrap();
     let store = Store { log, world, _wire: wire };
+
     store.until("a leader", |w| w.leader().is_some()).await;
     store
 }
@@ -117,7 +120,8 @@ async fn next_event(feed: &mut mpsc::Receiver<Feed>) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn appends_and_reads() {
     let store = store().await;
-    let (log, s) = (&store.log, stream("clusterUpdate-a"));
+    let log = &store.log;
+    let s = stream("clusterUpdate-a");
     assert_eq!(log.read(&s, Revision(0), 10).await.unwrap(), [], "a missing stream is empty");
     assert_eq!(log.read_last(&s).await.unwrap(), None);
     assert_eq!(log.append(&s, Expected::NoStream, vec![event(1), event(2)]).await.unwrap().last, Revision(1));
@@ -133,6 +137,7 @@ async fn appends_and_reads() {
         Err(AppendError::Conflict { stream: s.clone() })
     );
     assert!(matches!(log.append(&s, after(2), vec![]).await, Err(AppendError::Refused { .. })));
+
     let mut large = event(9);
     large.data = Value::String("x".repeat(2_000_000));
     assert!(matches!(log.append(&s, after(2), vec![large]).await, Err(AppendError::Refused { .. })));
@@ -142,8 +147,11 @@ async fn appends_and_reads() {
     let all = log.read(&s, Revision(0), 100).await.unwrap();
     let seen: Vec<(u64, Uuid)> = all.iter().map(|e| (e.revision.0, e.id)).collect();
     assert_eq!(seen, [(0, event(1).id), (1, event(2).id), (2, event(3).id)]);
-    assert_eq!((&all[0].data, &all[0].metadata, all[0].is_json), (&event(1).data, &event(1).metadata, true));
-    assert_eq!((all[0].event_type.as_str(), &all[0].stream), ("Tested", &s));
+    assert_eq!(all[0].data, event(1).data);
+    assert_eq!(all[0].metadata, event(1).metadata);
+    assert!(all[0].is_json);
+    assert_eq!(all[0].event_type.as_str(), "Tested");
+    assert_eq!(all[0].stream, s);
     assert_eq!(log.read(&s, Revision(1), 1).await.unwrap(), all[1..2]);
     assert_eq!(log.read(&s, Revision(3), 5).await.unwrap(), []);
     assert_eq!(log.read_last(&s).await.unwrap().unwrap().revision, Revision(2));
@@ -152,10 +160,12 @@ async fn appends_and_reads() {
     let (found, looked) = log.read_back(&["clusterUpdate-"], 2, 1000).await.unwrap();
     assert_eq!(found.iter().map(|e| e.revision.0).collect::<Vec<_>>(), [2, 1]);
     assert_eq!(looked, 2);
+
     // A stream read may omit positions, but a read of the global log always has them.
     assert_eq!(found[0].position, Some(end), "the log ends with the last append");
     let (found, looked) = log.read_back(&["nothing-"], 2, 3).await.unwrap();
-    assert_eq!((found.len(), looked), (0, 3));
+    assert_eq!(found.len(), 0);
+    assert_eq!(looked, 3);
 }
 
 /// Other applications' events can be megabytes each. The read returns what it scanned before the timeout, not an error.
@@ -176,14 +186,18 @@ async fn read_back_ends_in_time_where_events_are_large() {
 #[tokio::test(flavor = "multi_thread")]
 async fn read_back_spans_pages() {
     let store = store().await;
-    let (log, s) = (&store.log, stream("busy"));
+    let log = &store.log;
+    let s = stream("busy");
     log.append(&stream("clusterUpdate-old"), Expected::NoStream, vec![event(1)]).await.unwrap();
     let many: Vec<NewEvent> = (0..1200).map(|n| event(1000 + n)).collect();
     log.append(&s, Expected::NoStream, many).await.unwrap();
     let (found, looked) = log.read_back(&["clusterUpdate-"], 1, 10_000).await.unwrap();
-    assert_eq!((found.len(), looked), (1, 1201));
+    assert_eq!(found.len(), 1);
+    assert_eq!(looked, 1201);
+
     let (found, looked) = log.read_back(&["clusterUpdate-"], 1, 1100).await.unwrap();
-    assert_eq!((found.len(), looked), (0, 1100));
+    assert_eq!(found.len(), 0);
+    assert_eq!(looked, 1100);
     let (found, _) = log.read_back(&["busy"], 2000, 10_000).await.unwrap();
     assert!(found.iter().map(|e| e.revision.0).eq((0..1200).rev()), "no event twice, none left out");
 }
@@ -191,9 +205,12 @@ async fn read_back_spans_pages() {
 #[tokio::test(flavor = "multi_thread")]
 async fn setting_max_count_preserves_other_metadata() {
     let store = store().await;
-    let (log, s, meta) = (&store.log, stream("updateWorker-w"), stream("$$updateWorker-w"));
+    let log = &store.log;
+    let s = stream("updateWorker-w");
+    let meta = stream("$$updateWorker-w");
     assert!(log.set_max_count(&s, 1).await.unwrap());
     assert!(!log.set_max_count(&s, 1).await.unwrap());
+
     let other = NewEvent {
         id: Uuid::from_u128(5),
         event_type: "$metadata".into(),
@@ -202,6 +219,7 @@ async fn setting_max_count_preserves_other_metadata() {
     };
     log.append(&meta, after(0), vec![other]).await.unwrap();
     assert!(log.set_max_count(&s, 3).await.unwrap());
+
     let last = log.read_last(&meta).await.unwrap().unwrap();
     assert_eq!(last.data, json!({"$maxAge": 9, "mine": {"a": 1}, "$maxCount": 3}));
     assert_eq!(last.revision, Revision(2));
@@ -228,6 +246,7 @@ async fn subscription_has_no_gaps_or_duplicates_across_leader_changes() {
         assert_eq!(at, Revision(n));
         store.until("a leader", |w| w.leader().is_some()).await;
     }
+
     for n in 1..=6 {
         assert_eq!(next_event(&mut feed).await, n);
     }
@@ -236,6 +255,7 @@ async fn subscription_has_no_gaps_or_duplicates_across_leader_changes() {
         .log
         .subscribe(StartFrom::After(store.log.end_of_log().await.unwrap().unwrap()), &["clusterUpdate-"])
         .await;
+
     // The killed leader may still be starting.
     let connected = async {
         loop {
@@ -245,7 +265,9 @@ async fn subscription_has_no_gaps_or_duplicates_across_leader_changes() {
             }
         }
     };
+
     assert_eq!(timeout(Duration::from_secs(10), connected).await.unwrap(), Some(Feed::CaughtUp));
+
     store.persist(&s, after(6), event(7)).await;
     assert_eq!(next_event(&mut tail).await, 7);
     assert_eq!(next_event(&mut feed).await, 7);
@@ -260,6 +282,7 @@ async fn subscription_has_no_gaps_or_duplicates_across_leader_changes() {
             .await
             .unwrap();
     }
+
     let end = store.log.end_of_log().await.unwrap().unwrap();
     loop {
         match timeout(Duration::from_secs(10), tail.recv()).await.unwrap().unwrap() {
@@ -275,6 +298,7 @@ async fn appends_return_within_the_timeout_during_failover() {
     let store = store().await;
     let s = stream("clusterUpdate-a");
     store.log.append(&s, Expected::NoStream, vec![event(0)]).await.unwrap();
+
     for (n, trouble) in (1u64..).zip(["resigns", "is killed", "freezes"]) {
         let leader = store.leader();
         store.world.with(|w| match trouble {
@@ -294,6 +318,7 @@ async fn appends_return_within_the_timeout_during_failover() {
             }
             assert!(Instant::now() < deadline, "the leader {trouble}, and no append since");
         }
+
         store
             .until("all nodes back", |w| {
                 w.unfreeze(leader);
@@ -301,6 +326,7 @@ async fn appends_return_within_the_timeout_during_failover() {
             })
             .await;
     }
+
     let all = store.log.read(&s, Revision(0), 100).await.unwrap();
     assert!(all.iter().map(|e| e.data["n"].as_u64().unwrap()).eq(0..4));
 }
@@ -342,7 +368,9 @@ async fn without_a_quorum_appends_fail_and_local_reads_work() {
     store.log.append(&s, Expected::NoStream, vec![event(0), event(1)]).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     let probe = store.log.probe().await;
-    assert_eq!((probe.voters, probe.answered, probe.leader_reported), (3, 3, true));
+    assert_eq!(probe.voters, 3);
+    assert_eq!(probe.answered, 3);
+    assert!(probe.leader_reported);
     assert_eq!(store.log.read_everywhere(&s).await.len(), 3, "the read-only replica is not read");
 
     let leader = store.leader();
@@ -355,6 +383,7 @@ async fn without_a_quorum_appends_fail_and_local_reads_work() {
     let error = store.log.append(&s, after(1), vec![event(2)]).await.unwrap_err();
     assert!(started.elapsed() < BUDGET, "{:?}", started.elapsed());
     assert!(matches!(error, AppendError::Unknown { .. } | AppendError::Unavailable { .. }), "{error}");
+
     store.until("the end of the last leader", |w| w.leader().is_none()).await;
     tokio::time::sleep(Duration::from_secs(6)).await;
     let started = Instant::now();
@@ -364,7 +393,10 @@ async fn without_a_quorum_appends_fail_and_local_reads_work() {
 
     let started = Instant::now();
     let probe = store.log.probe().await;
-    assert_eq!((probe.voters, probe.answered, probe.leader_reported), (3, 1, false));
+    assert_eq!(probe.voters, 3);
+    assert_eq!(probe.answered, 1);
+    assert!(!probe.leader_reported);
+
     let reads = store.log.read_everywhere(&s).await;
     assert!(started.elapsed() < 2 * BUDGET);
     assert_eq!(reads.len(), 1);
@@ -388,6 +420,7 @@ async fn the_largest_event_of_an_earlier_worker_is_read() {
         data: data.to_string().into_bytes(),
         metadata: json!({ "incarnation": Uuid::from_u128(2) }).to_string().into_bytes(),
     };
+
     let leader = world.until(|w| w.leader()).await;
     world.write(leader, true, "s", ExpectedRevision::Any, Write::Append(vec![event])).await;
     let read = log.read_last(&"s".into()).await.unwrap().unwrap();
@@ -397,7 +430,8 @@ async fn the_largest_event_of_an_earlier_worker_is_read() {
 #[tokio::test]
 async fn a_stream_whose_metadata_hides_all_its_events_counts_as_absent_unless_it_has_admissions() {
     let store = store().await;
-    let (deleted, expired) = (stream("deleted"), stream("expired"));
+    let deleted = stream("deleted");
+    let expired = stream("expired");
     let max_age = NewEvent { event_type: "$metadata".into(), data: json!({ "$maxAge": 3 }), ..event(9) };
     let admissions = stream("updatedCluster-prod");
     let same = NewEvent { id: Uuid::from_u128(8), ..max_age.clone() };
@@ -408,15 +442,19 @@ async fn a_stream_whose_metadata_hides_all_its_events_counts_as_absent_unless_it
     store.persist(&deleted, Expected::NoStream, event(2)).await;
     store.world.write(store.leader(), true, deleted.as_str(), ExpectedRevision::Any, Write::Delete).await;
     store.log.set_max_count(&deleted, 10).await.unwrap();
+
     while store.log.read_last(&expired).await.unwrap().is_some() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     for (name, id) in [(&deleted, 3), (&expired, 4)] {
         assert_eq!(store.log.read_last(name).await, Ok(None));
         assert_eq!(store.persist(name, Expected::NoStream, event(id)).await, Revision(1));
     }
+
     let refused = store.log.append(&deleted, Expected::NoStream, vec![event(5)]).await;
     assert_eq!(refused, Err(AppendError::Conflict { stream: deleted }));
+
     let refused = store.log.append(&admissions, Expected::NoStream, vec![event(7)]).await;
     assert!(matches!(&refused, Err(AppendError::Refused { found, .. }) if found.contains("$maxAge")), "{refused:?}");
 }

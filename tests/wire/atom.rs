@@ -54,26 +54,35 @@ async fn stream_can_be_paged_by_its_links() {
 
     // Page from the newest events to the oldest, then forwards past the end.
     let head = feed(&http, &at("/streams/clusterUpdate-1")).await;
-    assert_eq!((titles(&head)[0], titles(&head).len()), ("24@clusterUpdate-1", 20));
-    assert_eq!((&head["headOfStream"], head["entries"][0]["eventType"].as_str()), (&Value::Bool(true), None));
+    assert_eq!(titles(&head)[0], "24@clusterUpdate-1");
+    assert_eq!(titles(&head).len(), 20);
+    assert_eq!(head["headOfStream"], Value::Bool(true));
+    assert_eq!(head["entries"][0]["eventType"].as_str(), None);
+
     let older = feed(&http, link(&head, "next").expect("more")).await;
     assert_eq!(titles(&older), [4, 3, 2, 1, 0].map(|n| format!("{n}@clusterUpdate-1")));
     assert_eq!(link(&older, "next"), None);
+
     let last = feed(&http, link(&head, "last").expect("the oldest")).await;
-    assert_eq!((titles(&last)[0], titles(&last)[19]), ("19@clusterUpdate-1", "0@clusterUpdate-1"));
+    assert_eq!(titles(&last)[0], "19@clusterUpdate-1");
+    assert_eq!(titles(&last)[19], "0@clusterUpdate-1");
+
     let newer = feed(&http, link(&last, "previous").expect("newer")).await;
     assert_eq!(titles(&newer).len(), 5);
     let end = link(&newer, "previous").expect("the end").to_owned();
-    assert_eq!((titles(&feed(&http, &end).await).len(), link(&feed(&http, &end).await, "previous")), (0, None));
+    assert_eq!(titles(&feed(&http, &end).await).len(), 0);
+    assert_eq!(link(&feed(&http, &end).await, "previous"), None);
 
     // A long poll returns when the next event is appended.
     let waits = sent(http.get(&end).header("accept", FEED).header("es-longpoll", "15"));
+
     let appends = async {
         let append = http.post(at("/streams/clusterUpdate-1")).header("content-type", "application/json");
         let append = append.header("es-eventtype", "noted").body(r#"{"late":true}"#);
         // Without an event id, the request is redirected to an idempotent URL.
         assert_eq!(sent(append).await.status(), 201);
     };
+
     let (found, ()) = tokio::join!(waits, appends);
     let found: Value = serde_json::from_str(&found.text().await.expect("a body")).expect("JSON");
     assert_eq!(titles(&found), ["25@clusterUpdate-1"]);
@@ -118,9 +127,11 @@ async fn streams_support_metadata_and_deletion() {
     };
     assert_eq!(append("-4").await.headers()["es-currentversion"], "-1");
     assert_eq!(append("-1").await.status(), 201);
+
     let metadata = http.post(at("/streams/s/metadata")).header("content-type", "application/json");
     let metadata = metadata.header("es-eventid", "00000000-0000-4000-8000-000000000009").body(r#"{"$maxCount":1}"#);
     assert_eq!(sent(metadata).await.status(), 201);
+
     let kept = sent(http.get(at("/streams/s/metadata")).header("accept", "application/json")).await;
     assert_eq!(kept.text().await.expect("a body"), "{\n  \"$maxCount\": 1\n}");
     assert_eq!(titles(&feed(&http, &at("/streams/s/0/forward/10")).await), ["2@s"]);
@@ -144,6 +155,7 @@ async fn invalid_requests_get_an_error_message() {
     };
     let typed = ("content-type", "application/json");
     let named = ("es-eventtype", "t");
+
     for (headers, body, status, message_text) in [
         (&[("content-type", EVENTS)][..], "[]", 400, "Write request body invalid."),
         (&[("content-type", EVENTS)], "{", 400, "Write request body invalid."),
@@ -162,9 +174,11 @@ async fn invalid_requests_get_an_error_message() {
         let text = response.text().await.expect("a body");
         assert!(text.starts_with(message_text), "{headers:?}: {text}");
     }
+
     let large = format!("\"{}\"", "x".repeat(1_100_000));
     let large = post(&[typed, named, ("es-eventid", "00000000-0000-4000-8000-000000000002")], &large);
     assert_eq!(sent(large).await.status(), 413);
+
     for (path, accept, status) in [
         ("/streams/s/abc", FEED, 400),
         ("/streams/s/0/forward/0", FEED, 400),
@@ -195,6 +209,7 @@ async fn stream_permissions_apply_over_http() {
     let http = http.build().expect("a client");
     let at = |path: &str| cluster.https(cluster.leader(), path);
     let body = |n| format!("[{}]", event(n));
+
     let append = async |user: Option<&str>, path: &str, body: String| {
         let request = http.post(at(path)).header("content-type", EVENTS).body(body);
         let request = match user {
@@ -204,10 +219,12 @@ async fn stream_permissions_apply_over_http() {
         };
         sent(request).await.status().as_u16()
     };
+
     assert_eq!(append(None, "/streams/s", body(1)).await, 401);
     assert_eq!(append(Some("worker"), "/streams/s", body(1)).await, 201);
     assert_eq!(append(Some("worker"), "/streams/%24system", body(2)).await, 401);
     assert_eq!(append(Some("admin"), "/streams/%24system", body(2)).await, 201);
+
     let acl = r#"[{"eventId": "00000000-0000-4000-8000-000000000008", "eventType": "$metadata", "data": {"$acl": {"$w": "$admins"}}}]"#;
     assert_eq!(append(Some("admin"), "/streams/s/metadata", acl.to_owned()).await, 201);
     assert_eq!(append(Some("worker"), "/streams/s", body(3)).await, 401, "only admins can write to the stream now");

@@ -17,7 +17,7 @@ use esdb_rollout::serve::{Access, beside};
 use esdb_rollout::sim::model::{Fault, WorldConfig};
 use esdb_rollout::views::trouble::Account;
 use esdb_rollout::worker::{StartPoint, Stop, Worker};
-use esdb_rollout_rig::{Rig, lines, request, world};
+use esdb_rollout_rig::{Rig, request, world};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -158,6 +158,7 @@ impl Page {
                 wrong.push(found.to_owned());
             }
         };
+
         let diagnosis = Diagnosis::from_status(account);
         let clusters: Value = serde_json::from_str(&self.get("/api/clusters").await).unwrap();
         let cluster = &clusters["clusters"][0];
@@ -171,6 +172,7 @@ impl Page {
         let metrics = self.get("/metrics").await;
         let is_parked = metrics.contains("esdb_rollout_updates{cluster=\"prod\",state=\"parked\"} 1\n");
         let is_told = |line: &&str| line.starts_with("esdb_rollout_trouble{") && line.ends_with(" 1");
+
         // This status has no poll of the nodes, which alone shows a lost quorum while it lasts.
         let series = metrics.lines().filter(is_told).filter(|line| !line.contains("quorumLost"));
         let series: BTreeSet<String> = series.map(str::to_owned).collect();
@@ -182,6 +184,7 @@ impl Page {
         });
         let is_blocked = diagnosis.as_ref().is_some_and(|diagnosis| diagnosis.code != "voterDown");
         check(is_parked == is_blocked && series == wanted.collect(), &format!("the metrics: {series:?}"));
+
         if let Some(trouble) = &account.trouble {
             let report = read(&self.get(&format!("/api/updates/{}/report", rig.update)).await);
             // A step without a text replaces a remedy that only gives its command.
@@ -204,14 +207,15 @@ impl Application {
     async fn run(self, rig: Rig) {
         let stream = StreamName::from("orders-1");
         for number in 0_u64.. {
-            let (data, metadata) = (json!({ "number": number }), Value::Null);
+            let data = json!({ "number": number });
             let event = NewEvent {
                 id: Uuid::from_u128(0xace_0000 + u128::from(number)),
                 event_type: "Ordered".into(),
                 data,
-                metadata,
+                metadata: Value::Null,
             };
             let expected = Expected::after(number.checked_sub(1).map(Revision));
+
             // Retrying the same event is idempotent.
             while rig.log.append(&stream, expected, vec![event.clone()]).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -236,6 +240,7 @@ async fn run_with_fault(name: &str) -> bool {
         // The event store recovers when the current node does. Slow the start, so that an alert is due before then.
         config.ec2_start = Duration::from_secs(60);
     }
+
     let faults = Fault::by_name(name, &config, TARGET).into_iter().collect();
     let rig = Rig::new(WorldConfig { faults, ..config });
     let at: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
@@ -246,6 +251,7 @@ async fn run_with_fault(name: &str) -> bool {
     let (_stop, stopped) = watch::channel(Stop::No);
     let notifying = tokio::spawn(notifier(&rig, &worker, &alerts).run(ending));
     rig.append(request(TARGET).into(), 1).await;
+
     let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
     let application = Application::default();
     let writing = tokio::spawn(application.clone().run(rig.share()));
@@ -261,13 +267,16 @@ async fn run_with_fault(name: &str) -> bool {
         let wrong = page.contradicts(&rig, &account).await;
         let (after, still) = status(&rig).await;
         let key = |account: &Account| account.trouble.as_ref().map(|trouble| trouble.key.clone());
+
         // Compare only while the state is stable, because the page may lag behind a change.
         let held_still = before_that.0 == revision && key(&before_that.1) == key(&account);
         let holds_still = held_still && revision == after && key(&account) == key(&still);
         assert!(!holds_still || wrong.is_empty(), "{name}\n{}\n{account}", wrong.join("\n"));
+
         if account.progress.waiting.is_none() {
             break;
         }
+
         let now = rig.clock.now();
         let shown = || format!("{name}: {revision} to {after}\n{account}\n{:?}", alerts.lock().unwrap());
         if let Some(before) = before.filter(|before| before.trouble.is_some()) {
@@ -275,18 +284,14 @@ async fn run_with_fault(name: &str) -> bool {
             // ends when the store recovers.
             let was_heard = before.trouble.as_ref().is_some_and(|trouble| trouble.is_heard());
             let still_down = before.progress.not_running.iter().any(|n| account.progress.not_running.contains(n));
-            assert!(
-                was_heard || !still_down || account.trouble.is_some(),
-                "{}\n{}",
-                shown(),
-                lines(&rig.history().await)
-            );
+            assert!(was_heard || !still_down || account.trouble.is_some(), "{}\n{}", shown(), rig.read().await.lines());
             if key(&before) != key(&account) {
                 since = now;
             }
         } else {
             since = now;
         }
+
         if let Some(trouble) = &account.trouble {
             needed = true;
             let lasted = now.since(since);
@@ -300,11 +305,13 @@ async fn run_with_fault(name: &str) -> bool {
         }
         before = Some(account);
     }
+
     notifying.abort();
     working.abort();
     writing.abort();
     let alerted = alerts.lock().unwrap().iter().any(|message| message.moment == "needsPerson");
     assert_eq!(alerted, needed, "{name}: {:?}", alerts.lock().unwrap());
+
     if ["store-lost", "store-hangs"].contains(&name) {
         let report = read(&page.get(&format!("/api/updates/{}/report", rig.update)).await);
         assert_reports_outage(&report, application.longest_wait());
@@ -313,15 +320,17 @@ async fn run_with_fault(name: &str) -> bool {
 }
 
 /// Asserts that the report shows the write gap that the application experienced.
-fn assert_reports_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Timestamp)) {
+fn assert_reports_outage(report: &str, outage: (jiff::Timestamp, jiff::Timestamp)) {
     let (_, reported) =
         report.split_once("the worker could not write to the event store from ").unwrap_or_else(|| panic!("{report}"));
     let (reported, _) = reported.split_once(" utc").unwrap();
-    let day = from.strftime("%Y-%m-%d");
+    let day = outage.0.strftime("%Y-%m-%d");
     let reported = reported.split(" to ").map(|time| format!("{day}T{time}Z").parse::<jiff::Timestamp>().unwrap());
-    for (reported, is) in reported.zip([from, to]) {
+
+    let (from, to) = outage;
+    for (reported, actual) in reported.zip([from, to]) {
         assert!(
-            reported.duration_since(is).abs().as_secs() <= 15,
+            reported.duration_since(actual).abs().as_secs() <= 15,
             "the report has {reported}, but the gap was {from} to {to}"
         );
     }
@@ -360,11 +369,14 @@ async fn crash_looping_worker_is_reported_and_alerted() {
             let (_, account) = status(&rig).await;
             codes.push(account.trouble.map(|trouble| trouble.why.code));
         }
+
         let code = Some("workerKeepsEnding".to_owned());
         assert!(codes[10..].iter().all(|seen| *seen == code), "lives {lives} s: {codes:?}");
         assert!(codes.iter().all(|seen| seen.is_none() || *seen == code), "lives {lives} s: {codes:?}");
+
         let (_, account) = status(&rig).await;
         assert!(account.to_string().contains("worker w1 restarted "), "{account}");
+
         let alerts = alerts.lock().unwrap();
         let called = alerts.iter().filter(|message| message.moment == "needsPerson");
         assert_eq!(

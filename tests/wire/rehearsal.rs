@@ -43,6 +43,7 @@ fn roles(report: &Report) -> Vec<Role> {
 async fn a_whole_update_costs_one_election_and_no_write() {
     let mut ready = 0;
     let mut read = 0;
+
     let report = run(&options(1, &[]), &mut |progress| match progress {
         RehearsalProgress::Ready(stage) => {
             ready += 1;
@@ -57,11 +58,14 @@ async fn a_whole_update_costs_one_election_and_no_write() {
     })
     .await
     .unwrap();
+
     assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Completed, Exit::Completed), "{}", report.text());
     assert_eq!((report.elections, report.writes.lost, report.writes.duplicated), (1, 0, 0), "{}", report.text());
     assert!(report.writes.acknowledged > 100, "{}", report.text());
-    assert_eq!((ready, read as u64), (1, report.events));
+    assert_eq!(ready, 1);
+    assert_eq!(read as u64, report.events);
     assert_eq!(roles(&report), [Role::ReadOnlyReplica, Role::Follower, Role::Follower, Role::Leader]);
+
     for node in &report.nodes {
         assert_eq!(node.result, NodeResult::Updated);
         assert_eq!(node.to_type.as_ref().map(|t| t.as_str()), Some("m6i.xlarge"));
@@ -88,6 +92,7 @@ async fn a_write_gap_parks_the_update_even_if_every_node_is_healthy() {
     let report = run_with(&options(4, &["store-stalls"]), &probed, &mut |_| ()).await.unwrap();
     assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Parked, Exit::Waiting), "{}", report.text());
     assert!(report.writes.longest_gap_ms > 5000 && report.writes.lost == 0, "{}", report.text());
+
     // Only the replica and the voter whose stop caused the gap were updated.
     assert_eq!(
         report.nodes.iter().map(|n| n.result).collect::<Vec<_>>(),
@@ -103,7 +108,8 @@ async fn hooks_a_freeze_a_group_and_per_node_types_work_together() {
     let mut options = options(5, &[]);
     options.wishes.target_type = "m6i.xlarge,esdb-4=m6i.2xlarge".into();
     let mut beside = Beside::default();
-    (beside.hooks, beside.freeze) = (true, Some(Duration::from_secs(1)));
+    beside.hooks = true;
+    beside.freeze = Some(Duration::from_secs(1));
     beside.auto_scaling_group = true;
     let report = run_with(&options, &beside, &mut |_| ()).await.unwrap();
     assert_eq!(report.exit, Exit::Completed, "{}", report.text());
@@ -120,6 +126,7 @@ async fn hooks_a_freeze_a_group_and_per_node_types_work_together() {
     expected.extend(report.nodes[1..].iter().flat_map(|node| around(node.name.as_str())));
     assert_eq!(happened, expected);
     assert_eq!(report.remarks[0], "the hooks ran 8 times, and every node is back in the proxy");
+
     let group = "the Auto Scaling group terminated no instance; suspended processes at the end: none";
     assert_eq!(report.remarks[1], group);
     assert!(report.remarks[2].ends_with("the current node, esdb-4, finished, and no other node was selected"));

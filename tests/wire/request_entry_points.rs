@@ -112,7 +112,10 @@ fn draw(r: &mut Random) -> (Value, Option<Vec<String>>) {
         ("Scavenge", "--strategy=scavenge"),
         ("Command", "--run=patch"),
     ];
-    let ((strategy, option), n, id) = (r.pick(&operations).unwrap(), 5 + r.below(50), r.uuid());
+
+    let (strategy, option) = r.pick(&operations).unwrap();
+    let n = 5 + r.below(50);
+    let id = r.uuid();
     let resize = u32::from(strategy.contains("TypeUpdate"));
     let only = |wanted: &str| 100 * u32::from(strategy == wanted);
     let time = format!("2027-06-01T02:{n:02}:00Z");
@@ -138,12 +141,14 @@ fn draw(r: &mut Random) -> (Value, Option<Vec<String>>) {
         (50, "why", json!(" More Memory"), "why= More Memory".into()),
         (20, "resumes", json!([{ "node": "esdb-2", "done": true, "originalPriority": n }]), String::new()),
     ];
+
     let mut document = json!({ "cluster": "prod", "strategy": strategy, "by": "ada" });
     let mut options = vec![option.to_owned()];
     for (_, field, value, option) in fields.into_iter().filter(|(percent, ..)| r.percent(*percent)) {
         document[field] = value;
         options.push(format!("--{option}"));
     }
+
     let options = document.get("resumes").is_none().then_some(options);
     (document, options)
 }
@@ -157,8 +162,10 @@ fn rename(document: &mut Value, from: &str, to: &str, convert: impl Fn(Value) ->
 /// Spells some fields as the article does. Returns one of their names too.
 fn as_in_the_article(r: &mut Random, mut document: Value) -> (Value, &'static str) {
     if document["strategy"] == "Ec2InstanceTypeUpdateWithCapacity" && r.percent(50) {
-        (document["strategy"], document["HoldCapacity"]) = (json!("Ec2InstanceTypeUpdate"), json!(true));
+        document["strategy"] = json!("Ec2InstanceTypeUpdate");
+        document["HoldCapacity"] = json!(true);
     }
+
     let names = [
         ("strategy", "UpdateStrategy"),
         ("targetInstanceType", "TargetInstanceType"),
@@ -167,14 +174,17 @@ fn as_in_the_article(r: &mut Random, mut document: Value) -> (Value, &'static st
         ("probe", "Probe"),
         ("canary", "Canary"),
     ];
+
     let certain = names[usize::from(document.get("targetInstanceType").is_some() && r.percent(50))];
     for (from, to) in names.into_iter().filter(|names| *names == certain || r.percent(50)) {
         rename(&mut document, from, to, |value| value);
     }
+
     if r.percent(50) {
         let iterations = |seconds: Value| json!(seconds.as_u64().unwrap() / 5);
         rename(&mut document, "nodeTimeoutSeconds", "MaxNumberOfIterationsPerNodeUpdate", iterations);
     }
+
     if document.get("nodes").is_some() {
         rename(&mut document, "resumes", "EventStoreNodeUpdates", |resumes| {
             let priority = &resumes[0]["originalPriority"];
@@ -209,12 +219,14 @@ async fn every_entry_point_reads_the_same_request_or_names_the_field() {
     let config = parse("x.toml".as_ref(), "[clusters.prod]\nseeds = ['10.0.1.1:2113']").unwrap();
     let api: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
     let mut worker = Rig { log: store.clone(), ..rig.share() }.worker(0);
+
     // Without its cluster, the server does not plan a superseding request first.
     worker.clusters = Arc::default();
     let _worker = beside(worker, &config, api, Access::for_one("ada", TOKEN));
     while tokio::net::TcpStream::connect(api).await.is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     let clients = Clients { rig, store, config, api, http: reqwest::Client::new() };
     for seed in 0..100 {
         let r = &mut Random::named(seed, "request");
@@ -230,7 +242,8 @@ async fn every_entry_point_reads_the_same_request_or_names_the_field() {
         assert_names(&appended(&article), &[article_name], &article);
 
         let names: Vec<&str> = document.as_object().unwrap().keys().map(String::as_str).collect();
-        let (name, mut misspelt) = (r.pick(&names).unwrap(), document.clone());
+        let name = r.pick(&names).unwrap();
+        let mut misspelt = document.clone();
         let typo = misspell(r, name);
         rename(&mut misspelt, name, &typo, |value| value);
         for reading in clients.sent(&misspelt).await.into_iter().chain([appended(&misspelt)]) {
@@ -238,7 +251,8 @@ async fn every_entry_point_reads_the_same_request_or_names_the_field() {
         }
 
         let [mut extended, mut article] = [document, article];
-        (extended["ticket"], article["ticket"]) = (json!(7), json!(7));
+        extended["ticket"] = json!(7);
+        article["ticket"] = json!(7);
         assert_eq!(appended(&extended), expected, "{extended}");
         let strict = if r.percent(50) { extended } else { article };
         clients.sent(&strict).await.iter().for_each(|reading| assert_names(reading, &["ticket"], &strict));

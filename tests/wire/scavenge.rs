@@ -26,22 +26,27 @@ fn operator(ca: &str) -> HttpAdmin {
 
 #[tokio::test]
 async fn the_options_reach_the_server_and_the_last_result_is_read() {
-    let (cluster, admin) = (Cluster::start(config("26.0.3.0")).await, admin());
+    let cluster = Cluster::start(config("26.0.3.0")).await;
+    let admin = admin();
     let node = &cluster.addresses[cluster.leader()];
     assert_eq!(admin.last_scavenge(node).await.unwrap().unwrap().result, "Unknown");
 
     let mut options = Scavenge::default();
-    (options.all_chunks, options.threads, options.throttle_percent) = (true, Some(2), Some(50));
+    options.all_chunks = true;
+    options.threads = Some(2);
+    options.throttle_percent = Some(50);
     let refused = admin.start_scavenge(node, &options, false).await.unwrap_err();
     assert!(matches!(&refused, NodeError::Status { status: 400, what, .. } if what.contains("multi-threaded")));
 
     options.throttle_percent = None;
     admin.start_scavenge(node, &options, true).await.unwrap();
+
     let has_ended = async {
         while admin.scavenge(node).await.unwrap().is_some() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
+
     tokio::time::timeout(PATIENCE, has_ended).await.unwrap();
     assert_eq!(cluster.world.with(|w| w.scavenge_points()), 0, "a syncOnly run creates no point");
 
@@ -57,7 +62,8 @@ async fn the_options_reach_the_server_and_the_last_result_is_read() {
     let is_result = |record: &Record| record.stream == stream && record.event_type == Scavenged::EVENT;
     let result = cluster.world.until(|w| w.committed().iter().any(is_result).then_some(()));
     tokio::time::timeout(PATIENCE, result).await.unwrap();
-    let (event_type, data) = ("$scavengeChunksCompleted".into(), b"{}".to_vec());
+    let event_type = "$scavengeChunksCompleted".into();
+    let data = b"{}".to_vec();
     let late = ProposedEvent { id: Uuid::from_u128(1), event_type, is_json: true, data, metadata: Vec::new() };
     cluster.world.write(cluster.leader(), true, &stream, ExpectedRevision::Any, Write::Append(vec![late])).await;
     assert!(admin.scavenged(node, &id).await.unwrap().is_some());
@@ -65,7 +71,8 @@ async fn the_options_reach_the_server_and_the_last_result_is_read() {
 
 #[tokio::test]
 async fn a_missing_or_unlicensed_feature_is_not_an_error() {
-    let (old, admin) = (Cluster::start(config("23.10.5.0")).await, admin());
+    let old = Cluster::start(config("23.10.5.0")).await;
+    let admin = admin();
     assert_eq!(admin.last_scavenge(&old.addresses[0]).await, Ok(None));
     assert_eq!(admin.auto_scavenge(&old.addresses[0]).await, Ok(None));
 
@@ -80,7 +87,8 @@ async fn a_missing_or_unlicensed_feature_is_not_an_error() {
 async fn a_disabled_admin_ui_is_named_as_the_cause() {
     let hardening = Hardening { no_admin_page: true, ..Hardening::default() };
     let (cluster, ca) = Cluster::start_hardened(config("26.0.3"), |_| vec!["127.0.0.1".to_owned()], hardening).await;
-    let (admin, node) = (operator(&ca), &cluster.addresses[0]);
+    let admin = operator(&ca);
+    let node = &cluster.addresses[0];
     let poll = admin.scavenge(node).await.unwrap_err();
     let start = admin.start_scavenge(node, &Scavenge::default(), true).await.unwrap_err();
     for error in [poll, start] {
@@ -107,5 +115,6 @@ async fn an_operator_reads_the_result_from_the_replica_of_a_secure_cluster() {
             }
         }
     };
+
     assert_eq!(tokio::time::timeout(PATIENCE, result).await.unwrap(), "Success");
 }

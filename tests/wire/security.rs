@@ -80,6 +80,7 @@ fn appended(stream: &str, event_type: &str, data: &str) -> Vec<AppendReq> {
         stream_identifier: name(stream),
         expected_stream_revision: Some(ExpectedStreamRevision::Any(())),
     });
+
     let message = Content::ProposedMessage(ProposedMessage {
         id: Some(WireUuid { value: Some(wire_uuid::Value::String(Uuid::new_v4().to_string())) }),
         metadata: BTreeMap::from([
@@ -133,9 +134,11 @@ async fn read(channel: &Channel, caller: &str, stream: Option<&str>, count: u64)
         uuid_option: Some(UuidOption { content: Some(uuid_option::Content::String(())) }),
         control_option: None,
     };
+
     let answer = StreamsClient::new(channel.clone()).read(request(caller, ReadReq { options: Some(options) })).await?;
     let mut messages = answer.into_inner();
     let mut kinds = Vec::new();
+
     let open = loop {
         match tokio::time::timeout(Duration::from_millis(250), messages.message()).await {
             Err(_) => break true,
@@ -151,6 +154,7 @@ async fn read(channel: &Channel, caller: &str, stream: Option<&str>, count: u64)
             },
         }
     };
+
     let number = kinds.len();
     kinds.truncate(2);
     let mut shown = json!({"out": kinds, "count": number});
@@ -170,9 +174,11 @@ async fn status_of(http: &reqwest::Client, cluster: &Cluster, caller: &str, meth
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(vec![0; 5]);
+
     if let Some(line) = authorization(caller) {
         call = call.header("authorization", line);
     }
+
     let answer = call.send().await.expect("a response");
     let mut status = Status::from_header_map(answer.headers()).expect("a status");
     if let Some(value) = answer.headers().get("exception") {
@@ -215,12 +221,15 @@ async fn grpc_authorization_matches_the_recording() {
 
     let mut replayed = 0;
     for recording in GRPC_SECURE.lines() {
-        let (case, caller) = (recording["case"].as_str().expect("a case"), recording["as"].as_str().expect("a caller"));
+        let case = recording["case"].as_str().expect("a case");
+        let caller = recording["as"].as_str().expect("a caller");
         if GRPC_SECURE.excuse(&recording).is_some() {
             continue;
         }
+
         let metadata = format!("$${STREAM}");
         let what = case.split_once(": ").filter(|(when, _)| when.starts_with("after")).map_or(case, |(_, what)| what);
+
         let answer = match what {
             "append clusterUpdate-…" => append(&leader, caller, STREAM, "t", "{}").await,
             "append $system" => append(&leader, caller, "$system-of-a-test", "t", "{}").await,
@@ -257,7 +266,8 @@ async fn grpc_authorization_matches_the_recording() {
             }
             other => panic!("neither replayed nor excused: {other} as {caller}"),
         };
-        if what.starts_with("append clusterUpdate") && answer.is_ok() || what.starts_with("append over follower") {
+
+        if (what.starts_with("append clusterUpdate") && answer.is_ok()) || what.starts_with("append over follower") {
             append(&leader, "admin", CATEGORY, "$>", &format!("0@{STREAM}")).await.expect("a link");
         }
         let shown = answer.unwrap_or_else(|error| refused(&error));
@@ -265,10 +275,12 @@ async fn grpc_authorization_matches_the_recording() {
         for key in ["case", "as"] {
             expected.as_object_mut().expect("an object").remove(key);
         }
+
         let map = expected.as_object_mut().expect("an object");
         if map.contains_key("open") {
             map.insert("count".to_owned(), Value::Null);
         }
+
         if let Some(trailers) = map.get_mut("trailers").filter(|t| t.get("leader-endpoint-host").is_some()) {
             let leader = &cluster.addresses[cluster.leader()];
             trailers["leader-endpoint-host"] = leader.host.as_str().into();
@@ -277,6 +289,7 @@ async fn grpc_authorization_matches_the_recording() {
         assert_eq!(shown, expected, "{case} as {caller}");
         replayed += 1;
     }
+
     assert_eq!(replayed, 104, "all recordings except the listed exceptions");
     cluster.wire.shutdown().await;
 }
@@ -297,19 +310,24 @@ async fn http_authorization_matches_the_recording() {
     let (cluster, ca) = secure().await;
     cluster.until("a live follower", |w| (0..4).all(|n| w.live(n))).await;
     let http = client(&ca);
-    let (leader, follower, replica) = (cluster.leader(), cluster.follower(), cluster.replica());
+    let leader = cluster.leader();
+    let follower = cluster.follower();
+    let replica = cluster.replica();
     let mut replayed = 0;
+
     for recording in HTTP_SECURE.lines() {
         let case = recording["case"].as_str().expect("a case");
         if HTTP_SECURE.excuse(&recording).is_some() {
             continue;
         }
+
         if case == "leaderless node: gossip with admin" {
             for n in (0..3).filter(|&n| n != follower) {
                 cluster.world.with(|w| w.shutdown(n));
             }
             cluster.until("no leader", |w| w.leader().is_none()).await;
         }
+
         if case == "restarted leaderless node: gossip anonymous" {
             let before = cluster.world.with(|w| {
                 w.kill(follower);
@@ -322,12 +340,14 @@ async fn http_authorization_matches_the_recording() {
                 })
                 .await;
         }
+
         let node = match case {
             _ if case.starts_with("replica") => replica,
             _ if case.starts_with("stats replication") => leader,
             _ => follower,
         };
         let (method, path) = recording["request"].as_str().and_then(|r| r.split_once(' ')).expect("a request");
+
         // A restarted node refuses connections until it has bound its port again.
         let mut tries = 0;
         let response = loop {
@@ -345,12 +365,14 @@ async fn http_authorization_matches_the_recording() {
             }
         };
         assert_eq!(u64::from(response.status().as_u16()), recording["status"].as_u64().expect("a status"), "{case}");
+
         let recorded_headers = recording["headers"].as_object().expect("headers");
         assert_eq!(
             response.headers().contains_key("www-authenticate"),
             recorded_headers.contains_key("WWW-Authenticate"),
             "{case}"
         );
+
         for (key, value) in recorded_headers.iter().filter(|(key, _)| *key != "Content-Length") {
             let ours = response.headers().get(key).map(|v| v.to_str().expect("ASCII"));
             if key == "ETag" {
@@ -361,6 +383,7 @@ async fn http_authorization_matches_the_recording() {
                 assert_eq!(ours, value.as_str(), "{case}: {key}");
             }
         }
+
         let recorded = recording["body"].as_str().expect("a body");
         let ours = response.text().await.expect("a body");
         if recorded.starts_with(['{', '[']) && recorded.len() > 2 {
@@ -371,10 +394,12 @@ async fn http_authorization_matches_the_recording() {
         } else {
             assert_eq!(without_its_id(&ours), without_its_id(recorded), "{case}");
         }
+
         if case.starts_with("info") {
             let parsed = |text: &str| serde_json::from_str::<Value>(text).ok().map(|v| v["authentication"].clone());
             assert_eq!(parsed(&ours), parsed(recorded), "{case}");
         }
+
         if case.starts_with("gossip, a") {
             for line in ["\"internalTcpPort\": 0,", "\"externalTcpPort\": 0,", "\"externalSecureTcpPort\": 1113,"] {
                 assert!(ours.contains(line) && recorded.contains(line), "{case}: {line}");
@@ -382,6 +407,7 @@ async fn http_authorization_matches_the_recording() {
         }
         replayed += 1;
     }
+
     assert_eq!(replayed, 44, "all recordings except the listed exceptions");
     cluster.wire.shutdown().await;
 }
@@ -410,17 +436,20 @@ async fn permissions_match_the_recording_on_default_and_hardened_servers() {
         cluster.until("all are live", |w| (0..4).all(|n| w.live(n))).await;
         let http = client(&ca);
         let mut replayed = 0;
+
         for line in include_str!("../fixtures/recorded/23.10.5/rights.jsonl").lines() {
             let recorded: Value = serde_json::from_str(line).expect("JSON");
             let text = |key: &str| recorded[key].as_str().expect("text");
             if text("options") != options {
                 continue;
             }
+
             let node = match text("node") {
                 "leader" => cluster.leader(),
                 "follower" => cluster.follower(),
                 _ => cluster.replica(),
             };
+
             let caller = match text("user") {
                 "in no group" => "worker",
                 "in $ops" => "ops",
@@ -431,8 +460,10 @@ async fn permissions_match_the_recording_on_default_and_hardened_servers() {
             if let Some(line) = authorization(caller) {
                 request = request.header("authorization", line);
             }
+
             let answer = request.send().await.expect("a response");
             assert_eq!(json!(answer.status().as_u16()), recorded["status"], "{line}");
+
             if text("request") == "GET /stats" {
                 // The recording contains only the process start time.
                 let shape = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "0");
@@ -441,6 +472,7 @@ async fn permissions_match_the_recording_on_default_and_hardened_servers() {
             }
             replayed += 1;
         }
+
         assert_eq!(replayed, 108, "{options}");
         cluster.wire.shutdown().await;
     }
@@ -451,6 +483,7 @@ async fn permissions_match_the_recording_on_default_and_hardened_servers() {
 async fn denied_batch_append_does_not_end_the_call() {
     let (cluster, ca) = secure().await;
     let leader = channel(&cluster, &ca, cluster.leader()).await;
+
     let batch = |stream: &str, id: u128| {
         use batch_append_req::{Options, ProposedMessage, options::ExpectedStreamPosition};
         let id = Some(WireUuid { value: Some(wire_uuid::Value::String(Uuid::from_u128(id).to_string())) });
@@ -473,6 +506,7 @@ async fn denied_batch_append_does_not_end_the_call() {
             is_final: true,
         }
     };
+
     let requests = request("worker", stream::iter([batch("$system-of-a-test", 1), batch("orders-1", 2)]));
     let mut answers = StreamsClient::new(leader).batch_append(requests).await.expect("a call").into_inner();
     let mut codes = Vec::new();
@@ -493,6 +527,7 @@ async fn client_without_the_ca_or_tls_cannot_connect() {
     let other = Cluster::start_secure(config("23.10.5.0"), |_| vec!["127.0.0.1".to_owned()]).await;
     let error = client(&other.1).get(cluster.https(0, "/gossip")).send().await.expect_err("another CA");
     assert!(format!("{error:?}").contains("InvalidCertificate"), "{error:?}");
+
     let error = client(&ca).get(cluster.http(0, "/gossip")).send().await.expect_err("no TLS");
     assert!(!error.is_timeout(), "{error:?}");
     let protocol = client(&ca).get(cluster.https(0, "/gossip")).send().await.expect("a response").version();

@@ -58,7 +58,8 @@ async fn the_adapter_reads_the_recorded_responses_of_each_version() {
         let admin = admin();
         assert_eq!(admin.gossip(&node).await.unwrap().own().unwrap().version.as_deref(), Some(version));
         let disk = admin.disk(&node).await.unwrap().expect("a disk");
-        assert_eq!((disk.mount.as_str(), disk.total), (MOUNT, 2 << 30), "{version}");
+        assert_eq!(disk.mount.as_str(), MOUNT, "{version}");
+        assert_eq!(disk.total, 2 << 30, "{version}");
         assert_eq!(admin.has_license(&node).await, Ok(false), "{version}");
     }
 }
@@ -69,12 +70,14 @@ async fn the_simulator_responds_like_each_recorded_version() {
         let cluster = Cluster::start(config(version)).await;
         let leader = cluster.leader();
         cluster.world.with(|w| w.set_mount_point(leader, MOUNT));
+
         for path in ["/gossip", "/info", "/health/live", "/stats", "/stats/replication", "/license"] {
             let (status, body) = recorded(recording, path);
             let response = reqwest::get(cluster.http(leader, path)).await.unwrap();
             assert_eq!(response.status().as_u16(), status.as_u16(), "{version} {path}");
             let text = response.text().await.unwrap();
             let simulated = serde_json::from_str(&text).unwrap_or(Value::String(text));
+
             // Of the statistics, the simulator serves only those that the adapter reads.
             let part = if path == "/stats" { "/sys/drive" } else { "" };
             assert_eq!(simulated.pointer(part).map(shape), body.pointer(part).map(shape), "{version} {path}");
@@ -85,7 +88,8 @@ async fn the_simulator_responds_like_each_recorded_version() {
 
 #[tokio::test]
 async fn the_root_disk_is_ignored_only_on_the_versions_that_always_report_it() {
-    let (cluster, admin) = (Cluster::start(config("26.0.3")).await, admin());
+    let cluster = Cluster::start(config("26.0.3")).await;
+    let admin = admin();
     let replica = cluster.replica();
     let node = &cluster.addresses[replica];
     cluster.world.with(|w| {
@@ -93,6 +97,7 @@ async fn the_root_disk_is_ignored_only_on_the_versions_that_always_report_it() {
         w.has_run_for(std::time::Duration::from_secs(60));
     });
     assert_eq!(admin.has_license(node).await, Ok(true));
+
     let cases = [("24.10.0", "/data", None), ("24.10.1", "/data", None), ("24.10.14", "/", Some("/"))];
     for (version, mount, expected) in cases {
         cluster.world.with(|w| {
@@ -100,11 +105,13 @@ async fn the_root_disk_is_ignored_only_on_the_versions_that_always_report_it() {
             w.set_mount_point(replica, mount);
             w.kill(replica);
         });
+
         let has_restarted = async {
             while !admin.gossip(node).await.is_ok_and(|view| view.own().unwrap().version.as_deref() == Some(version)) {
                 tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             }
         };
+
         tokio::time::timeout(crate::support::PATIENCE, has_restarted).await.expect("a restart");
         assert_eq!(cluster.world.with(|w| w.disk(replica)).unwrap().mount, "/");
         assert_eq!(admin.disk(node).await.unwrap().map(|disk| disk.mount).as_deref(), expected, "{version}");

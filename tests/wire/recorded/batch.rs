@@ -14,6 +14,7 @@ use crate::support::recorded::BATCH_APPEND;
 fn batch_request(given: &Value) -> BatchAppendReq {
     use batch_append_req::options::{DeadlineOption, ExpectedStreamPosition as Expected};
     use batch_append_req::{Options, ProposedMessage};
+
     let options = given.get("options").map(|o| Options {
         stream_identifier: name(o["stream_identifier"]["stream_name"].as_str().expect("a stream")),
         expected_stream_position: Some(if let Some(n) = o["stream_position"].as_str() {
@@ -30,6 +31,7 @@ fn batch_request(given: &Value) -> BatchAppendReq {
             DeadlineOption::Deadline(prost_types::Duration { seconds, nanos: 0 })
         }),
     });
+
     let correlation_id = given.get("correlation_id").map(|c| WireUuid {
         value: Some(match c["string"].as_str() {
             Some(text) => wire_uuid::Value::String(text.to_owned()),
@@ -42,6 +44,7 @@ fn batch_request(given: &Value) -> BatchAppendReq {
             }
         }),
     });
+
     let proposed_messages = given["proposed_messages"].as_array().expect("events").iter().map(|e| ProposedMessage {
         id: id(e["id"]["string"].as_str().expect("an id")),
         metadata: e["metadata"]
@@ -64,6 +67,7 @@ fn batch_request(given: &Value) -> BatchAppendReq {
 fn shown_batch(response: BatchAppendResp) -> Value {
     use batch_append_resp::{Result, success};
     assert!(response.expected_stream_position.is_none());
+
     let mut map = Map::new();
     if let Some(id) = response.correlation_id {
         let id = match id.value.expect("a value") {
@@ -75,12 +79,14 @@ fn shown_batch(response: BatchAppendResp) -> Value {
         };
         map.insert("correlation_id".to_owned(), id);
     }
+
     if let Some(stream) = response.stream_identifier {
         map.insert(
             "stream_identifier".to_owned(),
             json!({"stream_name": String::from_utf8(stream.stream_name).expect("UTF-8")}),
         );
     }
+
     match response.result.expect("a result") {
         Result::Success(s) => {
             let revision = match s.current_revision_option.expect("a revision") {
@@ -122,6 +128,7 @@ async fn batch_appends_match_the_recording() {
                 .await
                 .expect("a tombstone");
         }
+
         let requests: Vec<_> = call["requests"].as_array().expect("requests").iter().map(batch_request).collect();
         let half_closes = recording.contains_key("ended");
         let requests = stream::iter(requests);
@@ -131,6 +138,7 @@ async fn batch_appends_match_the_recording() {
             Ok(messages) => collected(messages.into_inner()).await,
             Err(error) => (Vec::new(), Some(error), false),
         };
+
         match error {
             Some(error) => assert_eq!(refused(&error), recorded_refusal(&recording), "{case}"),
             None => {
@@ -138,6 +146,7 @@ async fn batch_appends_match_the_recording() {
                 assert_eq!(open, !half_closes, "{case}: open");
             }
         }
+
         let responses: Value = responses.into_iter().map(shown_batch).collect();
         assert_eq!(responses, normal(&recording["responses"]), "{case}");
     }

@@ -25,6 +25,7 @@ fn told(file: &File) -> String {
             other => others.push(other),
         }
     }
+
     let all = lines.len();
     let mut text = format!("\n**{}** (`{}`): {same} of {all} recorded responses match.\n", file.what, file.name);
     if !others.is_empty() {
@@ -100,6 +101,7 @@ async fn unsimulated_features_fail_clearly_and_are_documented() {
             "{call} is not documented"
         );
     }
+
     for (method, path, accept, status) in REQUESTS {
         let request = http.request(method.parse().expect("a method"), cluster.http(cluster.leader(), path));
         let response = request.header("accept", *accept).send().await.expect("a response");

@@ -59,6 +59,7 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
     let cluster = Cluster::start_with_atom_pub(config(version)).await;
     let http = reqwest::Client::builder().timeout(PATIENCE).redirect(reqwest::redirect::Policy::none());
     let http = http.build().expect("a client");
+
     // Map the recorded nodes' addresses to the simulated ones.
     let nodes = [cluster.leader(), cluster.follower(), cluster.replica()];
     let ours = |text: &str| {
@@ -66,6 +67,7 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
             text.replace(&format!("{net}.{host}:2113"), &cluster.addresses[n].to_string())
         })
     };
+
     for recording in file.lines() {
         let case = recording["case"].as_str().expect("a case").to_owned();
         let node = target_node(nodes, &case);
@@ -74,22 +76,26 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
         for (key, value) in recording["requestHeaders"].as_object().expect("headers") {
             request = request.header(key, value.as_str().expect("text"));
         }
+
         if let Some(body) = recording["requestBody"].as_str() {
             request = request.body(body.to_owned());
         }
         let response = request.send().await.unwrap_or_else(|e| panic!("{case}: {e}"));
         assert_eq!(u64::from(response.status().as_u16()), recording["status"].as_u64().expect("a status"), "{case}");
+
         for (key, value) in recording["headers"].as_object().expect("headers") {
             let actual = response.headers().get(key).map(|v| comparable(key, v.to_str().expect("ASCII")));
             if key != "Content-Length" {
                 assert_eq!(actual, value.as_str().map(|v| comparable(key, &ours(v))), "{case}: {key}");
             }
         }
+
         let recorded = recording["body"].as_str().expect("a body");
         let actual = response.text().await.expect("a body");
         if case.contains("over HTTP") {
             // The recorder truncated long bodies.
-            let (actual, recorded) = (timeless(&actual), timeless(&ours(recorded)));
+            let actual = timeless(&actual);
+            let recorded = timeless(&ours(recorded));
             let enough = if recorded.len() > 2000 { actual.split_at(recorded.len()).0 } else { &actual };
             assert_eq!(enough, recorded, "{case}");
         } else if recorded.starts_with("<?xml") {
@@ -101,6 +107,7 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
         } else {
             assert_eq!(without_its_id(&actual), without_its_id(recorded), "{case}");
         }
+
         if case.starts_with("info") {
             let features =
                 |text: &str| serde_json::from_str::<Value>(text).map(|v| v["features"].clone()).expect("JSON");

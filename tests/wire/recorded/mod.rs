@@ -83,11 +83,17 @@ fn normal(value: &Value) -> Value {
     match value {
         Value::Object(map) => {
             let kept = map.iter().filter(|(key, value)| {
-                let added = key.contains("_option")
-                    || ["content", "result", "value"].contains(&key.as_str()) && value.is_string();
-                let named = *key == "position" && value.is_string();
-                let own = ["commit_position", "prepare_position", "created", "subscription_id"].contains(&key.as_str());
-                (!added || value.as_str().is_some_and(|v| v.starts_with("base64:"))) && !named && !own
+                let is_added = key.contains("_option")
+                    || (["content", "result", "value"].contains(&key.as_str()) && value.is_string());
+                let is_payload = value.as_str().is_some_and(|text| text.starts_with("base64:"));
+                if is_added && !is_payload {
+                    return false;
+                }
+
+                let is_named_position = *key == "position" && value.is_string();
+                let varies =
+                    ["commit_position", "prepare_position", "created", "subscription_id"].contains(&key.as_str());
+                !is_named_position && !varies
             });
             Value::Object(kept.map(|(key, value)| (key.clone(), normal(value))).collect())
         }

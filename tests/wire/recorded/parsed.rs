@@ -35,12 +35,14 @@ async fn node_with(bodies: &[(&str, &str)]) -> Address {
         "instanceId": Uuid::from_u128(1), "timeStamp": "now", "state": "Leader", "isAlive": true,
         "httpEndPointIp": "127.0.0.1", "httpEndPointPort": port, "nodePriority": 0, "isReadOnlyReplica": false
     });
+
     let gossip = json!({ "members": [own], "serverIp": "127.0.0.1", "serverPort": port }).to_string();
     let mut routes = Router::new();
     for (path, body) in bodies.iter().chain([&("/gossip", gossip.as_str())]) {
         let body = (*body).to_owned();
         routes = routes.route(path, any(move || std::future::ready(body.clone())));
     }
+
     tokio::spawn(async move { axum::serve(listener, routes).await });
     Address::new("127.0.0.1", port)
 }
@@ -73,7 +75,8 @@ async fn a_recorded_projection_without_emit_enabled_does_not_emit() {
     for (recorded, emit) in parse(QUERIES).as_array().unwrap().iter().zip([false, true]) {
         let node = node_with(&[("/projection/p/query", &recorded.to_string())]).await;
         let found = projections_of(&node).await.text("p").await.unwrap().unwrap();
-        assert_eq!((found.text.as_str(), found.emit), ("…", emit));
+        assert_eq!(found.text.as_str(), "…");
+        assert_eq!(found.emit, emit);
     }
 }
 
@@ -108,6 +111,7 @@ async fn auto_scavenge_and_the_license_are_read_and_simulated_as_recorded() {
         assert_not_invented(&simulated(&cluster, "/auto-scavenge/status").await, &parse(&recorded));
         states.push(status);
     }
+
     let scheduled = |state, cron: &str| AutoScavenge::new(state, Some(cron.to_owned()));
     let expected = [
         AutoScavenge::new("NotConfigured", None),
@@ -131,7 +135,8 @@ async fn auto_scavenge_and_the_license_are_read_and_simulated_as_recorded() {
 
 #[tokio::test]
 async fn a_scavenge_is_read_and_simulated_as_recorded() {
-    let (lines, admin) = (HTTP_26_1.lines(), admin());
+    let lines = HTTP_26_1.lines();
+    let admin = admin();
     let body = |case: &str| lines.iter().find(|line| line["case"] == case).unwrap()["body"].as_str().unwrap();
     let node = node_with(&[
         ("/admin/scavenge/current", body("scavenge current")),
@@ -140,6 +145,7 @@ async fn a_scavenge_is_read_and_simulated_as_recorded() {
     ])
     .await;
     assert_eq!(admin.scavenge(&node).await, Ok(None));
+
     let id = admin.start_scavenge(&node, &Scavenge::default(), false).await.unwrap();
     assert_eq!(admin.last_scavenge(&node).await, Ok(Some(LastScavenge::new(id, "InProgress"))));
 

@@ -97,6 +97,7 @@ fn same_members(cluster: &Cluster, ours: &[Value], recorded: &Value) {
     };
     assert_eq!(states(ours), states(recorded));
     assert!(ours.iter().chain(recorded).all(|m| m["is_alive"] == true));
+
     let mut addresses: Vec<_> = cluster.addresses.clone();
     addresses.sort_by(|a, b| b.cmp(a));
     let shown: Vec<Value> = ours.iter().map(|m| m["at"].clone()).collect();

@@ -14,6 +14,7 @@ use crate::support::{PATIENCE, config};
 fn shown_append(response: AppendResp) -> Value {
     use append_resp::wrong_expected_version as wrong;
     use append_resp::{Result, success};
+
     let mut map = Map::new();
     let mut put = |key: &str, value: Value| map.insert(key.to_owned(), value);
     match response.result.expect("a result") {
@@ -69,10 +70,12 @@ fn append_messages(call: &Value) -> Vec<AppendReq> {
         Value::String(word) if word == "exists" => Expected::StreamExists(()),
         _ => Expected::Any(()),
     };
+
     let options = Options {
         stream_identifier: name(call["options"]["stream"].as_str().expect("a stream")),
         expected_stream_revision: Some(expected),
     };
+
     let events = call["events"].as_array().expect("events").iter().map(|e| {
         let text = |key: &str| e[key].as_str().expect(key).to_owned();
         Content::ProposedMessage(ProposedMessage {
@@ -99,6 +102,7 @@ fn read_options(call: &Value) -> read_req::Options {
     } else {
         uuid_option::Content::String(())
     };
+
     read_req::Options {
         stream_option: Some(read_from(given)),
         read_direction: match given["read_direction"].as_str() {
@@ -128,6 +132,7 @@ fn read_from(given: &Value) -> read_req::options::StreamOption {
             if all.get("end").is_some() { all_options::AllOption::End(()) } else { all_options::AllOption::Start(()) };
         return StreamOption::All(AllOptions { all_option: Some(all_option) });
     }
+
     let stream = &given["stream"];
     let revision_option = if let Some(n) = stream["revision"].as_str() {
         stream_options::RevisionOption::Revision(n.parse().expect("a revision"))
@@ -136,6 +141,7 @@ fn read_from(given: &Value) -> read_req::options::StreamOption {
     } else {
         stream_options::RevisionOption::Start(())
     };
+
     StreamOption::Stream(StreamOptions {
         stream_identifier: name(stream["stream_identifier"]["stream_name"].as_str().expect("a stream")),
         revision_option: Some(revision_option),
@@ -149,6 +155,7 @@ fn filter_options(given: &Value) -> read_req::options::FilterOptions {
         regex: String::new(),
         prefix: prefix.iter().map(|p| p.as_str().expect("a prefix").to_owned()).collect(),
     };
+
     let number = |key: &str| given[key].as_u64().and_then(|n| u32::try_from(n).ok()).expect("a number");
     FilterOptions {
         filter: Some(filter_options::Filter::StreamIdentifier(expression)),
@@ -301,17 +308,20 @@ async fn grpc_responses_match_the_recording() {
         .flat_map(|r| r["call"]["events"].as_array().cloned().unwrap_or_default())
         .filter_map(|e| e["id"].as_str().map(str::to_owned))
         .collect();
+
     let first = all.iter().find(|r| r["case"] == "read $all forwards 2").expect("what was first in the log");
     let mut leader = StreamsClient::new(nodes.leader.clone());
     append_preexisting_events(&mut leader, first).await;
     let filler = json!({"metadata": {"type": "t", "content-type": "application/json"}, "data": "{}"});
     append(&mut leader, "others", vec![proposed(&filler); BETWEEN]).await;
+
     for recording in &all {
         let case = recording["case"].as_str().expect("a case");
         if GRPC.excuse(recording).is_some() {
             services::is_not_implemented(&http, &cluster, recording).await;
             continue;
         }
+
         let call = &recording["call"];
         let mut client = StreamsClient::new(nodes.to(call));
         let normal_or_error = |key: &str| recording.get(key).map(normal);
@@ -352,11 +362,13 @@ async fn grpc_responses_match_the_recording() {
                     (answer.map(|messages| summary(&messages, recording)), Some(recorded))
                 } else {
                     let recorded = recording.get("out").map(|out| recorded_messages(out, &known));
-                    (answer.map(Value::Array), recorded.filter(|_| !recording.contains_key("code")))
+                    let is_refused = recording.contains_key("code");
+                    (answer.map(Value::Array), if is_refused { None } else { recorded })
                 }
             }
             _ => (services::answer(&cluster, nodes.to(call), recording).await, normal_or_error("ok")),
         };
+
         match (answer, expected) {
             (Ok(answer), Some(expected)) => assert_eq!(answer, expected, "{case}"),
             (Err(error), None) => {

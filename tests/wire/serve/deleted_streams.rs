@@ -8,12 +8,13 @@ use super::*;
 async fn a_released_update_without_a_stream_is_neither_running_nor_the_latest() {
     let rig = Rig::new(quick_world(71));
     let replica = |target| UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request(target) };
-    rig.run(replica("m6i.xlarge"), LIMIT).await;
+    rig.run_to_end(replica("m6i.xlarge"), LIMIT).await;
     for (number, how) in [(2, Deletion::Delete), (3, Deletion::Tombstone), (4, Deletion::Delete)] {
         let later = Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
-        later.run_as(number, replica("m6i.xlarge"), LIMIT).await;
+        later.run_to_end_as(number, replica("m6i.xlarge"), LIMIT).await;
         later.delete(later.update.stream().as_str(), how).await;
     }
+
     let (_worker, served) = Served::start(rig.worker(9), None);
     tokio::time::resume();
 

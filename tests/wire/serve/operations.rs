@@ -105,9 +105,11 @@ impl Running {
         while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event.clone()]).await.is_err() {
             sleep(Duration::from_millis(100)).await;
         }
+
         let (worker, served) = Served::start(rig.worker(0), Some(TOKENS));
         let inbox = Arc::new(Inbox::default());
-        let (on, receiver) = (Occasion::ALL.into(), inbox.clone());
+        let on = Occasion::ALL.into();
+        let receiver = inbox.clone();
         let notifier = Notifier {
             writer: worker.writer.clone(),
             clusters: vec!["prod".into()],
@@ -116,7 +118,9 @@ impl Running {
             addressees: vec![Addressee { name: "inbox".into(), clusters: BTreeSet::new(), on, receiver }],
             heartbeat: None,
         };
-        let ((stop, stopped), (end, ending)) = (watch::channel(Stop::No), watch::channel(false));
+
+        let (stop, stopped) = watch::channel(Stop::No);
+        let (end, ending) = watch::channel(false);
         let scripts = Arc::new(Scripts { world: rig.world.clone(), before_node });
         let mut tasks = JoinSet::new();
         tasks.spawn(notifier.run_with(worker.clusters.clone(), ending));
@@ -155,13 +159,16 @@ impl Running {
     async fn open_page(&mut self) -> Value {
         self.tasks.shutdown().await;
         tokio::time::resume();
+
         // The first poll reaches only the seed.
         let is_read = |found: &Value| {
             let cluster = &found["clusters"][0];
             cluster["update"].is_object() && [1, 2].iter().any(|n| cluster["nodes"][n]["serves"] == true)
         };
+
         self.served.until("/api/clusters", is_read).await;
-        let (document, mut errors) = (Document::read(), Vec::new());
+        let document = Document::read();
+        let mut errors = Vec::new();
         for path in ["/api/clusters", "/api/updates"] {
             let schema = &document.0["paths"][path]["get"]["responses"]["200"]["content"]["application/json"]["schema"];
             document.check(schema, &self.served.json(path).await, path, &mut errors);
@@ -217,6 +224,7 @@ async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_
     assert!(alert.text.starts_with(&format!("{failure}| unpacking\n")), "{}", alert.text);
     assert_contains(&alert.subject, &["esdb-4 is DOWN", "the command `crash version=24.10`"]);
     assert_eq!(json!(alert)["operation"]["arguments"]["version"], "24.10");
+
     let status = running.status_at("nodeSilent").await.to_string();
     let first = format!("{failure}  | unpacking\n  | stopping the server\n  | the disk is full\nesdb-4 is DOWN (");
     assert!(status.starts_with(&first), "{status}");
@@ -225,7 +233,8 @@ async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_
 
     let cluster = running.open_page().await;
     let update = &cluster["update"];
-    assert_eq!((&update["strategy"], &update["operation"]["command"]), (&json!("Command"), &json!("crash")));
+    assert_eq!(update["strategy"], json!("Command"));
+    assert_eq!(update["operation"]["command"], json!("crash"));
     assert_eq!(update["taskFailure"]["output"][2], "the disk is full");
     assert_eq!(update["commands"], json!(["retry", "pause", "cancel"]), "a command cannot be rolled back");
     assert_eq!(running.served.json("/api/updates").await["updates"][0]["strategy"], "Command");
@@ -240,16 +249,19 @@ async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
         let mut running = Running::start(Rig::new(quick_world(502)), scavenge, None).await;
         let status = running.status_at("taskRuns").await;
         assert_contains(&status.to_string(), &["Scavenge (throttle 1%) of prod", "running scavenge on esdb-4"]);
+
         if dies {
             running.tasks.shutdown().await;
             running.rig.world.with(|w| w.restart_from_inside(FIRST.1, HOUR));
             // Until its peers report it dead, it is only unreachable.
             sleep(Duration::from_secs(5)).await;
         }
+
         let cluster = running.open_page().await;
         let down = if dies { json!([FIRST.0]) } else { json!([]) };
         assert_eq!(cluster["update"]["notRunning"], down, "{cluster}");
         assert_eq!(cluster["outOfService"][0]["node"], down[0], "{cluster}");
+
         let metrics = running.text("/metrics").await;
         let count = format!("esdb_rollout_nodes_out_of_service{{cluster=\"prod\"}} {}\n", u8::from(dies));
         assert_contains(&metrics, &[&count, "update_operation{cluster=\"prod\",operation=\"scavenge\"} 1\n"]);
@@ -317,6 +329,7 @@ async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
     request["nodes"] = json!([FIRST.0]);
     let mut running = Running::start(Rig::new(quick_world(504)), request, Some("drain")).await;
     assert_contains(&running.status_at("hookRuns").await.to_string(), &["running before_node `drain` for esdb-4"]);
+
     let waits = running.status_at("restartAwaited").await;
     assert!(waits.progress.not_running.is_empty(), "{waits}");
     assert_contains(&waits.to_string(), &["awaiting restart", "waiting for the machine of esdb-4 to restart"]);
@@ -335,6 +348,7 @@ async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
     assert_eq!(running.open_page().await["update"]["warnings"][0]["code"], "restartNotSeen");
     assert_contains(&running.text("/api/updates/ID/report").await, &["completed with 1 warning", warning]);
     assert_contains(&running.text("/metrics").await, &["esdb_rollout_update_warnings{cluster=\"prod\"} 1\n"]);
+
     let events = running.events().await;
     assert_contains(
         &events,
@@ -358,6 +372,7 @@ async fn the_retry_button_names_the_hook_that_it_skips_and_a_drained_node_counts
         let mut running = Running::start(Rig::new(quick_world(505)), resize, Some("refuse")).await;
         let trouble = running.status_at("hookFailed").await.trouble.expect("it is parked");
         assert_eq!((trouble.title.as_str(), trouble.node), ("the before_node hook is failing", Some(FIRST.0.into())));
+
         if cancels {
             running.rig.append(CancelRequested::default().into(), 2).await;
             running.status_at("cancelled").await;
@@ -382,6 +397,7 @@ async fn a_rollback_of_a_command_says_that_nothing_was_undone() {
     let expected = "was undone, because the command `tune` cannot be rolled back: it has already run on esdb-4";
     let ended = running.message("ended").await;
     assert_eq!(running.open_page().await["update"]["notUndone"], json!([FIRST.0]));
+
     for text in [status.to_string(), ended.subject + &ended.text, running.text("/api/updates/ID/report").await] {
         assert_contains(&text, &[expected]);
         assert_lacks(&text, &["rolled back to", "was rolled back", "Rolled back"]);
@@ -405,6 +421,7 @@ async fn the_report_of_a_probed_update_has_only_the_result_of_the_probe() {
     let faults = vec![Fault::OthersVolumesHang { for_: Duration::from_secs(20) }];
     let rig = Rig::new(WorldConfig { faults, ..quick_world(402) });
     let mut running = Running::start(rig, json!({ "strategy": "Ec2InstanceRestartWithProbe" }), None).await;
+
     // No probe runs until another worker has taken over.
     running.rig.until("InstanceStopped", 1).await;
     running.tasks.shutdown().await;
@@ -413,9 +430,10 @@ async fn the_report_of_a_probed_update_has_only_the_result_of_the_probe() {
     successor.abort();
     let longest = status.writes.as_ref().expect("writes were probed").longest_gap_seconds;
     assert!(longest > 10.0 && status.unmeasured_seconds > Some(10.0), "{status}");
+
     running.open_page().await;
-    let (report, longest) =
-        (running.text("/api/updates/ID/report").await, esdb_rollout::domain::writes::at_most(longest));
+    let report = running.text("/api/updates/ID/report").await;
+    let longest = esdb_rollout::domain::writes::at_most(longest);
     assert_contains(&report, &["Longest write gap", &format!("<p>{longest}, "), "NOT MEASURED"]);
     assert_lacks(&report, &["<p>No writes", "may have been blocked", "effect on applications was not measured"]);
 }
@@ -448,23 +466,29 @@ async fn a_certificate_of_an_unknown_ca_is_a_tls_error_and_not_a_node_that_is_do
     let admin = Arc::new(Distrusting { nodes: rig.admin.clone(), distrusted: Mutex::default() });
     rig.admin = admin.clone();
     let mut running = Running::start(rig, json!({ "targetInstanceType": "m6i.xlarge" }), None).await;
+
     running.rig.until("InstanceStopped", 1).await;
     *admin.distrusted.lock().unwrap() = Some(running.rig.world.with(|w| w.address(FIRST.1).clone()));
     let status = running.status_at("tlsFailed").await;
     let alert = running.message("needsPerson").await;
     assert!(status.progress.not_running.is_empty() && alert.down.is_empty(), "{status}");
+
     for text in [status.to_string(), alert.subject + &alert.text] {
         assert_contains(&text, &["TLS with", "UnknownIssuer", "ca_file"]);
         assert_lacks(&text, &["DOWN", "booting"]);
     }
+
     let cluster = running.open_page().await;
     assert_contains(cluster["nodes"][FIRST.1]["tlsError"].as_str().unwrap_or_default(), &["UnknownIssuer"]);
+
     // The page derives "down" from `notRunning`. The node still counts as out of service, because it was stopped and
     // nothing has confirmed that it caught up.
-    let (update, out) = (&cluster["update"], &cluster["outOfService"][0]);
+    let update = &cluster["update"];
+    let out = &cluster["outOfService"][0];
     assert_eq!(update["notRunning"], json!([]), "{cluster}");
     assert_eq!(update["trouble"]["code"], "nodeNotReached", "the other nodes report it in service");
-    assert_eq!((&out["node"], &out["comesBack"]), (&json!(FIRST.0), &json!(false)), "{cluster}");
+    assert_eq!(out["node"], json!(FIRST.0), "{cluster}");
+    assert_eq!(out["comesBack"], json!(false), "{cluster}");
     assert_lacks(&update.to_string(), &["DOWN", "booting"]);
 }
 
@@ -476,7 +500,8 @@ async fn unresponsive_nodes_are_recorded_and_drawn_on_the_timeline() {
     running.rig.world.with(|w| w.restart_from_inside(FIRST.1, HOUR));
     let other = running.rig.world.with(|w| [0, 2].into_iter().find(|n| w.leader() != Some(*n)).unwrap());
     running.rig.world.with(|w| w.restart_from_inside(other, HOUR));
-    let answers = esdb_rollout::update::state::fold(&running.rig.history().await).awaited.unwrap().revision;
+
+    let answers = running.rig.read().await.state().awaited.clone().unwrap().revision;
     let grant = serde_json::from_value(json!({ "type": "ApprovalGranted", "data": { "answers": answers } })).unwrap();
     sleep(Duration::from_secs(30)).await;
     running.rig.append(grant, 2).await;

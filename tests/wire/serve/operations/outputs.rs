@@ -18,28 +18,34 @@ async fn check(mut request: Value, phase: Phase) {
     if phase == Phase::AtAGate {
         request["gates"] = json!(["afterFirst"]);
     }
+
     let hook = (phase == Phase::Parked).then_some("refuse");
     let mut world = quick_world(520);
     if request.get("targetInstanceType").is_some() {
         // Beside a stopped voter, a resize fails as soon as its node is back.
         world.ec2_start = Duration::from_secs(60);
     }
+
     let mut running = Running::start(Rig::new(world), request, hook).await;
     let reached = match phase {
         Phase::Working | Phase::Paused => "Tagged",
         Phase::AtAGate => "ApprovalAwaited",
         Phase::Parked => "UpdateParked",
     };
+
     running.rig.until(reached, 1).await;
     if phase == Phase::Paused {
         running.rig.append(PauseRequested::default().into(), 2).await;
     }
+
     let n = (running.rig.world.with(|w| w.leader()).unwrap() + 1) % 3;
-    let (node, instance) = (format!("esdb-{}", n + 1), running.rig.world.with(|w| w.instance_of(n).clone()));
+    let node = format!("esdb-{}", n + 1);
+    let instance = running.rig.world.with(|w| w.instance_of(n).clone());
     running.rig.fleet.stop(&instance).await.unwrap();
     sleep(Duration::from_secs(30)).await;
 
-    let (title, message) = (format!("{node} is DOWN"), "this update did not stop it");
+    let title = format!("{node} is DOWN");
+    let message = "this update did not stop it";
     let alerts = running.inbox.0.lock().unwrap().clone();
     let alert = alerts.iter().find(|alert| alert.code.as_deref() == Some("voterDown"));
     let alert = alert.unwrap_or_else(|| panic!("{case}: {alerts:#?}"));
@@ -112,6 +118,7 @@ async fn a_suspended_group_is_in_every_output() {
     let notice = "Auto Scaling group esdb is suspended";
     assert_contains(&running.message("needsPerson").await.text, &[notice]);
     assert_contains(&running.status_at("approvalAwaited").await.to_string(), &[notice]);
+
     let cluster = running.open_page().await;
     assert_eq!(cluster["update"]["suspendedGroups"], json!(["esdb"]));
     assert_contains(&cluster["notices"].to_string(), &[notice]);
@@ -125,6 +132,7 @@ async fn the_page_recommends_no_resume_and_draws_the_outage_while_a_voter_is_dow
     running.rig.until("InstanceStopped", 1).await;
     running.rig.append(PauseRequested::default().into(), 2).await;
     running.status_at("paused").await;
+
     // The first node is the page's only seed.
     running.rig.world.with(|w| w.restart_from_inside(if w.leader() == Some(1) { 2 } else { 1 }, HOUR));
     sleep(Duration::from_secs(200)).await;
@@ -142,8 +150,11 @@ async fn the_page_says_that_a_pause_at_a_gate_needs_both_commands() {
     running.status_at("approvalAwaited").await;
     running.rig.append(PauseRequested::default().into(), 2).await;
     running.status_at("paused").await;
+
     let cluster = running.open_page().await;
-    let (update, does) = (&cluster["update"], &cluster["update"]["does"]);
+
+    let update = &cluster["update"];
+    let does = &update["does"];
     assert_eq!(json!([cluster["attention"], update["recommended"]]), json!(["approval", "resume"]));
     assert_contains(does["resume"].as_str().unwrap(), &["still needs the approval"]);
     assert_contains(does["approve"].as_str().unwrap(), &["will stay paused", "remaining nodes"]);
