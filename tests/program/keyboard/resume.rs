@@ -44,7 +44,7 @@ fn only_yes_resumes_and_only_the_update_that_was_shown() {
 
     terminal.runs("resume").asks(RESUME_HERE);
     terminal.fixture.run_ok(&["pause", "--why", "month-end run"]);
-    assert_shows(&terminal.types("yes\n").exits(2), &["changed during the question"]);
+    assert_shows(&terminal.types("yes\n").exits(2), &["changed during the question", "esdb-rollout history"]);
     assert_eq!((terminal.resumptions(), terminal.resized()), (0, 1));
 
     terminal.runs("resume --why 'all clear'").confirms(RESUME_HERE).exits(0);

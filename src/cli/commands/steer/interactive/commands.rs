@@ -52,7 +52,8 @@ impl Control<'_> {
             if_declined: Failure::usage("not confirmed, so the update stays paused"),
             if_unanswered: Silence::Record("it is resumed, but not run"),
         };
-        let current = async { self.resumption(update, &asked).await?.ok_or_else(changed_during_the_question) };
+        let current =
+            async { self.resumption(update, &asked).await?.ok_or_else(|| changed_during_the_question(update)) };
         self.ask_and_record(&shown, question, current, asked.clone()).await
     }
 

@@ -94,7 +94,7 @@ impl Control<'_> {
         let current = match current {
             Ok(current) => current,
             Err(failure) => {
-                let Some(recovery) = self.recovery(&active).await else { return Err(failure) };
+                let Some(recovery) = self.recovery(&active, question.runs_here).await else { return Err(failure) };
                 return Err(failure.with_remedy(recovery));
             }
         };
@@ -190,7 +190,7 @@ impl Control<'_> {
             note("--yes accepts this offer without a question.");
         }
         note(&format!("To run it: esdb-rollout apply --update {update}"));
-        if let Some(recovery) = self.recovery(active).await {
+        if let Some(recovery) = self.recovery(active, true).await {
             note(&format!("Or, {recovery}"));
         }
     }
@@ -203,15 +203,25 @@ impl Control<'_> {
     }
 
     /// How to bring back a node that `active` has out of service, unless a standing worker is doing that.
-    async fn recovery(&self, active: &Tracked) -> Option<String> {
+    /// `was_unattended` means that its lease holder was known to be gone before the question.
+    async fn recovery(&self, active: &Tracked, was_unattended: bool) -> Option<String> {
+        let holder_of = |tracked: &Tracked| tracked.state().holder.as_ref().map(|holder| holder.incarnation);
+        let previous_holder = holder_of(active);
+
         // The event store may need that node, so an older read is better than none.
         let current = or_no_offer(Tracked::read(self.log, self.clock, active.update).await);
         let active = current.as_ref().unwrap_or(active);
         let node = active.history.update().node_out_of_service()?;
         let recovery = plain(&format!("to bring {node} back: {}", recover_command(active.cluster()?)));
 
+        // Confirming that a holder is gone takes seconds, in which the user may leave without reading this line.
+        let is_still_unattended = was_unattended && holder_of(active) == previous_holder;
+        if is_still_unattended || current.is_none() {
+            return Some(recovery);
+        }
+
         let heard = of_worker(self.log, self.clock, active.state()).await;
-        if heard.silent.is_some() || current.is_none() {
+        if heard.silent.is_some() {
             return Some(recovery);
         }
         // The lease of an `apply` that has just been killed has not expired yet.

@@ -6,6 +6,7 @@ use crate::aggregate::follow_up::Meaning;
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::app::tracked::Tracked;
+use crate::domain::ids::UpdateId;
 use crate::update::event::Event;
 use crate::update::state::{Body, Recorded};
 
@@ -24,14 +25,15 @@ pub(super) fn unless_changed(shown: &Resolved, current: Resolved) -> Result<Reso
         || current.recent.iter().any(is_overtaken)
         || new_updates.any(|new| new.as_recent().has_started())
     {
-        return Err(changed_during_the_question());
+        return Err(changed_during_the_question(current.affected().update));
     }
     Ok(current)
 }
 
-pub(super) fn changed_during_the_question() -> Failure {
+/// Repeating the command could lift a colleague's pause without a question, so the remedy shows that pause first.
+pub(super) fn changed_during_the_question(update: UpdateId) -> Failure {
     Failure::usage("the update has changed during the question, so this command did nothing")
-        .with_remedy("repeat the command")
+        .with_remedy(format!("to see what happened: esdb-rollout history {update}"))
 }
 
 fn has_started(then: &Tracked, now: &Tracked) -> bool {
