@@ -153,7 +153,27 @@ fn alert_key(why: &Why, node: Option<&NodeName>, is_observed: bool, situation: S
         node.map(ToString::to_string).unwrap_or_default()
     };
 
+    // The incident from before the cancellation is still open, and its advice has been followed.
+    if park.is_some() && has_parked_after_a_rollback_restart(history.recorded()) {
+        return format!("{code} {subject} restarted");
+    }
     format!("{code} {subject}").trim_end().to_owned()
+}
+
+/// Whether the update has parked since a cancellation or rollback made it stop the current node again.
+fn has_parked_after_a_rollback_restart(history: &[Recorded]) -> bool {
+    let mut is_parked = false;
+    let mut is_restarted = false;
+    for (_, event) in events(history).rev() {
+        match event {
+            Event::UpdateParked(_) => is_parked = true,
+            Event::InstanceStopRequested(_) if is_parked => is_restarted = true,
+            Event::CancelRequested(_) | Event::RollbackRequested(_) if is_restarted => return true,
+            Event::NodeSelected(_) => return false,
+            _ => {}
+        }
+    }
+    false
 }
 
 fn down_since(absence: &Absence, state: &State, history: &History) -> Option<Timestamp> {

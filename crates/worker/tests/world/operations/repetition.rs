@@ -123,6 +123,25 @@ async fn after_one_refusal_the_next_restart_restores_the_old_type() {
     }
 }
 
+/// A channel gets one message for each key, for as long as the node stays down.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_park_after_the_last_restart_is_a_new_alert() {
+    let resize = FailedResize::unresponsive(Rig::new(quick_world(3))).await;
+    let rig = &resize.rig;
+    let key_in = |stream: &Snapshot| {
+        let account = Account::in_history(rig.update, stream, &Heard::default(), rig.clock.wall());
+        account.problem().expect("there is an alert").key.clone()
+    };
+    let first_key = key_in(&rig.read().await);
+
+    resize.refuse_type_changes(u32::MAX);
+    resize.cancel().await;
+    assert_eq!(key_in(&rig.read_after("InstanceStartFailed").await), first_key);
+
+    rig.until("UpdateParked", 2).await;
+    assert_ne!(key_in(&rig.read().await), first_key);
+}
+
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_lasting_refusals_the_node_is_left_running_and_each_manual_stop_tries_again() {
     let resize = FailedResize::unresponsive(Rig::new(quick_world(3))).await;
