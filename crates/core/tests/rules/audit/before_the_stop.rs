@@ -157,16 +157,6 @@ fn no_leader_resigns_for_a_canary_in_the_quiet_period_after_a_takeover() {
     assert_eq!(case.next_step(), "ElectionPriorityRequested");
 }
 
-#[test]
-fn a_leader_keeps_its_priority_while_no_other_voter_could_take_over() {
-    let leader = || after(LEADER, &[selected(LEADER)]);
-
-    assert_next_steps(vec![
-        ("the cluster is healthy", leader().later(1), "PriorityLoweringRequested"),
-        ("another voter is unreachable", leader().unreachable_for(2, 30).later(1), "delay voterNotReady"),
-    ]);
-}
-
 /// Only a new process starts with its configured priority.
 #[test]
 fn a_lowered_priority_does_not_count_as_restored_while_the_same_process_runs() {

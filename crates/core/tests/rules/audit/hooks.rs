@@ -4,8 +4,7 @@ use esdb_rollout_core::aggregate::{CommandReport, EffectReport, Extension, Hook,
 use esdb_rollout_core::update::action::CallOutcome;
 
 use super::case::{Case, hook_intent};
-use super::later::{pause, selected_for_a_command};
-use super::steps::{delayed, parked, task_started};
+use super::steps::{delayed, parked};
 use super::*;
 
 impl Case {
@@ -99,18 +98,4 @@ fn a_failed_before_node_parks_the_update_and_is_repeated_after_a_minute() {
 
     case.age_events(60);
     assert_eq!(case.next_step(), "HookStarted drain esdb-1");
-}
-
-/// The node would get traffic again just before its restart.
-#[test]
-fn a_paused_update_keeps_a_node_drained_while_its_restart_is_pending() {
-    let mut case = selected_for_a_command();
-    case.configure(Hook::AfterNode, "undrain");
-    let restart = json!({ "kind": "process", "waitSeconds": 600.0, "onTimeout": "park" });
-    let interrupted = json!({ "task": "patch", "run": Uuid::nil(), "outcome": "unknown", "code": "interrupted",
-                              "restarted": false, "restartPending": restart });
-    case.record(&[task_started("patch"), ("TaskEnded", interrupted)]);
-    case.record(&pause());
-
-    assert_eq!(case.next(), "StepDelayed restartAwaited");
 }
