@@ -45,7 +45,9 @@ async fn the_rust_client_appends_and_reads() {
     assert_eq!(first.next_expected_version, 0);
     let again =
         client.append_to_stream("s", &expecting(ExpectedRevision::NoStream), event(0)).await.expect("the same append");
-    assert_eq!((again.next_expected_version, again.position), (0, first.position));
+    assert_eq!(again.next_expected_version, 0);
+    assert_eq!(again.position, first.position);
+
     let error = client
         .append_to_stream("s", &expecting(ExpectedRevision::NoStream), event(1))
         .await
@@ -57,12 +59,14 @@ async fn the_rust_client_appends_and_reads() {
         ),
         "{error:?}"
     );
+
     let second = client
         .append_to_stream("s", &expecting(ExpectedRevision::Exact(0)), vec![event(1), event(2)])
         .await
         .expect("two");
     assert_eq!(second.next_expected_version, 2);
     assert!(second.position > first.position);
+
     client.append_to_stream("s", &expecting(ExpectedRevision::StreamExists), event(3)).await.expect("an append");
     let error = client
         .append_to_stream("t", &expecting(ExpectedRevision::StreamExists), event(4))
@@ -74,13 +78,17 @@ async fn the_rust_client_appends_and_reads() {
     let mut numbers = Vec::new();
     while let Some(resolved) = read.next().await.expect("an event") {
         let event = resolved.get_original_event();
-        assert_eq!((event.stream_id.as_str(), event.event_type.as_str(), event.is_json), ("s", "noted", true));
+        assert_eq!(event.stream_id.as_str(), "s");
+        assert_eq!(event.event_type.as_str(), "noted");
+        assert!(event.is_json);
         numbers.push((event.revision, event.as_json::<Value>().expect("JSON")["n"].clone()));
     }
     assert_eq!(numbers, (0..4).map(|n| (n, json!(n))).collect::<Vec<_>>());
+
     let backwards = ReadStreamOptions::default().position(StreamPosition::End).max_count(1);
     let mut read = client.read_stream("s", &backwards).await.expect("a read");
     assert_eq!(read.next().await.expect("an event").expect("the last").get_original_event().revision, 3);
+
     let mut read = client.read_stream("missing", &ReadStreamOptions::default()).await.expect("a read");
     assert!(matches!(read.next().await, Err(Error::ResourceNotFound)));
 
@@ -101,6 +109,7 @@ async fn the_rust_client_appends_and_reads() {
         StreamMetadataResult::Success(known) => assert_eq!(known.metadata().max_count, Some(2)),
         other => panic!("{other:?}"),
     }
+
     let mut read = client.read_stream("s", &ReadStreamOptions::default()).await.expect("a read");
     assert_eq!(read.next().await.expect("an event").expect("the first kept").get_original_event().revision, 2);
 
@@ -142,11 +151,13 @@ async fn the_rust_client_subscribes() {
         }
         other => format!("{other:?}"),
     };
+
     let mut seen = Vec::new();
     while seen.last().is_none_or(|s| s != "caught up") {
         seen.push(kind(soon("caught up", stream.next_subscription_event()).await.expect("an event")));
     }
     assert_eq!(seen, ["confirmed", "1@follow-a", "caught up"]);
+
     let mut seen = Vec::new();
     while seen.last().is_none_or(|s| s != "caught up") {
         seen.push(kind(soon("caught up", all.next_subscription_event()).await.expect("an event")));
@@ -163,12 +174,14 @@ async fn the_rust_client_subscribes() {
         .expect("appends");
     let next = soon("the live event", stream.next()).await.expect("an event");
     assert_eq!(next.get_original_event().revision, 2);
+
     let next = soon("the first event", missing.next()).await.expect("an event");
     assert_eq!(next.get_original_event().id, Uuid::from_u128(4));
     let mut seen = Vec::new();
     while seen.last().is_none_or(|s| s != "checkpoint") || seen.len() < 4 {
         seen.push(kind(soon("a checkpoint", all.next_subscription_event()).await.expect("an event")));
     }
+
     seen.retain(|s| s != "checkpoint");
     assert_eq!(seen, ["2@follow-a", "0@follow-later"]);
     cluster.wire.shutdown().await;
@@ -185,6 +198,7 @@ async fn the_rust_client_finds_the_new_leader() {
         let status = http.post(cluster.http(old, path)).send().await.expect("a response").status();
         assert_eq!(status, 200);
     }
+
     let append = async {
         loop {
             match client.append_to_stream("s", &expecting(ExpectedRevision::Exact(0)), event(1)).await {
@@ -199,8 +213,10 @@ async fn the_rust_client_finds_the_new_leader() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
+
     let result = soon("an append at the new leader", append).await;
     assert_eq!(result.next_expected_version, 1);
+
     // The former leader redirects requests that require the leader.
     cluster.until("the old leader follows", |w| w.own_state(old) == NodeState::Follower).await;
     let pinned = self::client(&format!("esdb://{}?tls=false&discoveryInterval=100", cluster.addresses[old]));
@@ -223,6 +239,7 @@ async fn killing_a_process_resets_its_connections() {
         pinned.subscribe_to_all(&SubscribeToAllOptions::default().position(StreamPosition::End)).await;
     let confirmed = soon("confirmed", subscription.next_subscription_event()).await.expect("a confirmation");
     assert!(matches!(confirmed, SubscriptionEvent::Confirmed(_)));
+
     loop {
         let pending = timeout(Duration::from_millis(200), subscription.next_subscription_event()).await;
         match pending {
@@ -240,6 +257,7 @@ async fn killing_a_process_resets_its_connections() {
     assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
 
     cluster.until("it is back", |w| w.reachability(node) == Reachability::Answers).await;
+
     let health = async {
         loop {
             if reqwest::get(cluster.http(node, "/health/live")).await.is_ok_and(|r| r.status() == 204) {
@@ -248,6 +266,7 @@ async fn killing_a_process_resets_its_connections() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
+
     soon("it is live again", health).await;
     cluster.wire.shutdown().await;
 }
@@ -266,6 +285,7 @@ async fn frozen_process_does_not_respond() {
     let waits = http.get(cluster.http(node, "/gossip")).send();
     tokio::pin!(waits);
     assert!(timeout(Duration::from_millis(400), &mut waits).await.is_err(), "a frozen node responded");
+
     let fresh =
         reqwest::Client::new().get(cluster.http(node, "/health/live")).timeout(Duration::from_millis(300)).send().await;
     assert!(fresh.is_err_and(|e| e.is_timeout()), "a frozen node responded");
@@ -287,12 +307,16 @@ async fn http_endpoints_reflect_the_simulated_state() {
     };
     let gossip = get("/gossip").await;
     assert_eq!(gossip["serverPort"], cluster.addresses[node].port);
+
     let members = gossip["members"].as_array().expect("members");
     assert_eq!(members.len(), 4);
     assert_eq!(members[0]["internalHttpEndPointPort"], members[0]["httpEndPointPort"]);
     assert_eq!(members.iter().filter(|m| m["state"] == "Leader").count(), 1);
+
     let info = get("/info").await;
-    assert_eq!((&info["dbVersion"], &info["state"]), (&json!("26.1.0"), &json!("leader")));
+    assert_eq!(info["dbVersion"], json!("26.1.0"));
+    assert_eq!(info["state"], json!("leader"));
+
     let options = get("/info/options").await;
     let size = options.as_array().expect("options").iter().find(|o| o["name"] == "ClusterSize").expect("ClusterSize");
     assert_eq!(size["value"], "3");

@@ -125,15 +125,17 @@ fn config() -> Config {
 /// One update that has completed, and one whose worker died with a node down.
 async fn two_updates() -> (Rig, Rig, Served) {
     let rig = Rig::new(quick_world(71));
-    rig.run(request("m6i.xlarge"), LIMIT).await;
+    rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
     let second = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
     second.append(request("m6i.2xlarge").into(), 500).await;
     let (worker, served) = Served::start(second.worker(1), Some(TOKENS));
     let (_stop, stopped) = watch::channel(Stop::No);
     let worker = tokio::spawn(worker.run(StartPoint::Checkpoint, stopped));
+
     second.until("InstanceStopped", 1).await;
     worker.abort();
     assert!(worker.await.unwrap_err().is_cancelled());
+
     tokio::time::resume();
     (rig, second, served)
 }
@@ -169,6 +171,7 @@ impl Document {
             }
             return;
         }
+
         let kind = match value {
             Value::Null => "null",
             Value::Bool(_) => "boolean",
@@ -178,19 +181,23 @@ impl Document {
             Value::Array(_) => "array",
             Value::Object(_) => "object",
         };
-        let is_kind = |wanted: &Value| wanted == kind || wanted == "number" && kind == "integer";
+
+        let is_kind = |wanted: &Value| wanted == kind || (wanted == "number" && kind == "integer");
         let kinds = &schema["type"];
         if !(is_kind(kinds) || kinds.as_array().is_some_and(|kinds| kinds.iter().any(is_kind))) {
             errors.push(format!("{at}: expected {kinds}, found {value}"));
         }
+
         if let (Some(words), Value::String(_)) = (schema["enum"].as_array(), value)
             && !words.contains(value)
         {
             errors.push(format!("{at}: {value} is none of {words:?}"));
         }
+
         for (n, item) in value.as_array().into_iter().flatten().enumerate() {
             self.check(&schema["items"], item, &format!("{at}/{n}"), errors);
         }
+
         if let (Some(properties), Value::Object(found)) = (schema["properties"].as_object(), value) {
             let required = schema["required"].as_array().unwrap();
             let missing = required.iter().filter(|name| !found.contains_key(name.as_str().unwrap()));
@@ -228,17 +235,20 @@ async fn the_api_conforms_to_its_openapi_document() {
     for (path, methods) in document.0["paths"].as_object().unwrap() {
         let Some(responses) = methods["get"]["responses"].as_object() else { continue };
         let schema = json_of(&responses["200"]);
-        for update in [first.update, second.update].iter().filter(|_| !schema.is_null() && path != "/api/openapi.json")
-        {
-            let response = served.json(&path.replace("{id}", &update.to_string())).await;
-            document.check(&schema, &response, path, &mut errors);
+        if !schema.is_null() && path != "/api/openapi.json" {
+            for update in [first.update, second.update] {
+                let response = served.json(&path.replace("{id}", &update.to_string())).await;
+                document.check(&schema, &response, path, &mut errors);
+            }
         }
-        for (unknown, status) in
-            [(Uuid::nil().to_string(), "404"), ("x".into(), "400")].iter().filter(|_| path.contains("{id}"))
-        {
-            let response = served.get(&path.replace("{id}", unknown)).await;
-            assert_eq!(response.status().as_str(), *status, "{path}");
-            document.check(&json_of(&responses[*status]), &response.json().await.unwrap(), path, &mut errors);
+
+        if !path.contains("{id}") {
+            continue;
+        }
+        for (unknown, status) in [(Uuid::nil().to_string(), "404"), ("x".into(), "400")] {
+            let response = served.get(&path.replace("{id}", &unknown)).await;
+            assert_eq!(response.status().as_str(), status, "{path}");
+            document.check(&json_of(&responses[status]), &response.json().await.unwrap(), path, &mut errors);
         }
     }
 
@@ -269,8 +279,10 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     let found = served.until("/api/updates", |found| found["complete"] == true).await;
     let actual: Vec<(&Value, &Value)> =
         found["updates"].as_array().unwrap().iter().map(|u| (&u["update"], &u["verdict"])).collect();
-    let (one, two) = (json!(first.update), json!(second.update));
+    let one = json!(first.update);
+    let two = json!(second.update);
     assert_eq!(actual, [(&two, &json!("running")), (&one, &json!("completed"))]);
+
     let clusters = served.json("/api/clusters").await;
     let cluster = &clusters["clusters"][0];
     let down = cluster["outOfService"][0]["node"].as_str().expect("a node is down");
@@ -278,34 +290,42 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     let does = &cluster["update"]["does"];
     let finished = format!("{down} will be finished first. No other node will be changed until the update is resumed.");
     assert_eq!(does["pause"], finished);
+
     let cancel = does["cancel"].as_str().unwrap();
     assert!(
         cancel.starts_with(&format!("{down} will ")) && cancel.ends_with(" stay unchanged. Then the update will end."),
         "{does}"
     );
+
     let back = served.json(&format!("/api/updates/{}", first.update)).await["does"]["rollback"].to_string();
     assert!(
         back.contains(" will be rolled back to m6i.large, one at a time. A separate update will do this."),
         "{back}"
     );
+
     let node = cluster["nodes"].as_array().unwrap().iter().find(|node| node["name"] == down).unwrap();
-    assert_eq!((&node["state"], &node["serves"]), (&Value::Null, &json!(false)));
+    assert_eq!(&node["state"], &Value::Null);
+    assert_eq!(node["serves"], json!(false));
     let leaders = cluster["nodes"].as_array().unwrap().iter().filter(|node| node["state"] == "Leader").count();
-    assert_eq!((leaders, cluster["nodes"].as_array().unwrap().len()), (1, 4), "{cluster}");
+    assert_eq!(leaders, 1, "{cluster}");
+    assert_eq!(cluster["nodes"].as_array().unwrap().len(), 4, "{cluster}");
 
     // The event stream resumes after `Last-Event-ID`, and delivers the operator's command next.
-    let last = second.history().await.last().unwrap().revision;
+    let last = second.read().await.recorded().last().unwrap().revision;
     let events = format!("/api/updates/{}/events", second.update);
     let mut stream = served.request(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
     assert_eq!(stream.headers()["x-accel-buffering"], "no", "nginx would buffer the events");
     let why = "month-end run <b>&amp;</b>";
     let (status, written) = served.steer(second.update, "pause", json!({ "why": why })).await;
-    assert_eq!((status, &written["revision"]), (202, &json!(last.next())));
+    assert_eq!(status, 202);
+    assert_eq!(written["revision"], json!(last.next()));
+
     let event = String::from_utf8(stream.chunk().await.unwrap().unwrap().to_vec()).unwrap();
     assert!(event.contains(&format!("id: {}\n", last.next())) && event.contains("event: fact\n"), "{event}");
     let data = event.lines().find_map(|line| line.strip_prefix("data: ")).unwrap();
     let fact: Value = serde_json::from_str(data).unwrap();
-    assert_eq!((&fact["type"], &fact["data"]), (&json!("PauseRequested"), &json!({ "by": "ada", "why": why })));
+    assert_eq!(fact["type"], json!("PauseRequested"));
+    assert_eq!(fact["data"], json!({ "by": "ada", "why": why }));
 
     // Commands that do not apply are refused and write nothing.
     let refused = [
@@ -316,6 +336,7 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
         ("pause", json!({ "why": "x", "by": "eve" }), 422),
         ("reboot", json!({ "why": "x" }), 404),
     ];
+
     for (command, body, status) in refused {
         let (found, problem) = served.steer(second.update, command, body).await;
         assert_eq!(found, status, "{command}: {problem}");
@@ -323,22 +344,24 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     }
     assert_eq!(served.steer(first.update, "cancel", json!({ "why": "x" })).await.0, 409, "it has ended");
     assert_eq!(served.steer(first.update, "retry", json!({ "why": "x" })).await.0, 409, "it has completed");
+
     // A rollback of an ended update starts a new update.
     let (status, started) = served.steer(first.update, "rollback", json!({ "why": "slower" })).await;
     assert_eq!(status, 201, "{started}");
+
     let follow_up = served.json(started["status"].as_str().unwrap()).await;
     assert_eq!([&follow_up["targetInstanceType"], &follow_up["by"], &follow_up["why"]], ["m6i.large", "ada", "slower"]);
     let pause = format!("/api/updates/{}/pause", second.update);
     let form = served.request(Method::POST, &pause).header(CONTENT_TYPE, "text/plain").body(r#"{"why":"x"}"#);
     assert_eq!(form.send().await.unwrap().status(), 415, "a cross-site form can send this content type");
-    assert_eq!(second.history().await.last().unwrap().revision, last.next());
+    assert_eq!(second.read().await.recorded().last().unwrap().revision, last.next());
 
     // The stream of an ended update delivers every event. A reconnect then gets 204.
     let events = format!("/api/updates/{}/events", first.update);
     let whole = served.get(&events).await.text().await.unwrap();
-    let history = first.history().await;
-    assert_eq!(whole.matches("event: fact\n").count(), history.len());
-    let last = history.last().unwrap().revision;
+    let first_stream = first.read().await;
+    assert_eq!(whole.matches("event: fact\n").count(), first_stream.recorded().len());
+    let last = first_stream.recorded().last().unwrap().revision;
     let none = served.request(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
     assert_eq!(none.status(), 204);
 }
@@ -351,6 +374,7 @@ async fn the_report_is_a_download_in_the_requested_time_zone() {
     assert_eq!(response.status(), 200);
     let name = format!("attachment; filename=\"update-{}.html\"", first.update);
     assert_eq!(response.headers()["content-disposition"], name.as_str());
+
     let html = response.text().await.unwrap();
     assert!(
         html.contains("All 4 nodes of prod were running as m6i.xlarge") && html.contains(" in Europe/Madrid"),
@@ -358,12 +382,14 @@ async fn the_report_is_a_download_in_the_requested_time_zone() {
     );
     assert!(!served.get(&report).await.text().await.unwrap().contains("Madrid"));
     assert_eq!(served.get(&format!("{report}?timeZone=Nowhere")).await.status(), 400);
+
     // The page shows the same timeline, in the viewer's time zone.
     let drawn = format!("/api/updates/{}/timeline", first.update);
     let drawn = served.get(&format!("{drawn}?timeZone=Europe%2FMadrid")).await.text().await.unwrap();
     assert!(drawn.starts_with("<figure class=\"timeline\">") && drawn.contains("<p>Europe/Madrid</p>"), "{drawn}");
     let rows = |html: &str| html.matches("<svg class=\"track\"").count();
-    assert_eq!((rows(&drawn), rows(&html)), (4, 4));
+    assert_eq!(rows(&drawn), 4);
+    assert_eq!(rows(&html), 4);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -377,8 +403,10 @@ async fn the_api_plans_updates_and_freezes_clusters() {
     let wanted = json!({ "targetInstanceType": "m6i.xlarge", "window": window, "gates": ["beforeLeader"] });
     let (status, plan) = served.send(Method::POST, "/api/plan", &wanted).await;
     assert!(status == 200 && plan["verdict"] != "refused", "{plan}");
+
     let opens: Vec<&str> = plan["opens"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
     assert!(opens.len() == 3 && opens[0] == "Sat 3 Jan 02:00 (Europe/Madrid)", "{opens:?}");
+
     let size = &plan["sizes"][0];
     assert_eq!(
         [&size["load"], &size["now"]["vcpus"], &size["then"]["vcpus"]],
@@ -386,10 +414,12 @@ async fn the_api_plans_updates_and_freezes_clusters() {
         "{size}"
     );
     assert_eq!(served.json("/api/updates").await["updates"], json!([]), "planning starts no update");
+
     let exactly = |digest: Value| json!({ "targetInstanceType": "m6i.xlarge", "planDigest": digest });
     let refused = served.send(Method::POST, "/api/plan", &exactly(json!("0"))).await.1;
     assert_eq!(refused["verdict"], "refused", "{refused}");
     assert!(plan.get("hint").is_none() && refused.get("hint").is_none(), "{refused}");
+
     for request in [
         json!({ "targetInstanceType": "m6i.xlarg" }),
         json!({ "targetInstanceType": "m6i.2xlarge", "fallbackTypes": ["m6i.xl"] }),
@@ -405,9 +435,12 @@ async fn the_api_plans_updates_and_freezes_clusters() {
         let (found, problem) = served.send(Method::POST, &format!("/api/clusters/{path}/freeze"), &freeze(until)).await;
         assert!(found == status && problem["remedy"].is_string(), "{problem}");
     }
-    let (at, until) = ("/api/clusters/prod/freeze", "2040-01-01T00:00:00Z");
+
+    let at = "/api/clusters/prod/freeze";
+    let until = "2040-01-01T00:00:00Z";
     served.token = Some(ALARMS);
     assert_eq!(served.send(Method::POST, at, &freeze(until)).await.0, 403);
+
     served.token = Some(ADA);
     let longer = "2041-01-01T00:00:00Z";
     let stored = |until: &str| json!({ "until": until, "by": "ada", "why": "sales" });
@@ -418,16 +451,19 @@ async fn the_api_plans_updates_and_freezes_clusters() {
     ] {
         assert_eq!(served.send(Method::POST, at, &freeze(until)).await, (200, expected));
     }
+
     let found = served.until("/api/clusters", |found| frozen(found)["until"] == until).await;
     assert_eq!(frozen(&found), stored(until));
     let metrics = served.get("/metrics").await.text().await.unwrap();
     for series in ["frozen{cluster=\"prod\"} 1\n", "frozen_until_timestamp_seconds{cluster=\"prod\"} 2208988800"] {
         assert!(metrics.contains(&format!("esdb_rollout_{series}")), "{metrics}");
     }
+
     let plan = served.send(Method::POST, "/api/plan", &json!({ "strategy": "Scavenge" })).await.1;
     let actual = [&plan["strategy"], &plan["verdict"], &plan["reasons"][0]["code"], &plan["freeze"]["until"]];
     assert_eq!(actual, ["Scavenge", "refused", "frozen", until]);
     assert_eq!(served.send(Method::POST, "/api/clusters/prod/thaw", &json!({})).await.0, 200);
+
     served.until("/api/clusters", |found| frozen(found).is_null()).await;
     let metrics = served.get("/metrics").await.text().await.unwrap();
     assert!(metrics.contains("esdb_rollout_frozen{cluster=\"prod\"} 0\n"), "{metrics}");
@@ -442,6 +478,7 @@ async fn tokens_and_host_names_control_access() {
     let page = served.get("/").await;
     let policy = page.headers()["content-security-policy"].to_str().unwrap().to_owned();
     assert!(policy.starts_with("default-src 'none'; script-src 'self'; style-src 'self'"), "{policy}");
+
     let page = page.text().await.unwrap();
     for file in
         page.split(['"', '\'']).filter(|word| word.ends_with(".css") || word.ends_with(".js") || word.ends_with(".svg"))
@@ -469,6 +506,7 @@ async fn tokens_and_host_names_control_access() {
         403,
         "without tokens the API is read-only"
     );
+
     for path in ["/", "/api/clusters", "/metrics"] {
         let by_another_name = open.request(Method::GET, path).header(HOST, "rebound.example").send().await.unwrap();
         assert_eq!(by_another_name.status(), 403, "{path}");
@@ -478,14 +516,17 @@ async fn tokens_and_host_names_control_access() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_repeated_request_starts_one_update() {
     let rig = Rig::new(quick_world(74));
-    assert!(rig.history().await.is_empty(), "the event store is available");
+    assert!(rig.read().await.recorded().is_empty(), "the event store is available");
+
     let (_worker, served) = Served::start(rig.worker(0), Some(TOKENS));
     tokio::time::resume();
     served.get("/").await;
     let request =
         json!({ "targetInstanceType": "m6i.xlarge", "why": "busy", "by": "eve", "waive": ["stopProtection@esdb-2"] });
     let (one, two) = tokio::join!(served.start_once(rig.update, &request), served.start_once(rig.update, &request));
-    assert_eq!((one.0, &one), (201, &two));
+    assert_eq!(one.0, 201);
+    assert_eq!(&one, &two);
+
     let document = Document::read();
     let mut errors = Vec::new();
     document.check(&document.0["components"]["schemas"]["Started"], &one.1, "started", &mut errors);
@@ -505,6 +546,7 @@ async fn a_repeated_request_starts_one_update() {
         request[field] = value;
         request
     };
+
     for (token, request, status, expected) in [
         (ADA, type_of("m6i.2xlarge"), 409, "another request"),
         (ALARMS, request, 403, "`waive`"),
@@ -518,6 +560,7 @@ async fn a_repeated_request_starts_one_update() {
             "{problem}, expected {expected}"
         );
     }
+
     // Running a command requires its own permission.
     let command = json!({ "strategy": "Command", "run": { "command": "upgrade" } });
     for (token, request, status) in [
@@ -529,6 +572,7 @@ async fn a_repeated_request_starts_one_update() {
         served.token = Some(token);
         let (found, actual) = served.send(Method::POST, "/api/updates", request).await;
         assert_eq!(found, status, "{actual}");
+
         if let Some(update) = actual["update"].as_str() {
             let actual = served.json(&format!("/api/updates/{update}/history")).await;
             let data = &actual[0]["data"];
@@ -536,6 +580,7 @@ async fn a_repeated_request_starts_one_update() {
             assert_eq!([&data["strategy"], &data[field]], [&request["strategy"], &request[field]], "{actual}");
         }
     }
+
     served.token = Some(ADA);
     for (request, status, expected) in [
         (json!({}), 409, "targetTypeMissing"),
@@ -558,15 +603,19 @@ async fn a_repeated_request_starts_one_update() {
         );
         assert!(!problem["remedy"].as_str().unwrap().is_empty(), "{problem}");
     }
+
     let (status, problem) = served.send(Method::DELETE, "/api/updates", &json!({})).await;
     assert!(status == 405 && problem["remedy"].is_string(), "{status} {problem}");
+
     let (_, problem) = served.send(Method::POST, "/api/updates", &with("a; b", json!("x"))).await;
     assert_eq!(problem["error"], "invalid request document: unknown field `a; b`");
     let remedy = problem["remedy"].as_str().unwrap();
     assert!(remedy.starts_with("correct or remove it") && remedy.ends_with("waive, waiveUntil"), "{problem}");
+
     let response = served.request(Method::POST, "/api/updates").json(&type_of("m6i.xlarge")).send().await.unwrap();
     let at = response.headers()[LOCATION].to_str().unwrap().to_owned();
-    assert_eq!((response.status().as_u16(), served.json(&at).await["by"].as_str()), (201, Some("ada")));
+    assert_eq!(response.status().as_u16(), 201);
+    assert_eq!(served.json(&at).await["by"].as_str(), Some("ada"));
 
     // Links include the path prefix of a reverse proxy.
     let below = |request: RequestBuilder| request.header("X-Forwarded-Prefix", "/rollout/");
@@ -588,12 +637,15 @@ async fn a_request_for_a_busy_cluster_is_rejected() {
     let (worker, served) = Served::start(rig.worker(0), Some(TOKENS));
     let (_stop, stopped) = watch::channel(Stop::No);
     tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+
     rig.until("WorkerAssigned", 1).await;
     tokio::time::resume();
     served.get("/").await;
-    let (update, wanted) = (UpdateId(Uuid::from_u128(7)), json!({ "targetInstanceType": "m6i.2xlarge" }));
+    let update = UpdateId(Uuid::from_u128(7));
+    let wanted = json!({ "targetInstanceType": "m6i.2xlarge" });
     let refused = served.start_once(update, &wanted).await;
-    let (error, remedy) = (refused.1["error"].as_str().unwrap(), refused.1["remedy"].as_str().unwrap());
+    let error = refused.1["error"].as_str().unwrap();
+    let remedy = refused.1["remedy"].as_str().unwrap();
     assert!(refused.0 == 409 && error.contains("clusterBusy") && remedy.contains("another id"), "{refused:?}");
     assert_eq!(served.start_once(update, &wanted).await, refused, "a repeated request gets the same response");
 
@@ -604,6 +656,7 @@ async fn a_request_for_a_busy_cluster_is_rejected() {
     let series = "esdb_rollout_request_refused_timestamp_seconds{cluster=\"prod\",code=\"clusterBusy\"} ";
     let metrics = served.get("/metrics").await.text().await.unwrap();
     assert!(metrics.contains(series), "{metrics}");
+
     // A later rejection arrives through the subscription.
     let another = UpdateId(Uuid::from_u128(8));
     assert_eq!(served.start_once(another, &wanted).await.0, 409);
@@ -617,12 +670,14 @@ async fn the_list_labels_a_rolled_back_update() {
     let (_worker, _stop) = rig.spawn(0);
     rig.until("NodeUpdated", 1).await;
     rig.append(RollbackRequested::default().into(), 2).await;
-    rig.ended(LIMIT).await;
+
+    rig.until_end(LIMIT).await;
     let next = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
     next.append(request("m6i.2xlarge").into(), 500).await;
     next.until("WorkerAssigned", 1).await;
     let (_worker, served) = Served::start(rig.worker(1), None);
     tokio::time::resume();
+
     let found = served.until("/api/updates", |found| found["complete"] == true).await;
     let first = &found["updates"][1];
     assert_eq!([&first["verdict"], &first["standing"]], ["cancelled", "rolled back"], "{found}");
@@ -637,6 +692,7 @@ async fn a_requester_cannot_approve_with_approve_others() {
     let (worker, mut served) = Served::start(rig.worker(0), Some(TOKENS));
     let (_stop, stopped) = watch::channel(Stop::No);
     let worker = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+
     rig.until("ApprovalAwaited", 1).await;
     worker.abort();
     assert!(worker.await.unwrap_err().is_cancelled());
@@ -647,6 +703,7 @@ async fn a_requester_cannot_approve_with_approve_others() {
     let approval = json!({ "why": "it runs well", "answers": update["awaits"] });
     assert_eq!(update["awaitedGate"], "afterFirst");
     assert_eq!(update["commands"], json!(["pause", "rollback", "cancel"]));
+
     let (status, problem) = served.steer(rig.update, "approve", approval.clone()).await;
     assert!(status == 403 && problem["error"].as_str().unwrap().contains("ada requested this update"), "{problem}");
     served.token = Some(BOB);
@@ -664,12 +721,15 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
         eprintln!("skipped: there is no {python}");
         return;
     }
+
     let rig = Rig::new(quick_world(76));
-    assert!(rig.history().await.is_empty(), "the event store is available");
+    assert!(rig.read().await.recorded().is_empty(), "the event store is available");
+
     let (_worker, served) = Served::start(rig.worker(0), Some(TOKENS));
     tokio::time::resume();
     served.get("/").await;
     let event = include_str!("../python/alarm_event.json");
+
     let delivered = |event: String| {
         let mut function = Command::new(&python);
         function.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/python/alarm.py"));
@@ -685,6 +745,7 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
             String::from_utf8(output.stdout).unwrap().trim().to_owned()
         })
     };
+
     let status = delivered(event.to_owned()).await.unwrap();
     assert_eq!(delivered(event.to_owned()).await.unwrap(), status);
     assert_eq!(
@@ -692,9 +753,11 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
         "None",
         "a resolved alarm starts no update"
     );
+
     let history = served.json(&format!("{status}/history")).await;
     let [request] = history.as_array().unwrap().as_slice() else { panic!("{history}") };
-    assert_eq!((&request["type"], &request["data"]["by"]), (&json!("UpdateRequested"), &json!("alarms")));
+    assert_eq!(request["type"], json!("UpdateRequested"));
+    assert_eq!(request["data"]["by"], json!("alarms"));
     assert!(
         request["data"]["why"].as_str().unwrap().starts_with("alarm eventstore-cpu: Threshold Crossed"),
         "{request}"
@@ -717,7 +780,8 @@ impl Tap for Reads {
 /// Writes `count` completed updates directly to the event store.
 async fn ended(rig: &Rig, count: u128) {
     let writer = Writer { worker: WorkerName::from("w1"), incarnation: Incarnation(Uuid::from_u128(1)) };
-    let (cluster, at) = (ClusterName::from("prod"), rig.clock.wall());
+    let cluster = ClusterName::from("prod");
+    let at = rig.clock.wall();
     let end: Event = UpdateCompleted { seconds: 60.0, nodes: vec![], elections: 1, not_running: vec![] }.into();
     let mut last = None;
     for n in 0..count {
@@ -728,6 +792,7 @@ async fn ended(rig: &Rig, count: u128) {
         let mut events = vec![requested];
         events.extend(encode_facts(update, std::slice::from_ref(&end), Some(first), &writer, at).unwrap());
         while rig.log.append(&update.stream(), Expected::NoStream, events.clone()).await.is_err() {}
+
         for event in [AdmissionEvent::UpdateAdmitted, AdmissionEvent::UpdateReleased] {
             let event = encode_admission(&cluster, &event(Admission { update }), last, &writer, at).unwrap();
             let stream = cluster.admission_stream();
@@ -749,6 +814,7 @@ async fn ended_updates_are_read_once_and_only_on_demand() {
     let (_worker, served) = Served::start(tapped(&rig, reads.clone()).worker(0), None);
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert_eq!(reads.0.load(Ordering::Relaxed), 0, "nothing is read without a client");
+
     tokio::time::resume();
     let found = served.until("/api/updates?limit=1000", |found| found["complete"] == true).await;
     let updates = found["updates"].as_array().unwrap();
@@ -756,10 +822,13 @@ async fn ended_updates_are_read_once_and_only_on_demand() {
         updates.len() == MANY && updates.iter().all(|u| u["verdict"] == "completed" && u["by"] == "test"),
         "{found}"
     );
+
     let first = reads.0.load(Ordering::Relaxed);
     assert!(first < 2 * MANY, "{first} reads");
+
     let metrics = served.get("/metrics").await.text().await.unwrap();
     assert!(metrics.contains("esdb_rollout_updates{cluster=\"prod\",state=\"completed\"} 300\n"), "{metrics}");
+
     // A refresh costs the same regardless of the number of updates: it reads the admissions and this worker's
     // heartbeat.
     let again = reads.0.load(Ordering::Relaxed) - first;
@@ -807,9 +876,11 @@ async fn a_failed_read_does_not_advance_the_last_read_time() {
         let value = metrics.lines().find_map(|line| line.strip_prefix("esdb_rollout_last_read_timestamp_seconds "));
         value.map(|value| value.parse::<f64>().unwrap())
     };
+
     served.until("/api/updates", |found| found["complete"] == true).await;
     away.0.store(true, Ordering::SeqCst);
     assert_eq!(served.until("/api/updates", |found| found["complete"] == false).await["loading"], false);
+
     let before = last_read().await.expect("it was read once");
     tokio::time::sleep(Duration::from_millis(2500)).await;
     assert_eq!(last_read().await, Some(before));
@@ -853,6 +924,7 @@ async fn alerts_and_dashboard_use_only_exported_metrics() {
     ] {
         assert_eq!(actual.get(series), Some(&value), "{series}\n{text}");
     }
+
     // `projections` has a default implementation, so the instrumented port must forward it explicitly.
     assert!(text.contains("{call=\"projections\",outcome=\"ok\"}"), "{text}");
     promtool(&["check", "metrics"], &text);
@@ -864,12 +936,14 @@ async fn alerts_and_dashboard_use_only_exported_metrics() {
     let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().unwrap());
     let queries: Vec<&str> = targets.map(|target| target["expr"].as_str().unwrap()).collect();
     assert!(queries.len() > 8, "{queries:?}");
+
     let known = metrics_in(&text);
     for expression in queries.iter().copied().chain([include_str!("../../packaging/prometheus/esdb-rollout.rules.yml")])
     {
         let unknown: Vec<&str> = metrics_in(expression).into_iter().filter(|name| !known.contains(name)).collect();
         assert!(unknown.is_empty(), "{unknown:?} is not exported, but is used in: {expression}");
     }
+
     // `promtool` checks expressions only as rules, so each query is wrapped in one.
     let rule = |expression: &str| {
         let expression = expression.replace("$__rate_interval", "1m").replace("$cluster", ".*");
@@ -888,13 +962,15 @@ async fn a_data_loss_is_exported_with_the_time_at_which_its_update_ended() {
     let mut config = quick_world(43);
     config.faults.push(Fault::ComesBackEmpty { node: 0 });
     let rig = Rig::new(config);
-    rig.run(request("m6i.xlarge"), LIMIT).await;
+    rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
     let ended = rig.clock.wall().as_second() as f64;
+
     // A later event must not raise the alert again.
     tokio::time::sleep(Duration::from_secs(600)).await;
     rig.append(RollbackRequested::default().into(), 9).await;
     tokio::time::resume();
     let (_worker, served) = Served::start(rig.worker(1), None);
+
     served.until("/api/updates", |found| found["complete"] == true).await;
     let text = served.get("/metrics").await.text().await.unwrap();
     let [lost, down, group] = ["dataLost", "leftDown", "groupAbandoned"].map(|code| {
@@ -907,7 +983,7 @@ async fn a_data_loss_is_exported_with_the_time_at_which_its_update_ended() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_repeated_rollback_gets_the_response_of_the_first() {
     let rig = Rig::new(quick_world(72));
-    rig.run(UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request("m6i.xlarge") }, LIMIT).await;
+    rig.run_to_end(UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request("m6i.xlarge") }, LIMIT).await;
     tokio::time::resume();
     let (_worker, served) = Served::start(rig.worker(1), Some(TOKENS));
     served.get("/api/updates").await;
@@ -921,7 +997,8 @@ async fn a_rollback_that_would_overwrite_a_later_resize_is_a_conflict() {
     let first = Rig::new(quick_world(71));
     let later = Rig { update: UpdateId(Uuid::from_u128(2)), ..first.share() };
     for (rig, target, worker) in [(&first, "m6i.xlarge", 0), (&later, "m6i.2xlarge", 1)] {
-        rig.run_as(worker, UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request(target) }, LIMIT).await;
+        rig.run_to_end_as(worker, UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request(target) }, LIMIT)
+            .await;
     }
     tokio::time::resume();
     let (_worker, served) = Served::start(later.worker(2), Some(TOKENS));

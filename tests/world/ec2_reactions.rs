@@ -8,13 +8,13 @@ use esdb_rollout::exit::Exit;
 use esdb_rollout::sim::model::{Fault, Reachability, WorldConfig};
 use esdb_rollout::sim::world::World;
 use esdb_rollout::update::event::{Event, ResumeRequested, UpdateRequested};
-use esdb_rollout::update::state::{End, Recorded, State, fold};
+use esdb_rollout::update::state::{End, State};
 use esdb_rollout::views::progress::Progress;
 use esdb_rollout::views::timeline::Line;
 use esdb_rollout::worker::Stop;
 use serde_json::{Value, json};
 
-use esdb_rollout_rig::{Rig, Truth, lines, request, world};
+use esdb_rollout_rig::{Rig, Snapshot, Truth, request, world};
 
 const TARGET: &str = "m6i.xlarge";
 
@@ -118,22 +118,28 @@ fn down(rig: &Rig) -> Vec<usize> {
 }
 
 /// Waits until the update ends, or until it has needed an operator for ten minutes. No transient fault lasts that long.
-async fn settled(rig: &Rig) -> (Vec<Recorded>, State) {
-    let (mut history, mut state, mut waits_since) = (Vec::new(), State::default(), None);
+async fn settled(rig: &Rig) -> Snapshot {
+    let mut stream = rig.read().await;
+    let mut waits_since = None;
     for _ in 0..2 * 3600 / 5 {
-        if rig.read_on(&mut history).await {
-            state = fold(&history);
+        let state = stream.state();
+        if state.end.is_some() {
+            return stream;
         }
-        let now = rig.clock.now();
+
         // `Exit::Waiting` also applies during a retry, before the history has the reason, so require a park or a pause.
         let is_halted = state.parked.is_some() || state.paused.is_some();
-        let waits = is_halted && Exit::of(&state) == Some(Exit::Waiting);
-        if state.end.is_some() || waits && now.since(*waits_since.get_or_insert(now)) > Duration::from_secs(600) {
-            return (history, state);
+        if is_halted && Exit::of(state) == Some(Exit::Waiting) {
+            let now = rig.clock.now();
+            if now.since(*waits_since.get_or_insert(now)) > Duration::from_secs(600) {
+                return stream;
+            }
         }
+
         tokio::time::sleep(Duration::from_secs(5)).await;
+        rig.refresh(&mut stream).await;
     }
-    panic!("the update did not settle\n{}", lines(&rig.history().await));
+    panic!("the update did not settle\n{stream}");
 }
 
 async fn act(rig: &Rig, intervention: &Intervention) {
@@ -164,10 +170,10 @@ fn start(rig: &Rig) {
 }
 
 /// Everything that an operator can read: the raw events, their `history` rows, and the final `status`.
-fn rendered(rig: &Rig, history: &[Recorded], state: &State) -> String {
-    let events: String = history.iter().map(|r| format!("{}\n", Line::of(r))).collect();
-    let status = Progress::of(rig.update, state, history, rig.clock.wall());
-    format!("{}{events}{status}", lines(history))
+fn rendered(rig: &Rig, stream: &Snapshot) -> String {
+    let events: String = stream.recorded().iter().map(|r| format!("{}\n", Line::of(r))).collect();
+    let status = Progress::of(rig.update, stream.state(), stream.recorded(), rig.clock.wall());
+    format!("{}{events}{status}", stream.lines())
 }
 
 async fn check_row(row: Row) {
@@ -179,16 +185,18 @@ async fn check_row(row: Row) {
     rig.append(spec.into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     let name = row.name;
-    let (mut history, mut state) = settled(&rig).await;
-    let mut shown = rendered(&rig, &history, &state);
-    assert_eq!(verdict(&state), row.verdict, "{name}\n{shown}");
-    assert_eq!(Exit::of(&state).map(Exit::code), Some(row.exit), "{name}\n{shown}");
+    let mut stream = settled(&rig).await;
+    let mut shown = rendered(&rig, &stream);
+    assert_eq!(verdict(stream.state()), row.verdict, "{name}\n{shown}");
+    assert_eq!(Exit::of(stream.state()).map(Exit::code), Some(row.exit), "{name}\n{shown}");
     for expected in row.expected {
         assert!(shown.contains(expected), "{name}: `{expected}` is missing\n{shown}");
     }
+
     for forbidden in row.forbidden {
         assert!(!shown.contains(forbidden), "{name}: `{forbidden}` is present\n{shown}");
     }
+
     // The history must name every node that is down.
     for n in down(&rig) {
         let named = format!("esdb-{}", n + 1);
@@ -197,19 +205,22 @@ async fn check_row(row: Row) {
         assert!(state.end.is_none(), "{name}: the update ended with {named} down\n{shown}");
         assert!(shown.lines().any(|l| is_alert(l) && l.contains(&named)), "{name}: {named} is down\n{shown}");
     }
+
     if !row.then.is_empty() {
         act(&rig, &row.intervention).await;
-        (history, state) = settled(&rig).await;
-        shown = rendered(&rig, &history, &state);
-        assert_eq!(verdict(&state), row.then, "{name}, after the intervention\n{shown}");
+        stream = settled(&rig).await;
+        shown = rendered(&rig, &stream);
+        assert_eq!(verdict(stream.state()), row.then, "{name}, after the intervention\n{shown}");
         assert_eq!(down(&rig), Vec::<usize>::new(), "{name}\n{shown}");
     }
+
     let silent =
         rig.world.with(|w| (0..w.node_count()).filter(|n| w.reachability(*n) != Reachability::Answers).count());
-    assert_eq!(not_running(&state), silent, "{name}\n{shown}");
+    assert_eq!(not_running(stream.state()), silent, "{name}\n{shown}");
     let tagged =
         rig.world.with(|w| w.facts().instances.iter().filter(|i| i.details.tags.contains_key(FENCE_TAG)).count());
-    assert!(state.end.is_none() || tagged == 0, "{name}: {tagged} tags are left\n{shown}");
+    assert!(stream.state().end.is_none() || tagged == 0, "{name}: {tagged} tags are left\n{shown}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
@@ -294,7 +305,8 @@ async fn named_leader_store_and_external_faults() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn request_options_change_the_outcome() {
-    let (n, c) = (Row::named, Row::calls);
+    let n = Row::named;
+    let c = Row::calls;
     check_rows([
         n("capacity", "completed", 0, &["InsufficientInstanceCapacity"])
             .with_fields(json!({ "fallbackTypes": ["m6i.2xlarge"] }))
@@ -388,6 +400,7 @@ async fn permanent_errors_roll_back_or_alert() {
         faults: vec![Fault::FallsBackToStopped { node: Some(0), reason: reason.into(), times }],
         ..Row::new(reason, verdict, exit, expected)
     };
+
     let starts = |code: &'static str, verdict, expected| Row {
         faults: vec![Fault::StartFails { instance_type: TARGET.into(), code: code.into(), times: u32::MAX }],
         ..Row::new(code, verdict, 4, expected)
@@ -396,6 +409,7 @@ async fn permanent_errors_roll_back_or_alert() {
         faults: vec![Fault::EveryStartFails { code: code.into(), for_: Duration::from_secs(60 * minutes) }],
         ..Row::new(code, verdict, 4, expected)
     };
+
     check_rows([
         // The stop is denied permanently, so the node stays in service.
         c("StopInstances", "UnauthorizedOperation", 1, "failed stopRefused", 4, &["ForeignChangeSeen", "stopRefused"]),
@@ -431,11 +445,14 @@ async fn a_type_that_a_zone_lacks_is_not_tried_first_by_the_next_node_there() {
         let faults = vec![Fault::StartFails { instance_type: TARGET.into(), code, times }];
         let rig = Rig::new(WorldConfig { faults, ..config() });
         let spec = json!({ "cluster": "prod", "targetInstanceType": TARGET, "fallbackTypes": ["m6i.2xlarge"] });
-        let (history, state) = rig.run(serde_json::from_value(spec).unwrap(), Duration::from_secs(3600)).await;
-        let shown = rendered(&rig, &history, &state);
-        let fails = lines(&history).matches("InstanceStartFailed").count();
+
+        let stream = rig.run_to_end(serde_json::from_value(spec).unwrap(), Duration::from_secs(3600)).await;
+        let shown = rendered(&rig, &stream);
+        let fails = stream.lines().matches("InstanceStartFailed").count();
         let spares = rig.world.with(|w| (0..w.node_count()).filter(|n| w.instance_type(*n) == "m6i.2xlarge").count());
-        assert_eq!((verdict(&state).as_str(), fails, spares), ("completed", failed, spare), "{shown}");
+        assert_eq!(verdict(stream.state()), "completed", "{shown}");
+        assert_eq!(fails, failed, "{shown}");
+        assert_eq!(spares, spare, "{shown}");
     }
 }
 
@@ -443,9 +460,9 @@ async fn a_type_that_a_zone_lacks_is_not_tried_first_by_the_next_node_there() {
 async fn a_slow_start_alerts_and_then_continues() {
     let rig = Rig::new(WorldConfig { ec2_start: Duration::from_secs(11 * 60), ..config() });
     let spec = json!({ "cluster": "prod", "targetInstanceType": TARGET, "nodes": ["esdb-4"] });
-    let (history, state) = rig.run(serde_json::from_value(spec).unwrap(), Duration::from_secs(3600)).await;
-    let shown = lines(&history);
-    assert_eq!(verdict(&state), "completed", "{shown}");
+    let stream = rig.run_to_end(serde_json::from_value(spec).unwrap(), Duration::from_secs(3600)).await;
+    let shown = stream.lines();
+    assert_eq!(verdict(stream.state()), "completed", "{shown}");
     assert!(shown.contains("instanceStartsNot"), "{shown}");
 }
 
@@ -455,6 +472,7 @@ async fn a_terminated_instance_is_named_and_nothing_else_is_touched() {
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     // The instance is in `stopped` for only 100 ms.
     let n = loop {
         match rig.world.with(|w| (0..w.node_count()).find(|n| w.instance_state(*n) == InstanceState::Stopped)) {
@@ -462,18 +480,21 @@ async fn a_terminated_instance_is_named_and_nothing_else_is_touched() {
             None => tokio::time::sleep(Duration::from_millis(5)).await,
         }
     };
+
     rig.world.with(|w| {
         let id = w.instance_of(n).clone();
         let is = w.describe_instances(&[id]).unwrap().remove(0);
         w.follow_instance(n, &Instance { state: InstanceState::Terminated, ..is });
     });
-    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
-    let shown = lines(&history);
-    assert_eq!((verdict(&state).as_str(), not_running(&state)), ("failed instanceTerminated", 1), "{shown}");
-    assert_eq!(Exit::of(&state), Some(Exit::NodeNotRunning), "{shown}");
+
+    let stream = rig.until_end(Duration::from_secs(3600)).await;
+    assert_eq!(verdict(stream.state()), "failed instanceTerminated", "{stream}");
+    assert_eq!(not_running(stream.state()), 1, "{stream}");
+    assert_eq!(Exit::of(stream.state()), Some(Exit::NodeNotRunning), "{stream}");
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
-    assert_eq!(truth.check(), [0, 0, 0, 1], "{shown}");
+    assert_eq!(truth.check(), [0, 0, 0, 1], "{stream}");
 }
 
 /// A voter in another region does not block an update of the other nodes.
@@ -486,9 +507,11 @@ async fn a_member_unknown_to_ec2_can_be_excluded_but_counts_for_the_quorum() {
         (others.clone(), true, Err("quorumMargin")),
         (others, false, Ok([1, 1, 0, 1])),
     ];
+
     for (fields, silent, ends) in rows {
         let rig = Rig::new(config());
         let truth = rig.watch_truth();
+
         rig.world.with(|w| {
             w.move_abroad(2);
             if silent {
@@ -497,16 +520,19 @@ async fn a_member_unknown_to_ec2_can_be_excluded_but_counts_for_the_quorum() {
         });
         let mut spec = serde_json::to_value(request(TARGET)).unwrap();
         spec.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+
         let spec: UpdateRequested = serde_json::from_value(spec).unwrap();
-        let (history, state) = rig.run(spec, Duration::from_secs(3600)).await;
-        let shown = rendered(&rig, &history, &state);
+        let stream = rig.run_to_end(spec, Duration::from_secs(3600)).await;
+        let shown = rendered(&rig, &stream);
         match ends {
             Ok(stops) => {
-                assert_eq!((verdict(&state).as_str(), not_running(&state)), ("completed", 0), "{shown}");
+                assert_eq!(verdict(stream.state()), "completed", "{shown}");
+                assert_eq!(not_running(stream.state()), 0, "{shown}");
                 assert_eq!(truth.check(), stops, "{shown}");
             }
             Err(code) => {
-                let refused = matches!(&state.end, Some(End::Rejected(e)) if e.reasons.iter().any(|r| r.code == code));
+                let refused =
+                    matches!(&stream.state().end, Some(End::Rejected(e)) if e.reasons.iter().any(|r| r.code == code));
                 assert!(refused, "{code}: {shown}");
                 assert_eq!(truth.check(), [0; 4], "{shown}");
             }
@@ -527,17 +553,20 @@ async fn a_stopped_node_is_restarted_while_another_zone_is_impaired() {
         while rig.world.with(|w| w.instance_state(3) != step) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+
         rig.world.with(|w| w.impair_zone(zone, true));
         rig.until("CaughtUp", 1).await;
         tokio::time::sleep(Duration::from_secs(600)).await;
-        let history = rig.history().await;
-        let shown = rendered(&rig, &history, &fold(&history));
+        let stream = rig.read().await;
+        let shown = rendered(&rig, &stream);
         assert_eq!(rig.world.with(|w| w.instance_type(3).to_owned()), TARGET, "{shown}");
         assert!(!shown.contains("instanceUnseen") && shown.contains("describingInstances"), "{shown}");
         assert_eq!(truth.stops(), [0, 0, 0, 1], "{shown}");
+
         rig.world.with(|w| w.impair_zone(zone, false));
-        let (history, state) = settled(&rig).await;
-        assert_eq!(verdict(&state), "completed", "{}", rendered(&rig, &history, &state));
+        let stream = settled(&rig).await;
+        assert_eq!(verdict(stream.state()), "completed", "{}", rendered(&rig, &stream));
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
         truth.check();
@@ -558,20 +587,23 @@ async fn an_external_start_is_reported_as_an_external_change() {
         while rig.world.with(|w| (0..w.node_count()).all(|n| w.instance_state(n) != InstanceState::Stopped)) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+
         start(&rig);
-        let (history, state) = settled(&rig).await;
-        let shown = rendered(&rig, &history, &state);
-        assert_eq!(verdict(&state), "paused", "{shown}");
+        let stream = settled(&rig).await;
+        let shown = rendered(&rig, &stream);
+        assert_eq!(verdict(stream.state()), "paused", "{shown}");
         assert!(
             shown.contains("instanceStarted: the instance was started outside this update")
                 && !shown.contains("storeLost"),
             "{shown}"
         );
+
         act(&rig, &Intervention::Resume).await;
-        let (history, state) = settled(&rig).await;
-        assert_eq!(verdict(&state), then, "{}", rendered(&rig, &history, &state));
-        let types = rig.world.with(|w| state.order.len() == w.node_count() || w.instance_type(3) == TARGET);
+        let stream = settled(&rig).await;
+        assert_eq!(verdict(stream.state()), then, "{}", rendered(&rig, &stream));
+        let types = rig.world.with(|w| stream.state().order.len() == w.node_count() || w.instance_type(3) == TARGET);
         assert!(types, "the type is changed after the resume");
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
         truth.check();

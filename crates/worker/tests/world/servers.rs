@@ -12,10 +12,9 @@ use esdb_rollout_core::ports::wrapper::AdminWrapper;
 use esdb_rollout_core::ports::{ClusterAdmin, Expected, NewEvent, NodeError};
 use esdb_rollout_core::update::event::*;
 use esdb_rollout_core::update::plan::Assessment;
-use esdb_rollout_core::update::state::End;
 use esdb_rollout_core::update::strategy::Strategy;
 use esdb_rollout_core::update::task::Run;
-use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_views::plan::OperationPlan;
 use esdb_rollout_views::timeline::Line;
@@ -82,6 +81,7 @@ async fn plan_warns_only_if_a_licensed_machine_changes_its_vcpus_or_memory() {
         assert_eq!(findings(&assessment, "licensedMachineChanges"), expected, "{license:?} {target}");
         assert!(assessment.reasons.is_empty(), "{:?}", assessment.reasons);
     }
+
     let digest = async |license| {
         assess(&cluster("26.0.3", license), Operation::Resize, &request("m6i.xlarge")).await.plan.unwrap().digest
     };
@@ -148,7 +148,8 @@ async fn plan_names_what_a_scavenge_cannot_clean() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_and_status_show_the_server_versions_during_an_upgrade() {
     let rig = cluster("24.10.14", None);
-    let (request, spec) = (restart(), Spec::new(Operation::Restart).into());
+    let request = restart();
+    let spec = Spec::new(Operation::Restart).into();
     let assessment = assess(&rig, Operation::Restart, &request).await;
     let plan = OperationPlan::new((&request, spec), &assessment, vec![], HookNames::default(), None, rig.clock.wall());
     assert!(plan.text(true).contains("\nserver version: 24.10.14\n"), "{}", plan.text(true));
@@ -157,13 +158,15 @@ async fn plan_and_status_show_the_server_versions_during_an_upgrade() {
     rig.world.with(|w| (0..4).for_each(|n| w.install(n, "26.0.3")));
     rig.append(request.into(), 1).await;
     let _worker = rig.spawn(0);
+
     rig.until("NodeUpdated", 1).await;
     let mixed = status(&rig).await;
     let line = "\nserver versions: 24.10.14 on esdb-1, esdb-2, esdb-3; 26.0.3 on esdb-4, as last recorded\n";
     assert!(mixed.to_string().contains(line), "{mixed}");
     let versions = json!({ "esdb-1": "24.10.14", "esdb-2": "24.10.14", "esdb-3": "24.10.14", "esdb-4": "26.0.3" });
     assert_eq!(json!(mixed)["serverVersions"], versions);
-    rig.ended(LIMIT).await;
+
+    rig.until_end(LIMIT).await;
     let ended = status(&rig).await.to_string();
     assert!(ended.contains("\nserver version: 26.0.3, when the update ended\n"), "{ended}");
 }
@@ -188,6 +191,7 @@ async fn a_lost_license_pauses_the_update_after_a_takeover_and_a_rollback_restor
     rig.until("NodeRejoined", 1).await;
     first.abort();
     let _second = rig.spawn(1);
+
     rig.until("UpdatePaused", 1).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
     let paused = status(&rig).await;
@@ -198,8 +202,8 @@ async fn a_lost_license_pauses_the_update_after_a_takeover_and_a_rollback_restor
     assert_eq!(rig.world.with(|w| (0..4).filter(|n| !w.reports_license(*n)).count()), 1);
 
     rig.append(RollbackRequested::default().into(), 2).await;
-    let (events, state) = rig.ended(LIMIT).await;
-    assert!(matches!(state.end, Some(End::Cancelled(_))), "{}", lines(&events));
+    let stream = rig.until_end(LIMIT).await;
+    stream.expect_cancelled();
     assert_eq!(recorded_licenses(&rig).await, [LicenseStatus::Invalid, LicenseStatus::Valid]);
     assert!(rig.world.with(|w| (0..4).all(|n| w.reports_license(n))));
 }
@@ -243,8 +247,8 @@ async fn a_briefly_unreadable_license_is_awaited_although_the_node_did_not_resta
     let denies = Arc::new(AtomicBool::new(false));
     rig.admin = Arc::new(DenyingNodes { inner: rig.admin.clone(), denies: denies.clone() });
     let data = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "inspect" } });
-    let (id, event_type) = (uuid::Uuid::from_u128(1), "UpdateRequested".into());
-    let request = NewEvent { id, event_type, data, metadata: json!({}) };
+    let id = uuid::Uuid::from_u128(1);
+    let request = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
     let (_, _stop) = rig.spawn_with(rig.worker(0), Arc::new(Inspect));
 

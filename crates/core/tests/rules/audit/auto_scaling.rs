@@ -88,6 +88,7 @@ fn no_plan_is_recorded_while_the_superseded_update_is_unreadable() {
             SurveyedMember { address: address(n as u16), resolved: vec![], instance, is_own_machine: Some(false) };
         case.survey.members.insert(name(n), member);
     }
+
     let step_after_the_survey = |case: &mut Case| {
         case.with_inputs(|update, inputs| {
             let survey = inputs.survey.map(|(_, survey)| survey);

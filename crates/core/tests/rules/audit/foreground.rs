@@ -115,7 +115,8 @@ fn a_pending_pause_delays_the_exit_from_a_parked_update_except_for_watch() {
     assert_eq!(directive(&case, Goal::Watch, |_| {}).decision, Decision::Exit(Ending::NeedsOperator));
 
     let finish = directive(&case, Goal::Finish, |_| {});
-    assert_eq!((finish.decision, finish.waits), (Decision::Wait, vec![Wait::Cleanup]));
+    assert_eq!(finish.decision, Decision::Wait);
+    assert_eq!(finish.waits, vec![Wait::Cleanup]);
 }
 
 /// Another start lifts the park, but the node needs an operator until it has rejoined.

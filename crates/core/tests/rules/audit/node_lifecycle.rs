@@ -198,6 +198,7 @@ fn a_lasting_delay_gives_up_a_cancelled_replica_only_if_it_was_down_before_its_s
     data_of(&mut facts, "NodeSelected")["role"] = json!("ReadOnlyReplica");
     facts.extend([cancel(), delayed("agreementAwaited")]);
     let mut scenario = Scenario { silent: vec![REPLICA], has: "a.new", ..after(REPLICA, &facts) };
+
     // A second leader blocks the stop for the rollback.
     scenario.nodes[2].0 = NodeState::Leader;
     let limit = DELAY_CALLS_AFTER.as_secs();
@@ -357,6 +358,7 @@ fn a_voter_whose_instance_ec2_has_forgotten_parks_the_update() {
 fn a_denied_removal_of_the_tag_is_recorded_even_if_ec2_does_not_describe_the_instance() {
     let mut facts = until(0, "Untagged");
     facts.pop();
+
     let next = |outcome| {
         let mut scenario = Scenario { fence: true, has: "a.new", ..after(0, &facts) };
         let revision = Revision(scenario.events.len() as u64 - 1);
@@ -367,6 +369,7 @@ fn a_denied_removal_of_the_tag_is_recorded_even_if_ec2_does_not_describe_the_ins
         later.instances.remove(&id(0));
         later.next()
     };
+
     let denied = CallOutcome::Refused {
         code: "UnauthorizedOperation".into(),
         message: String::new(),

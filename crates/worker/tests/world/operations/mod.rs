@@ -80,8 +80,14 @@ impl Shell {
         terms: Terms,
         script: impl Fn(&SimWorld, usize) -> RunResult + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let (failing, drained, jobs) = Default::default();
-        Arc::new(Self { world: rig.world.clone(), terms, script: Box::new(script), failing, drained, jobs })
+        Arc::new(Self {
+            world: rig.world.clone(),
+            terms,
+            script: Box::new(script),
+            failing: Default::default(),
+            drained: Default::default(),
+            jobs: Default::default(),
+        })
     }
 
     fn fail(&self, commands: &[&'static str]) {
@@ -103,6 +109,7 @@ impl Shell {
                 sleep(Duration::from_millis(100)).await;
             }
         };
+
         tokio::time::timeout(seconds(3600), started).await.unwrap_or_else(|_| panic!("{command} does not run"));
     }
 
@@ -134,12 +141,14 @@ impl Commands for Configuration {
     }
 
     async fn run(&self, job: Job) -> RunResult {
-        let (shell, command) = (&self.shell, job.run.command.as_str());
+        let shell = &self.shell;
+        let command = job.run.command.as_str();
         shell.jobs.lock().unwrap().push(job.clone());
         sleep(if command == "alarm" { seconds(1) } else { TAKES }).await;
         if shell.failing.lock().unwrap().contains(command) {
             return RunResult::new(Some("exit code 1".into()), vec!["no".into()]).with_exit_code(Some(1));
         }
+
         match command {
             "drain" => _ = shell.drained.lock().unwrap().insert(job.node.to_string()),
             "refill" => _ = shell.drained.lock().unwrap().remove(job.node.as_str()),
