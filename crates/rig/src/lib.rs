@@ -233,12 +233,7 @@ impl Rig {
 
     /// [`Self::run_to_end`], for a test of the released fold.
     pub async fn run(&self, request: UpdateRequested, limit: Duration) -> (Vec<Recorded>, State) {
-        self.run_as(0, request, limit).await
-    }
-
-    /// [`Self::run_to_end_as`], for a test of the released fold.
-    pub async fn run_as(&self, number: u128, request: UpdateRequested, limit: Duration) -> (Vec<Recorded>, State) {
-        self.run_to_end_as(number, request, limit).await.released()
+        self.run_to_end(request, limit).await.released()
     }
 }
 
@@ -278,18 +273,6 @@ pub fn lines(history: &[Recorded]) -> String {
             other => format!("{other:?}"),
         };
         text.push_str(&format!("{:>4} {seconds:>8.1} {what}\n", r.revision.0));
-    }
-    text
-}
-
-/// Formats the type and node of each event that the released `Event` represents. [`Snapshot::count`] sees all types.
-pub fn outline(history: &[Recorded]) -> String {
-    let mut text = String::new();
-    for r in history {
-        if let Body::Event(event) = &r.body {
-            let node = esdb_rollout_core::update::state::node_of(event).map(|n| format!(" {n}")).unwrap_or_default();
-            text.push_str(&format!("{}{node}\n", event.type_name()));
-        }
     }
     text
 }

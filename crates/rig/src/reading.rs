@@ -62,15 +62,6 @@ impl Rig {
         self.read().await.recorded().to_vec()
     }
 
-    /// Appends the update's new events to `history`, and returns whether there were any.
-    pub async fn read_on(&self, history: &mut Vec<Recorded>) -> bool {
-        let from = history.last().map_or(Revision(0), |last| last.revision.next());
-        let new = self.read_from(from).await;
-        let has_grown = !new.is_empty();
-        history.extend(new.into_iter().map(|entry| entry.recorded));
-        has_grown
-    }
-
     async fn read_after_count(&self, event_type: &str, times: usize) -> Snapshot {
         let started = Instant::now();
         let mut snapshot = self.read().await;

@@ -6,12 +6,12 @@ use std::ops::Deref;
 use esdb_rollout_core::aggregate::{Extension, History};
 use esdb_rollout_core::update::event::{Event, UpdateCancelled, UpdateCompleted, UpdateFailed, UpdateRejected};
 use esdb_rollout_core::update::react::verdict_word;
-use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
+use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold, node_of};
 use esdb_rollout_views::timeline::Line;
 use esdb_rollout_views::trouble::{Account, Heard};
 use serde_json::{Value, json};
 
-use super::{Rig, lines, outline};
+use super::{Rig, lines};
 
 /// Dereferences to the update's [`History`], and displays as its timeline.
 pub struct Snapshot {
@@ -130,7 +130,11 @@ impl Snapshot {
 
     /// The type and node of each event of a released type, one on each line.
     pub fn outline(&self) -> String {
-        outline(self.recorded())
+        let line = |event: &Event| match node_of(event) {
+            Some(node) => format!("{} {node}\n", event.type_name()),
+            None => format!("{}\n", event.type_name()),
+        };
+        self.events().map(line).collect()
     }
 
     pub fn into_history(self) -> History {
