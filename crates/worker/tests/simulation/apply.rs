@@ -43,18 +43,23 @@ pub fn draw(s: &mut Scenario) {
     if !(r.percent(30) || std::env::var_os("ESDB_ROLLOUT_APPLY").is_some()) || requests > 0 {
         return;
     }
+
     s.applies = 1 + r.below(s.workers as u64) as usize;
     let end = s.heal_at.as_millis() as u64;
     for _ in 0..r.below(8) {
-        let (limit, after, confirms) = (r.millis(1_000, 90_000), r.millis(0, 60_000), r.percent(50));
+        let limit = r.millis(1_000, 90_000);
+        let after = r.millis(0, 60_000);
+        let confirms = r.percent(50);
         let launches =
             [Launch::Finish, Launch::Stay, Launch::Timeout(limit), Launch::Recover, Launch::Answer { after, confirms }];
         s.launches.extend(r.pick(&launches));
     }
+
     for _ in 0..r.below(4) {
         let worker = r.below(s.applies as u64) as usize;
         s.acts.push((r.millis(0, end), if r.percent(70) { Act::Interrupt(worker) } else { Act::CrashWorker(worker) }));
     }
+
     if s.applies < s.workers && r.percent(50) {
         let delay = r.millis(0, 8_000);
         s.cued.extend((s.applies..s.workers).map(|worker| (Cue::SecondNode, delay, Act::RetireWorker(worker))));
@@ -67,6 +72,7 @@ pub fn draw(s: &mut Scenario) {
             s.heal_at += Duration::from_secs(200);
         }
     }
+
     let is_plain_resize = s.request["targetInstanceType"] == TARGET && s.request.get("nodes").is_none();
     if is_plain_resize && r.percent(20) {
         supersede_without_capacity(s, r.millis(20_000, 90_000));
@@ -123,11 +129,15 @@ impl Process {
     /// Runs until the process exits, and has its ending judged.
     pub async fn run(self) {
         let (own, ports) = (self.build)(self.life.clone());
-        let (log, clock, shared) = (&*own.log, &*own.clock, &ports.shared);
+        let log = &*own.log;
+        let clock = &*own.clock;
+        let shared = &ports.shared;
         while !shared.checker(|c| c.histories.contains_key(&self.update.0)) {
             sleep(POLL_INTERVAL).await;
         }
-        let (started, workers) = (shared.cluster.with(|w| w.now()), Mutex::new(Vec::new()));
+
+        let started = shared.cluster.with(|w| w.now());
+        let workers = Mutex::new(Vec::new());
         let new_worker = Box::new(|| {
             let life = self.life.sibling(self.lives.fetch_add(1, Ordering::SeqCst) + 1);
             let (worker, ports) = (self.build)(life.clone());
@@ -136,10 +146,12 @@ impl Process {
             workers.lock().unwrap().push(life.incarnation.0);
             (worker, ports as Arc<dyn Commands>)
         });
+
         let (cluster, handle) = own.clusters.first_key_value().expect("one cluster");
         let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now())
             .expecting_a_worker(self.life.incarnation.0.as_u128().is_multiple_of(2));
         let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: None };
+
         // `apply` has read the update before its session starts, from single nodes if the event store has no leader.
         let history = match esdb_rollout_worker::read_history(log, self.update, clock.now()).await {
             Ok(history) => history,
@@ -148,6 +160,7 @@ impl Process {
                 copy.map(|(history, _)| history).unwrap_or_default()
             }
         };
+
         let mut session = Session::new((self.update, history), (log, clock), &heartbeats, Some(runner));
         let limit = if let Launch::Timeout(limit) = self.launch { Some(limit) } else { None };
         let deadline = limit.map(|limit| clock.now().after(limit));
@@ -168,18 +181,22 @@ impl Process {
             };
             (goal, session.run(options(goal), interrupt).await)
         };
+
         let (goal, ending) = tokio::select! {
             biased;
             never = heartbeats.monitor(log, clock) => match never {},
             ended = attend => ended,
         };
+
         // A process that is suspended or dead does not exit.
         ports.deliver(()).await;
         if self.life.is_dead() {
             return;
         }
+
         shared.note(format_args!("{} exits from {goal:?} as {ending:?}", who(self.life.incarnation)));
-        let (wire, is_cut) = (&shared.wire, |side| self.life.was_cut(side, Duration::from_secs(30)));
+        let wire = &shared.wire;
+        let is_cut = |side| self.life.was_cut(side, Duration::from_secs(30));
         let exited = Exited {
             update: self.update.0,
             slot: self.slot,

@@ -44,23 +44,29 @@ pub fn draw(s: &mut Scenario) {
     if !is_wanted || operation_of(s.request["strategy"].as_str()) != "Ec2InstanceTypeUpdate" {
         return;
     }
+
     if s.request.get("probe").is_none() && r.percent(30) {
         s.request["probe"] = json!({ "maxWriteGapSeconds": r.pick(&[1, 3, 10]) });
     }
+
     let seconds = r.pick(&[5, 10, 30, 70]).expect("the list is not empty");
     add(s, seconds, if r.percent(40) { HEAVY } else { LIGHT });
+
     // The other acts seldom fall into the seconds of an election.
     for _ in 0..r.below(3) * u64::from(!s.heal_at.is_zero()) {
-        let (cue, delay) = (if r.percent(60) { Cue::Election } else { Cue::CanaryLeads }, r.millis(0, 9_000));
+        let cue = if r.percent(60) { Cue::Election } else { Cue::CanaryLeads };
+        let delay = r.millis(0, 9_000);
         let voter = r.below(s.world.voters as u64) as usize;
         let [pause, cancel, rollback] = [Command::Pause, Command::Cancel, Command::Rollback].map(Act::Command);
         let acts = [Act::CrashWorker(0), Act::KillLeader, Act::FreezeLeader, Act::Kill(voter), pause, cancel, rollback];
         s.cued.push((cue, delay, acts[r.below(acts.len() as u64) as usize].clone()));
         s.steered = true;
     }
+
     if r.percent(15) && !s.heal_at.is_zero() {
         resign_during_a_pause(s);
     }
+
     if r.percent(25) {
         block_the_probe(s, r.millis(5_000, 150_000).min(s.heal_at));
     }

@@ -28,9 +28,11 @@ impl Commands for FaultyPorts {
         if self.hook(&run.command).is_some() {
             return Ok(Terms::new(HOOK_LIMIT, false));
         }
+
         if run.command != UPGRADE {
             return Err(unknown_command(run, &[UPGRADE]));
         }
+
         let script = self.shared.script;
         let mut terms = Terms::new(COMMAND_LIMIT, script.declared != Declared::Nothing).with_restart_wait(RESTART_WAIT);
         if script.declared == Declared::Machine && self.shared.bug != Some(Bug::AcceptsAServiceRestartForAReboot) {
@@ -84,9 +86,12 @@ impl FaultyPorts {
     }
 
     /// How long a run takes, and whether it succeeds.
-    fn draw_run(&self, (least, most): (u64, u64), fails: u32) -> (Duration, bool) {
+    fn draw_run(&self, takes: (u64, u64), fails: u32) -> (Duration, bool) {
+        let (least, most) = takes;
         let is_faulty = self.shared.faulty.load(Ordering::SeqCst);
-        self.draw(|r| (r.millis(least, most), !(is_faulty && r.percent(fails))))
+        let duration = self.draw(|r| r.millis(least, most));
+        let has_failed = is_faulty && self.draw(|r| r.percent(fails));
+        (duration, !has_failed)
     }
 
     /// Runs a health check. It changes nothing, so it is not a site for a planned crash.
@@ -103,6 +108,7 @@ impl FaultyPorts {
         if self.shared.bug.is_some_and(|bug| bug.skips(name)) {
             return exits(true);
         }
+
         let planned = self.before_action(&format!("{name} of {}", job.node)).await;
         let (takes, succeeds) = self.draw_run(hook.takes, hook.fails);
         let me = self.life.incarnation;
@@ -112,6 +118,7 @@ impl FaultyPorts {
             sleep(takes).await;
             shared.observe(|checker, world| checker.run_ends(world.now(), run, succeeds));
         });
+
         self.crash_point(FaultKind::CrashDuring, planned).await;
         runs.await.expect("the run does not panic");
         self.crash_point(FaultKind::CrashAfter, planned).await;
@@ -120,30 +127,35 @@ impl FaultyPorts {
 
     async fn run_command(&self, n: usize, job: &Job) -> RunResult {
         let planned = self.before_action(&format!("{UPGRADE} on {}", job.node)).await;
-        let (me, script) = (self.life.incarnation, self.shared.script);
+        let me = self.life.incarnation;
+        let script = self.shared.script;
         let id = if self.shared.bug == Some(Bug::ChangesTheRunId) { self.draw(|r| r.uuid()) } else { job.id };
         let run = self.shared.observe(|checker, world| {
             // A command may take the node out of service, so the rules for a stop apply.
             checker.call(world, me, &Call::RebootInstance { instance: job.instance.clone() });
             checker.command_begins(world.now(), n, id)
         });
+
         let is_refused = match script.refused {
             Refused::Never => false,
             Refused::Reruns => self.shared.observe(|checker, _| checker.is_rerun(run)),
             Refused::Percent(percent) => self.draw(|r| r.percent(percent)),
         };
+
         if is_refused && self.shared.faulty.load(Ordering::SeqCst) {
             self.shared.observe(|checker, world| checker.command_is_refused(world.now(), run));
             self.crash_point(FaultKind::CrashDuring, planned).await;
             self.crash_point(FaultKind::CrashAfter, planned).await;
             return exits(false).without_effect();
         }
+
         let (takes, succeeds) = self.draw_run(script.takes, script.fails);
         let (until_restart, delay) = self.draw(|r| {
             // Half of the scripts return right after they have restarted the service.
             let at = if r.percent(50) { takes } else { r.millis(0, takes.as_millis() as u64) };
             (at, script.restarts_after.map(|(least, most)| r.millis(least, most)))
         });
+
         let shared = self.shared.clone();
         let runs = tokio::spawn(async move {
             sleep(until_restart).await;
@@ -153,19 +165,23 @@ impl FaultyPorts {
                     checker.restarted_by_us(world, n);
                 });
             }
+
             sleep(takes - until_restart).await;
             shared.observe(|checker, world| checker.run_ends(world.now(), run, succeeds));
             if let Some(delay) = delay {
                 schedule_restart(shared, n, run, delay);
             }
         });
+
         if self.shared.bug == Some(Bug::DoesNotWaitForTheCommand) {
             return exits(true);
         }
+
         self.crash_point(FaultKind::CrashDuring, planned).await;
         runs.await.expect("the run does not panic");
         self.crash_point(FaultKind::CrashAfter, planned).await;
-        let restarts = delay.is_some() || script.restarts_service && script.declared == Declared::Service;
+
+        let restarts = delay.is_some() || (script.restarts_service && script.declared == Declared::Service);
         if script.signals && !restarts { exits(succeeds).without_pending_restart() } else { exits(succeeds) }
     }
 }

@@ -25,6 +25,7 @@ pub fn draw(s: &mut Scenario) {
     if !r.percent(8) && std::env::var_os("ESDB_ROLLOUT_DENIAL").is_none() {
         return;
     }
+
     let denial = r.pick(&[Denial::Everything, Denial::Appends, Denial::UpdateAppends]).expect("the list is not empty");
     let lasts = r.millis(2_000, 300_000);
     if r.percent(60) {
@@ -33,6 +34,7 @@ pub fn draw(s: &mut Scenario) {
         s.acts.push((r.millis(0, s.heal_at.as_millis() as u64), Act::Hazard(Hazard::Denied(denial), lasts)));
         s.acts.sort_by_key(|(at, _)| *at);
     }
+
     // The limits of S6 do not allow for EC2 faults that last longer.
     if s.world.faults.is_empty() && s.wire.ec2_refused == 0 {
         s.heal_at += lasts;

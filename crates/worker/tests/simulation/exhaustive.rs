@@ -50,14 +50,19 @@ fn problem(planned: Planned, played: &Played) -> Option<String> {
     if let Some(violation) = played.violations.first() {
         return Some(format!("{}: {}", violation.rule, violation.what));
     }
-    let final_word = matches!(planned.wrong, FaultKind::Unauthorized | FaultKind::Permanent);
-    let completed = played.verdict == "UpdateCompleted";
-    if !(completed || final_word && played.verdict.starts_with("UpdateFailed")) {
+
+    let may_fail = matches!(planned.wrong, FaultKind::Unauthorized | FaultKind::Permanent);
+    let is_completed = played.verdict == "UpdateCompleted";
+    let has_rightly_failed = may_fail && played.verdict.starts_with("UpdateFailed");
+    if !is_completed && !has_rightly_failed {
         return Some(format!("ended as {}", played.verdict));
     }
-    let twice = played.stops.iter().any(|n| *n > if final_word { 2 } else { 1 });
-    let never = completed && played.stops.contains(&0);
-    (twice || never).then(|| format!("{}, instances stopped {:?} times", played.verdict, played.stops))
+
+    let most_stops = if may_fail { 2 } else { 1 };
+    let is_stopped_too_often = played.stops.iter().any(|stops| *stops > most_stops);
+    let is_left_out = is_completed && played.stops.contains(&0);
+    (is_stopped_too_often || is_left_out)
+        .then(|| format!("{}, instances stopped {:?} times", played.verdict, played.stops))
 }
 
 #[test]
@@ -71,8 +76,10 @@ fn an_update_survives_every_single_fault_of_an_append_or_call() {
     for (site, count, wrongs) in [(Site::Append, appends, APPEND_FAULTS), (Site::Call, calls, CALL_FAULTS)] {
         cases.extend((0..count).flat_map(|at| wrongs.iter().map(move |wrong| Planned { site, at, wrong: *wrong })));
     }
+
     let verdicts: Mutex<BTreeMap<String, u32>> = Mutex::default();
     let failures: Mutex<Vec<(u64, String)>> = Mutex::default();
+
     on_all_processors(0, cases.len() as u64, |number| {
         let planned = cases[number as usize];
         let played = play(&scenario(Some(planned)), None);
@@ -86,9 +93,11 @@ fn an_update_survives_every_single_fault_of_an_append_or_call() {
         }
     });
     println!("{} cases: {appends} appends, {calls} calls", cases.len());
+
     for (verdict, times) in verdicts.into_inner().unwrap() {
         println!("{times:>8} {verdict}");
     }
+
     let failures = failures.into_inner().unwrap();
     let shown: Vec<&str> = failures.iter().map(|(_, text)| text.as_str()).collect();
     assert!(shown.is_empty(), "{} of {} cases\n{}", shown.len(), cases.len(), shown.join("\n"));

@@ -53,6 +53,7 @@ impl Incident {
     pub fn add_to(self, s: &mut Scenario, after: Duration) {
         let at = |delay, act| (Cue::SecondNode, Duration::from_secs(1) + delay, act);
         s.steered = true;
+
         let superseded = |command| {
             [
                 at(Duration::ZERO, Act::Impairs(true)),
@@ -60,6 +61,7 @@ impl Incident {
                 at(Duration::from_secs(150), Act::Impairs(false)),
             ]
         };
+
         match self {
             Self::Superseded => s.cued.extend(superseded(Command::Supersede)),
             Self::SupersededTwice => {
@@ -85,12 +87,14 @@ impl Incident {
 /// with the change. With `leave`, a group starts to terminate a voter in every seed. Must be called after the other generators.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "groups");
-    let (has_groups, is_lifted) = (r.percent(15), r.percent(30));
+    let has_groups = r.percent(15);
+    let is_lifted = r.percent(30);
     match std::env::var("ESDB_ROLLOUT_GROUPS").as_deref() {
         Ok(value) => add(s, &mut r, value == "lift"),
         Err(_) if has_groups => add(s, &mut r, is_lifted),
         Err(_) => return,
     }
+
     let mut r = Random::named(s.seed, "group incident");
     let has_lift = s.cued.iter().any(|(.., act)| *act == Act::OperatorResumesGroups);
     if r.percent(if has_lift { 40 } else { 20 }) {
@@ -100,9 +104,11 @@ pub fn draw(s: &mut Scenario) {
         let incident = if has_lift { Incident::LiftedAfterAdoption } else { Incident::SupersededTwice };
         incident.add_to(s, r.millis(0, 8_000));
     }
+
     let mut r = Random::named(s.seed, "leaving");
-    if !is_lifted && r.percent(30) || std::env::var("ESDB_ROLLOUT_GROUPS").as_deref() == Ok("leave") {
-        let (voter, after) = (r.below(s.world.voters as u64) as usize, r.millis(0, 30_000));
+    if (!is_lifted && r.percent(30)) || std::env::var("ESDB_ROLLOUT_GROUPS").as_deref() == Ok("leave") {
+        let voter = r.below(s.world.voters as u64) as usize;
+        let after = r.millis(0, 30_000);
         s.cued.push((Cue::SecondNode, after, Act::GroupTerminates(voter)));
         s.cued.push((Cue::SecondNode, after + r.millis(20_000, 240_000), Act::GroupReplaces(voter)));
     }
@@ -113,12 +119,14 @@ pub fn add(s: &mut Scenario, r: &mut Random, is_lifted: bool) {
     // blame. Two restrictions rule out such terminations. External stops happen only during a node update (see
     // `Play::act`). A load balancer is used only if no fault keeps a process down.
     s.world.faults.retain(|fault| !matches!(fault, Fault::SomebodyStops { .. }));
+
     let keeps_down = |act: &Act| {
         matches!(
             act,
             Act::Freeze(_) | Act::FreezeLeader | Act::Exit(_) | Act::Kill(_) | Act::KillLeader | Act::HangVolume(_)
         )
     };
+
     let freezes_others = s.world.faults.iter().any(|fault| matches!(fault, Fault::OthersFreeze { .. }));
     let is_steady = !freezes_others
         && !s.acts.iter().any(|(_, act)| keeps_down(act))
@@ -135,6 +143,7 @@ pub fn add(s: &mut Scenario, r: &mut Random, is_lifted: bool) {
             }
         },
     });
+
     if is_lifted {
         let cue =
             r.pick(&[Cue::Suspension, Cue::Suspension, Cue::SecondNode, Cue::Crash]).expect("the list is not empty");
@@ -144,8 +153,13 @@ pub fn add(s: &mut Scenario, r: &mut Random, is_lifted: bool) {
 }
 
 fn failure<T>(code: &str) -> Result<T, FleetError> {
-    let (call, message, request_id) = ("a call".into(), "injected fault".into(), None);
-    Err(FleetError { call, class: classify(code), code: code.into(), message, request_id })
+    Err(FleetError {
+        call: "a call".into(),
+        class: classify(code),
+        code: code.into(),
+        message: "injected fault".into(),
+        request_id: None,
+    })
 }
 
 impl FaultyPorts {
@@ -164,8 +178,11 @@ impl FaultyPorts {
         if self.shared.bug == Some(if suspends { Bug::SkipsTheSuspension } else { Bug::ForgetsTheResume }) {
             return Ok(Done { request_id: None });
         }
+
         let what = format!("{} {processes} of {group}", if suspends { "suspend" } else { "resume" });
-        let (fleet, name, names) = (self.fleet.clone(), group.to_owned(), processes.clone());
+        let fleet = self.fleet.clone();
+        let name = group.to_owned();
+        let names = processes.clone();
         let effect = || async move {
             if suspends {
                 fleet.suspend_processes(&name, &names).await
@@ -173,10 +190,12 @@ impl FaultyPorts {
                 fleet.resume_processes(&name, &names).await
             }
         };
-        let me = (self.life.incarnation, self.life.was_cut(Side::Store, Duration::from_secs(5)));
+
+        let me = self.life.incarnation;
+        let is_cut_off = self.life.was_cut(Side::Store, Duration::from_secs(5));
         self.other_aws_call(
             what,
-            |checker, now| checker.changes_group(now, me, suspends, group, processes.as_slice()),
+            |checker, now| checker.changes_group(now, me, is_cut_off, suspends, group, processes.as_slice()),
             effect,
         )
         .await

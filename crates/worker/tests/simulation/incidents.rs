@@ -31,15 +31,19 @@ impl Cause {
             let name = &w.config().names[*n];
             is_listed(name)
                 || is_listed(&w.address(*n).to_string())
-                || *n < w.config().voters && !plans(events, name) && is_listed("an unidentified voter")
+                || (*n < w.config().voters && !plans(events, name) && is_listed("an unidentified voter"))
         };
+
         let mut causes = Vec::from_iter((0..w.node_count()).filter(is_down).map(Self::Down));
         for left in events.iter().filter(|e| e.kind == "GroupLeftSuspended") {
             let suspended =
                 |process: &str| Self::Suspended { group: left.text("group").into(), process: process.into() };
             causes.extend(left.list("processes").filter_map(|process| process.as_str()).map(suspended));
         }
-        causes.extend(events.iter().any(|e| e.is_end() && e.text("code") == "dataLost").then_some(Self::DataLoss));
+
+        if events.iter().any(|e| e.is_end() && e.text("code") == "dataLost") {
+            causes.push(Self::DataLoss);
+        }
         causes
     }
 
@@ -106,11 +110,14 @@ impl IncidentCheck {
                 }
                 return;
             }
-            let (mut history, causes) = (History::default(), Cause::all(events, w));
+
+            let mut history = History::default();
+            let causes = Cause::all(events, w);
             events.iter().for_each(|e| history.push(e.decode(update)));
             let account = Account::in_history(UpdateId(update), &history, &Heard::default(), START + w.now());
             let found = Findings::of(&history, &account);
             self.resolve(c, w, UpdateId(update), &found, bug);
+
             if let Some(incident) = FinalIncident::of(&found, |_| update) {
                 c.note(w.now(), format!("an incident is opened for {causes:?}"));
                 let unrepaired = causes.iter().filter(|cause| cause.holds(w)).cloned().collect();

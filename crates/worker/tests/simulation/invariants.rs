@@ -281,7 +281,8 @@ impl Checker {
 
     /// Applies the tighter bounds, for a scenario in which nothing disturbs the polling of the nodes.
     pub fn reliable_polling(&mut self) {
-        (self.noticed_within, self.lag_noticed_within) = (NOTICED_WITHIN_RELIABLY, LAG_NOTICED_WITHIN_RELIABLY);
+        self.noticed_within = NOTICED_WITHIN_RELIABLY;
+        self.lag_noticed_within = LAG_NOTICED_WITHIN_RELIABLY;
     }
 
     pub fn note(&mut self, at: Duration, what: impl std::fmt::Display) {
@@ -323,6 +324,7 @@ impl Checker {
                 self.free_at.insert(kind, cluster.now());
             }
         }
+
         self.observe_store_leader(cluster.now(), store);
         self.is_own_store = std::ptr::eq(cluster, store);
         self.observe_groups(cluster);

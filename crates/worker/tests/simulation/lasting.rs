@@ -90,16 +90,20 @@ pub fn draw(s: &mut Scenario) {
     use Damage::*;
     let mut r = Random::named(s.seed, "lasting");
     let share = std::env::var("ESDB_ROLLOUT_LASTING").map_or(SHARE, |share| share.parse().expect("a percentage"));
+
     // The rules' time limits do not allow for the seeds in which a node takes hours to start or to catch up.
     if !r.percent(share) || s.ends_within > Scenario::calm(s.seed).ends_within {
         return;
     }
-    let (voters, count) = (s.world.voters, s.world.names.len());
+
+    let voters = s.world.voters;
+    let count = s.world.names.len();
     let mut nodes: Vec<usize> = (voters..count).filter(|_| r.percent(75)).collect();
     if r.percent(if nodes.is_empty() { 80 } else { 25 }) {
         let first = r.below(voters as u64) as usize;
         nodes.extend((0..(voters - 1) / 2).filter(|i| *i == 0 || r.percent(50)).map(|i| (first + i) % voters));
     }
+
     let damages = [Killed, Killed, Stopped, Stopped, Terminated, Terminated, NeverBoots, NeverStarts, VolumeHangs];
     let damage = |n| LastingFault::Node(n, r.pick(&damages).expect("the list is not empty"));
     let mut faults: Vec<LastingFault> = nodes.into_iter().map(damage).collect();
@@ -113,6 +117,7 @@ pub fn draw(s: &mut Scenario) {
         s.acts.retain(|(_, act)| !matches!(act, Act::LoseData(..)));
         s.world.faults.retain(|fault| !matches!(fault, Fault::ComesBackEmpty { .. }));
     }
+
     let end = s.heal_at.as_millis().min(100_000) as u64;
     s.acts.extend(faults.into_iter().map(|f| (r.millis(0, end) * u32::from(r.percent(85)), Act::Breaks(f))));
     s.acts.sort_by_key(|(at, _)| *at);

@@ -147,6 +147,7 @@ fn script(r: &mut Random) -> Script {
         Declared::Machine => (50, 75),
     };
     let restarts_service = r.percent(at_once);
+
     // A command that declares `service` restarts it only once. The worker waits for a second restart only with
     // `machine`.
     let is_late = r.percent(later) && !(declared == Declared::Service && restarts_service);
@@ -172,12 +173,14 @@ fn hooks(r: &mut Random, s: &mut Scenario) {
     if !r.percent(25) && std::env::var_os("ESDB_ROLLOUT_HOOKS").is_none() {
         return;
     }
+
     let mut hook = |percent| {
         let takes = (0, if r.percent(30) { HOOK_LIMIT.as_millis() as u64 } else { 2_000 });
         let fails = r.pick(&[0, 0, 0, 30, 70, 100]).expect("the list is not empty");
         r.percent(percent).then_some(Hook { takes, fails })
     };
     s.hooks = Hooks { before_node: hook(80), after_node: hook(80), while_out: hook(50), missing_on: None };
+
     // Some other worker must have the hooks and be allowed to update every node.
     if s.workers > 1 && s.on_a_node.is_none() && r.percent(30) {
         s.hooks.missing_on = Some(r.below(s.workers as u64) as usize);
@@ -204,9 +207,14 @@ fn probe(r: &mut Random, s: &mut Scenario, is_command: bool) {
     let is_short = s.ends_within == Scenario::calm(s.seed).ends_within
         && s.world.catch_up_bytes_per_second >= 50_000_000
         && !(is_command && s.script.declared == Declared::Machine);
-    if !(is_short && (r.percent(5) || std::env::var_os("ESDB_ROLLOUT_PROBE").is_some())) {
+    if !is_short {
         return;
     }
+
+    if !r.percent(5) && std::env::var_os("ESDB_ROLLOUT_PROBE").is_none() {
+        return;
+    }
+
     add_option(s, "WithProbe");
     if r.percent(70) {
         s.request["probe"] = json!({ "maxWriteGapSeconds": r.pick(&[1, 3, 10]) });

@@ -15,14 +15,17 @@ pub fn draw(s: &mut Scenario) {
     let is_lasting = s.on_call_after.is_some();
     let is_drawn = r.percent(if is_lasting { 35 } else { 8 }) || std::env::var_os("ESDB_ROLLOUT_MISLEADING").is_some();
     let count = s.world.names.len();
+
     // A single node has no peers that could vouch for it.
     if !is_drawn || count == 1 {
         return;
     }
+
     let damaged = s.acts.iter_mut().find_map(|(at, act)| match *act {
         Act::Breaks(LastingFault::Node(n, _)) => Some((*at, n, act)),
         _ => None,
     });
+
     match damaged {
         // A group's replacement gets another address.
         Some((at, n, act)) if r.percent(50) && s.groups.is_none() => {
@@ -37,6 +40,7 @@ pub fn draw(s: &mut Scenario) {
             s.acts.push((at, Act::Hazard(Hazard::Unreachable(n), r.millis(5_000, 300_000))));
         }
     }
+
     s.acts.sort_by_key(|(at, _)| *at);
     s.steered = true;
 }

@@ -109,36 +109,45 @@ impl OnCall {
         c: &mut Checker,
         now: Duration,
     ) -> Option<Append> {
-        let (status, progress) = (&account.status, &account.progress);
+        let status = &account.status;
+        let progress = &account.progress;
         let has_alert = status.alerts().next().is_some();
         if !has_ended && !has_alert && status.steps.is_empty() {
             self.due = None;
             return None;
         }
+
         let takes = || now + std::mem::take(&mut self.absence) + self.random.millis(0, 60_000);
         if now < *self.due.get_or_insert_with(takes) {
             return None;
         }
+
         self.due = None;
         if has_ended {
             return self.next_request(account, None, c, now);
         }
-        let (update, state) = (progress.update.0, history.state());
+
+        let update = progress.update.0;
+        let state = history.state();
         let append = |kind, data| Some(Append { update, after: state.last_revision().map(|last| last.0), kind, data });
         let answer = |revision: u64| json!({ "answers": revision, "by": APPROVER, "why": ADVISED });
         let rollback = Verb::Rollback { of: Some(UpdateId(update)), in_window: false };
+
         // Some operators prefer a rollback to the advice.
         let obeys = self.commands < COMMANDS_MAX && (self.has_rolled_back || self.random.percent(80));
+
         // Every fault that can be repaired has been, so a remedy changes nothing.
         let has_remedy = status.steps.iter().any(|step| step.action == Action::Remedy);
-        for step in status.steps.iter().filter(|_| obeys) {
+        let steps = if obeys { &status.steps[..] } else { &[] };
+        for step in steps {
             let (kind, data) = match step.action {
                 Action::Resume => ("ResumeRequested", json!({ "why": ADVISED })),
                 Action::Retry { .. } => {
                     self.commands += 1;
                     return steer(
                         Verb::Retry(UpdateId(update)),
-                        (APPROVER, Some(ADVISED)),
+                        APPROVER,
+                        Some(ADVISED),
                         state.last_revision(),
                         c,
                         now,
@@ -146,9 +155,10 @@ impl OnCall {
                 }
                 Action::Approve { answers } => ("ApprovalGranted", answer(answers.0)),
                 Action::Rollback if !self.has_rolled_back => {
-                    (self.has_rolled_back, self.absence) = (true, ROLLBACK_TIME);
+                    self.has_rolled_back = true;
+                    self.absence = ROLLBACK_TIME;
                     self.commands += 1;
-                    return steer(rollback, (ON_CALL, Some(ADVISED)), state.last_revision(), c, now);
+                    return steer(rollback, ON_CALL, Some(ADVISED), state.last_revision(), c, now);
                 }
                 // See `advised_launch`.
                 Action::Apply | Action::Recover if !has_remedy => return None,
@@ -163,14 +173,16 @@ impl OnCall {
             self.commands += 1;
             return append(kind, data);
         }
+
         let is_blocked = has_alert || progress.paused;
         if !is_blocked || progress.cancelling {
             return None;
         }
+
         match self.random.below(4) {
             0 | 1 if !std::mem::replace(&mut self.has_rolled_back, true) => {
                 self.absence = ROLLBACK_TIME;
-                steer(rollback, (ON_CALL, None), state.last_revision(), c, now)
+                steer(rollback, ON_CALL, None, state.last_revision(), c, now)
             }
             2 if self.has_requests_left() => self.next_request(account, Some(update), c, now),
             _ => append("CancelRequested", json!({ "by": ON_CALL })),
@@ -188,7 +200,10 @@ impl OnCall {
         if !self.has_requests_left() {
             return None;
         }
-        (self.requests, self.commands, self.has_rolled_back) = (self.requests + 1, 0, false);
+        self.requests = self.requests + 1;
+        self.commands = 0;
+        self.has_rolled_back = false;
+
         // An alert about a member outlasts the update, so the new one gets some time.
         self.absence = self.random.millis(0, 120_000);
         let mut data = self.request.clone();
@@ -208,6 +223,7 @@ impl OnCall {
             1 if is_resize && data.get("fallbackTypes").is_none() => data["targetInstanceType"] = json!("m6i.2xlarge"),
             _ => {}
         }
+
         data["by"] = json!(ON_CALL);
         if let Some(update) = supersedes {
             data["supersedes"] = json!(update);
@@ -219,7 +235,8 @@ impl OnCall {
 /// Types `rollback` or `retry` for an unfinished update that was last seen at revision `seen`.
 fn steer(
     verb: Verb,
-    (by, why): (&str, Option<&str>),
+    by: &str,
+    why: Option<&str>,
     seen: Option<Revision>,
     c: &mut Checker,
     now: Duration,

@@ -55,6 +55,7 @@ pub fn draw(s: &mut Scenario) {
         s.world.faults.retain(|fault| !matches!(fault, Fault::ComesBackEmpty { .. }));
         s.steered = true;
     }
+
     policy(&mut r, s, count);
     if r.percent(40) {
         let slow = r.percent(30);
@@ -75,6 +76,7 @@ fn policy(r: &mut Random, s: &mut Scenario, count: usize) {
     if r.percent(25) {
         request["onFailure"] = json!(r.pick(&["rollBackNode", "rollBackAll", "hold"]));
     }
+
     if r.percent(15) {
         request["onSilentNode"] = json!(r.pick(&["hold", "reboot", "reboot"]));
         s.first_answer_timeout = Duration::from_secs(30 + r.below(90));
@@ -83,11 +85,13 @@ fn policy(r: &mut Random, s: &mut Scenario, count: usize) {
             s.world.faults.push(Fault::StaysSilent { node: r.below(count as u64) as usize, for_: None });
         }
     }
+
     if r.percent(12) {
         let gates: Vec<&str> =
             ["beforeLeader", "afterFirst", "eachNode"].into_iter().filter(|_| r.percent(50)).collect();
         request["gates"] = json!(gates);
     }
+
     if r.percent(8) {
         // A window that closes for a while and soon reopens.
         let every = 2 + r.below(3);
@@ -95,9 +99,11 @@ fn policy(r: &mut Random, s: &mut Scenario, count: usize) {
         request["window"] =
             json!({ "cron": format!("*/{every} * * * *"), "minutes": 1 + r.below(every - 1), "timeZone": zone });
     }
+
     if r.percent(6) {
         request["notBefore"] = json!(format!("2026-01-01T00:0{}:{:02}Z", r.below(2), r.below(60)));
     }
+
     if r.percent(8) {
         let nodes: Vec<&String> = s.world.names.iter().filter(|_| r.percent(50)).collect();
         request["nodes"] = json!(nodes);
@@ -105,6 +111,7 @@ fn policy(r: &mut Random, s: &mut Scenario, count: usize) {
             request["nodes"] = json!([s.world.names[0]]);
         }
     }
+
     s.steered |= *request != before;
 }
 
@@ -166,15 +173,18 @@ impl Responder {
                     ("UpdateParked", _) => ("RetryRequested", answers(e.revision)),
                     _ => continue,
                 };
+
                 if !self.answered.insert((*update, e.revision)) || r.percent(operator.silent) {
                     continue;
                 }
+
                 let at = now + r.millis(operator.after.0, operator.after.1);
                 let says = |at, data: &Value| Response { at, update: *update, kind: answer.0, data: data.clone() };
                 if r.percent(operator.old) {
                     let old = json!({ "answers": r.below(e.revision.max(1)), "by": APPROVER });
                     self.due.push(Response { kind: "ApprovalGranted", ..says(at, &old) });
                 }
+
                 self.due.push(says(at, &answer.1));
                 if r.percent(operator.twice) {
                     let later = at + r.millis(0, 5_000);
@@ -201,18 +211,22 @@ pub fn unblocking_command(history: &[Entry], may_resume: bool) -> Option<(&'stat
         let answers = |e: &Entry| e.data.get("answers").and_then(Value::as_u64) == Some(request.revision);
         history.iter().any(|e| e.kind == kind && e.revision > request.revision && answers(e))
     };
+
     // An approval request after which no node has been selected.
     let awaited = newest(&["ApprovalAwaited", "NodeSelected"]).filter(|e| e.kind == "ApprovalAwaited");
     let held = newest(&["UpdateParked"]).filter(|e| {
         e.text("code") == "heldAfterFailure"
             && !history.iter().any(|f| decides_failure(history, f, e.revision) && f.revision > e.revision)
     });
+
     if history.last()?.is_end() {
         return None;
     }
+
     if paused && !resuming && may_resume {
         return Some(("ResumeRequested", json!({ "by": "ann" })));
     }
+
     if let Some(held) = held {
         let tried = history.iter().filter(|e| e.kind == "RetryRequested").count();
         return Some(if tried < 3 {
@@ -221,16 +235,19 @@ pub fn unblocking_command(history: &[Entry], may_resume: bool) -> Option<(&'stat
             ("CancelRequested", json!({ "by": "ann" }))
         });
     }
+
     // Only an operator can open these gates.
     let parked = newest(&["UpdateParked", "NodeSelected", "RestartSeen", "RestartNotSeen"]);
     let parked = parked.filter(|e| {
         ["writeGap", "restart", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed"]
             .contains(&e.text("gate"))
     });
+
     // A retry that refers to another event is refused, and leaves the gate closed.
     if let Some(parked) = parked.filter(|parked| !is_answered(parked, "RetryRequested")) {
         return Some(("RetryRequested", json!({ "answers": parked.revision, "by": APPROVER })));
     }
+
     // A rollback waits only at the `dataUnknown` gate.
     let awaited = awaited.filter(|a| a.text("gate") == "dataUnknown" || !is_rolling_back(history));
     let awaited = awaited.filter(|a| !paused && !is_answered(a, "ApprovalGranted"))?;

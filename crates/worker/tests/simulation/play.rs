@@ -147,11 +147,13 @@ impl Play {
         if let Some(limit) = scenario.licensed_vcpus {
             cluster.with(|w| w.install_license(limit));
         }
+
         scenario.leader_load.into_iter().for_each(|load| cluster.with(|w| w.set_leader_load(load)));
         scenario.workloads.iter().for_each(|workloads| cluster.with(|w| workloads.create(w)));
         if scenario.launched_by_terraform {
             cluster.with(|w| (0..w.node_count()).for_each(|n| w.set_client_token(n, "terraform-1")));
         }
+
         let store = if scenario.store_elsewhere {
             let config = WorldConfig {
                 faults: vec![],
@@ -164,20 +166,24 @@ impl Play {
         } else {
             cluster.clone()
         };
+
         scenario.groups.iter().for_each(|groups| cluster.with(|w| groups.create(w)));
         let mut checker = cluster.with(|w| Checker::new(w));
-        (checker.maps_nodes, checker.mistaken_replica) = (scenario.maps_nodes, scenario.mistaken_replica);
+        checker.maps_nodes = scenario.maps_nodes;
+        checker.mistaken_replica = scenario.mistaken_replica;
         checker.command_leaves_nodes_serving =
             scenario.script.declared == Declared::Nothing && scenario.request.get("run").is_some();
         if scenario.world.faults.iter().any(|f| matches!(f, Fault::SomebodyChangesType { .. })) {
             (0..scenario.world.names.len()).for_each(|n| checker.operator_changed_type(n));
         }
+
         let is_command = |act: &Act| matches!(act, Act::Command(_));
         let mut acts = scenario.acts.iter().map(|(_, act)| act).chain(scenario.cued.iter().map(|(.., act)| act));
         checker.is_undisturbed = scenario.world.faults.is_empty() && acts.all(is_command);
         if scenario.reliable_polling() {
             checker.reliable_polling();
         }
+
         let shared = Arc::new(Shared {
             cluster: cluster.clone(),
             store: store.clone(),
@@ -193,6 +199,7 @@ impl Play {
             group_access: scenario.groups.as_ref().map(|groups| groups.access).unwrap_or_default(),
             counted: Default::default(),
         });
+
         let began = Instant::now();
         Play {
             shared,
@@ -228,6 +235,7 @@ impl Play {
             crate::scavenges::prepare(&self.shared.cluster, &self.scenario.scavenges).await;
             self.began = Instant::now();
         }
+
         let request = self.scenario.request.clone();
         let waivers = self.scenario.waivers.iter().map(|check| ("CheckWaived", waiver(check)));
         let events = [("UpdateRequested", request)].into_iter().chain(waivers).collect();
@@ -237,6 +245,7 @@ impl Play {
             && !self.scenario.steered
             && self.scenario.wire == Wire::default()
             && self.scenario.world.faults.is_empty();
+
         let mut next = 0;
         let quorum_at = self.began + self.scenario.heal_at;
         let mut all_at = quorum_at + if calm { Duration::ZERO } else { REST_HEALS_AFTER };
@@ -254,11 +263,13 @@ impl Play {
                 }
                 next += 1;
             }
+
             self.end_outdated_applies();
             self.tend_workers();
             if !self.healed {
                 self.follow_cues(tick).await;
             }
+
             if !quorum_healed && tick >= quorum_at {
                 quorum_healed = true;
                 self.heal(true);
@@ -267,17 +278,21 @@ impl Play {
                 self.healed = true;
                 self.heal(false);
             }
+
             // A freeze whose append is still under way could be stored after the thaw.
             if self.healed && self.was_frozen && Arc::strong_count(&self.under_way) == 1 {
                 self.was_frozen = false;
                 self.act(Act::ThawCluster).await;
             }
             self.report_worker_availability();
+
             // A command that arrives after this point is seen by the next observation.
             let said_all = Arc::strong_count(&self.under_way) == 1;
             self.shared.observe(|c, w| c.lasting.iter().for_each(|fault| fault.persist(w)));
+
             if self.whole_second(tick) {
-                let (holder, has_hooks) = (self.holder_access(), self.a_live_process_has_the_hooks());
+                let holder = self.holder_access();
+                let has_hooks = self.a_live_process_has_the_hooks();
                 self.shared.observe(|c, w| {
                     status.compare(c, w);
                     incidents.compare(c, w, &status, self.shared.bug);
@@ -287,6 +302,7 @@ impl Play {
                     c.check_waiting(w, holder, has_hooks);
                 });
             }
+
             self.answer().await;
             if let Some(undoer) = &mut undoer
                 && said_all
@@ -296,6 +312,7 @@ impl Play {
                     self.send(append);
                 }
             }
+
             if said_all && self.ended() && undoer.as_ref().is_none_or(Undoer::is_done) {
                 if self.healed && !on_call.as_ref().is_some_and(OnCall::has_requests_left) {
                     break;
@@ -303,6 +320,7 @@ impl Play {
                 // All updates have ended, so repair early.
                 all_at = all_at.min(tick + AFTERMATH);
             }
+
             if self.healed && self.whole_second(tick) {
                 self.repair_nodes();
                 if (tick - self.began).as_secs().is_multiple_of(RESIGN_EVERY) {
@@ -318,6 +336,7 @@ impl Play {
                     Some(_) => {}
                 }
             }
+
             let within = if on_call.is_some() { ON_CALL_FOR } else { self.scenario.ends_within };
             if tick >= all_at + within {
                 if self.shared.observe(|c, w| c.is_quorum_terminated(w)) {
@@ -329,12 +348,15 @@ impl Play {
                 self.shared.checker(|c| c.violation("L1", now, what));
                 break;
             }
+
             tick += OBSERVE_EVERY;
             sleep_until(tick).await;
         }
+
         if self.ended() {
             self.shared.observe(|c, w| incidents.compare(c, w, &status, self.shared.bug));
         }
+
         // Let requests that are still in flight arrive.
         sleep(Duration::from_secs(15)).await;
         let update = self.update;
@@ -345,6 +367,7 @@ impl Play {
                 running.task.abort();
             }
         }
+
         let lasted = self.began.elapsed();
         let counted = [0, 1].map(|site: usize| self.shared.counted[site].load(Ordering::SeqCst));
         self.shared.checker(|c| Played {
@@ -370,16 +393,23 @@ impl Play {
         let unattended = is_unattended.then(|| self.shared.observe(|_, w| status.unattended(w)));
         self.advised_launch =
             unattended.as_ref().and_then(|account| self.shared.observe(|c, w| advised_launch(account, c, w.now())));
+
         let (append, is_over) = self.shared.observe(|c, w| {
             let (account, history) = status.shown(w);
             let has_alert = account.status.alerts().next().is_some();
             let is_over = c.check_liveness(w.now(), has_alert, account.progress.verdict == "parked");
+
             // Between two updates, the status is still that of the first.
-            let is_current = has_ended || c.active.is_some() && history.state().end.is_none();
+            let is_current = has_ended || (c.active.is_some() && history.state().end.is_none());
             let may_act = is_current && !is_over && Arc::strong_count(&self.under_way) == 1;
+            if !may_act {
+                return (None, is_over);
+            }
+
             let account = unattended.as_ref().unwrap_or(&account);
-            (may_act.then(|| on_call.attend(account, history, has_ended, c, w.now())).flatten(), is_over)
+            (on_call.attend(account, history, has_ended, c, w.now()), is_over)
         });
+
         if let Some(append) = append {
             self.send(append);
         }
@@ -441,6 +471,7 @@ impl Play {
         // An `apply` counts even while it runs no worker, because it must start one when that is needed.
         let free = lives().filter(is_awake).any(|r| !r.life.is_cut(Side::Ec2));
         let now = self.shared.cluster.with(|w| w.now());
+
         // If no voter of the event store responds, only the lease holder can know about the current node.
         let store_answers = |w: &mut World| (0..w.config().voters).any(|n| w.reachability(n) == Reachability::Answers);
         let store_answers = self.shared.store.with(store_answers);
@@ -464,14 +495,16 @@ impl Play {
         let Some(life) = running.map(|r| &r.life).filter(|life| !life.is_dead() && !life.is_paused()) else {
             return HolderAccess::default();
         };
+
         let Wire { node_lost, node_slow, describe_fails, describe_stale, describe_misses, slow_ms, .. } =
             self.scenario.wire;
         let Wire { append_lost, append_response_lost, append_late, read_lost, ec2_refused, ec2_late, .. } =
             self.scenario.wire;
-        let is_reliable = |faults: &[u32]| self.healed || slow_ms == 0 && faults.iter().all(|percent| *percent == 0);
+        let is_reliable = |faults: &[u32]| self.healed || (slow_ms == 0 && faults.iter().all(|percent| *percent == 0));
         let observes = is_reliable(&[node_lost, node_slow, describe_fails, describe_stale, describe_misses])
             && !life.is_cut(Side::Nodes)
             && !life.is_cut(Side::Ec2);
+
         let records = observes
             && is_reliable(&[append_lost, append_response_lost, append_late, read_lost, ec2_refused, ec2_late])
             && (self.healed || self.shared.appends_take.lock().unwrap().is_none())
@@ -533,6 +566,7 @@ impl Play {
                 let now = self.shared.cluster.with(|w| w.now());
                 self.shared.checker(|c| c.worker_dies(now));
             }
+
             let Slot { running, comes_up, is_retired, .. } = &self.workers[i];
             let is_wanted = !self.follows_steps || self.advised_launch.is_some();
             if is_wanted && running.is_none() && *comes_up <= now && !off && (self.healed || !is_retired) {
@@ -545,12 +579,14 @@ impl Play {
         // If an `apply` was killed before it released the cluster, the worker of the next update does that.
         let is_unreleased =
             self.shared.checker(|c| c.active.is_some_and(|u| c.histories[&u].iter().any(Entry::is_end)));
-        let (lives, is_apply) = (self.workers[slot].lives.clone(), slot < self.scenario.applies && !is_unreleased);
+        let lives = self.workers[slot].lives.clone();
+        let is_apply = slot < self.scenario.applies && !is_unreleased;
         let life = WorkerProcess::new(self.scenario.seed, slot, lives.fetch_add(1, Ordering::SeqCst) + 1, is_apply);
         if self.shared.hazard_since(Hazard::WrongAccount(slot)).is_some() && self.shared.bug.is_none() {
             // No call from another account reaches the cluster's instances.
             life.cut_off(Side::Ec2, self.scenario.heal_at + REST_HEALS_AFTER);
         }
+
         let build = self.builder(slot);
         if !is_apply {
             self.shared.note(format_args!("{} starts", who(life.incarnation)));
@@ -561,30 +597,42 @@ impl Play {
             });
             return Running { life, task, apply: None };
         }
+
         let launches = &mut self.scenario.launches;
         let launch = if self.healed || launches.is_empty() { Launch::Finish } else { launches.remove(0) };
         let launch = self.advised_launch.take().unwrap_or(launch);
         self.shared.note(format_args!("{} starts as apply: {launch:?}", who(life.incarnation)));
+
         // `apply` runs the latest stored request, unless that has ended before the update that it supersedes.
         let update = self.shared.checker(|c| {
             let latest =
                 c.histories.iter().max_by_key(|(_, history)| (!history.iter().any(Entry::is_end), history[0].at));
             latest.map_or(self.update, |(update, _)| *update)
         });
-        let (update, handle) = (UpdateId(update), Arc::<apply::Handle>::default());
+        let update = UpdateId(update);
+        let handle = Arc::<apply::Handle>::default();
         let process = apply::Process { launch, update, slot, life: life.clone(), lives, build, handle: handle.clone() };
         Running { life, task: tokio::spawn(process.run()), apply: Some(handle) }
     }
 
     /// Returns the function that creates a slot's worker for an incarnation, and its ports.
     fn builder(&self, i: usize) -> apply::Build {
-        let (shared, s, node, created) = (self.shared.clone(), self.scenario.clone(), self.node_under(i), self.created);
-        let (log, client) = (self.store.event_log(), self.cluster.event_log());
-        let (admin, fleet) = (self.cluster.cluster_admin(), self.cluster.fleet());
+        let shared = self.shared.clone();
+        let s = self.scenario.clone();
+        let node = self.node_under(i);
+        let created = self.created;
+        let log = self.store.event_log();
+        let client = self.cluster.event_log();
+        let admin = self.cluster.cluster_admin();
+        let fleet = self.cluster.fleet();
+
         Box::new(move |life| {
             let now = shared.cluster.with(|w| w.now());
             shared.checker(|c| c.comes_up(life.incarnation, now, node));
-            shared.checker(|c| c.without_hooks.extend((s.hooks.missing_on == Some(i)).then_some(life.incarnation)));
+            if s.hooks.missing_on == Some(i) {
+                shared.checker(|c| c.without_hooks.insert(life.incarnation));
+            }
+
             let ports = Arc::new(FaultyPorts {
                 shared: shared.clone(),
                 life: life.clone(),
@@ -600,6 +648,7 @@ impl Play {
                 views: Arc::default(),
                 own_ids: Arc::default(),
             });
+
             let voters = s.configured_voters.unwrap_or(s.world.voters);
             let handle = ClusterHandle {
                 seeds: shared.cluster.with(|w| (0..w.node_count().min(SEEDS)).map(|n| w.address(n).clone()).collect()),
@@ -614,6 +663,7 @@ impl Play {
                 admin: ports.clone(),
                 fleet: ports.clone(),
             };
+
             // Each worker of an `apply` has a new name, whereas a restarted service keeps its name.
             let name = if i < s.applies { format!("{}-apply", who(life.incarnation)) } else { format!("w{}", i + 1) };
             let inner = SystemClock::start_at(START + created.elapsed());
@@ -639,12 +689,13 @@ impl Play {
 
     /// Appends events, given as type and data, in one batch. They are dropped if the stream is no longer at `after`.
     fn append_all(&mut self, stream: StreamName, events: Vec<(&str, serde_json::Value)>, after: Option<Revision>) {
-        let new_event = |(kind, data): (&str, serde_json::Value)| {
+        let mut new_events = Vec::new();
+        for (kind, data) in events {
             self.commands += 1;
             let id = Uuid::from_u128(0xc0_0000 + u128::from(self.commands));
-            NewEvent { id, event_type: kind.to_owned(), data, metadata: serde_json::Value::Null }
-        };
-        let events: Vec<NewEvent> = events.into_iter().map(new_event).collect();
+            new_events.push(NewEvent { id, event_type: kind.to_owned(), data, metadata: serde_json::Value::Null });
+        }
+
         let log = self.store.event_log();
         let under_way = self.under_way.clone();
         tokio::spawn(async move {
@@ -652,7 +703,7 @@ impl Play {
                 if let Ok(last) = log.read_last(&stream).await {
                     let expected = Expected::after(last.map(|e| e.revision));
                     let is_outdated = after.is_some_and(|after| expected != Expected::Exact(after));
-                    if is_outdated || log.append(&stream, expected, events.clone()).await.is_ok() {
+                    if is_outdated || log.append(&stream, expected, new_events.clone()).await.is_ok() {
                         break;
                     }
                 }
@@ -667,6 +718,7 @@ impl Play {
         if !quiet {
             self.shared.note(format_args!("act {act:?}"));
         }
+
         let running = |i: usize| self.workers[i].running.as_ref();
         match act {
             Act::Breaks(fault) => self.shared.observe(|c, w| fault.begin(c, w)),
@@ -701,17 +753,17 @@ impl Play {
                 }
             }
             Act::OperatorSetsPriority(n, priority) => {
-                let (told, now) = self.shared.cluster.with(|w| {
+                let (process, priority, now) = self.shared.cluster.with(|w| {
                     w.set_priority(n, priority);
-                    ((w.process_id(n), w.priority(n)), w.now())
+                    (w.process_id(n), w.priority(n), w.now())
                 });
-                self.shared.checker(|c| c.operator_changed_priority(n, told, now));
+                self.shared.checker(|c| c.operator_changed_priority(n, process, priority, now));
             }
             Act::OperatorTerminates => {
                 let ours = self.shared.checker(|c| (0..self.scenario.world.names.len()).find(|n| c.is_ours(*n)));
                 self.shared.cluster.with(|w| {
                     let gone = (0..w.node_count()).any(|n| w.instance_state(n) == InstanceState::Terminated);
-                    if let Some(n) = ours.filter(|_| !gone) {
+                    if !gone && let Some(n) = ours {
                         lasting::terminate(w, n);
                     }
                 });
@@ -832,9 +884,15 @@ impl Play {
 
     /// Lets the simulated operator respond to events that need attention.
     async fn answer(&mut self) {
-        let Some(operator) = self.scenario.operator.as_ref().filter(|_| !self.healed) else { return };
+        if self.healed {
+            return;
+        }
+
+        let Some(operator) = &self.scenario.operator else { return };
+
         let now = self.began.elapsed();
-        let (responder, random) = (&mut self.responder, &mut self.random);
+        let responder = &mut self.responder;
+        let random = &mut self.random;
         self.shared.checker(|c| responder.notice(operator, random, now, &c.histories));
         for said in self.responder.due(now) {
             self.shared.note(format_args!("operator sends {} {}", said.kind, said.data));
@@ -846,6 +904,7 @@ impl Play {
     fn heal(&mut self, quorum_only: bool) {
         self.shared.note(if quorum_only { "a majority is repaired" } else { "everything is repaired" });
         self.shared.observe(|c, w| c.replace_leaving_members(w));
+
         let checker = &self.shared.checker;
         self.shared.cluster.with(|w| {
             w.cease_faults();
@@ -866,9 +925,11 @@ impl Play {
                 }
             }
         });
+
         if self.shared.store_elsewhere {
             self.shared.store.with(|w| (0..3).for_each(|n| repair(w, n)));
         }
+
         if !quorum_only {
             // The other installation removes its tags.
             let strange = |tag: &String| tag == OTHER_INSTALLATION_TAG;

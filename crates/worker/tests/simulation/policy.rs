@@ -79,7 +79,7 @@ pub fn decides_failure(history: &[Entry], e: &Entry, failure: u64) -> bool {
 fn fails(e: &Entry) -> bool {
     let harmless = ["cancelled", "rolledBack", "foreignChange"];
     ["NodeFailed", "CanaryFailed"].contains(&e.kind.as_str())
-        || e.kind == "NodeRolledBack" && !harmless.contains(&e.text("code"))
+        || (e.kind == "NodeRolledBack" && !harmless.contains(&e.text("code")))
 }
 
 /// Whether that gate is approved for that node. An approval counts only if it refers to the latest `ApprovalAwaited`
@@ -111,6 +111,7 @@ pub fn check(
     let request = history.first().map(|e| &e.data).unwrap_or(&Value::Null);
     let node = entry.text("node");
     let since_selected = || history.iter().rev().take_while(|e| e.kind != "NodeSelected");
+
     let begins = match entry.kind.as_str() {
         "NodeSelected" | "PriorityLoweringRequested" | "ResignationRequested" | "TaskStarted" => true,
         "ElectionRequested" => !is_recovery(entry),
@@ -120,15 +121,19 @@ pub fn check(
         }
         _ => false,
     };
+
     if begins && paused(history) {
         broken.push(("L3", "while paused".into()));
     }
+
     if begins && paused_by_an_operator(history) {
         broken.push(("pause", "an operator has paused the update, and none has resumed it".into()));
     }
+
     if (begins || entry.kind == "UpdateFailed") && held(history) {
         broken.push(("hold", "no operator has decided about the failure".into()));
     }
+
     if entry.kind == "UpdateAccepted"
         && let Some(at) =
             request.get("notBefore").and_then(Value::as_str).and_then(|t| t.parse::<jiff::Timestamp>().ok())
@@ -136,6 +141,7 @@ pub fn check(
     {
         broken.push(("window", format!("before {at}")));
     }
+
     // An operator's rollback starts immediately. An automatic rollback after a failure respects the window.
     if begins
         && rollback_revision(history).is_none()
@@ -145,6 +151,7 @@ pub fn check(
     {
         broken.push(("window", format!("at {wall} the window is closed")));
     }
+
     let gates = request.get("gates").and_then(Value::as_array);
     let elects = begins && entry.kind == "ElectionRequested";
     if (elects || matches!(entry.kind.as_str(), "PriorityLoweringRequested" | "ResignationRequested"))
@@ -154,6 +161,7 @@ pub fn check(
     {
         broken.push(("gate", format!("{node} is the leader, and its gate was not approved")));
     }
+
     match entry.kind.as_str() {
         "UpdatePaused" => {
             let foreign = |e: &&Entry| e.kind == "ForeignChangeSeen" || e.text("code") == "foreignChange";
@@ -223,6 +231,7 @@ fn selected(
     if named.is_some_and(|nodes| !nodes.iter().any(|n| n.as_str() == Some(node))) {
         broken.push(("S5", "the request does not list this node".into()));
     }
+
     // If it is unknown whether a node kept its data, the next voter needs an approval that was requested afterwards.
     let unknown = |e: &Entry| e.kind == "CaughtUp" && e.data.pointer("/dataKept/kept") == Some(&Value::from("unknown"));
     let doubt = history.iter().rposition(unknown).map(|at| at as u64);
@@ -234,16 +243,20 @@ fn selected(
     if entry.text("role") != "ReadOnlyReplica" && doubt > granted {
         broken.push(("gate", "it is unknown whether a node kept its data".into()));
     }
+
     // After a node has lost its data, no node is stopped until an operator decides how to continue.
     let gone = |e: &Entry| e.data.pointer("/dataKept/kept") == Some(&Value::from("no"));
     let word = |e: &Entry| matches!(e.kind.as_str(), "RetryRequested" | "RollbackRequested");
     if history.iter().rposition(gone) > history.iter().rposition(word) {
         broken.push(("data", "a node lost its data, and no operator has decided how to continue".into()));
     }
+
     if is_rolling_back(history) {
         return;
     }
+
     let results = results(history);
+
     // A skipped node does not start a dwell time.
     let turn_ends = |e: &&Entry| matches!(e.kind.as_str(), "NodeUpdated" | "NodeRolledBack" | "NodeFailed");
     if let Some(dwell) = request.get("dwellSeconds").and_then(Value::as_f64)
@@ -252,6 +265,7 @@ fn selected(
     {
         broken.push(("dwell", format!("{:.1} s after the previous node", sent.saturating_sub(last).as_secs_f64())));
     }
+
     let done = results.values().filter(|e| e.kind == "NodeUpdated").count();
     let gates = request.get("gates").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
     for gate in gates {
@@ -273,14 +287,17 @@ fn check_rollback(history: &[Entry], end: &Entry, w: &World, broken: &mut Vec<(&
     let failed = history.iter().any(|e| e.kind == "NodeFailed");
     let obeyed = plan.is_some_and(|p| {
         let by_command = history.iter().any(|e| e.kind == "RollbackRequested" && e.revision > p.revision);
-        by_command || history.first().is_some_and(|e| e.text("onFailure") == "rollBackAll") && is_rolling_back(history)
+        by_command
+            || (history.first().is_some_and(|e| e.text("onFailure") == "rollBackAll") && is_rolling_back(history))
     });
+
     // A node that could not be rolled back ends the rollback. A restart changes no type, so a different type is an
     // external change.
     let restarts = history.first().is_some_and(|e| e.text("strategy").starts_with("Ec2InstanceRe"));
     if cancelled || failed || !obeyed || restarts || end.text("code") == "unexpectedMember" {
         return;
     }
+
     let members = plan.into_iter().flat_map(|p| p.list("members"));
     let old: BTreeMap<&str, &str> =
         members.filter_map(|m| Some((m.get("node")?.as_str()?, m.get("oldType")?.as_str()?))).collect();

@@ -96,7 +96,7 @@ impl Shared {
 
     /// The same, unless the injected bug is the one that `hides` it.
     fn noticed_since(&self, hazard: Hazard, hides: Bug) -> Option<Duration> {
-        self.hazard_since(hazard).filter(|_| self.bug != Some(hides))
+        if self.bug == Some(hides) { None } else { self.hazard_since(hazard) }
     }
 
     /// Steps the wall clock of all machines.

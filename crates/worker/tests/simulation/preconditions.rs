@@ -57,7 +57,9 @@ pub fn draw(s: &mut Scenario) {
     if !r.percent(15) && std::env::var_os("ESDB_ROLLOUT_PRECONDITIONS").is_none() {
         return;
     }
+
     let lasts = r.millis(5_000, 200_000);
+
     // A real size changes only with the process. This one changes at any time, which a paused worker would miss.
     let has_pauses = s.acts.iter().any(|(_, act)| matches!(act, Act::PauseWorker(..)));
     match r.below(5) {

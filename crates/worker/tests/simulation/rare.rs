@@ -10,7 +10,8 @@ use crate::scenario::{Act, Command, EC2_CODES, OLD, Scenario};
 /// Adds rare faults to a scenario.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "rare");
-    let (voters, count) = (s.world.voters, s.world.voters + s.world.replicas);
+    let voters = s.world.voters;
+    let count = s.world.voters + s.world.replicas;
     let end = s.heal_at.as_millis() as u64;
     let node = |r: &mut Random| r.below(count as u64) as usize;
     let mut faults = Vec::new();
@@ -18,33 +19,41 @@ pub fn draw(s: &mut Scenario) {
         let most = if r.percent(20) { 20 * 60_000 } else { 90_000 };
         faults.push(Fault::StopHangs { node: node(&mut r), for_: r.millis(15_000, most) });
     }
+
     if r.percent(6) {
         let code = r.pick(EC2_CODES).expect("the list is not empty").to_owned();
         faults.push(Fault::EveryStartFails { code, for_: r.millis(5_000, 300_000) });
     }
+
     if r.percent(5) {
         faults.push(Fault::CredentialsExpire { for_: r.millis(5_000, 300_000) });
     }
+
     if r.percent(6) {
         let reasons = ["Server.ScheduledStop", "Client.UserInitiatedShutdown", "Client.InstanceInitiatedShutdown"];
         let reason = r.pick(&reasons).expect("the list is not empty").to_owned();
         faults.push(Fault::SomebodyStops { node: node(&mut r), reason, after: r.millis(100, 30_000) });
     }
+
     if r.percent(4) {
         let to = r.pick(&["m6i.2xlarge", OLD]).expect("the list is not empty").to_owned();
         faults.push(Fault::SomebodyChangesType { to });
     }
+
     if r.percent(6) && voters > 2 {
         faults.push(Fault::OthersFreeze { for_: r.millis(5_000, 180_000) });
     }
+
     if r.percent(10) {
         for _ in 0..1 + r.below(2) {
-            let (at, n) = (r.millis(0, end), r.below(voters as u64) as usize);
+            let at = r.millis(0, end);
+            let n = r.below(voters as u64) as usize;
             let later = at + r.millis(5_000, 150_000);
             s.acts.extend([(at, Act::HangVolume(n)), (later, Act::FreeVolume(n))]);
         }
         s.acts.sort_by_key(|(at, _)| *at);
     }
+
     // A node that takes hours to catch up. This is very rare because it is slow to simulate.
     if r.below(500) == 0 && voters > 2 {
         faults.push(Fault::ComesBackEmpty { node: node(&mut r) });
@@ -54,17 +63,21 @@ pub fn draw(s: &mut Scenario) {
         s.world.load_bytes_per_second = 100;
         s.ends_within += Duration::from_secs(4 * 3600);
     }
+
     if r.percent(8) {
         for _ in 0..1 + r.below(2) {
-            let (at, least) = (r.millis(0, end), r.millis(1_000, 6_000));
+            let at = r.millis(0, end);
+            let least = r.millis(1_000, 6_000);
             let later = at + r.millis(10_000, 180_000);
             s.acts.extend([(at, Act::StoreIsSlow(least)), (later, Act::StoreIsQuick)]);
         }
         s.acts.sort_by_key(|(at, _)| *at);
     }
+
     if r.percent(8) && voters > 2 {
         faults.push(Fault::OthersVolumesCrawl { every: r.millis(1_000, 15_000), for_: r.millis(20_000, 300_000) });
     }
+
     // Volumes are so slow that almost no append is in time, for longer than a node may be down, while leaders and
     // workers crash.
     if r.percent(1) && voters > 2 {
@@ -79,6 +92,7 @@ pub fn draw(s: &mut Scenario) {
         }
         s.acts.sort_by_key(|(at, _)| *at);
     }
+
     s.world.faults.extend(faults);
     let crawls = s.world.faults.iter().any(|fault| matches!(fault, Fault::OthersVolumesCrawl { .. }));
     if crawls || s.acts.iter().any(|(_, act)| matches!(act, Act::HangVolume(_))) {
@@ -99,14 +113,17 @@ fn draw_restarts(s: &mut Scenario) {
             s.waivers.push("voterRestarted");
         }
     }
+
     let voter = r.below(s.world.voters as u64) as usize;
     if r.percent(8) {
         s.acts.push((Duration::ZERO, Act::Kill(voter)));
         let later = r.millis(3_000, 60_000);
         s.worker_starts.iter_mut().for_each(|start| *start += later);
     }
+
     if r.percent(5) {
-        let (at, every) = (r.millis(0, 30_000), r.millis(20_000, 120_000));
+        let at = r.millis(0, 30_000);
+        let every = r.millis(20_000, 120_000);
         s.acts.extend((0..1 + r.below(5) as u32).map(|again| (at + every * again, Act::Kill(voter))));
     }
     s.acts.sort_by_key(|(at, _)| *at);
@@ -118,7 +135,8 @@ pub fn add_starting_voter(s: &mut Scenario, boot: Duration) {
     let acts = [(8, Act::OperatorStops(2)), (80, Act::OperatorStarts(2)), (120, Act::Command(Command::Resume))];
     s.acts.extend(acts.map(|(at, act)| (Duration::from_secs(at), act)));
     s.acts.sort_by_key(|(at, _)| *at);
-    (s.heal_at, s.steered) = (s.heal_at.max(Duration::from_secs(150)), true);
+    s.heal_at = s.heal_at.max(Duration::from_secs(150));
+    s.steered = true;
 }
 
 /// Adds unexpected restarts and the rarest faults to a scenario.
@@ -128,12 +146,15 @@ pub fn draw_rarest(s: &mut Scenario) {
     if r.percent(4) && s.world.voters > 2 {
         add_starting_voter(s, r.millis(10_000, 400_000));
     }
+
     let mut r = Random::named(s.seed, "rarest");
-    let (voters, count) = (s.world.voters, s.world.voters + s.world.replicas);
+    let voters = s.world.voters;
+    let count = s.world.voters + s.world.replicas;
     let node = |r: &mut Random| r.below(count as u64) as usize;
     if s.workers > 1 && r.percent(8) {
         s.on_a_node = Some((r.below(s.workers as u64) as usize, node(&mut r)));
     }
+
     if r.percent(3) {
         let reasons =
             ["Client.InvalidSnapshot.NotFound", "Server.InsufficientInstanceCapacity", "Client.VolumeLimitExceeded"];
@@ -141,11 +162,13 @@ pub fn draw_rarest(s: &mut Scenario) {
         let times = if r.percent(60) { u32::MAX } else { 1 };
         s.world.faults.push(Fault::FallsBackToStopped { node: Some(node(&mut r)), reason, times });
     }
+
     // A start that stays `pending` for longer than the timeout.
     if r.below(250) == 0 {
         s.world.ec2_start = r.millis(11 * 60_000, 14 * 60_000);
         s.ends_within += s.world.ec2_start * (2 * count) as u32;
     }
+
     if r.below(100) == 0 && voters > 2 {
         // No further update should be requested until the terminated node is replaced.
         let begins = |act: &Act| matches!(act, Act::Command(Command::Supersede | Command::Rival));

@@ -26,7 +26,8 @@ fn a_cluster_with_every_kind_of_stale_gossip_entry_is_updated() {
 #[test]
 fn the_incident_of_an_unplanned_voter_is_resolved_under_any_name() {
     let mut s = Scenario { shape: Shape::addressed(Private, Private, Some(Public)), ..Scenario::calm(7) };
-    (s.heal_at, s.on_call_after) = (Duration::from_secs(300), Some(Duration::from_secs(30)));
+    s.heal_at = Duration::from_secs(300);
+    s.on_call_after = Some(Duration::from_secs(30));
     shapes::mistake_a_replica_for_a_voter(&mut s, 1, Some(Duration::from_secs(10)));
     let played = play(&s, None);
     assert!(played.violations.is_empty() && played.trace.contains(" is resolved"), "{}", played.trace);
@@ -59,6 +60,7 @@ fn a_worker_that_reaches_no_node_reports_the_voter_that_the_plan_found_missing()
         Scenario { workers: 2, worker_starts: vec![Duration::ZERO, Duration::from_secs(20)], ..Scenario::calm(7) };
     shapes::mistake_a_replica_for_a_voter(&mut s, 0, None);
     s.heal_at = Duration::from_secs(300);
+
     s.acts.extend([
         (Duration::from_secs(1), Act::Command(Command::Pause)),
         (Duration::from_secs(30), Act::CutOff(1, Side::Nodes, Duration::from_secs(200))),
@@ -73,7 +75,8 @@ fn a_worker_that_reaches_no_node_reports_the_voter_that_the_plan_found_missing()
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_canary_of_the_right_size_passes_and_one_that_is_too_small_is_rolled_back() {
     on_all_processors(0, 12, |seed| {
-        let (mut s, is_small) = (Scenario::calm(seed), seed % 4 == 0);
+        let mut s = Scenario::calm(seed);
+        let is_small = seed % 4 == 0;
         s.set_size(if seed % 3 == 0 { 5 } else { 3 }, 0);
         // Every election takes longer than this.
         s.request["probe"] = serde_json::json!({ "maxWriteGapSeconds": 0.3 });
@@ -182,6 +185,7 @@ fn a_node_that_is_stopped_and_resized_externally_during_its_task_keeps_the_new_t
         (10, Act::OperatorStops(2)),
         (15, Act::OperatorModifies(3, "m6i.2xlarge")),
     ];
+
     s.acts = acts.map(|(at, act)| (Duration::from_secs(at), act)).into();
     s.heal_at = Duration::from_secs(120);
     s.steered = true;
@@ -209,7 +213,8 @@ fn an_apply_that_times_out_while_it_listens_for_a_dead_worker_pauses_the_update(
     let seconds = Duration::from_secs;
     let mut s = Scenario { workers: 2, applies: 1, heal_at: seconds(120), steered: true, ..Scenario::calm(5) };
     s.request["notBefore"] = serde_json::json!("2026-01-01T00:01:30Z");
-    (s.worker_starts, s.acts) = (vec![seconds(40), seconds(0)], vec![(seconds(5), Act::RetireWorker(1))]);
+    s.worker_starts = vec![seconds(40), seconds(0)];
+    s.acts = vec![(seconds(5), Act::RetireWorker(1))];
     s.launches = vec![apply::Launch::Timeout(seconds(1))];
     let played = play(&s, None);
     assert!(played.violations.is_empty() && played.trace.contains("as TimedOut"), "{}", played.trace);
@@ -259,7 +264,8 @@ fn a_late_response_of_the_old_process_does_not_end_the_wait_for_a_reboot() {
 fn a_reboot_of_a_hung_node_that_was_never_sent_does_not_succeed() {
     let mut s = Scenario { heal_at: Duration::from_secs(45), respawn: Duration::from_secs(1), ..Scenario::calm(5) };
     s.request = serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" });
-    (s.acts, s.worker_starts) = (vec![(Duration::ZERO, Act::Freeze(3))], vec![Duration::from_secs(20)]);
+    s.acts = vec![(Duration::ZERO, Act::Freeze(3))];
+    s.worker_starts = vec![Duration::from_secs(20)];
     s.planned = Some(Planned { site: Site::Call, at: 1, wrong: FaultKind::CrashBefore });
     let played = play(&s, None);
     assert!(played.violations.is_empty() && played.trace.contains("outcome=unknown"), "{}", played.trace);
@@ -291,9 +297,12 @@ fn a_group_that_is_resumed_from_outside_causes_an_alert_and_no_further_stop() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_lost_takeover_is_retried_immediately() {
     let mut s = Scenario::calm(5);
-    (s.workers, s.worker_starts) = (2, vec![Duration::ZERO, Duration::from_secs(5)]);
+    s.workers = 2;
+    s.worker_starts = vec![Duration::ZERO, Duration::from_secs(5)];
     s.acts = vec![(Duration::from_secs(15), Act::CrashWorker(0))];
-    (s.heal_at, s.respawn) = (Duration::from_secs(300), Duration::from_secs(300));
+    s.heal_at = Duration::from_secs(300);
+    s.respawn = Duration::from_secs(300);
+
     let waited: Vec<f64> = (5..30)
         .filter_map(|at| {
             let planned = Some(Planned { site: Site::Append, at, wrong: FaultKind::RequestLost });

@@ -20,7 +20,8 @@ pub fn draw(s: &mut Scenario) {
 
 /// Reverts the first replica, this long `after` the second node's stop.
 pub fn add(s: &mut Scenario, after: Duration) {
-    let (n, stopped) = (s.world.voters, after + s.world.ec2_stop + Duration::from_secs(1));
+    let n = s.world.voters;
+    let stopped = after + s.world.ec2_stop + Duration::from_secs(1);
     let acts =
         [(after, Act::OperatorStops(n)), (stopped, Act::OperatorModifies(n, OLD)), (stopped, Act::OperatorStarts(n))];
     s.cued.extend(acts.map(|(at, act)| (Cue::SecondNode, at, act)));

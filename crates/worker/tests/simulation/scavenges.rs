@@ -36,22 +36,28 @@ pub fn draw(s: &mut Scenario) {
     if !is_requested(s) {
         return;
     }
+
     // A throttled scavenge makes progress only while its window is open.
     if s.request.get("window").is_some() {
         s.ends_within *= 2;
     }
+
     let mut r = Random::named(s.seed, "scavenges");
-    let (count, end) = (s.world.names.len() as u64, s.heal_at.as_millis() as u64);
+    let count = s.world.names.len() as u64;
+    let end = s.heal_at.as_millis() as u64;
     for _ in 0..r.below(5) {
         let ending =
             r.pick(&[Ending::Finished, Ending::Finished, Ending::Stopped, Ending::Stopped, Ending::StillRunning]);
         s.scavenges.earlier.push((r.below(count) as usize, ending.expect("the list is not empty")));
     }
+
     // The denial is never repaired, so the operator would retry a held update forever.
     s.scavenges.results_denied = r.percent(10) && s.request["onFailure"] != "hold";
     s.steered |= s.scavenges.results_denied;
+
     for _ in 0..if r.percent(40) { 1 + r.below(4) } else { 0 } {
-        let (at, n) = (r.millis(0, end), r.below(count) as usize);
+        let at = r.millis(0, end);
+        let n = r.below(count) as usize;
         s.acts.push((at, Act::OtherStartsScavenge(n)));
         if r.percent(40) {
             s.acts.push((at + r.millis(100, 12_000), Act::OtherStopsScavenge(n)));
@@ -69,11 +75,14 @@ pub async fn prepare(cluster: &SimWorld, history: &ScavengeHistory) {
             cluster.with(|w| w.stop_scavenge(n, "current"));
         }
     }
+
     if history.results_denied {
         cluster.with(World::deny_scavenge_results);
     }
-    let (id, event_type) = (Uuid::from_u128(1), "written".into());
-    let event = ProposedEvent { id, event_type, is_json: false, data: SECRET.into(), metadata: Vec::new() };
+
+    let id = Uuid::from_u128(1);
+    let event =
+        ProposedEvent { id, event_type: "written".into(), is_json: false, data: SECRET.into(), metadata: Vec::new() };
     let leader = cluster.with(|w| w.leader()).expect("a new cluster has a leader");
     for write in [Write::Append(vec![event]), Write::Tombstone] {
         cluster.write(leader, true, SECRET, ExpectedRevision::Any, write).await;

@@ -426,7 +426,8 @@ impl Scenario {
     }
 
     pub fn set_size(&mut self, voters: usize, replicas: usize) {
-        (self.world.voters, self.world.replicas) = (voters, replicas);
+        self.world.voters = voters;
+        self.world.replicas = replicas;
         self.world.addresses = (1..=voters + replicas).map(|n| Address::new(format!("10.0.1.{n}"), 2113)).collect();
         self.world.names = (1..=voters + replicas).map(|n| format!("esdb-{n}")).collect();
     }
@@ -450,29 +451,37 @@ impl Scenario {
             canary::draw(&mut s);
             return s;
         }
+
         s.world.replicas = usize::try_from(r.below(3)).unwrap_or(0);
         if r.percent(8) {
             s.world.voters = 5;
         }
+
         let few = operator::few_voters(&mut s);
-        let (voters, count) = (s.world.voters, s.world.voters + s.world.replicas);
+        let voters = s.world.voters;
+        let count = s.world.voters + s.world.replicas;
         s.set_size(voters, s.world.replicas);
-        let (slow_stop, slow_start) = (r.percent(20), r.percent(20));
+        let slow_stop = r.percent(20);
+        let slow_start = r.percent(20);
         s.world.ec2_stop = r.millis(1_000, if slow_stop { 60_000 } else { 8_000 });
         s.world.ec2_start = r.millis(1_000, if slow_start { 40_000 } else { 6_000 });
         s.world.boot = r.millis(300, 4_000);
+
         if r.percent(15) {
             // Slow replication: a node takes up to minutes to catch up.
             s.world.initial_log_bytes = 10_000_000;
             s.world.catch_up_bytes_per_second = 100_000 + r.below(1_000_000);
         }
+
         s.store_elsewhere = r.percent(15) || few;
         s.ask_voters = r.percent(30);
+
         s.workers = match r.below(10) {
             0..=4 => 1,
             5..=7 => 2,
             _ => 3,
         };
+
         let together = r.percent(50);
         s.worker_starts = (0..s.workers).map(|_| if together { Duration::ZERO } else { r.millis(0, 60_000) }).collect();
         s.request = request(&mut r);
@@ -494,16 +503,24 @@ impl Scenario {
         apply::draw(&mut s);
         shapes::draw(&mut s);
         canary::draw(&mut s);
-        s.may_not_start = Some(0).filter(|_| s.workers > 1 && Random::named(seed, "permissions").percent(10));
-        s.steered |= s.may_not_start.is_some();
+
+        if s.workers > 1 && Random::named(seed, "permissions").percent(10) {
+            s.may_not_start = Some(0);
+            s.steered = true;
+        }
+
         let mut r = Random::named(seed, "follow-up");
         if r.percent(70) && s.applies == 0 {
             s.cued.push((Cue::DataLoss, r.millis(0, 2_000), Act::Command(Command::Supersede)));
         }
+
         if r.percent(40) && s.applies == 0 {
             s.cued.push((Cue::DataDoubt, r.millis(0, 2_000), Act::Command(Command::Supersede)));
         }
-        s.successor_waives = r.pick(&["earlierDataLoss", "earlierDataUnknown"]).filter(|_| r.percent(40));
+
+        let waived = r.pick(&["earlierDataLoss", "earlierDataUnknown"]);
+        s.successor_waives = if r.percent(40) { waived } else { None };
+
         if Random::named(seed, "failover").percent(2) || std::env::var_os("ESDB_ROLLOUT_NO_FAILOVER").is_some() {
             s.acts.insert(0, (Duration::ZERO, Act::CloseReplicationPorts));
             // A third resignation would follow two waits of five minutes. The limits of S6 do not allow for EC2 faults
@@ -512,6 +529,7 @@ impl Scenario {
                 s.heal_at += Duration::from_secs(12 * 60);
             }
         }
+
         preconditions::draw(&mut s);
         lasting::draw(&mut s);
         crate::misleading::draw(&mut s);
@@ -549,12 +567,14 @@ fn hold_capacity(s: &mut Scenario) {
     if !is_wanted || !strategy.starts_with("Ec2Instance") || strategy.ends_with("Reboot") {
         return;
     }
+
     maintenance::add_option(s, "WithCapacity");
     for t in [OLD, TARGET] {
         if r.percent(35) {
             s.acts.push((r.millis(0, s.heal_at.as_millis() as u64), Act::SellsOut(t)));
         }
     }
+
     if r.percent(50) {
         let longest = if r.percent(20) { 300_000 } else { 30_000 };
         s.acts.push((Duration::ZERO, Act::ProvisionsSlowly(r.millis(1, longest))));
@@ -577,6 +597,7 @@ fn request(r: &mut Random) -> serde_json::Value {
     if r.percent(20) {
         request["fallbackTypes"] = serde_json::json!(["m6i.2xlarge"]);
     }
+
     let named = std::env::var("ESDB_ROLLOUT_STRATEGY").ok();
     if r.percent(25) || named.is_some() {
         let strategies = ["Ec2InstanceRestart", "Ec2InstanceReboot", "Scavenge", "Command", "Command", "Command"];
@@ -591,13 +612,16 @@ fn request(r: &mut Random) -> serde_json::Value {
             request["scavenge"] = serde_json::json!({ "throttlePercent": 10 });
         }
     }
+
     if r.percent(10) {
         request["dwellSeconds"] = serde_json::json!(r.below(15));
     }
+
     if r.percent(10) {
         let gate = ["beforeLeader", "afterFirst", "eachNode"][r.below(3) as usize];
         request["gates"] = serde_json::json!([gate]);
     }
+
     if r.percent(10) {
         request["nodeTimeoutSeconds"] = serde_json::json!(20 + r.below(200));
     }
@@ -637,27 +661,34 @@ fn world_faults(r: &mut Random, count: usize) -> Vec<Fault> {
         let instance_type = if r.percent(80) { TARGET } else { OLD }.to_owned();
         faults.push(Fault::StartFails { instance_type, code, times });
     }
+
     if r.percent(10) {
         faults.push(Fault::ResignationsIgnored { times: 1 + r.below(3) as u32 });
     }
+
     if r.percent(10) {
         faults.push(Fault::ResignedLeaderWinsAgain { times: 1 + r.below(3) as u32 });
     }
+
     if r.percent(8) {
         faults.push(Fault::ComesBackEmpty { node: node(r) });
     }
+
     if r.percent(10) {
         let for_ = (r.percent(70)).then(|| r.millis(1_000, 120_000));
         faults.push(Fault::StaysSilent { node: node(r), for_ });
     }
+
     for _ in 0..2 {
         if r.percent(10) {
             faults.push(Fault::ExitsOnceAfterRejoining { node: node(r) });
         }
     }
+
     if r.percent(10) {
         faults.push(Fault::Throttled { percent: 1 + r.below(60) as u32 });
     }
+
     if r.percent(10) {
         let reasons = [
             "Server.InsufficientInstanceCapacity",
@@ -685,6 +716,7 @@ fn acts(
     let mut acts: Vec<(Duration, Act)> = Vec::new();
     let end = until.as_millis() as u64;
     let mut lost_data = false;
+
     // Choose which kinds of act occur in this seed, and how many of each.
     for kind in 0..19 {
         if !r.percent(12) {
@@ -747,9 +779,11 @@ fn acts(
             }
         }
     }
+
     if r.percent(8) {
         for _ in 0..1 + r.below(2) {
-            let (at, n) = (r.millis(0, end), r.below(count as u64) as usize);
+            let at = r.millis(0, end);
+            let n = r.below(count as u64) as usize;
             let later = at + r.millis(500, 60_000);
             match r.below(3) {
                 0 => acts.extend([(at, Act::OperatorTags(n)), (later, Act::OperatorUntags(n))]),
@@ -758,6 +792,7 @@ fn acts(
             }
         }
     }
+
     acts.sort_by_key(|(at, _)| *at);
     acts
 }

@@ -55,7 +55,9 @@ fn no_seed_breaks_a_rule() {
     let failures: Mutex<Vec<String>> = Mutex::new(Vec::new());
     let broken: Mutex<BTreeMap<&'static str, Vec<u64>>> = Mutex::default();
     let verdicts: Mutex<BTreeMap<String, u64>> = Mutex::default();
-    let (calls, virtual_seconds) = (AtomicU64::new(0), AtomicU64::new(0));
+    let calls = AtomicU64::new(0);
+    let virtual_seconds = AtomicU64::new(0);
+
     play_all(first, count, |seed, played| {
         *verdicts.lock().unwrap().entry(played.verdict.clone()).or_default() += 1;
         calls.fetch_add(played.calls, Ordering::Relaxed);
@@ -73,9 +75,11 @@ fn no_seed_breaks_a_rule() {
         virtual_seconds.into_inner() / 3600,
         calls.into_inner()
     );
+
     for (verdict, times) in verdicts.into_inner().unwrap() {
         println!("{times:>8} {verdict}");
     }
+
     let failures = failures.into_inner().unwrap();
     let mut broken = broken.into_inner().unwrap();
     broken.values_mut().for_each(|seeds| seeds.sort_unstable());
@@ -111,7 +115,8 @@ fn one_seed() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn the_same_seed_gives_the_same_bytes() {
     for seed in [3, 17, 40, 41, 42] {
-        let (one, other) = (play(&Scenario::drawn(seed), None), play(&Scenario::drawn(seed), None));
+        let one = play(&Scenario::drawn(seed), None);
+        let other = play(&Scenario::drawn(seed), None);
         let differs = one.trace.lines().zip(other.trace.lines()).find(|(a, b)| a != b);
         assert!(one.trace == other.trace, "seed {seed} gave two histories: {differs:?}");
         assert!(one.trace.lines().count() > 5, "seed {seed} has almost no trace");
@@ -158,6 +163,7 @@ fn every_injected_bug_is_caught_by_its_rule() {
     let wanted = std::env::var("ESDB_ROLLOUT_RULE").ok();
     let bugs: Vec<_> = Bug::ALL.iter().filter(|(_, rule)| wanted.as_ref().is_none_or(|w| w == rule)).collect();
     assert!(!bugs.is_empty(), "no rule is named {wanted:?}");
+
     for (bug, rule) in bugs {
         let caught = (1..=SEEDS).find_map(|seed| {
             let played = play(&bug.scenario(seed), Some(*bug));

@@ -14,7 +14,9 @@ use crate::scenario::{Act, Command, Cue, Scenario};
 /// Placeholders with the members' own addresses, every kind of former member, and priorities.
 pub fn hardest() -> Shape {
     Shape::addressed(Name, Private, Some(Name)).with(|shape| {
-        (shape.retired_seed, shape.replaced_voter, shape.removed_replica) = (true, true, true);
+        shape.retired_seed = true;
+        shape.replaced_voter = true;
+        shape.removed_replica = true;
         shape.priorities = vec![-10, 0, 10];
     })
 }
@@ -25,6 +27,7 @@ pub fn draw(s: &mut Scenario) {
     if !r.percent(50) && std::env::var_os("ESDB_ROLLOUT_SHAPES").is_none() {
         return;
     }
+
     let seeds = r.pick(&[Private, Name]).expect("the list is not empty");
     let peers = r.pick(&[Private, Private, Name, UpperCaseName, AbsoluteName]).expect("the list is not empty");
     s.shape = Shape::addressed(seeds, peers, r.pick(&[None, None, Some(Name), Some(Public)]).flatten());
@@ -36,6 +39,7 @@ pub fn draw(s: &mut Scenario) {
     if r.percent(20) {
         s.shape.priorities = (0..s.world.voters).map(|_| r.below(21) as i32 - 10).collect();
     }
+
     // An Auto Scaling group would terminate nodes that are down before the update has suspended it.
     if s.world.voters == 5 && s.groups.is_none() && r.percent(50) {
         two_of_five_down(s, &mut r);
@@ -61,7 +65,8 @@ pub fn mistake_a_replica_for_a_voter(s: &mut Scenario, voter: usize, superseded_
     s.set_size(s.world.voters, s.world.replicas.max(1));
     s.acts.splice(..0, [voter, s.world.voters].map(|n| (Duration::ZERO, Act::NeverJoined(n))));
     s.cued.extend(superseded_after.map(|after| (Cue::DataDoubt, after, Act::Command(Command::Supersede))));
-    (s.mistaken_replica, s.steered) = (Some(s.world.voters), true);
+    s.mistaken_replica = Some(s.world.voters);
+    s.steered = true;
 }
 
 /// Adds that to some seeds, or with `ESDB_ROLLOUT_MISTAKEN` to all that support it. Must be called last.
@@ -78,7 +83,8 @@ pub fn draw_mistaken_replica(s: &mut Scenario) {
 /// The `nodes` in the configuration.
 pub fn configured_nodes(s: &Scenario, w: &World) -> BTreeMap<NodeName, NodeMapping> {
     let node = |n: usize| {
-        let (instance, address) = (w.instance_of(n).clone(), Some(w.address(n).clone()));
+        let instance = w.instance_of(n).clone();
+        let address = Some(w.address(n).clone());
         (NodeName(s.world.names[n].clone()), NodeMapping { instance, address, address_translated: false })
     };
     (0..w.node_count()).filter(|n| s.maps_nodes || s.mistaken_replica == Some(*n)).map(node).collect()

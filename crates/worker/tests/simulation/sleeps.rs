@@ -88,6 +88,7 @@ impl FaultyPorts {
                 _ => None,
             })
         });
+
         let Some(lasts) = lasts else { return };
         let mut sleeps = self.life.sleeps.lock().unwrap();
         if sleeps.current().is_none() && sleeps.causes.insert(event_types) {

@@ -47,12 +47,15 @@ fn poll(w: &World) -> ClusterPoll {
         let mut node = PolledNode::silent(w.address(n).clone());
         node.is_voter = Some(n < w.config().voters);
         if responds(w, n) {
-            (node.state, node.by_peers) = (Some(w.own_state(n)), Some(true));
+            node.state = Some(w.own_state(n));
+            node.by_peers = Some(true);
         } else {
-            (node.instance_state, node.by_peers) = (Some(w.instance_state(n)), is_listed_alive(w, n));
+            node.instance_state = Some(w.instance_state(n));
+            node.by_peers = is_listed_alive(w, n);
         }
         node
     };
+
     let mut poll = ClusterPoll::default();
     poll.nodes = (0..w.node_count()).map(node).collect();
     poll
@@ -90,21 +93,28 @@ impl StatusCheck {
         if update != self.update {
             *self = Self { update, earlier_stops: checker.stops(), ..Self::new(self.checks_progress) };
         }
-        let (Some(events), mut poll) = (checker.histories.get(&update), poll(w)) else { return };
+
+        let Some(events) = checker.histories.get(&update) else { return };
+
         // `status` takes the name of a node that no plan has from the configuration, or from its instance's tag.
-        let has_names = checker.maps_nodes || checker.mistaken_replica.is_some();
-        for (node, name) in poll.nodes.iter_mut().zip(&w.config().names).filter(|_| has_names) {
-            node.name = Some(name.as_str().into());
+        let mut poll = poll(w);
+        if checker.maps_nodes || checker.mistaken_replica.is_some() {
+            for (node, name) in poll.nodes.iter_mut().zip(&w.config().names) {
+                node.name = Some(name.as_str().into());
+            }
         }
+
         let is_timed = self.checks_progress && (0..w.node_count()).any(|n| !responds(w, n));
         if poll == self.poll && events.len() == self.history.recorded().len() && !is_timed {
             return;
         }
+
         for e in &events[self.history.recorded().len()..] {
             self.history.push(e.decode(update));
         }
         self.poll = poll;
         let (account, _) = self.shown(w);
+
         // For `behaviour_hash`. The screens are only rendered if this level is enabled.
         tracing::trace!(
             ?account,
@@ -113,9 +123,12 @@ impl StatusCheck {
             next = ?account.next_steps(true),
             live = ?account.live_table(),
         );
-        let untrue = untrue_of_members(checker, w, &account).or_else(|| untrue_of_quorum(checker, w, &account));
-        let untrue =
-            untrue.or_else(|| self.checks_progress.then(|| self.untrue(checker, w, events, &json!(account)))?);
+
+        let mut untrue = untrue_of_members(checker, w, &account).or_else(|| untrue_of_quorum(checker, w, &account));
+        if untrue.is_none() && self.checks_progress {
+            untrue = self.untrue(checker, w, events, &json!(account));
+        }
+
         if let Some(untrue) = untrue {
             checker.violation("status", w.now(), format!("{untrue}: {}", json!(account)));
         }
@@ -125,11 +138,15 @@ impl StatusCheck {
         if let Some(broken) = &self.history.state().broken {
             return Some(format!("the stream does not fold: {broken:?}"));
         }
+
         if status["strategy"] != operation(events) {
             return Some("it names another operation".into());
         }
-        let (names, end) = (&w.config().names, events.iter().find(|e| e.is_end()));
+
+        let names = &w.config().names;
+        let end = events.iter().find(|e| e.is_end());
         let is_listed = |n: usize| status["notRunning"].as_array().is_some_and(|down| down.contains(&json!(names[n])));
+
         // A voter for which the plan took a replica has no name to list.
         let is_counted = |n: usize| {
             let mut notices = status["notices"].as_array().into_iter().flatten();
@@ -138,11 +155,15 @@ impl StatusCheck {
         };
         let unshown = (0..names.len()).find(|n| is_down(w, *n) && !is_listed(*n) && !is_counted(*n) && end.is_none());
         self.unshown = unshown.map_or(0, |_| self.unshown + 1);
-        if let Some(n) = unshown.filter(|_| self.unshown > SHOWN_WITHIN) {
+        if self.unshown > SHOWN_WITHIN
+            && let Some(n) = unshown
+        {
             return Some(format!("{} is down, but not shown as down", names[n]));
         }
+
         let current = self.history.update().current_node().filter(|current| current.service != Service::Down);
         let current = current.and_then(|current| names.iter().position(|name| name == current.node.as_str()));
+
         // A node that was down before the update touched it is recorded as an outage.
         let has_outage = |n: usize| {
             let mut outages = events.iter().filter(|e| e.kind.starts_with("Member") && e.text("node") == names[n]);
@@ -153,6 +174,7 @@ impl StatusCheck {
         if self.unrecorded > RECORDED_WITHIN {
             return Some("the current node is down, and the stream does not say so".into());
         }
+
         let is_task =
             !operation(events).starts_with("Ec2InstanceRestart") && operation(events) != "Ec2InstanceTypeUpdate";
         for node in status["nodes"].as_array().into_iter().flatten() {
@@ -179,6 +201,7 @@ impl StatusCheck {
             };
             return Some(format!("{} {untrue}", names[n]));
         }
+
         let verdict =
             end.map(|e| e.kind.trim_start_matches("Update").replace("Superseded", "Cancelled").to_lowercase());
         let is_open = ["running", "parked"].iter().any(|open| status["verdict"] == *open);
@@ -193,6 +216,7 @@ fn untrue_of_members(checker: &Checker, w: &World, account: &Account) -> Option<
         let Some(member) = account.status.members.iter().find(|member| member.name.as_str() == name) else {
             return Some(format!("{name} is not listed"));
         };
+
         let code = if n < w.config().voters { "voterDown" } else { "replicaDown" };
         let of_node = |notices: &mut dyn Iterator<Item = &Notice>| {
             notices.filter(|notice| notice.node.as_ref() == Some(&member.name)).any(|notice| notice.code == code)
@@ -202,11 +226,13 @@ fn untrue_of_members(checker: &Checker, w: &World, account: &Account) -> Option<
         } else {
             of_node(&mut account.status.notices.iter())
         };
+
         let is_listed = account.progress.not_running.contains(&member.name);
         let mut notices = account.status.notices.iter().filter(|notice| notice.node.as_ref() == Some(&member.name));
         let denies_the_stop = notices.any(|notice| notice.code == code && notice.message.contains("did not stop it"));
         let is_never_stopped = || checker.stops()[n] == 0 && w.instance_state(n) == InstanceState::Running;
         let awaits_its_stop = checker.history().last().is_some_and(|e| e.kind == "InstanceStopRequested");
+
         let untrue = match (responds(w, n), is_down(w, n)) {
             (true, _) if member.availability != Availability::Up => "responds, and is not shown as up",
             (true, _) if is_reported && !checker.has_flapped(n) => "responds, and is reported as down",
@@ -217,7 +243,7 @@ fn untrue_of_members(checker: &Checker, w: &World, account: &Account) -> Option<
             }
             (false, _) if member.availability == Availability::Up => "is silent, and is shown as up",
             (_, true) if member.availability != Availability::Down => "is down, and is not shown as down",
-            (_, true) if !(checker.may_be_restarted(n) || is_reported && is_listed) => "is down, and is not reported",
+            (_, true) if !(checker.may_be_restarted(n) || (is_reported && is_listed)) => "is down, and is not reported",
             (_, true) if is_reported && checker.is_down_only_by_update(n) => {
                 "was stopped by the update, and is reported"
             }
@@ -233,6 +259,7 @@ fn untrue_of_quorum(checker: &Checker, w: &World, account: &Account) -> Option<S
     if !(0..voters).all(|n| checker.is_watched(n)) {
         return None;
     }
+
     let is_alerted = account.status.alerts().any(|alert| alert.code == "quorumLost");
     let down: Vec<usize> = (0..voters).filter(|n| is_down(w, *n)).collect();
     let is_lost = 2 * down.len() >= voters && down.iter().any(|n| !checker.may_be_restarted(*n));

@@ -197,6 +197,7 @@ struct Case {
 fn setups() -> Vec<Setup> {
     use Operation::*;
     let mut all = Vec::new();
+
     for operation in [Resize, Restart, Reboot, Scavenge, Inspect, Upgrade, Patch] {
         // Capacity reservation applies only to operations that stop instances.
         let combinations = if matches!(operation, Resize | Restart) { 8 } else { 4 };
@@ -231,6 +232,7 @@ fn setups() -> Vec<Setup> {
             steps: false,
             canary: None,
         };
+
         all.extend((0..combinations).map(setup));
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
         all.extend(matches!(operation, Resize | Scavenge | Upgrade).then(|| Setup { shaped: true, ..setup(0) }));
@@ -238,6 +240,7 @@ fn setups() -> Vec<Setup> {
         for damage in [lasting::Damage::Terminated, lasting::Damage::NeverStarts] {
             all.extend(matches!(operation, Resize).then(|| Setup { replica: Some(damage), ..setup(1) }));
         }
+
         for fault in [Misleading::Unreachable, Misleading::Replaced] {
             all.extend(matches!(operation, Resize).then(|| Setup { misleading: Some(fault), ..setup(0) }));
         }
@@ -245,11 +248,13 @@ fn setups() -> Vec<Setup> {
         all.extend(matches!(operation, Resize).then(|| Setup { lost: true, ..setup(0) }));
         all.extend(matches!(operation, Restart).then(|| Setup { denied: true, ..setup(0) }));
         all.extend(matches!(operation, Restart | Inspect).then(|| Setup { outage: true, ..setup(0) }));
+
         // A group matters only to operations that take a node down. Test the group once with no other option, and once
         // with all of them.
         if !matches!(operation, Scavenge | Inspect) {
             all.extend([0, combinations - 1].map(|bits| Setup { group: true, ..setup(bits) }));
         }
+
         all.extend(matches!(operation, Resize).then(|| Setup { group: true, leaving: true, ..setup(0) }));
         if operation == Resize {
             all.push(Setup { apply: Some(Apply::Superseded), group: true, ..setup(1) });
@@ -265,15 +270,18 @@ fn setups() -> Vec<Setup> {
                 [(Canary::Passes, 1), (Canary::TooSmall, 1), (Canary::PassesOfFive, 0), (Canary::TooSmallOfFive, 0)];
             all.extend(canaries.map(|(canary, bits)| Setup { canary: Some(canary), ..setup(bits) }));
         }
+
         // `apply` waits for the cleanups of every option, except the probe, which has none.
         let incidents: &[Apply] = match operation {
             Resize => &[Apply::Recovered, Apply::Interrupted, Apply::Doubled, Apply::Orphaned, Apply::Storeless],
             Scavenge | Patch => &[Apply::Recovered, Apply::TimedOut],
             Restart | Reboot | Inspect | Upgrade | RefusedPatch | RefusedRerun => &[Apply::Repeated],
         };
-        let (group, bits) = (operation == Resize, (combinations - 1) & !2);
+        let group = operation == Resize;
+        let bits = (combinations - 1) & !2;
         all.extend(incidents.iter().map(|apply| Setup { apply: Some(*apply), group, ..setup(bits) }));
     }
+
     let resize = all[0];
     all.extend([Setup { doubted: true, ..resize }, Setup { canary: Some(Canary::Resigns), ..resize }]);
     all.push(Setup { canary: Some(Canary::ConnectsLate), ..resize });
@@ -285,9 +293,11 @@ fn setups() -> Vec<Setup> {
     all.extend([Setup { canary: Some(Canary::Passes), ..workloads }, Setup { operation: Scavenge, ..workloads }]);
     all.extend([None, Some(Apply::Repeated)].map(|apply| Setup { reverted: true, apply, ..resize }));
     all.push(Setup { mistaken: true, ..resize });
+
     for (denial, apply) in [(Denial::Everything, None), (Denial::UpdateAppends, Some(Apply::Repeated))] {
         all.push(Setup { denial: Some(denial), apply, ..resize });
     }
+
     let sleeps = Setup { sleeps: true, ..resize };
     all.push(Setup { hooks: true, probe: true, capacity: true, group: true, ..sleeps });
     all.push(Setup { canary: Some(Canary::Passes), apply: Some(Apply::Repeated), ..sleeps });
@@ -306,8 +316,10 @@ impl Apply {
         let during_second_node = |seconds, act| (Cue::SecondNode, Duration::from_secs(seconds), act);
         s.applies = if self == Self::Doubled { 2 } else { 1 };
         if matches!(self, Self::Doubled | Self::Orphaned | Self::Storeless) {
-            (s.workers, s.worker_starts) = (2, vec![Duration::ZERO, Duration::from_secs(1)]);
+            s.workers = 2;
+            s.worker_starts = vec![Duration::ZERO, Duration::from_secs(1)];
         }
+
         match self {
             Self::Repeated | Self::Doubled => {}
             Self::Recovered => s.launches = vec![Launch::Finish, Launch::Recover],
@@ -357,6 +369,7 @@ impl Case {
             steps,
             canary,
         } = self.setup;
+
         let options = [
             (hooks, "+hooks"),
             (probe, "+probe"),
@@ -380,6 +393,7 @@ impl Case {
             (sleeps, "+sleeps"),
             (steps, "+steps"),
         ];
+
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let options = options + &incident.map(|incident| format!("{incident:?}")).unwrap_or_default();
         let options = options + &replica.map(|damage| format!("+replica{damage:?}")).unwrap_or_default();
@@ -396,10 +410,12 @@ impl Case {
     /// Three licensed voters that are their own event store, and one worker, which is restarted within three seconds.
     fn scenario(&self) -> Scenario {
         let mut s = Scenario::calm(7);
-        (s.world.version, s.licensed_vcpus) = ("26.0.3".into(), Some(64));
+        s.world.version = "26.0.3".into();
+        s.licensed_vcpus = Some(64);
         s.launched_by_terraform = true;
         s.set_size(3, 0);
         let command = json!({ "strategy": "Command", "run": { "command": "upgrade" } });
+
         (s.request, s.script) = match self.setup.operation {
             Operation::Resize => (s.request, s.script),
             Operation::Restart => (json!({ "strategy": "Ec2InstanceRestart" }), s.script),
@@ -413,89 +429,118 @@ impl Case {
             Operation::RefusedRerun => (command, Script::RERUN_REFUSED),
         };
         s.request["cluster"] = json!("prod");
+
         if self.setup.operation == Operation::Scavenge {
             // One node has a stopped scavenge, and none of the others has reached the newest point.
             s.scavenges.earlier = vec![(0, Ending::Stopped), (1, Ending::Finished), (1, Ending::Finished)];
         }
+
         if self.setup.capacity {
             add_option(&mut s, "WithCapacity");
         }
+
         if self.setup.pending {
             s.request["fallbackTypes"] = json!(["m6i.2xlarge"]);
             let acts = [Act::ProvisionsSlowly(Duration::from_secs(8)), Act::SellsOut("m6i.xlarge")];
             s.acts.extend(acts.map(|act| (Duration::ZERO, act)));
         }
+
         if self.setup.probe {
             add_option(&mut s, "WithProbe");
         }
-        self.setup.canary.iter().for_each(|canary| canary.add_to(&mut s));
-        self.setup.apply.iter().for_each(|apply| apply.add_to(&mut s));
+
+        if let Some(canary) = &self.setup.canary {
+            canary.add_to(&mut s);
+        }
+
+        if let Some(apply) = &self.setup.apply {
+            apply.add_to(&mut s);
+        }
         s.groups = self.setup.group.then_some(Groups::ONE);
         s.workloads = self.setup.workloads.then_some(crate::workloads::Workloads::LOST);
         if self.setup.shaped {
             s.shape = shapes::hardest();
         }
+
         if self.setup.dropped {
             shapes::drop_from_gossip(&mut s, 1);
             // The data of a node that was down cannot be verified, which needs an approval.
             s.operator = Some(Operator { after: (5_000, 10_000), twice: 0, old: 0, silent: 0 });
         }
+
         if self.setup.mistaken {
             shapes::mistake_a_replica_for_a_voter(&mut s, 1, Some(Duration::from_secs(10)));
         }
+
         if self.setup.denied {
-            (s.workers, s.worker_starts, s.may_not_start) = (2, vec![Duration::ZERO, Duration::from_secs(5)], Some(0));
+            s.workers = 2;
+            s.worker_starts = vec![Duration::ZERO, Duration::from_secs(5)];
+            s.may_not_start = Some(0);
         }
+
         if self.setup.hazards {
-            (s.workers, s.worker_starts) = (2, vec![Duration::ZERO, Duration::from_secs(5)]);
+            s.workers = 2;
+            s.worker_starts = vec![Duration::ZERO, Duration::from_secs(5)];
             preconditions::add_wrong_account(&mut s);
             preconditions::add_clock_jump(&mut s, Duration::from_secs(70));
             preconditions::add(&mut s, Hazard::RenewalFails, Duration::from_secs(100));
             s.acts.insert(0, (Duration::ZERO, Act::Hazard(Hazard::CredentialsCached, Duration::from_secs(80))));
             (0..3).for_each(|n| preconditions::add(&mut s, Hazard::ClusterSize(n), Duration::from_secs(130)));
         }
+
         if let Some(denial) = self.setup.denial {
             preconditions::add(&mut s, Hazard::Denied(denial), Duration::from_secs(240));
         }
+
         if self.setup.steps {
             crate::sleeps::add_clock_steps(&mut s, 3, Duration::from_secs(8));
         }
+
         if self.setup.sleeps {
             s.acts.insert(0, (Duration::ZERO, Act::Hazard(Hazard::Sleeps(Duration::from_secs(30)), Duration::MAX)));
         }
+
         if self.setup.lost {
             s = s.with_update_after_data_loss();
         }
+
         if self.setup.doubted {
             s = s.with_update_after_doubt();
         }
+
         if self.setup.closed {
             s.acts.push((Duration::ZERO, Act::CloseReplicationPorts));
             // A canary parks, and a third resignation would have been made by then.
             s.cued.push((Cue::Election, Duration::from_secs(900), Act::Command(Command::Cancel)));
         }
+
         if self.setup.lost || self.setup.doubted {
             s.operator = Some(Operator { after: (30_000, 40_000), twice: 0, old: 0, silent: 0 });
         }
+
         if self.setup.outage {
             s.cued.push((Cue::SecondNode, Duration::from_secs(1), Act::FreezeLeader));
             s.cued.extend((0..3).map(|n| (Cue::SecondNode, Duration::from_secs(51), Act::Thaw(n))));
         }
+
         if let Some(damage) = self.setup.replica {
             s.set_size(3, 1);
             let fault = lasting::LastingFault::Node(3, damage);
             s.cued.push((Cue::SecondNode, Duration::from_secs(1), Act::Breaks(fault)));
         }
+
         if self.setup.starting {
             s.set_size(3, 1);
             rare::add_starting_voter(&mut s, Duration::from_secs(100));
         }
+
         if self.setup.reverted {
             s.set_size(3, 1);
             // During the second node's update, or during the last one's.
             crate::reverted::add(&mut s, Duration::from_secs(if self.setup.apply.is_some() { 0 } else { 58 }));
             s.cued.push((Cue::SecondNode, Duration::from_secs(360), Act::Command(Command::Resume)));
         }
+
         if let Some(times) = self.setup.refusals {
             s.first_answer_timeout = Duration::from_secs(60);
             let fault = lasting::LastingFault::Node(0, lasting::Damage::FailsWithTargetType);
@@ -506,9 +551,11 @@ impl Case {
             // By then an update without a bound has broken the rule `bounded`, and one with a bound has parked again.
             s.cued.push(after_park(600, Act::OperatorStops(0)));
         }
+
         if self.setup.undone {
             s.undo = Some(crate::undo::Undo { times: 4, ..Default::default() });
         }
+
         if let Some(fault) = self.setup.misleading {
             s.set_size(3, 1);
             let replaces = Act::Breaks(lasting::LastingFault::Replaced { n: 3, is_forgotten: true });
@@ -520,17 +567,21 @@ impl Case {
                 Misleading::Replaced => s.cued.extend([at(1, replaces), at(240, Act::Command(Command::Cancel))]),
             }
         }
+
         if self.setup.replica.is_some() || self.setup.starting || self.setup.misleading == Some(Misleading::Unreachable)
         {
             s.operator = Some(Operator { after: (5_000, 10_000), twice: 0, old: 0, silent: 0 });
         }
+
         if self.setup.leaving {
             let at = |seconds, act| (Cue::SecondNode, Duration::from_secs(seconds), act);
             s.cued.extend([at(1, Act::GroupTerminates(1)), at(151, Act::GroupReplaces(1))]);
         }
+
         if self.setup.hooks {
             s.hooks = Hooks::ALL;
         }
+
         if let Some((command, cue)) = self.steering {
             let delay = Duration::from_secs(if cue == Cue::Crash { 0 } else { 2 });
             // A second node may never follow a canary.
@@ -540,21 +591,32 @@ impl Case {
                 s.cued.push((cue, delay + Duration::from_secs(120), Act::Command(Command::Resume)));
             }
         }
-        (s.heal_at, s.ends_within, s.respawn) = (ENDS_WITHIN, Duration::ZERO, Duration::from_secs(3));
-        self.setup.incident.iter().for_each(|incident| incident.add_to(&mut s, Duration::from_secs(2)));
+
+        s.heal_at = ENDS_WITHIN;
+        s.ends_within = Duration::ZERO;
+        s.respawn = Duration::from_secs(3);
+        if let Some(incident) = &self.setup.incident {
+            incident.add_to(&mut s, Duration::from_secs(2));
+        }
+
         if matches!(self.setup.incident, Some(Incident::LiftedWithoutStore | Incident::LiftedAfterAdoption)) {
             // A lift needs an operator.
-            (s.heal_at, s.ends_within) = (Duration::from_secs(150), ENDS_WITHIN);
+            s.heal_at = Duration::from_secs(150);
+            s.ends_within = ENDS_WITHIN;
         }
+
         if self.setup.sleeps && self.setup.group && self.steering == Some((Command::Rollback, Cue::Crash)) {
             // After a late crash, two processes each update every node, and sleep for 34 minutes in total.
             s.heal_at += Duration::from_secs(5 * 60);
         }
+
         if self.setup.mistaken {
             // The superseding request may follow a cancellation, just before the repair.
             s.ends_within = Duration::from_secs(60);
         }
-        (s.planned, s.steered, s.checks_progress) = (self.crash, true, !self.setup.starting && !self.setup.reverted);
+        s.planned = self.crash;
+        s.steered = true;
+        s.checks_progress = !self.setup.starting && !self.setup.reverted;
         s
     }
 
@@ -564,6 +626,7 @@ impl Case {
         if let Some(violation) = played.violations.first() {
             return Some(format!("{}: {}", violation.rule, violation.what));
         }
+
         let command = self.steering.map(|(command, _)| command);
         if self.setup.lost {
             // The second update changes the other two voters, once the operator has retried it.
@@ -572,10 +635,12 @@ impl Case {
             let found = format!("ended as {}, with {:?} stops", played.verdict, played.stops);
             return (command.is_none() && !is_right).then_some(found);
         }
+
         // The node is started with its previous type, unless a crash keeps it stopped until the denial ends.
         if self.setup.denial.is_some() && played.verdict == "UpdateFailed storeLost" {
             return None;
         }
+
         if let Some(times) = self.setup.refusals {
             // After two refusals, the last stop is the operator's. A crash may lose a refusal, and so save a stop.
             let most = 2 + times;
@@ -584,16 +649,19 @@ impl Case {
             let is_right = is_restored && (least..=most).contains(&played.stops[0]) && played.stops[1..] == [0, 0];
             return (command.is_none() && !is_right).then(|| format!("not restored, or {:?} stops", played.stops));
         }
+
         if self.setup.undone {
             // The rule `undo` judges the types.
             let is_right = played.trace.contains("is told AlreadyRolledBack") && played.stops == [2, 2, 2];
             return (command.is_none() && !is_right).then(|| format!("not undone once: {:?} stops", played.stops));
         }
+
         if self.setup.mistaken {
             let is_open = played.trace.contains("is opened for [Down(1)]") && !played.trace.contains(" is resolved");
             let is_right = played.stops[..3] == [0; 3] && (is_open || command.is_some());
             return (!is_right).then(|| format!("the voter has no open incident, or the stops are {:?}", played.stops));
         }
+
         if let Some(incident) = self.setup.incident {
             // The invariants judge the group. A crash or a command may avoid the incident, or lose the race.
             let event = match incident {
@@ -605,6 +673,7 @@ impl Case {
             let is_due = command.is_none() && self.crash.is_none();
             return (is_due && !is_right).then(|| format!("{event} is not recorded, or a member was terminated"));
         }
+
         if self.setup.doubted || self.setup.closed {
             let (code, stops) = match (self.setup.doubted, self.setup.canary) {
                 (true, _) => ("code=earlierDataUnknown", 3),
@@ -615,39 +684,46 @@ impl Case {
             return (command.is_none() && !is_right)
                 .then(|| format!("expected {code} and {stops} stops, found {:?}", played.stops));
         }
+
         // The invariants judge the wait for the restart.
         let task_failed = played.verdict == "UpdateFailed taskFailed";
         if self.setup.operation == Operation::RefusedPatch {
             let was_cancelled = command.is_some() && played.verdict == "UpdateCancelled";
             return (!task_failed && !was_cancelled).then(|| format!("ended as {}", played.verdict));
         }
+
         if self.setup.operation == Operation::RefusedRerun && self.crash.is_some() && task_failed {
             return None;
         }
+
         if self.setup.apply == Some(Apply::Superseded) {
             let is_right = command.is_some() || played.trace.contains("UpdateCompleted");
             return (!is_right).then(|| "the superseding update did not complete".to_owned());
         }
+
         if self.setup.apply == Some(Apply::Storeless) {
             // The lost quorum may fail the update.
             return None;
         }
+
         if self.setup.outage {
             // A restart then loses the quorum, which may fail the update.
             let recorded = if self.setup.operation == Operation::Restart { "QuorumLost" } else { "MemberDown" };
             let is_due = command.is_none() && self.crash.is_none();
             return (is_due && !played.trace.contains(recorded)).then(|| format!("{recorded} is not recorded"));
         }
+
         if let Some(fault) = self.setup.misleading {
             let (code, verdict, stops) = match fault {
                 Misleading::Unreachable => ("code=nodeNotReached", "UpdateCompleted", 0),
                 Misleading::Replaced => ("code=otherInstanceTerminated", "UpdateCancelled", 1),
             };
-            let is_right = command.is_some() || played.trace.contains(code) && played.verdict == verdict;
-            let is_left_alone = played.stops[3] == stops || fault == Misleading::Replaced && command.is_some();
+            let is_right = command.is_some() || (played.trace.contains(code) && played.verdict == verdict);
+            let is_left_alone = played.stops[3] == stops || (fault == Misleading::Replaced && command.is_some());
             return (!is_right || !is_left_alone)
                 .then(|| format!("ended as {}, with {:?} stops", played.verdict, played.stops));
         }
+
         if self.setup.reverted {
             // The replica's second stop is the operator's.
             let was_paused_once = played.trace.matches(" UpdatePaused by ").count() == 1;
@@ -655,6 +731,7 @@ impl Case {
             return (command.is_none() && !is_right)
                 .then(|| format!("expected one pause; ended as {}, with {:?} stops", played.verdict, played.stops));
         }
+
         if self.setup.starting {
             // The operator's stop adds to the update's. While that voter is down, a start that was lost in the crash is
             // repeated with the previous type.
@@ -665,12 +742,14 @@ impl Case {
             return (command.is_none() && !lost_a_start && played.verdict != "UpdateCompleted")
                 .then(|| format!("ended as {}", played.verdict));
         }
+
         if self.setup.hazards && command.is_none() && self.crash.is_none() {
             let expected = ["handedOver", "gate=clock", "gate=credentials", "gate=clusterSize"];
             if let Some(missing) = expected.iter().find(|text| !played.trace.contains(*text)) {
                 return Some(format!("{missing} is not recorded"));
             }
         }
+
         let is_too_small = self.setup.canary.is_some_and(Canary::is_too_small);
         if is_too_small
             && (played.verdict == "UpdateFailed canaryFailed" || matches!(command, None | Some(Command::Pause)))
@@ -680,18 +759,21 @@ impl Case {
                 played.verdict == "UpdateFailed canaryFailed" && (stops == 2 || command == Some(Command::Cancel));
             return (!is_right).then(|| format!("ended as {}, with {:?} stops", played.verdict, played.stops));
         }
+
         let ends: &[&str] = match self.steering {
             None | Some((Command::Pause, _)) => &["UpdateCompleted"],
             Some((_, Cue::SecondNode)) => &["UpdateCancelled"],
             // The command may come after the end, or before there is anything to roll back.
             Some(_) => &["UpdateCancelled", "UpdateCompleted"],
         };
+
         // A start that was lost in a crash is retried, unless the update was cancelled or rolled back. In that case the
         // node gets its previous type, and the final event reports the lost start.
         let lost_a_start = played.verdict == "UpdateFailed startDidNotHappen" && ends.contains(&"UpdateCancelled");
         if !ends.contains(&played.verdict.as_str()) && !lost_a_start {
             return Some(format!("ended as {}", played.verdict));
         }
+
         let once = u32::from(matches!(self.setup.operation, Operation::Resize | Operation::Restart));
         let least = if played.verdict == "UpdateCompleted" { once } else { 0 };
         let most = if command == Some(Command::Rollback) { 2 * once } else { once };
@@ -739,7 +821,9 @@ fn conclude(tally: Mutex<Tally>) -> usize {
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn sampled_crashes_keep_the_stream_accurate_and_leak_nothing() {
-    let (setups, tally) = (setups(), Mutex::default());
+    let setups = setups();
+    let tally = Mutex::default();
+
     on_all_processors(0, setups.len() as u64, |number| {
         let setup = setups[number as usize];
         let counted = run(Case { setup, steering: None, crash: None }, &tally);
@@ -771,7 +855,9 @@ fn every_crash_keeps_the_stream_accurate_and_leaks_nothing() {
         group.starts_with(&wanted) || wanted.starts_with(group)
     };
     let uncrashed: Vec<Case> = uncrashed.filter(may_match).collect();
-    let (cases, tally) = (Mutex::new(Vec::new()), Mutex::default());
+    let cases = Mutex::new(Vec::new());
+    let tally = Mutex::default();
+
     on_all_processors(0, uncrashed.len() as u64, |number| {
         let case = uncrashed[number as usize];
         let counted = run(case, &tally);
@@ -782,6 +868,7 @@ fn every_crash_keeps_the_stream_accurate_and_leaks_nothing() {
     });
     let cases = cases.into_inner().unwrap();
     assert!(!uncrashed.is_empty(), "no case has a name that begins with {wanted:?}");
+
     if let Some(case) = uncrashed.iter().chain(&cases).find(|case| case.name() == wanted) {
         println!("{}", play(&case.scenario(), None).trace);
     }

@@ -57,18 +57,21 @@ pub fn draw(s: &mut Scenario) {
     if !is_drawn || !is_resize || has_another || s.applies > 0 || s.on_call_after.is_some() {
         return;
     }
+
     s.cued.retain(|(_, _, act)| !requests_another(act));
     let at = match r.below(5) {
         0 => Some(r.millis(0, 2_000)),
         1 => Some(r.millis(0, 90_000)),
         _ => None,
     };
+
     let times = 2 + r.below(5) as u32;
     let sequel = match r.below(4) {
         0 => Some(Sequel::Retry),
         1 if s.request.get("fallbackTypes").is_none() => Some(Sequel::SecondResize),
         _ => None,
     };
+
     // A request with a schedule rightly waits while the clock is wrong, and this fault is never repaired.
     let keeps_stepping = s.acts.iter().any(|(_, act)| matches!(act, Act::ClockKeepsStepping(..)));
     if r.percent(20) && s.request.get("window").is_none() && !keeps_stepping {
@@ -76,6 +79,7 @@ pub fn draw(s: &mut Scenario) {
     }
     s.undo = Some(Undo { at, times, sequel, in_window: s.request.get("window").is_some() });
     s.steered = true;
+
     // An undo and a sequel each take as long as the resize.
     s.ends_within *= 2 + u32::from(sequel.is_some());
 }
@@ -107,13 +111,15 @@ pub fn meaning(c: &Checker, verb: Verb, by: &str, why: Option<&str>, now: Durati
 }
 
 /// What a client stores for it. A new update gets the id `new`.
-pub fn appends((subject, meaning): (Uuid, Meaning), new: Uuid) -> Vec<Append> {
+pub fn appends(meant: (Uuid, Meaning), new: Uuid) -> Vec<Append> {
+    let (subject, meaning) = meant;
     let append = |update, event: Event| Append {
         update,
         after: None,
         kind: event.type_name(),
         data: event_data(&event).expect("a command can be encoded"),
     };
+
     match meaning {
         Meaning::Append(command) => vec![append(subject, command)],
         Meaning::Continue { update, resume } => Vec::from_iter(resume.map(|resume| append(update.0, resume))),
@@ -179,12 +185,14 @@ impl Undoer {
                 data: json!({ "by": "ann" }),
             }];
         }
+
         self.undo.sequel = None;
         self.due = now + self.undo.at.unwrap_or_default();
         if sequel == Sequel::Retry {
             let meant = meaning(c, Verb::Retry(UpdateId(self.resize)), "ann", None, now);
             return meant.map(|meant| appends(meant, SEQUEL)).unwrap_or_default();
         }
+
         let mut data = self.request.clone();
         data["targetInstanceType"] = json!(SECOND_TYPE);
         vec![Append { update: SEQUEL, after: None, kind: "UpdateRequested", data }]
@@ -196,12 +204,14 @@ impl Undoer {
         if let Some(sequel) = self.undo.sequel {
             return self.prepare(sequel, c, now, all_have_ended);
         }
+
         let is_last = self.typed >= self.undo.times;
-        let waits_for_the_end = is_last || self.typed == 0 && self.undo.at.is_none();
-        if self.is_done || now < self.due || waits_for_the_end && !all_have_ended {
+        let waits_for_the_end = is_last || (self.typed == 0 && self.undo.at.is_none());
+        if self.is_done || now < self.due || (waits_for_the_end && !all_have_ended) {
             return Vec::new();
         }
         self.due = now + self.random.millis(1_000, 30_000);
+
         // Its next command must end the pause.
         if let Some(active) = c.active
             && self.typed > 0
@@ -209,14 +219,17 @@ impl Undoer {
         {
             return vec![Append { update: active, after: None, kind: "PauseRequested", data: json!({ "by": "ann" }) }];
         }
+
         let named = match self.bug {
             Some(Bug::ReversesItsUndo) => c.active,
             _ => (!is_last && self.random.percent(30)).then(|| if sequel(c).is_some() { SEQUEL } else { self.resize }),
         };
+
         let in_window = self.undo.in_window && self.random.percent(70);
         let verb = Verb::Rollback { of: named.map(UpdateId), in_window };
         self.typed += 1;
         self.is_done = is_last;
+
         let Some(meant) = meaning(c, verb, UNDOER, None, now) else { return Vec::new() };
         match &meant.1 {
             Meaning::Refuse(refusal @ (Refusal::AlreadyRolledBack | Refusal::NothingChanged)) => {
@@ -224,7 +237,7 @@ impl Undoer {
                 let kept = with_recent(c, |recent| recent.with_type_of(recent.get(UpdateId(meant.0))?));
                 c.check_undone(w, last_rollback(c, meant.0), "nothing is left to roll back", kept);
             }
-            Meaning::Submit(_) if is_last || self.typed < self.undo.times && self.random.percent(25) => {
+            Meaning::Submit(_) if is_last || (self.typed < self.undo.times && self.random.percent(25)) => {
                 c.note(now, "operator declines the rollback");
                 return Vec::new();
             }

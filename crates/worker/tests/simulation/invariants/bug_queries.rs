@@ -21,7 +21,7 @@ impl Checker {
         let mut wanted = BTreeMap::new();
         for entry in self.histories.values().flatten() {
             if matches!(entry.kind.as_str(), "PriorityLoweringRequested" | "PriorityRestorationRequested")
-                && let Some(n) = self.names.iter().position(|name| name == entry.text("node"))
+                && let Some(n) = self.node_of(entry)
                 && let Some(priority) = entry.data.get("priority").and_then(Value::as_i64)
             {
                 wanted.insert(self.addresses[n].clone(), i32::try_from(priority).unwrap_or_default());
@@ -42,7 +42,7 @@ impl Checker {
         let update: Option<Uuid> = update.parse().ok();
         let revision: Option<u64> = revision.parse().ok();
 
-        let history = update.and_then(|update| self.histories.get(&update)).into_iter().flatten();
-        history.into_iter().any(|e| e.kind == "CapacityReleaseRequested" && Some(e.revision) > revision)
+        let Some(history) = update.and_then(|update| self.histories.get(&update)) else { return false };
+        history.iter().any(|e| e.kind == "CapacityReleaseRequested" && Some(e.revision) > revision)
     }
 }

@@ -17,6 +17,34 @@ const QUIET_AFTER_TAKEOVER: Duration = Duration::from_secs(15);
 
 const CALLS_A_MINUTE: u64 = 50;
 
+/// The events that record the outcome of a call.
+const OUTCOMES: [&str; 10] = [
+    "InstanceStopped",
+    "TypeModified",
+    "InstanceStarted",
+    "InstanceStartFailed",
+    "LeadershipTransferred",
+    "PriorityLowered",
+    "PriorityRestored",
+    "Tagged",
+    "Untagged",
+    "TaskEnded",
+];
+
+fn has_the_arguments_of(intent: &Entry, call: &Call) -> bool {
+    match call {
+        Call::ModifyType { to, .. } => intent.text("type") == to.0,
+        Call::SetPriority { priority, .. } => {
+            intent.data.get("priority").and_then(Value::as_i64) == Some(i64::from(*priority))
+        }
+        Call::Tag { value, .. } => intent.text("value") == value && !intent.removes(),
+        Call::Untag { value, .. } => intent.text("value") == value && intent.removes(),
+        Call::StopInstance { .. } | Call::StartInstance { .. } | Call::RebootInstance { .. } | Call::Resign { .. } => {
+            true
+        }
+    }
+}
+
 impl Checker {
     /// Adds a call to the trace, and checks that calls are not made in a busy loop.
     fn count_call(&mut self, now: Duration, me: Incarnation, call: &dyn Display) {
@@ -43,10 +71,12 @@ impl Checker {
             self.violation("S5", now, format!("{call}: not a node of this cluster"));
             return None;
         };
+
         let Some(update) = self.active else {
             self.violation("S4", now, format!("{call}: no update is active"));
             return None;
         };
+
         if self.history().iter().any(Entry::is_end) {
             self.violation("S4", now, format!("{call}: the update has ended"));
         }
@@ -79,6 +109,7 @@ impl Checker {
                 (kinds, self.of_address(&address.to_string()))
             }
         };
+
         let Some((n, update)) = self.any_call(now, me, call, target) else { return };
         let history = self.history().to_vec();
         if let Call::SetPriority { priority, .. } = call {
@@ -91,42 +122,40 @@ impl Checker {
                 node.lowered_at.get_or_insert(now);
             }
         }
+
         // A canary's election favours another voter instead.
         if matches!(call, Call::Resign { .. }) && self.current_node().is_some() {
-            let turn = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
-            let lowered = turn.take_while(|e| e.kind != "NodeSelected").any(|e| e.kind == "PriorityLowered");
-            // An operator may have lowered it.
-            let is_own = |m: usize, process: ProcessId| process == w.process_id(m) && !process.0.is_nil();
-            let priority = |m: usize| w.view(m).members.iter().find(|e| is_own(m, e.process)).map(|e| e.priority);
-            let lowest =
-                (0..self.voters).filter(|m| *m != n).all(|m| priority(m).is_none_or(|p| Some(p) > priority(n)));
-            if !lowered && !lowest {
-                self.violation("S10", now, format!("{call}: its priority was not lowered during this node update"));
-            }
+            self.check_priority_lowered(w, &history, n, call);
         }
+
         // A requested reboot takes the node out of service, as a stop does.
         let is_task = history.iter().rev().find(|e| e.is_intent()).is_some_and(|e| e.kind == "TaskStarted");
         if is_task && operation(&history) == "Scavenge" && matches!(call, Call::RebootInstance { .. }) {
             self.violation("S4", now, format!("{call}: the task is a scavenge"));
         }
+
         if let Call::StopInstance { .. } | Call::RebootInstance { .. } = call
             && self.runs_on.get(&me) == Some(&n)
         {
             self.violation("S9", now, format!("{call}: {} runs on it", who(me)));
         }
+
         let stop = match call {
             Call::RebootInstance { instance } if is_task => Some(Call::StopInstance { instance: instance.clone() }),
             _ => None,
         };
         let call = stop.as_ref().unwrap_or(call);
         self.check_intent(now, &history, n, me, kinds, call);
+
         // A node that does not come back is stopped again, regardless of the hooks.
         if matches!(call, Call::StopInstance { .. }) && !self.nodes[n].ours {
             self.check_drained(now, n);
         }
+
         if matches!(call, Call::StopInstance { .. } | Call::RebootInstance { .. }) {
             self.check_group_before_stop(w, n);
         }
+
         self.check_service(w, n, me, call);
         if is_task {
             // The instance keeps running, so a stop from now on is an external change.
@@ -136,14 +165,27 @@ impl Checker {
         self.check_capacity(w, &history, n, call);
     }
 
+    /// S10: a node resigns only after its priority was lowered, by this node update or by an operator.
+    fn check_priority_lowered(&mut self, w: &World, history: &[Entry], n: usize, call: &Call) {
+        let of_node = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
+        let was_lowered = of_node.take_while(|e| e.kind != "NodeSelected").any(|e| e.kind == "PriorityLowered");
+
+        let is_own = |m: usize, process: ProcessId| process == w.process_id(m) && !process.0.is_nil();
+        let priority = |m: usize| w.view(m).members.iter().find(|e| is_own(m, e.process)).map(|e| e.priority);
+        let is_lowest = (0..self.voters).filter(|m| *m != n).all(|m| priority(m).is_none_or(|p| Some(p) > priority(n)));
+
+        if !was_lowered && !is_lowest {
+            self.violation("S10", w.now(), format!("{call}: its priority was not lowered during this node update"));
+        }
+    }
+
     /// With capacity reservation, a serving node may be stopped only if a reservation for its current type was recently
     /// unused.
     fn check_capacity(&mut self, w: &World, history: &[Entry], n: usize, call: &Call) {
-        let holds = history.first().is_some_and(|request| request.text("strategy").contains("WithCapacity"));
-        let turn = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
-        let is_back = turn.into_iter().any(|e| e.kind == "InstanceStarted");
         let Call::StopInstance { instance } = call else { return };
-        if !holds || is_back {
+        let reserves = history.first().is_some_and(|request| request.text("strategy").contains("WithCapacity"));
+        let mut since_selection = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
+        if !reserves || since_selection.any(|e| e.kind == "InstanceStarted") {
             return;
         }
 
@@ -173,6 +215,7 @@ impl Checker {
         if instance.and_then(|id| self.of_instance(id)) != Some(n) {
             self.violation("S5", now, format!("{call}: not in the plan"));
         }
+
         let voters = plan.and_then(|p| p.data.get("voters")).and_then(Value::as_u64);
         if voters != Some(self.voters as u64) {
             let what = format!("{call}: the plan says {voters:?} voters, {} are configured", self.voters);
@@ -216,96 +259,98 @@ impl Checker {
         kinds: &[&str],
         call: &Call,
     ) {
-        let node = self.names[n].clone();
-        let newest = history.iter().rev().find(|e| e.is_intent());
-        let intent = newest.filter(|e| kinds.contains(&e.kind.as_str()) && e.text("node") == node);
-        let mut why = Vec::new();
-        match intent {
-            None => why.push("its intent is not the latest committed intent".to_owned()),
-            Some(e) => {
-                if e.incarnation != Some(me.0) {
-                    why.push("another worker recorded its intent".into());
-                }
-                match self.sent.get(&e.id) {
-                    Some((first, _)) if self.is_call_in_time(me, *first, now) => {}
-                    Some((first, _)) => {
-                        why.push(format!("its intent was sent {:.1} s ago", now.saturating_sub(*first).as_secs_f64()));
-                    }
-                    None => why.push("its intent was never sent".into()),
-                }
-                if !self.called.insert(e.id) {
-                    why.push("its call was made already".into());
-                }
-                let answered = history.iter().any(|f| {
-                    f.revision > e.revision
-                        && f.text("node") == node
-                        && matches!(
-                            f.kind.as_str(),
-                            "InstanceStopped"
-                                | "TypeModified"
-                                | "InstanceStarted"
-                                | "InstanceStartFailed"
-                                | "LeadershipTransferred"
-                                | "PriorityLowered"
-                                | "PriorityRestored"
-                                | "Tagged"
-                                | "Untagged"
-                                | "TaskEnded"
-                        )
-                });
-                if answered {
-                    why.push("its intent already has an outcome".into());
-                }
-                let asked_for = match call {
-                    Call::ModifyType { to, .. } => e.text("type") == to.0,
-                    Call::SetPriority { priority, .. } => {
-                        e.data.get("priority").and_then(Value::as_i64) == Some(i64::from(*priority))
-                    }
-                    Call::Tag { value, .. } => e.text("value") == value && !e.removes(),
-                    Call::Untag { value, .. } => e.text("value") == value && e.removes(),
-                    Call::StopInstance { .. }
-                    | Call::StartInstance { .. }
-                    | Call::RebootInstance { .. }
-                    | Call::Resign { .. } => true,
-                };
-                if !asked_for {
-                    why.push("the call differs from its intent".into());
-                }
-            }
-        }
-        if why.is_empty() {
-            let assigned = history.iter().rev().find(|e| e.kind == "WorkerAssigned");
-            let taken_over = assigned.filter(|e| e.text("reason") != "admitted" && e.incarnation == Some(me.0));
-            let quiet = taken_over
-                .and_then(|e| self.sent.get(&e.id))
-                .is_some_and(|(at, _)| now.saturating_sub(*at) < QUIET_AFTER_TAKEOVER);
-            let returns = matches!(call, Call::ModifyType { .. } | Call::StartInstance { .. });
-            if quiet && !returns {
-                self.violation("S4", now, format!("{call}: too soon after a takeover"));
-            }
-            // A start normally proves that the event store accepted its intent. It proves nothing while a recovery
-            // start is allowed, because that needs no intent.
-            if matches!(call, Call::StartInstance { .. })
-                && let Some(update) = self.active
-                && !self.may_recovery_start(me, now)
-            {
-                self.is_served(me, update, now);
+        let faults = self.faults_of_intent(now, history, n, me, kinds, call);
+        if !faults.is_empty() {
+            if !self.is_recovery_start(now, history, n, me, call) {
+                self.violation("S4", now, format!("{call}: {}", faults.join(", ")));
             }
             return;
         }
-        // Without a valid intent, the call must be a recovery start.
-        let stop = history.iter().rev().find(|e| e.kind == "InstanceStopRequested");
+
+        let brings_node_back = matches!(call, Call::ModifyType { .. } | Call::StartInstance { .. });
+        if !brings_node_back && self.has_just_taken_over(now, history, me) {
+            self.violation("S4", now, format!("{call}: too soon after a takeover"));
+        }
+
+        // A start normally proves that the event store accepted its intent. It proves nothing while a recovery start is
+        // allowed, because that needs no intent.
+        if matches!(call, Call::StartInstance { .. })
+            && let Some(update) = self.active
+            && !self.may_recovery_start(me, now)
+        {
+            self.is_served(me, update, now);
+        }
+    }
+
+    /// Why the latest intent does not permit the call. It also marks that intent as used.
+    fn faults_of_intent(
+        &mut self,
+        now: Duration,
+        history: &[Entry],
+        n: usize,
+        me: Incarnation,
+        kinds: &[&str],
+        call: &Call,
+    ) -> Vec<String> {
+        let node = self.names[n].as_str();
+        let latest = history.iter().rfind(|e| e.is_intent());
+        let Some(intent) = latest.filter(|e| kinds.contains(&e.kind.as_str()) && e.text("node") == node) else {
+            return vec!["its intent is not the latest committed intent".into()];
+        };
+
+        let mut faults = Vec::new();
+        if intent.incarnation != Some(me.0) {
+            faults.push("another worker recorded its intent".into());
+        }
+
+        match self.sent.get(&intent.id) {
+            Some((first, _)) if self.is_call_in_time(me, *first, now) => {}
+            Some((first, _)) => {
+                faults.push(format!("its intent was sent {:.1} s ago", now.saturating_sub(*first).as_secs_f64()))
+            }
+            None => faults.push("its intent was never sent".into()),
+        }
+
+        if !self.called.insert(intent.id) {
+            faults.push("its call was made already".into());
+        }
+
+        let mut later = history.iter().filter(|e| e.revision > intent.revision && e.text("node") == node);
+        if later.any(|e| OUTCOMES.contains(&e.kind.as_str())) {
+            faults.push("its intent already has an outcome".into());
+        }
+
+        if !has_the_arguments_of(intent, call) {
+            faults.push("the call differs from its intent".into());
+        }
+        faults
+    }
+
+    fn has_just_taken_over(&self, now: Duration, history: &[Entry], me: Incarnation) -> bool {
+        let Some(assigned) = history.iter().rfind(|e| e.kind == "WorkerAssigned") else { return false };
+        if assigned.text("reason") == "admitted" || assigned.incarnation != Some(me.0) {
+            return false;
+        }
+        self.sent.get(&assigned.id).is_some_and(|(at, _)| now.saturating_sub(*at) < QUIET_AFTER_TAKEOVER)
+    }
+
+    /// Whether the call brings back a node that the update has stopped, at a time when that needs no intent.
+    fn is_recovery_start(&self, now: Duration, history: &[Entry], n: usize, me: Incarnation, call: &Call) -> bool {
+        let node = self.names[n].as_str();
+        let stop = history.iter().rfind(|e| e.kind == "InstanceStopRequested");
+        let is_stopped_by_update = stop.is_some_and(|e| e.text("node") == node);
+
         // A worker that finds a stopped instance only by its tag cannot know who stopped it, or that EC2 refused to
         // remove the tag.
-        let mut of_tag = history.iter().rev().filter(|e| matches!(e.kind.as_str(), "TagRequested" | "Untagged"));
-        let last = of_tag.find(|e| e.text("node") == node);
-        let is_found = matches!(call, Call::StartInstance { .. })
-            && last.is_some_and(|e| e.kind == "TagRequested" && !e.removes() || !e.text("code").is_empty());
-        let for_it = is_found || stop.is_some_and(|e| e.text("node") == node);
-        let returns = match call {
-            Call::StartInstance { .. } => true,
+        let last_tagging =
+            history.iter().rfind(|e| matches!(e.kind.as_str(), "TagRequested" | "Untagged") && e.text("node") == node);
+        let may_be_tagged =
+            last_tagging.is_some_and(|e| (e.kind == "TagRequested" && !e.removes()) || !e.text("code").is_empty());
+
+        let brings_node_back = match call {
+            Call::StartInstance { .. } => is_stopped_by_update || may_be_tagged,
             Call::ModifyType { to, .. } => {
-                stop.is_some_and(|e| e.list("returnTypes").any(|t| t.as_str() == Some(&to.0)))
+                is_stopped_by_update && stop.is_some_and(|e| e.list("returnTypes").any(|t| t.as_str() == Some(&to.0)))
             }
             Call::StopInstance { .. }
             | Call::RebootInstance { .. }
@@ -314,11 +359,10 @@ impl Checker {
             | Call::Resign { .. }
             | Call::SetPriority { .. } => false,
         };
-        let away = self.may_recovery_start(me, now);
+
         // EC2 can report stale state for a while, and starting a running instance has no effect.
-        let runs = self.nodes[n].runs_since.is_some_and(|since| now.saturating_sub(since) >= EC2_NOTICED_WITHIN);
-        if !(for_it && returns && away && !runs) {
-            self.violation("S4", now, format!("{call}: {}", why.join(", ")));
-        }
+        let is_known_to_run =
+            self.nodes[n].runs_since.is_some_and(|since| now.saturating_sub(since) >= EC2_NOTICED_WITHIN);
+        brings_node_back && !is_known_to_run && self.may_recovery_start(me, now)
     }
 }

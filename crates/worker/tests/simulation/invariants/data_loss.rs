@@ -9,47 +9,71 @@ use crate::policy::decides_failure;
 
 impl Checker {
     pub(super) fn check_earlier_losses(&mut self, update: Uuid, entry: &Entry) {
+        self.track_unreviewed(update, entry);
+        if let Some(what) = self.ignored_loss(update, entry) {
+            self.violation("data", entry.at, what);
+        }
+    }
+
+    /// Notes each loss and doubt, and forgets those that an operator has reviewed.
+    fn track_unreviewed(&mut self, update: Uuid, entry: &Entry) {
         let history = &self.histories[&update];
-        let node = self.names.iter().position(|name| name == entry.text("node"));
-        let unreviewed = || self.unreviewed_losses.iter().chain(&self.unreviewed_doubts);
         let answered = entry.data["answers"].as_u64().and_then(|revision| history.get(revision as usize));
-        let earlier = || unreviewed().filter(|(of, _)| *of != update);
-        let what = match (entry.kind.as_str(), node) {
-            ("CaughtUp", Some(n)) if entry.data["dataKept"]["kept"] == "no" => {
-                return self.unreviewed_losses.push((update, n));
-            }
+
+        match (entry.kind.as_str(), self.node_of(entry)) {
+            ("CaughtUp", Some(n)) if entry.data["dataKept"]["kept"] == "no" => self.unreviewed_losses.push((update, n)),
             ("CaughtUp", Some(n)) if entry.data["dataKept"]["kept"] == "unknown" => {
-                return self.unreviewed_doubts.push((update, n));
+                self.unreviewed_doubts.push((update, n))
             }
             ("ApprovalGranted", _) if !history.iter().any(Entry::is_end) => {
                 let doubt = history.iter().rfind(|e| e.data["dataKept"]["kept"] == "unknown").map(|e| e.revision);
-                let reviews = answered.is_some_and(|e| e.text("gate") == "dataUnknown" && Some(e.revision) > doubt);
-                return self.unreviewed_doubts.retain(|(of, _)| !(reviews && *of == update));
+                if answered.is_some_and(|e| e.text("gate") == "dataUnknown" && Some(e.revision) > doubt) {
+                    self.unreviewed_doubts.retain(|(of, _)| *of != update);
+                }
             }
             ("UpdatePlanned", _) => {
                 let waives = |check| history.iter().any(|e| e.kind == "CheckWaived" && e.text("check") == check);
-                self.unreviewed_losses.retain(|_| !waives("earlierDataLoss"));
-                return self.unreviewed_doubts.retain(|_| !waives("earlierDataUnknown"));
+                if waives("earlierDataLoss") {
+                    self.unreviewed_losses.clear();
+                }
+                if waives("earlierDataUnknown") {
+                    self.unreviewed_doubts.clear();
+                }
             }
-            ("ElectionRequested", _) if !is_recovery(entry) => unreviewed()
-                .next()
-                .map(|(_, m)| format!("a canary is elected, and {} may have lost its data", self.names[*m])),
             ("RetryRequested", _) => {
                 let reviews_earlier = answered.is_some_and(|e| e.text("gate") == "dataLoss");
-                self.unreviewed_doubts.retain(|(of, _)| *of == update || !reviews_earlier);
-                let failure = history.iter().rev().find(|e| e.kind == "NodeFailed");
+                if reviews_earlier {
+                    self.unreviewed_doubts.retain(|(of, _)| *of == update);
+                    self.unreviewed_losses.retain(|(of, _)| *of == update);
+                }
+
+                let failure = history.iter().rfind(|e| e.kind == "NodeFailed");
                 let reviews_own = history[0].text("onFailure") == "hold"
                     && failure.is_some_and(|failure| decides_failure(history, entry, failure.revision));
-                return self
-                    .unreviewed_losses
-                    .retain(|(of, _)| !if *of == update { reviews_own } else { reviews_earlier });
+                if reviews_own {
+                    self.unreviewed_losses.retain(|(of, _)| *of != update);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// How the event disregards an unreviewed loss, or reports one that never happened.
+    fn ignored_loss(&self, update: Uuid, entry: &Entry) -> Option<String> {
+        let history = &self.histories[&update];
+        let mut unreviewed = self.unreviewed_losses.iter().chain(&self.unreviewed_doubts);
+
+        match (entry.kind.as_str(), self.node_of(entry)) {
+            ("ElectionRequested", _) if !is_recovery(entry) => {
+                let (_, m) = unreviewed.next()?;
+                Some(format!("a canary is elected, and {} may have lost its data", self.names[*m]))
             }
             ("NodeSelected", Some(n)) if n < self.voters && history[0].data.get("rollbackOf").is_none() => {
-                let leaves_it_serving = operation(history) == "Scavenge" || self.command_leaves_nodes_serving;
-                let lost = earlier().find(|(_, m)| *m != n && !leaves_it_serving);
-                lost.map(|(_, m)| {
-                    format!("{} is selected, and {} may have lost its data", self.names[n], self.names[*m])
-                })
+                if operation(history) == "Scavenge" || self.command_leaves_nodes_serving {
+                    return None;
+                }
+                let (_, m) = unreviewed.find(|(of, m)| *of != update && *m != n)?;
+                Some(format!("{} is selected, and {} may have lost its data", self.names[n], self.names[*m]))
             }
             ("UpdateParked", _) if entry.text("gate") == "dataLoss" => {
                 let kept = if entry.text("code") == "earlierDataUnknown" { "unknown" } else { "no" };
@@ -58,9 +82,6 @@ impl Checker {
                 (!has_cause).then(|| "the update parks, although no node has lost its data".to_owned())
             }
             _ => None,
-        };
-        if let Some(what) = what {
-            self.violation("data", entry.at, what);
         }
     }
 }

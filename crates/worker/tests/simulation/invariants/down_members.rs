@@ -17,20 +17,23 @@ impl Checker {
     pub(super) fn check_down_members(&mut self, entry: &Entry) {
         let history = self.history();
         let Some(plan) = history.iter().find(|e| e.kind == "UpdatePlanned") else { return };
+
         let is_rollback = is_rolling_back(history) || history[0].data.get("rollbackOf").is_some();
         let is_park = |e: &Entry| e.kind == "UpdateParked" && e.text("gate") == "replicaFailed";
         let answers_park =
             |e: &Entry| e.data["answers"].as_u64().and_then(|at| history.get(at as usize)).is_some_and(is_park);
         let may_continue = is_rollback || history.iter().any(|e| e.kind == "RetryRequested" && answers_park(e));
+
+        let sent = self.sent_at(entry);
         let is_selected = |n: &usize| plan.list("order").any(|node| *node == self.names[*n]);
-        let sent = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
         let has_failed = |n: &usize| {
-            let since = self.nodes[*n]
-                .unresponsive_since
-                .filter(|_| !plan.list("checks").any(|c| c["code"] == "memberDown" && c["node"] == self.names[*n]));
-            since.is_some_and(|since| plan.at < since && since + NOTICED_WITHIN < sent)
+            let was_planned_down =
+                plan.list("checks").any(|c| c["code"] == "memberDown" && c["node"] == self.names[*n]);
+            let since = self.nodes[*n].unresponsive_since;
+            !was_planned_down && since.is_some_and(|since| plan.at < since && since + NOTICED_WITHIN < sent)
         };
         let mut failed = (self.voters..self.nodes.len()).filter(is_selected).filter(has_failed);
+
         let is_down = |n| {
             self.noticed_within != NOTICED_WITHIN_RELIABLY
                 || self.was_silent_since(n, sent.saturating_sub(NOTICED_WITHIN))
@@ -38,7 +41,8 @@ impl Checker {
                 || self.replaced_at(n).is_some()
         };
         let is_unscavenged = |n: usize| self.task_succeeded(n) != Some(true);
-        let (rule, what) = match (entry.kind.as_str(), self.names.iter().position(|name| name == entry.text("node"))) {
+
+        let (rule, what) = match (entry.kind.as_str(), self.node_of(entry)) {
             ("NodeSelected", _) if !may_continue && failed.next().is_some() => ("replica", "a replica has failed"),
             ("NodeSelected", Some(n)) if !is_rollback && self.is_starting(n, sent) => ("starting", "it is starting"),
             ("ReplicaLeftOut", Some(n)) if n < self.voters || !is_down(n) => ("replica", "it is no dead replica"),

@@ -13,11 +13,14 @@ impl Checker {
         if !entry.is_end() {
             return;
         }
+
         let events = &self.histories[&update];
         let history: History = events.iter().map(|e| e.decode(update)).collect();
         let drift = Account::in_history(UpdateId(update), &history, &Heard::default(), START + w.now()).progress.drift;
+
         let untrue = |n: usize| {
-            let (name, actual) = (&self.names[n], w.instance_type(n));
+            let name = &self.names[n];
+            let actual = w.instance_type(n);
             let planned = events.iter().flat_map(|e| e.list("members")).find(|member| member["node"] == **name)?;
             let is_in_group = w.facts().instances[n].auto_scaling_group.is_some();
             let is_managed = is_in_group || w.client_token(w.instance_of(n)).is_some();
@@ -33,6 +36,7 @@ impl Checker {
                 Some(_) | None => None,
             }
         };
+
         if let Some(problem) = (0..self.nodes.len()).find_map(untrue) {
             self.violation("drift", w.now(), problem);
         }

@@ -9,7 +9,7 @@ use esdb_rollout_core::ports::StoredEvent;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::START;
+use super::{Checker, START};
 
 /// The events that end a node update.
 pub(super) const RESULTS: &[&str] = &["NodeUpdated", "NodeRolledBack", "NodeFailed", "NodeSkipped"];
@@ -101,6 +101,18 @@ impl Entry {
     }
 }
 
+impl Checker {
+    /// The node that the event names.
+    pub(super) fn node_of(&self, entry: &Entry) -> Option<usize> {
+        self.names.iter().position(|name| name == entry.text("node"))
+    }
+
+    /// When the event was first sent, which can be long before it is committed.
+    pub(super) fn sent_at(&self, entry: &Entry) -> Duration {
+        self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at)
+    }
+}
+
 /// The strategy of an update's request, without its options.
 pub fn operation(history: &[Entry]) -> &str {
     operation_of(history.first().map(|request| request.text("strategy")))
@@ -121,14 +133,19 @@ pub(super) fn holder_of(history: &[Entry]) -> Option<Uuid> {
 pub fn is_rolling_back(history: &[Entry]) -> bool {
     // A rollback before the plan is refused, because there is nothing to roll back.
     let planned = history.iter().position(|e| e.kind == "UpdatePlanned").unwrap_or(history.len());
-    let by_command = history[planned..].iter().any(|e| e.kind == "RollbackRequested");
-    let policy = history.first().is_some_and(|e| e.text("onFailure") == "rollBackAll");
+    if history[planned..].iter().any(|e| e.kind == "RollbackRequested") {
+        return true;
+    }
+
     // An external change is not a node failure: the update pauses until an operator resumes it.
-    let failed = history
-        .iter()
-        .any(|e| e.kind == "NodeFailed" || e.kind == "NodeRolledBack" && e.text("code") != "foreignChange");
-    let holds = history.first().is_some_and(|e| e.text("onFailure") == "hold");
-    by_command || policy && failed || !holds && history.iter().any(|e| e.kind == "CanaryFailed")
+    let is_failure =
+        |e: &Entry| e.kind == "NodeFailed" || (e.kind == "NodeRolledBack" && e.text("code") != "foreignChange");
+    let has_canary_failed = history.iter().any(|e| e.kind == "CanaryFailed");
+    match history.first().map(|request| request.text("onFailure")) {
+        Some("hold") => false,
+        Some("rollBackAll") => has_canary_failed || history.iter().any(is_failure),
+        _ => has_canary_failed,
+    }
 }
 
 /// Whether the update is cancelled, is rolling back, or is the rollback of another.

@@ -64,9 +64,9 @@ impl Judged<'_> {
     }
 
     /// Whether another process of this kind has just been running.
-    fn has_company(&self, is_standing: bool) -> bool {
-        self.checker.alive_at.iter().any(|(slot, (at, kind))| {
-            *slot != self.exited.slot && *kind == is_standing && self.is_recent(*at, DEATH_NOTICED_WITHIN)
+    fn has_other_process(&self, is_standing: bool) -> bool {
+        self.checker.alive_at.iter().any(|(slot, (at, is_other_standing))| {
+            *slot != self.exited.slot && *is_other_standing == is_standing && self.is_recent(*at, DEATH_NOTICED_WITHIN)
         })
     }
 
@@ -101,13 +101,14 @@ impl Judged<'_> {
             let is_stopped = matches!(self.w.instance_state(*n), InstanceState::Stopping | InstanceState::Stopped);
             node.ours && !node.stopped_externally && is_stopped
         })?;
+
         let Exited { goal, ending, sees_ec2, .. } = *self.exited;
         let is_new = node.off_since.is_some_and(|since| self.is_recent(since, STALE));
         let is_excused = match self.end() {
             Some(_) => ending == Ending::NodeNotRunning || goal == Goal::Guard,
             None if self.reads_the_store() => {
-                self.has_company(true) && (goal != Goal::Recover || is_new)
-                    || self.has_company(false) && (goal == Goal::Guard || is_new)
+                (self.has_other_process(true) && (goal != Goal::Recover || is_new))
+                    || (self.has_other_process(false) && (goal == Goal::Guard || is_new))
             }
             // Another process has stopped the node. This one cannot read EC2 either, or has read it just before the stop.
             None => {
@@ -126,6 +127,7 @@ impl Judged<'_> {
         let polls_reliably = self.checker.noticed_within == NOTICED_WITHIN_RELIABLY;
         let was_silent = |n: usize| self.checker.was_silent_since(n, self.now.saturating_sub(STALE));
         let mut nodes = 0..self.checker.nodes.len();
+
         let unless = |is_true: bool, untrue: &str| (!is_true).then(|| untrue.to_owned());
         match ending {
             Ending::Completed if goal == Goal::Guard => None,
@@ -145,10 +147,13 @@ impl Judged<'_> {
             }
             Ending::MembersUnknown => unless(nodes.all(was_silent) || !polls_reliably, "a node responds"),
             Ending::NeedsOperator => {
+                if !self.is_halted() {
+                    return Some("the update needs no operator".into());
+                }
+
                 // A process that reaches no node cannot tell.
                 let can_tell = polls_reliably && self.exited.sees_nodes && !nodes.all(was_silent);
-                let down = self.member_that_is_down(self.checker.voters).filter(|_| can_tell);
-                unless(self.is_halted(), "the update needs no operator").or(down)
+                if can_tell { self.member_that_is_down(self.checker.voters) } else { None }
             }
             Ending::Interrupted => interrupted.map_or(Some("no signal was sent".into()), |at| self.not_paused(at)),
             Ending::TimedOut => match deadline.filter(|deadline| *deadline <= self.now) {
@@ -178,15 +183,20 @@ impl Judged<'_> {
         if self.end().is_some() || self.was_just_steered() {
             return None;
         }
+
         if self.has("CancelRequested") {
             return Some("the update is cancelled, and has not ended".into());
         }
+
         if !self.is_halted() {
             return Some("the update is still running".into());
         }
+
         let is_open = |n: usize| self.checker.last_of(n, &["TaskStarted", "TaskEnded"]).is_some_and(|e| e.is_intent());
-        let task = (0..self.checker.nodes.len()).any(is_open).then(|| "a task is running".to_owned());
-        task.or_else(|| self.checker.drain_or_reservation(self.w).filter(|_| paused(self.history)))
+        if (0..self.checker.nodes.len()).any(is_open) {
+            return Some("a task is running".into());
+        }
+        if paused(self.history) { self.checker.drain_or_reservation(self.w) } else { None }
     }
 
     /// What is wrong after a signal or timeout that came `at` that time.
@@ -194,9 +204,10 @@ impl Judged<'_> {
         let was_steered =
             self.history.iter().any(|e| e.is_command() && e.kind != "PauseRequested" && e.at + STALE >= at);
         let may_write = self.reads_the_store() && self.checker.serves(self.exited.session);
-        if was_steered || !may_write || self.has_company(true) || self.exited.goal == Goal::Guard {
+        if was_steered || !may_write || self.has_other_process(true) || self.exited.goal == Goal::Guard {
             return None;
         }
+
         let is_at_rest = paused(self.history) || self.has("CancelRequested") || self.end().is_some();
         (!is_at_rest).then(|| "the update is not paused".into())
     }

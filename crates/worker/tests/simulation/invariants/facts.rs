@@ -20,6 +20,7 @@ impl Checker {
             "UpdateParked" => Some(entry.text("code")),
             _ => None,
         };
+
         // EC2's codes start with a capital.
         if let Some(code) = code.filter(|code| !code.starts_with(char::is_uppercase)) {
             assert!(
@@ -27,78 +28,94 @@ impl Checker {
                 "{code} is in no table of codes"
             );
         }
+
         if entry.kind == "UpdatePlanned" {
             self.check_missing_members(w, entry);
         }
-        let Some(n) = self.names.iter().position(|name| name == entry.text("node")) else {
+
+        let Some(n) = self.node_of(entry) else {
             if entry.is_end() && entry.kind != "UpdateRejected" {
-                let named: BTreeSet<&str> = entry.list("notRunning").filter_map(Value::as_str).collect();
-                // A node that was not a member at planning time is reported by the plan instead.
-                let planned: Vec<String> =
-                    self.histories[&update].iter().flat_map(Entry::planned).map(str::to_owned).collect();
-                for n in 0..self.nodes.len() {
-                    let off =
-                        (self.off_for_long(n, now) || self.dead_for_long(w, n)) && planned.contains(&self.names[n]);
-                    if off && !named.contains(self.names[n].as_str()) {
-                        let what = format!("{} is not running, and the final event does not list it", self.names[n]);
-                        self.violation("S6", now, what);
-                    }
-                    // A node that was since stopped externally may stay down, if the final event lists it as not
-                    // running.
-                    let theirs = self.nodes[n].stopped_externally && named.contains(self.names[n].as_str());
-                    if self.nodes[n].ours && !theirs {
-                        let what = format!(
-                            "{} was stopped by us and is not back; the final event lists {named:?} as not running",
-                            self.names[n]
-                        );
-                        self.violation("S6", now, what);
-                    }
-                }
+                self.check_not_running(w, update, entry);
             }
             return;
         };
+
         let takes_down = |e: &Entry| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted");
         let mut earlier = self.histories[&update].iter().rev().skip(1).take_while(|e| e.kind != "NodeSelected");
         if takes_down(entry) && !earlier.any(takes_down) {
             self.nodes[n].was_down = self.nodes[n].unresponsive_since.is_some_and(|since| since + NOTICED_WITHIN < now);
         }
+
         // A broken replica that the update did not take out of service may be given up.
         let is_beyond_repair = n >= self.voters && self.nodes[n].was_down;
         if entry.kind == "TagRequested" && entry.removes() && is_beyond_repair && may_give_up(&self.histories[&update])
         {
             let is_off = w.instance_state(n) != InstanceState::Running;
-            (self.nodes[n].ours, self.nodes[n].stopped_externally) = (false, is_off);
+            self.nodes[n].ours = false;
+            self.nodes[n].stopped_externally = is_off;
         }
+
         if entry.kind == "NodeSelected" {
             self.check_order(update, n, entry);
         }
+
         if entry.kind == "CaughtUp" {
             self.check_data_kept(w, update, n, entry);
+
             // The event may be committed long after it was sent.
-            let said = self.sent.get(&entry.id).map_or(now, |(at, _)| *at);
-            let level = self.caught_up_when_sent.get(&entry.id).and_then(|then| then.get(n).copied().flatten());
-            if level.is_none_or(|at| said.saturating_sub(at) > NOTICED_WITHIN) {
+            let sent = self.sent.get(&entry.id).map_or(now, |(at, _)| *at);
+            let caught_up_at = self.caught_up_when_sent.get(&entry.id).and_then(|then| then.get(n).copied().flatten());
+            if caught_up_at.is_none_or(|at| sent.saturating_sub(at) > NOTICED_WITHIN) {
                 let state = w.own_state(n);
                 self.violation("caught up", now, format!("{} has not caught up: it is {state}", self.names[n]));
             }
         }
     }
 
+    /// S6: the final event lists each node that is down, and the update has stopped none of them.
+    fn check_not_running(&mut self, w: &World, update: Uuid, end: &Entry) {
+        let now = w.now();
+        let listed: BTreeSet<&str> = end.list("notRunning").filter_map(Value::as_str).collect();
+        // A node that was not a member at planning time is reported by the plan instead.
+        let planned: Vec<String> = self.histories[&update].iter().flat_map(Entry::planned).map(str::to_owned).collect();
+
+        for n in 0..self.nodes.len() {
+            let is_listed = listed.contains(self.names[n].as_str());
+            let is_down = self.off_for_long(n, now) || self.dead_for_long(w, n);
+            if is_down && planned.contains(&self.names[n]) && !is_listed {
+                let what = format!("{} is not running, and the final event does not list it", self.names[n]);
+                self.violation("S6", now, what);
+            }
+
+            // A node that was since stopped externally may stay down, if the final event lists it as not running.
+            let may_stay_down = self.nodes[n].stopped_externally && is_listed;
+            if self.nodes[n].ours && !may_stay_down {
+                let what = format!(
+                    "{} was stopped by us and is not back; the final event lists {listed:?} as not running",
+                    self.names[n]
+                );
+                self.violation("S6", now, what);
+            }
+        }
+    }
+
     /// S3: a voter that is down and still to be updated goes first, because it already weakens the quorum.
     fn check_order(&mut self, update: Uuid, n: usize, entry: &Entry) {
-        let said = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
+        let sent = self.sent_at(entry);
         let history = &self.histories[&update];
-        let lost = |m: usize| self.nodes[m].lost_since.is_some_and(|since| since + NOTICED_WITHIN < said);
-        if is_rolling_back(history) || n < self.voters && lost(n) {
+        let lost = |m: usize| self.nodes[m].lost_since.is_some_and(|since| since + NOTICED_WITHIN < sent);
+        if is_rolling_back(history) || (n < self.voters && lost(n)) {
             return;
         }
+
         let named: Option<Vec<&Value>> = history[0].data.get("nodes").map(|_| history[0].list("nodes").collect());
         let results = crate::policy::results(history);
         let passed_over = (0..self.voters).find(|m| {
             let name = self.names[*m].as_str();
             let is_due = named.as_ref().is_none_or(|named| named.iter().any(|n| n.as_str() == Some(name)));
-            *m != n && is_due && !results.contains_key(name) && lost(*m) && !self.is_mistaken_for(n, *m, said)
+            *m != n && is_due && !results.contains_key(name) && lost(*m) && !self.is_mistaken_for(n, *m, sent)
         });
+
         if let Some(m) = passed_over {
             let what = format!("{} is selected before {}, a voter that is down", self.names[n], self.names[m]);
             self.violation("S3", entry.at, what);
@@ -112,25 +129,30 @@ impl Checker {
         if kept != Some("yes") {
             return;
         }
+
         let is_its_stop = |e: &&Entry| {
             matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted") && e.text("node") == self.names[n]
         };
-        let stop = self.histories[&update].iter().rev().find(is_its_stop);
-        let is_emptied = |e: &&Entry| match e.kind.as_str() {
-            "TaskStarted" => self.nodes[n].unmounted_since >= Some(e.at),
+        let Some(stop) = self.histories[&update].iter().rev().find(is_its_stop) else { return };
+        let is_emptied = match stop.kind.as_str() {
+            "TaskStarted" => self.nodes[n].unmounted_since >= Some(stop.at),
             _ => self.nodes[n].is_emptied,
         };
-        let stop = stop.filter(is_emptied);
-        let had = stop.and_then(|e| e.data.pointer("/baseline/nodeWriter")).and_then(Value::as_i64);
-        let leader = w.leader().and_then(|l| w.own_writer(l));
-        let (Some(had), Some(leader)) = (had, leader) else { return };
-        // A process can be refilled and exit between two polls, so that the worker never sees how much it received.
-        let of = |e: &Entry| e.text("instanceIdOfProcess").to_owned();
-        let rejoined = self.histories[&update].iter().rev().find(|e| e.kind == "NodeRejoined");
-        if rejoined.is_some_and(|first| of(first) != of(entry)) && leader as u64 <= w.config().catch_up_bytes_per_second
-        {
+        if !is_emptied {
             return;
         }
+
+        let Some(had) = stop.data.pointer("/baseline/nodeWriter").and_then(Value::as_i64) else { return };
+        let Some(leader) = w.leader().and_then(|leader| w.own_writer(leader)) else { return };
+
+        // A process can be refilled and exit between two polls, so that the worker never sees how much it received.
+        let process_of = |e: &Entry| e.text("instanceIdOfProcess").to_owned();
+        let rejoined = self.histories[&update].iter().rev().find(|e| e.kind == "NodeRejoined");
+        let has_restarted = rejoined.is_some_and(|first| process_of(first) != process_of(entry));
+        if has_restarted && leader as u64 <= w.config().catch_up_bytes_per_second {
+            return;
+        }
+
         // Up to half of a small log may be resent without suspicion. The extra 10% covers writes since the event was
         // sent.
         if leader > (2 * (leader - had) + leader / 2) * 11 / 10 {
@@ -154,11 +176,8 @@ impl Checker {
                 && plan.planned().all(|node| node != self.names[n])
                 && !plan.failed_check("missingMember", &self.addresses[n])
             {
-                self.violation(
-                    "S6",
-                    now,
-                    format!("{} is not running, and the plan does not report it as missing", self.names[n]),
-                );
+                let what = format!("{} is not running, and the plan does not report it as missing", self.names[n]);
+                self.violation("S6", now, what);
             }
         }
     }

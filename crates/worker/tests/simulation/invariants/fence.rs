@@ -13,30 +13,29 @@ impl Checker {
     /// Checks the fencing tag: a stop requires this update's tag, another update's tag is never overwritten, and tags
     /// do not change while the node is out of service.
     pub(super) fn check_fencing_tag(&mut self, now: Duration, history: &[Entry], n: usize, update: Uuid, call: &Call) {
-        let long = |since: Option<Duration>| since.is_some_and(|at| now.saturating_sub(at) >= EC2_NOTICED_WITHIN);
-        let (unfenced, anothers) = (long(self.nodes[n].unfenced_since), long(self.nodes[n].other_tag_since));
-        if let Call::StopInstance { .. } = call
-            && unfenced
-        {
+        let is_noticed = |since: Option<Duration>| since.is_some_and(|at| now.saturating_sub(at) >= EC2_NOTICED_WITHIN);
+        if matches!(call, Call::StopInstance { .. }) && is_noticed(self.nodes[n].unfenced_since) {
             self.violation("fence", now, format!("{call}: it does not carry the tag of {}", short(update)));
         }
+
         let (Call::Tag { value, .. } | Call::Untag { value, .. }) = call else { return };
         if !value.starts_with(&format!("{update}@")) {
             self.violation("fence", now, format!("{call}: the value is not one of {}", short(update)));
         }
-        if let Call::Tag { .. } = call
-            && anothers
-        {
+
+        if matches!(call, Call::Tag { .. }) && is_noticed(self.nodes[n].other_tag_since) {
             self.violation("fence", now, format!("{call}: it has another update's tag"));
         }
+
         let of_node = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
-        let service = of_node.map(|e| (e.kind.as_str(), e.text("what")));
-        let down = service
-            .take_while(|(kind, _)| *kind != "NodeSelected")
-            .find(|(kind, what)| matches!(*kind, "CaughtUp" | "InstanceStopRequested") || *what == "stopNotDone")
-            .is_some_and(|(kind, _)| kind == "InstanceStopRequested");
+        let is_down = of_node
+            .take_while(|e| e.kind != "NodeSelected")
+            .find(|e| {
+                matches!(e.kind.as_str(), "CaughtUp" | "InstanceStopRequested") || e.text("what") == "stopNotDone"
+            })
+            .is_some_and(|e| e.kind == "InstanceStopRequested");
         let is_given_up = n >= self.voters && !self.nodes[n].ours && may_give_up(history);
-        if down && !is_given_up {
+        if is_down && !is_given_up {
             self.violation("fence", now, format!("{call}: {} is out of service", self.names[n]));
         }
     }
@@ -44,14 +43,15 @@ impl Checker {
     /// No tag is left on an instance, unless an event records that its removal failed.
     pub(super) fn check_no_tags_left(&mut self, w: &World) {
         for n in 0..self.nodes.len() {
-            let tag = w.facts().instances[n].details.tags.get(FENCE_TAG);
             // The tags of a terminated instance do not matter.
-            let Some(tag) = tag.filter(|_| w.instance_state(n) != InstanceState::Terminated && !self.is_stuck_at(n))
-            else {
+            if w.instance_state(n) == InstanceState::Terminated || self.is_stuck_at(n) {
                 continue;
-            };
+            }
+
+            let Some(tag) = w.facts().instances[n].details.tags.get(FENCE_TAG) else { continue };
             let whose = self.histories.iter().find(|(u, _)| tag.starts_with(&format!("{u}@")));
             let Some((update, history)) = whose else { continue };
+
             let last = history.iter().rev().find(|e| e.kind == "Untagged" && e.text("node") == self.names[n]);
             if last.is_none_or(|e| e.text("code").is_empty()) {
                 let what = format!("{} still carries a tag of {}", self.names[n], short(*update));

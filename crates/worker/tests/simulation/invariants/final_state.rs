@@ -4,75 +4,117 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
-use super::{Checker, operation};
+use super::{Checker, Entry, operation};
 
 impl Checker {
     /// Checks the final state, after all faults are repaired and the update has ended.
     pub fn check_final_state(&mut self, w: &World, update: Uuid, calm: bool) {
-        let now = w.now();
         // Only the start of a stopped node needs no recorded intent.
         let may_clean_up = !self.is_quorum_terminated(w);
         for n in 0..self.nodes.len() {
-            if w.instance_state(n) != InstanceState::Running
-                && !self.nodes[n].stopped_externally
-                && !self.cannot_start(w, n)
-            {
-                let what = format!("{} is not running", self.names[n]);
-                self.violation("S6", now, what);
-            }
-            let (priority, before) = (w.priority(n), self.nodes[n].priority);
-            if may_clean_up && !self.is_stuck_at(n) && !self.nodes[n].priority_disputed && priority != before {
-                let what = format!("{} is left with priority {priority}, it had {before}", self.names[n]);
-                self.violation("S7", now, what);
+            self.check_is_running(w, n);
+            if may_clean_up {
+                self.check_priority_restored(w, n);
             }
         }
+
         if may_clean_up {
-            self.check_no_tags_left(w);
+            self.check_nothing_is_left(w);
         }
-        if may_clean_up && !self.is_stuck_after("Group") {
+
+        let history = self.histories.get(&update).cloned().unwrap_or_default();
+        self.check_final_types(w, update, &history);
+        if calm {
+            self.check_calm_update(w, &history);
+        }
+    }
+
+    /// S6: the node runs, unless it was stopped externally or cannot start.
+    fn check_is_running(&mut self, w: &World, n: usize) {
+        if w.instance_state(n) != InstanceState::Running
+            && !self.nodes[n].stopped_externally
+            && !self.cannot_start(w, n)
+        {
+            self.violation("S6", w.now(), format!("{} is not running", self.names[n]));
+        }
+    }
+
+    /// S7: the node has the priority that it had before.
+    fn check_priority_restored(&mut self, w: &World, n: usize) {
+        if self.is_stuck_at(n) || self.nodes[n].priority_disputed {
+            return;
+        }
+
+        let priority = w.priority(n);
+        let before = self.nodes[n].priority;
+        if priority != before {
+            let what = format!("{} is left with priority {priority}, it had {before}", self.names[n]);
+            self.violation("S7", w.now(), what);
+        }
+    }
+
+    /// No fencing tag, suspension or capacity reservation is left.
+    fn check_nothing_is_left(&mut self, w: &World) {
+        self.check_no_tags_left(w);
+
+        if !self.is_stuck_after("Group") {
             self.check_groups_restored(w);
         }
-        if may_clean_up && !self.is_stuck_after("CapacityRequested") {
+
+        if !self.is_stuck_after("CapacityRequested") {
             for reservation in w.reservations() {
                 let what = format!("{} is left, for {}", reservation.id, reservation.instance_type);
-                self.violation("reserved", now, what);
+                self.violation("reserved", w.now(), what);
             }
         }
-        let history = self.histories.get(&update).cloned().unwrap_or_default();
-        let results = crate::policy::results(&history);
-        // Use each node's last result, because an updated node may have been rolled back since.
-        for e in results.values().filter(|e| e.kind == "NodeUpdated" || e.kind == "NodeRolledBack") {
-            let Some(n) = self.names.iter().position(|name| name == e.text("node")) else { continue };
-            let is = w.instance_type(n).to_owned();
-            // A later update may have changed the type again.
-            let again = self.histories.iter().filter(|(other, _)| **other != update).flat_map(|(_, h)| h);
-            let mut again = again.filter(|f| f.text("node") == e.text("node"));
-            // A type change during a recovery start has no `TypeModified` event, so also check the later update's node
-            // results.
-            let again = again.any(|f| match f.kind.as_str() {
-                "TypeModified" => true,
-                "NodeUpdated" | "NodeRolledBack" => f.text("type") == is,
-                _ => false,
-            });
-            if is != e.text("type") && !self.nodes[n].type_changed_externally && !again {
-                let what = format!("{} is {is}, its {} says {}", self.names[n], e.kind, e.text("type"));
-                self.violation("S8", now, what);
+    }
+
+    /// S8: each node has the type of its last result. An updated node may have been rolled back since.
+    fn check_final_types(&mut self, w: &World, update: Uuid, history: &[Entry]) {
+        let results = crate::policy::results(history);
+        for result in results.values().filter(|e| e.kind == "NodeUpdated" || e.kind == "NodeRolledBack") {
+            let Some(n) = self.node_of(result) else { continue };
+            let actual = w.instance_type(n);
+            if actual == result.text("type") || self.nodes[n].type_changed_externally {
+                continue;
+            }
+
+            if !self.was_resized_by_another(update, result.text("node"), actual) {
+                let what = format!("{} is {actual}, its {} says {}", self.names[n], result.kind, result.text("type"));
+                self.violation("S8", w.now(), what);
             }
         }
-        if calm {
-            match history.iter().find(|e| e.kind == "UpdateCompleted") {
-                Some(end) => self.check_leader_priority(w, end),
-                None => self.violation("L1", now, "nothing went wrong, and the update did not complete".into()),
-            }
-            let for_canary = history.iter().filter(|e| e.kind == "ElectionRequested").count() as u64;
-            if w.elections() > for_canary.max(1) {
-                self.violation("S10", now, format!("nothing went wrong, and {} elections were held", w.elections()));
-            }
-            let stops = u32::from(!["Ec2InstanceReboot", "Scavenge", "Command"].contains(&operation(&history)));
-            if self.nodes.iter().any(|n| n.stops != stops) {
-                let what = format!("nothing went wrong, and instances were stopped {:?} times", self.stops());
-                self.violation("S8", now, what);
-            }
+    }
+
+    /// Whether another update than this one may have given the node its type.
+    fn was_resized_by_another(&self, update: Uuid, node: &str, actual: &str) -> bool {
+        let others = self.histories.iter().filter(|(other, _)| **other != update).flat_map(|(_, history)| history);
+        // A type change during a recovery start has no `TypeModified` event, so the node's results count too.
+        others.filter(|e| e.text("node") == node).any(|e| match e.kind.as_str() {
+            "TypeModified" => true,
+            "NodeUpdated" | "NodeRolledBack" => e.text("type") == actual,
+            _ => false,
+        })
+    }
+
+    /// Without a fault, the update completes, with no more elections and stops than it needs.
+    fn check_calm_update(&mut self, w: &World, history: &[Entry]) {
+        let now = w.now();
+        match history.iter().find(|e| e.kind == "UpdateCompleted") {
+            Some(end) => self.check_leader_priority(w, end),
+            None => self.violation("L1", now, "nothing went wrong, and the update did not complete".into()),
+        }
+
+        let canary_elections = history.iter().filter(|e| e.kind == "ElectionRequested").count() as u64;
+        if w.elections() > canary_elections.max(1) {
+            self.violation("S10", now, format!("nothing went wrong, and {} elections were held", w.elections()));
+        }
+
+        let is_task = ["Ec2InstanceReboot", "Scavenge", "Command"].contains(&operation(history));
+        let expected_stops = if is_task { 0 } else { 1 };
+        if self.nodes.iter().any(|node| node.stops != expected_stops) {
+            let what = format!("nothing went wrong, and instances were stopped {:?} times", self.stops());
+            self.violation("S8", now, what);
         }
     }
 }

@@ -39,44 +39,70 @@ impl Checker {
         if entry.kind == "WritesProbed" {
             self.check_probe(entry);
         }
+
         let elects = entry.kind == "ElectionRequested" && !is_recovery(entry);
-        if entry.kind != "NodeSelected" && !elects || is_rolling_back(self.history()) {
+        if (entry.kind != "NodeSelected" && !elects) || is_rolling_back(self.history()) {
             return;
         }
-        let (node, sent) = (entry.text("node"), self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at));
+
+        self.check_freeze(entry);
+        // A gap fails a canary instead, and the limit does not apply to its elections.
+        if !elects {
+            self.check_write_gap(entry);
+        }
+    }
+
+    fn check_freeze(&mut self, entry: &Entry) {
+        let sent = self.sent_at(entry);
+
         // The worker may have read an older freeze event. Report a violation only if the cluster is frozen according to
         // every event that it could have read.
-        let known = self.freezes.iter().rposition(|(at, _)| *at + NOTICED_WITHIN < sent);
+        let Some(known) = self.freezes.iter().rposition(|(at, _)| *at + NOTICED_WITHIN < sent) else { return };
+        let mut readable = self.freezes[known..].iter().filter(|(at, _)| *at <= entry.at);
         let walls = [sent, sent.saturating_sub(NOTICED_WITHIN)].map(|at| self.wall(at));
-        let holds = |until: &Option<Timestamp>| walls.iter().all(|wall| wall.is_some() && wall < until);
-        if known.is_some_and(|from| self.freezes[from..].iter().filter(|(at, _)| *at <= entry.at).all(|f| holds(&f.1)))
-        {
-            self.violation("freeze", entry.at, format!("{node} is selected while the cluster is frozen"));
+
+        if readable.all(|(_, until)| walls.iter().all(|wall| wall.is_some() && wall < until)) {
+            let what = format!("{} is selected while the cluster is frozen", entry.text("node"));
+            self.violation("freeze", entry.at, what);
         }
+    }
+
+    fn check_write_gap(&mut self, entry: &Entry) {
         let history = self.history();
-        let limit = history.first().and_then(|request| request.data["probe"]["maxWriteGapSeconds"].as_f64());
-        // A gap fails a canary instead, and the limit does not apply to its elections.
+        let Some(limit) = history.first().and_then(|request| request.data["probe"]["maxWriteGapSeconds"].as_f64())
+        else {
+            return;
+        };
+        if is_overridden(history, "writeGap") {
+            return;
+        }
+
         let pairs = history.iter().zip(history.iter().skip(1)).rev();
         let since_last = pairs.take_while(|(e, _)| !["NodeSelected", "CanaryFailed"].contains(&e.kind.as_str()));
-        let judged = since_last.filter(|(_, next)| next.kind != "ElectionEnded" && !elects);
-        let gaps = judged.filter_map(|(e, _)| e.data["writes"]["longestGapSeconds"].as_f64());
-        let too_long = gaps.into_iter().find(|gap| limit.is_some_and(|limit| *gap > limit));
-        if let Some(gap) = too_long.filter(|_| !is_overridden(history, "writeGap")) {
-            self.violation("write gap", entry.at, format!("{node} is selected after a write has waited {gap} s"));
+        let outside_elections = since_last.filter(|(_, next)| next.kind != "ElectionEnded");
+        let mut gaps = outside_elections.filter_map(|(e, _)| e.data["writes"]["longestGapSeconds"].as_f64());
+
+        if let Some(gap) = gaps.find(|gap| *gap > limit) {
+            let what = format!("{} is selected after a write has waited {gap} s", entry.text("node"));
+            self.violation("write gap", entry.at, what);
         }
     }
 
     /// Checks that the measured interval contains no write gap longer than the event reports.
     fn check_probe(&mut self, entry: &Entry) {
-        let interval = time(&entry.data["measuredFrom"]).zip(time(&entry.data["measuredUntil"]));
         // The interval is in wall-clock time, so skip runs in which the clock was stepped.
-        let Some((from, until)) = interval.filter(|_| self.clock_offset.iter().all(|(_, off)| *off == 0)) else {
+        if self.clock_offset.iter().any(|(_, offset)| *offset != 0) {
             return;
-        };
+        }
+
+        let Some(from) = time(&entry.data["measuredFrom"]) else { return };
+        let Some(until) = time(&entry.data["measuredUntil"]) else { return };
+
         let [from, until] = [from, until].map(|at| at.duration_since(START).as_secs_f64());
         let writes = self.probe_writes.iter().map(Duration::as_secs_f64).filter(|at| (from..until).contains(at));
         let marks: Vec<f64> = [from].into_iter().chain(writes).chain([until]).collect();
         let longest = marks.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
+
         let reported = entry.data["writes"]["longestGapSeconds"].as_f64().unwrap_or_default();
         if longest > reported + BETWEEN_WRITES {
             let what = format!("no write was accepted for {longest:.1} s of {from:.1} to {until:.1}, not {reported} s");

@@ -56,18 +56,26 @@ impl Checker {
 
     /// Checks that the group of the node that the update stopped does not stay active for lack of the event store.
     pub fn check_suspended_again(&mut self, w: &World, holder_reaches_aws: bool) {
-        let is_off = |n: &usize| w.instance_state(*n) != InstanceState::Running;
-        let stopped = self.current_node().filter(is_off).filter(|_| self.has_a_node_out());
-        let group = stopped.and_then(|n| w.facts().instances[n].auto_scaling_group.as_ref());
-        let is_due = holder_reaches_aws
-            && self.store_is_leaderless(w.now())
-            && group.is_some_and(|group| !is_protected(w, group));
         self.group_recovery.is_hindered = !holder_reaches_aws;
-        let since = is_due.then(|| self.group_recovery.due_since.unwrap_or(w.now()));
-        self.group_recovery.due_since = since;
-        if since.is_some_and(|since| w.now() >= since + SUSPENDS_WITHIN) {
+        let is_due = holder_reaches_aws && self.store_is_leaderless(w.now()) && self.is_stopped_unprotected(w);
+        if !is_due {
+            self.group_recovery.due_since = None;
+            return;
+        }
+
+        let since = *self.group_recovery.due_since.get_or_insert(w.now());
+        if w.now() >= since + SUSPENDS_WITHIN {
             self.violation("lifted", w.now(), "the group is not suspended again without the event store".into());
         }
+    }
+
+    /// Whether the update has stopped a node whose group would terminate it.
+    fn is_stopped_unprotected(&self, w: &World) -> bool {
+        let Some(n) = self.current_node() else { return false };
+        if w.instance_state(n) == InstanceState::Running || !self.has_a_node_out() {
+            return false;
+        }
+        w.facts().instances[n].auto_scaling_group.as_ref().is_some_and(|group| !is_protected(w, group))
     }
 
     /// Whether a suspension needs no intent, in which case it must be recorded later. A worker that `is_cut_off` from
@@ -75,27 +83,31 @@ impl Checker {
     pub(super) fn allows_recovery_suspension(
         &mut self,
         now: Duration,
-        (me, is_cut_off): (Incarnation, bool),
+        me: Incarnation,
+        is_cut_off: bool,
         group: &str,
         processes: &[String],
     ) -> bool {
+        let Some(update) = self.active else { return false };
         let history = self.history();
         let is_its_lease = |e: &Entry| e.kind == "WorkerAssigned" && e.incarnation == Some(me.0);
         let is_holder =
-            self.holder() == Some(me) || (is_cut_off || !self.serves(me)) && history.iter().any(is_its_lease);
+            self.holder() == Some(me) || ((is_cut_off || !self.serves(me)) && history.iter().any(is_its_lease));
         let mut of_node = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
         let is_out = of_node.any(|e| matches!(&*e.kind, "InstanceStopRequested" | "TaskStarted"))
             && self.current_node().is_some();
         let is_leaderless = is_cut_off || self.group_recovery.leaderless_at.is_some_and(|at| now <= at + ACT_WINDOW);
+        if !is_holder || !is_out || !is_leaderless {
+            return false;
+        }
+
         let last = history.iter().rfind(|e| e.text("group") == group);
         let is_listed = |p: &String| {
             last.is_some_and(|e| e.kind != "GroupSuspensionLifted" && e.list("processes").any(|listed| listed == p))
         };
         let unlisted: Vec<String> = processes.iter().filter(|p| !is_listed(p)).cloned().collect();
-        let update = self.active.filter(|_| is_holder && is_out && is_leaderless);
-        let call = update.map(|update| RecoveryCall { update, by: me, at: now, group: group.to_owned(), unlisted });
-        self.group_recovery.calls.extend(call);
-        update.is_some()
+        self.group_recovery.calls.push(RecoveryCall { update, by: me, at: now, group: group.to_owned(), unlisted });
+        true
     }
 
     fn has_a_node_out(&self) -> bool {
@@ -121,10 +133,8 @@ impl Checker {
         let ended_it = |call: &&RecoveryCall| {
             self.histories[&call.update].iter().any(|e| e.is_end() && e.incarnation == Some(call.by.0))
         };
-        let what = self
-            .unrecorded_calls()
-            .find(ended_it)
-            .map(|call| format!("{} never recorded that it suspended {}", who(call.by), call.group));
-        what.into_iter().for_each(|what| self.violation("recorded", now, what));
+        let Some(call) = self.unrecorded_calls().find(ended_it) else { return };
+        let what = format!("{} never recorded that it suspended {}", who(call.by), call.group);
+        self.violation("recorded", now, what);
     }
 }

@@ -78,13 +78,16 @@ impl Checker {
                 && last_event(name).is_none_or(|e| e.kind == "GroupObserved")
                 && is_protected(w, name)
         };
+
         let known = w.groups().keys().filter(|name| last_event(name).is_some_and(is_confirmed) || is_adopted(name));
         let known: BTreeSet<String> = known.cloned().collect();
         let is_down = |n: &usize| w.instance_state(*n) != InstanceState::Running;
         let is_exposed = |n: &usize| is_down(n) || w.is_stuck(*n) || w.process_age(*n) < HEALTHY_AFTER;
         self.groups.exposed = (0..self.nodes.len()).filter(is_exposed).chain(self.current_node()).collect();
         self.groups.must_alert = !known.is_empty() && self.nodes.iter().any(|node| node.ours);
-        (self.groups.lifted_at, self.groups.lifted_from) = (Some(w.now()), self.active.map(|update| (update, known)));
+        self.groups.lifted_at = Some(w.now());
+        self.groups.lifted_from = self.active.map(|update| (update, known));
+
         for (name, by_owner) in &mut self.groups.by_owner {
             by_owner.clear();
             w.group_mut(name).expect("the group exists").suspended.clear();
@@ -94,8 +97,11 @@ impl Checker {
     /// Moves a member into a termination hook, or out of it.
     pub fn set_leaving(&mut self, w: &mut World, n: usize, is_leaving: bool) {
         w.set_lifecycle_state(n, if is_leaving { "Terminating:Wait" } else { "InService" });
-        self.groups.leaving.remove(&n);
-        self.groups.leaving.extend(is_leaving.then_some((n, w.now())));
+        if is_leaving {
+            self.groups.leaving.insert(n, w.now());
+        } else {
+            self.groups.leaving.remove(&n);
+        }
     }
 
     pub fn replace_leaving_members(&mut self, w: &mut World) {
@@ -107,13 +113,14 @@ impl Checker {
     /// A voter that serves must stay up while another one is leaving. A change between the last read and the call
     /// cannot be noticed.
     fn check_no_voter_is_leaving(&mut self, w: &World, n: usize) {
-        let is_visible =
-            |(other, at): &(&usize, &Duration)| **other != n && **other < self.voters && w.now() > **at + ACT_WINDOW;
-        let leaving = self.groups.leaving.iter().find(is_visible).map(|(other, _)| self.names[*other].clone());
-        if let Some(other) =
-            leaving.filter(|_| n < self.voters && w.live(n) && w.reachability(n) == Reachability::Answers)
-        {
-            self.violation("leaving", w.now(), format!("{} is taken down while {other} is leaving", self.names[n]));
+        if n >= self.voters || !w.live(n) || w.reachability(n) != Reachability::Answers {
+            return;
+        }
+
+        let mut visible = self.groups.leaving.iter().filter(|(_, at)| w.now() > **at + ACT_WINDOW);
+        if let Some((&other, _)) = visible.find(|(other, _)| **other != n && **other < self.voters) {
+            let what = format!("{} is taken down while {} is leaving", self.names[n], self.names[other]);
+            self.violation("leaving", w.now(), what);
         }
     }
 
@@ -124,6 +131,7 @@ impl Checker {
             let fails = |n: &usize| !w.live(*n) || w.reachability(*n) != Reachability::Answers;
             self.groups.exposed.extend((0..self.nodes.len()).filter(is_active).filter(fails));
         }
+
         let judged = std::mem::replace(&mut self.groups.terminated, w.terminated_by_groups().len());
         for &n in &w.terminated_by_groups()[judged..] {
             self.note(w.now(), format!("its group terminates {}", self.names[n]));
@@ -138,16 +146,23 @@ impl Checker {
     /// Whether its group would have terminated node `n` without any update: it has failed by itself, and no update has
     /// had to protect it, or has resumed the group in spite of that failure.
     fn is_rightly_terminated(&self, w: &World, n: usize) -> bool {
+        if self.nodes[n].ours {
+            return false;
+        }
+
+        let Some(failed_at) = self.nodes[n].lost_since else { return false };
+
         let group_of = |n: usize| w.facts().instances[n].auto_scaling_group.as_deref();
         let events = || self.histories.values().flatten();
         let last = events().filter(|e| Some(e.text("group")) == group_of(n)).max_by_key(|e| e.at);
+
         // A scavenge suspends no group, and neither does a command that restarts nothing.
         let suspends = operation(self.history()) != "Scavenge" && !self.command_leaves_nodes_serving;
         let is_protection_due = suspends && self.current_node().is_some_and(|current| group_of(current) == group_of(n));
-        let Some(failed_at) = self.nodes[n].lost_since.filter(|_| !self.nodes[n].ours) else { return false };
+
         match last {
             None => !is_protection_due,
-            Some(_) if !self.is_broken(n) || suspends && self.current_node() == Some(n) => false,
+            Some(_) if !self.is_broken(n) || (suspends && self.current_node() == Some(n)) => false,
             Some(_) if self.groups.lifted_at.is_some() => true,
             Some(last) if last.kind.starts_with("GroupResume") => last.at < failed_at + HEALTHY_AFTER,
             Some(_) => !is_protection_due,
@@ -165,7 +180,8 @@ impl Checker {
     pub fn changes_group(
         &mut self,
         now: Duration,
-        (me, is_cut_off): (Incarnation, bool),
+        me: Incarnation,
+        is_cut_off: bool,
         suspends: bool,
         group: &str,
         processes: &[String],
@@ -175,9 +191,10 @@ impl Checker {
         let intent = last.cloned().filter(|e| {
             e.kind == kind && e.list("processes").map(Value::as_str).eq(processes.iter().map(|p| Some(&**p)))
         });
+
         let is_unused = intent.as_ref().is_some_and(|e| e.incarnation == Some(me.0) && !self.called.contains(&e.id));
         let follows_a_lift = suspends && self.groups.lifted_at.is_some();
-        if follows_a_lift && !is_unused && self.allows_recovery_suspension(now, (me, is_cut_off), group, processes) {
+        if follows_a_lift && !is_unused && self.allows_recovery_suspension(now, me, is_cut_off, group, processes) {
             return;
         }
         self.needs_intent(now, me, &format!("a change of {group}"), intent, true);
@@ -192,14 +209,17 @@ impl Checker {
         if just_lifted || operation(self.history()) == "Scavenge" || self.command_leaves_nodes_serving {
             return;
         }
+
         self.check_no_voter_is_leaving(w, n);
         if !is_protected(w, group) {
             self.violation("suspended", w.now(), format!("{} is taken down while {group} is active", self.names[n]));
         }
+
         let history = self.history();
         let answers_alert =
             |e: &Entry| e.data["answers"].as_u64().and_then(|r| history.get(r as usize)).is_some_and(is_alert);
         let is_acknowledged = history.iter().any(|e| e.kind == "RetryRequested" && answers_alert(e));
+
         let has_run =
             |e: &Entry| matches!(e.kind.as_str(), "InstanceStarted" | "TaskEnded") && e.text("code") != "notBegun";
         let is_recovery = history.iter().rev().take_while(|e| e.kind != "NodeSelected").any(has_run);
@@ -241,14 +261,17 @@ impl Checker {
             let suspended = &w.groups()[group].suspended;
             self.groups.left_for_a_replica.extend(suspended.iter().map(|process| (group.to_owned(), process.clone())));
         }
+
         if entry.kind == "GroupSuspendRequested" {
             for process in entry.list("processes").filter_map(Value::as_str) {
                 self.groups.left_for_a_replica.remove(&(group.to_owned(), process.to_owned()));
             }
         }
+
         if entry.kind != "UpdateParked" || entry.text("code") != "groupNotResumed" || self.groups.lifted_at.is_some() {
             return;
         }
+
         let dead = self.dead_replicas(w, &self.histories[&update]);
         let is_healthy = |n: usize| !self.is_broken(n) && super::responds(w, n) && w.process_age(n) > 5 * HEALTHY_AFTER;
         if !dead.is_empty() && (0..self.nodes.len()).all(|n| dead.contains(&n) || is_healthy(n)) {
@@ -262,25 +285,13 @@ impl Checker {
         let claims = history.iter().filter(|e| e.kind == "CancelRequested").map(|e| e.text("supersededBy"));
         let successor = claims.rev().find(|id| !id.is_empty()).unwrap_or_default();
         let waits = [entry.text("reason"), entry.text("code")].contains(&"groupNotResumed");
+
         let untrue = match entry.kind.as_str() {
             "StepDelayed" | "UpdateParked" if waits && !successor.is_empty() => {
                 "a superseded update waits for its group"
             }
             "GroupLeftSuspended" if entry.text("successor") != successor => "a group is left to the wrong update",
-            "UpdatePlanned" => {
-                let duties = |of: &Value| {
-                    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-                    Vec::from_iter(
-                        of["processes"].as_array().into_iter().flatten().map(|p| (text(&of["group"]), text(p))),
-                    )
-                };
-                let left: BTreeSet<_> = self.left_to(update).into_iter().flat_map(|e| duties(&e.data)).collect();
-                let adopted: BTreeSet<_> = entry.list("adoptedGroups").flat_map(duties).collect();
-                let suspended = left.iter().filter(|(group, process)| w.groups()[group].suspended.contains(process));
-                let just_lifted = self.groups.lifted_at.is_some_and(|at| w.now() <= at + ADOPTS_WITHIN);
-                if suspended.eq(&adopted) || just_lifted && adopted.is_subset(&left) {
-                    return;
-                }
+            "UpdatePlanned" if !self.adopts_what_was_left(w, update, entry) => {
                 "the plan does not adopt exactly what was left to it and is still suspended"
             }
             _ => return,
@@ -288,18 +299,37 @@ impl Checker {
         self.violation("adopted", entry.at, untrue.into());
     }
 
+    fn adopts_what_was_left(&self, w: &World, update: Uuid, plan: &Entry) -> bool {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let suspensions = |of: &Value| {
+            let processes = of["processes"].as_array().into_iter().flatten();
+            Vec::from_iter(processes.map(|process| (text(&of["group"]), text(process))))
+        };
+        let left: BTreeSet<_> = self.left_to(update).into_iter().flat_map(|e| suspensions(&e.data)).collect();
+        let adopted: BTreeSet<_> = plan.list("adoptedGroups").flat_map(suspensions).collect();
+
+        let still_suspended = left.iter().filter(|(group, process)| w.groups()[group].suspended.contains(process));
+        let is_just_lifted = self.groups.lifted_at.is_some_and(|at| w.now() <= at + ADOPTS_WITHIN);
+        still_suspended.eq(&adopted) || (is_just_lifted && adopted.is_subset(&left))
+    }
+
     /// Checks the groups after every update has ended.
     pub(super) fn check_groups_restored(&mut self, w: &World) {
         self.check_recovery_suspensions_recorded(w.now());
-        let lifted_from = self.groups.lifted_from.as_ref().filter(|_| self.groups.must_alert);
-        if lifted_from.is_some_and(|(update, _)| !self.histories[update].iter().any(is_alert)) {
+
+        if self.groups.must_alert
+            && let Some((update, _)) = &self.groups.lifted_from
+            && !self.histories[update].iter().any(is_alert)
+        {
             self.violation("lifted", w.now(), "a suspension was lifted, and no alert was sent".into());
         }
+
         for (name, group) in w.groups() {
             let reports = |history: &Vec<Entry>| {
                 history.iter().any(|e| e.kind == "GroupLeftSuspended" && e.text("group") == name)
                     && history.iter().any(|e| e.kind == "UpdateParked" && e.text("code") == "groupNotResumed")
             };
+
             // Only a lifted suspension or a lasting fault can leave a member unhealthy after the scenario's repairs.
             let is_member = |n: usize| w.facts().instances[n].auto_scaling_group.as_ref() == Some(name);
             let parks = self.histories.values().flatten().filter(|e| e.text("code") == "groupNotResumed");
@@ -308,6 +338,7 @@ impl Checker {
                 (0..self.nodes.len()).any(|n| self.is_broken(n) && is_member(n) && self.was_silent_since(n, parked_at));
             let is_excused =
                 (self.groups.lifted_at.is_some() || has_broken_member) && self.histories.values().any(reports);
+
             // The alert of a superseded update stands if no successor gets a plan.
             let planned = self.histories.iter().filter(|(_, history)| is_planned(history));
             let adopted = Vec::from_iter(planned.flat_map(|(id, _)| self.left_to(*id)).map(|e| e.id));
@@ -318,6 +349,7 @@ impl Checker {
                 group.suspended.contains(process)
                     && self.groups.left_for_a_replica.contains(&(name.clone(), process.clone()))
             };
+
             let changed = group.suspended.symmetric_difference(&self.groups.by_owner[name]);
             let mut changed = changed.filter(|process| !is_left_for_a_replica(process));
             if changed.any(|process| !self.is_suspended_unknown_to_the_stream(name, process)) && !is_excused {

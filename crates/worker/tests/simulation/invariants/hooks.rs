@@ -49,32 +49,33 @@ impl Checker {
     /// Whether an operator has overridden the hook, or has told a lease holder that lacks the hooks to continue.
     fn may_skip(&self, hook: &str) -> bool {
         let lacks_hooks = self.holder().is_some_and(|holder| self.without_hooks.contains(&holder));
-        is_overridden(self.history(), hook) || lacks_hooks && is_overridden(self.history(), "hooksMissing")
+        is_overridden(self.history(), hook) || (lacks_hooks && is_overridden(self.history(), "hooksMissing"))
     }
 
     /// Checks the start of `before_node` or `after_node`, and returns the index of the run.
     pub fn hook_begins(&mut self, now: Duration, me: Incarnation, hook: &'static str, n: usize, id: Uuid) -> usize {
-        let (id, node) = (id.to_string(), self.names[n].clone());
+        let id = id.to_string();
+        let node = self.names[n].clone();
         let announces = |e: &&Entry| e.kind == "HookStarted" && e.text("hook") == hook && e.text("run") == id;
         let intent = self.last_of(n, &["HookStarted", "HookEnded"]).filter(announces).cloned();
         self.needs_intent(now, me, &format!("{hook} of {node}"), intent, true);
+
         // A receiver may deduplicate by id, so an id may be reused only to retry the same run.
         if let Some(at) = self.runs.iter().rposition(|run| run.id == id) {
             let selected = self.last_of(n, &["NodeSelected"]).is_some_and(|e| e.at > self.runs[at].began);
             if selected || self.runs[at..].iter().any(|run| run.node == n && run.id != id) {
-                self.violation(
-                    "run id",
-                    now,
-                    format!("{hook} of {node} runs as {id}, as it did in an earlier node update"),
-                );
+                let what = format!("{hook} of {node} runs as {id}, as it did in an earlier node update");
+                self.violation("run id", now, what);
             }
         }
+
         if hook == BEFORE_NODE {
             if let Some(m) = (0..self.names.len()).find(|m| *m != n && self.stays_drained(*m)) {
                 self.violation("drain", now, format!("{node} is drained while {} still is", self.names[m]));
             }
             self.skipped.remove(&n);
         }
+
         self.begins(now, hook, n, id)
     }
 
@@ -83,7 +84,7 @@ impl Checker {
     pub(super) fn stays_drained(&self, n: usize) -> bool {
         let planned = self.history().iter().find(|e| e.kind == "UpdatePlanned").map(|e| e.at);
         let of_node = self.runs.iter().filter(|run| run.node == n && Some(run.began) >= planned);
-        let last = of_node.rev().find(|run| run.what == BEFORE_NODE || run.what == AFTER_NODE && run.succeeded());
+        let last = of_node.rev().find(|run| run.what == BEFORE_NODE || (run.what == AFTER_NODE && run.succeeded()));
         self.has_hook(AFTER_NODE) && last.is_some_and(|run| run.what == BEFORE_NODE) && !self.skipped.contains(&n)
     }
 
@@ -105,9 +106,9 @@ impl Checker {
 
     /// Checks an event against what the hooks actually did.
     pub(super) fn check_hooks(&mut self, update: Uuid, entry: &Entry) {
-        let sent = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
+        let sent = self.sent_at(entry);
         let polls = || self.polls.iter().filter(|poll| Some(poll.by.0) == entry.incarnation && poll.at <= sent);
-        let n = self.names.iter().position(|name| name == entry.text("node"));
+        let n = self.node_of(entry);
         let broken = match (entry.kind.as_str(), n) {
             ("HookSkipped", Some(n)) if entry.text("hook") == AFTER_NODE => {
                 self.skipped.insert(n);
@@ -119,12 +120,13 @@ impl Checker {
                 (!was_answered).then(|| ("outcome", "HealthChanged: no recent health check had that result".to_owned()))
             }
             ("NodeSelected", _) if self.has_hook(WHILE_OUT) => {
-                let heard =
+                let processed_within =
                     if self.noticed_within == super::NOTICED_WITHIN { super::NOTICED_WITHIN } else { PROCESSED_WITHIN };
-                let is_heard = |poll: &&Poll| poll.healthy || poll.at + heard < sent;
-                let is_healthy = polls().filter(is_heard).rev().take(FAILED_POLLS).any(|poll| poll.healthy);
-                let may = is_healthy || is_rolling_back(self.history()) || self.may_skip(WHILE_OUT);
-                (!may).then(|| ("health", format!("{} is selected while the health check fails", entry.text("node"))))
+                let is_processed = |poll: &&Poll| poll.healthy || poll.at + processed_within < sent;
+                let is_healthy = polls().filter(is_processed).rev().take(FAILED_POLLS).any(|poll| poll.healthy);
+                let may_select = is_healthy || is_rolling_back(self.history()) || self.may_skip(WHILE_OUT);
+                (!may_select)
+                    .then(|| ("health", format!("{} is selected while the health check fails", entry.text("node"))))
             }
             _ if entry.is_end() && self.active == Some(update) => {
                 let drained = (0..self.names.len()).find(|n| self.stays_drained(*n));
@@ -132,6 +134,7 @@ impl Checker {
             }
             _ => None,
         };
+
         if let Some((rule, what)) = broken {
             self.violation(rule, entry.at, what);
         }

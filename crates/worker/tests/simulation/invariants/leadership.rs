@@ -32,7 +32,8 @@ impl Checker {
     /// The `failover` rule: no resignation follows two that left the same leader and restarted a voter, and each
     /// recorded failure happened.
     pub(super) fn check_failover(&mut self, w: &World, entry: &Entry) {
-        let (history, n) = (self.history(), self.names.iter().position(|name| name == entry.text("node")));
+        let history = self.history();
+        let n = self.node_of(entry);
         let untrue = match (entry.kind.as_str(), n) {
             ("NodeSelected" | "LeadershipTransferred" | "CanarySelected" | "CanaryStarted" | "RetryRequested", _) => {
                 return self.resignations.clear();
@@ -54,6 +55,7 @@ impl Checker {
             }
             _ => None,
         };
+
         if let Some(untrue) = untrue {
             self.violation("failover", entry.at, format!("{} {}: {untrue}", entry.kind, entry.text("node")));
         }
@@ -61,10 +63,13 @@ impl Checker {
 
     /// S7: an update that does not complete may end without restoring the priority of a node that is down.
     pub(super) fn excuse_unreachable_priority(&mut self, entry: &Entry) {
+        if !entry.is_end() || entry.kind == "UpdateCompleted" {
+            return;
+        }
+
         let changes = ["PriorityLoweringRequested", "ElectionPriorityRequested"];
         let change = self.history().iter().rfind(|e| changes.contains(&e.kind.as_str()));
-        let n = change.and_then(|change| self.names.iter().position(|name| name == change.text("node")));
-        if let Some(n) = n.filter(|_| entry.is_end() && entry.kind != "UpdateCompleted") {
+        if let Some(n) = change.and_then(|change| self.node_of(change)) {
             let node = &mut self.nodes[n];
             node.priority_disputed |= node.unresponsive_since.is_some_and(|since| since + DOWN_AFTER <= entry.at);
         }

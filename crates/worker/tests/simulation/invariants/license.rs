@@ -7,8 +7,10 @@ use super::{Checker, Entry, is_rolling_back};
 
 impl Checker {
     pub(super) fn check_license(&mut self, w: &World, update: Uuid, entry: &Entry) {
-        let (history, node) = (&self.histories[&update], entry.text("node"));
-        let Some(n) = self.names.iter().position(|name| name == node) else { return };
+        let history = &self.histories[&update];
+        let node = entry.text("node");
+        let Some(n) = self.node_of(entry) else { return };
+
         let problem = match entry.kind.as_str() {
             "CaughtUp" if !self.nodes[n].type_changed_externally => {
                 let is_licensed = history.iter().flat_map(|e| e.list("licensed")).any(|name| name == node);
@@ -30,6 +32,7 @@ impl Checker {
             }
             _ => None,
         };
+
         if let Some(problem) = problem {
             self.violation("license", w.now(), problem);
         }

@@ -39,6 +39,13 @@ pub(super) struct LivenessTruth {
     is_stuck: bool,
 }
 
+/// The position of the operator's `RollbackRequested`, if that is what started the update's rollback.
+fn rollback_by_the_operator(history: &[Entry]) -> Option<usize> {
+    let at = history.iter().position(|e| e.kind == "RollbackRequested" && e.text("by") == ON_CALL)?;
+    let starts_it = is_rolling_back(&history[..=at]) && !is_rolling_back(&history[..at]);
+    starts_it.then_some(at)
+}
+
 impl Checker {
     /// Whether node `n` has a lasting fault, which no operator repairs.
     pub fn is_broken(&self, n: usize) -> bool {
@@ -50,6 +57,7 @@ impl Checker {
         if self.current_node() != Some(n) || !self.nodes[n].start_failed {
             return false;
         }
+
         let member = self.history().iter().flat_map(|e| e.list("members")).find(|m| m["node"] == self.names[n]);
         let stop = self.last_of(n, &["InstanceStopRequested"]);
         let last_type = stop.and_then(|e| e.list("returnTypes").last()).or(member.map(|m| &m["oldType"]));
@@ -80,7 +88,7 @@ impl Checker {
     /// Whether such an update has an event whose type starts with `prefix`, and so may owe its cleanup.
     pub(super) fn is_stuck_after(&self, prefix: &str) -> bool {
         let is_of_it =
-            |e: &Entry| e.kind.starts_with(prefix) || prefix == "Group" && e.data.get("adoptedGroups").is_some();
+            |e: &Entry| e.kind.starts_with(prefix) || (prefix == "Group" && e.data.get("adoptedGroups").is_some());
         self.liveness.is_stuck && self.history().iter().any(is_of_it)
     }
 
@@ -103,12 +111,15 @@ impl Checker {
         if self.liveness.committed.0 != self.read_to {
             self.liveness.committed = (self.read_to, now);
         }
+
         let store_idle_for = now - self.liveness.committed.1;
         let is_progress = |e: &&Entry| e.is_command() || e.is_end() || RESULTS.contains(&e.kind.as_str());
         let progress = self.histories.values().filter_map(|history| history.iter().rfind(is_progress));
         let progressed_at = progress.map(|e| e.at).max().unwrap_or_default();
+
         let is_cancelled = self.history().iter().any(|e| e.kind == "CancelRequested");
-        let (is_awaited, has_store) = (self.awaited_node().is_some(), store_idle_for < minutes(1));
+        let is_awaited = self.awaited_node().is_some();
+        let has_store = store_idle_for < minutes(1);
         let has_broken_voter = (0..self.voters).any(|n| self.is_broken(n));
 
         let truth = &mut self.liveness;
@@ -118,16 +129,16 @@ impl Checker {
         set(&mut truth.may_end_since, is_cancelled && !is_awaited && has_store, now);
         set(&mut truth.parked_since, is_cancelled && is_awaited && is_parked && has_alert, now);
         let lasts = |since: Option<Duration>, limit| since.is_some_and(|since| now - since > limit);
-        truth.is_stuck = has_broken_voter && store_idle_for > STORE_LOST_AFTER || lasts(truth.parked_since, PARKED_FOR);
+        truth.is_stuck =
+            (has_broken_voter && store_idle_for > STORE_LOST_AFTER) || lasts(truth.parked_since, PARKED_FOR);
+
         if lasts(truth.may_end_since, CANCELLED_WITHIN) {
-            self.violation(
-                "cancel",
-                now,
-                "the update was cancelled, has no node to wait for, and has not ended".into(),
-            );
+            let what = "the update was cancelled, has no node to wait for, and has not ended";
+            self.violation("cancel", now, what.into());
         } else if now - told_at > ALERTS_WITHIN {
             self.violation("alert", now, "the update has made no progress for 65 minutes, without an alert".into());
         }
+
         self.liveness.is_stuck || !self.violations.is_empty()
     }
 
@@ -145,63 +156,86 @@ impl Checker {
 
     /// A voter that the operator's rollback has not restored when it ends, or when the operator has to give it up.
     fn unrestored_voter(&self, w: &World, history: &[Entry], entry: &Entry) -> Option<&str> {
-        let gives_up = |e: &Entry| e.kind == "CancelRequested" || e.is_end();
-        history.iter().find(|e| gives_up(e)).filter(|first| first.revision == entry.revision)?;
-        let is_follow_up = history[0].data.get("rollbackOf").is_some();
-        let command = history.iter().position(|e| e.kind == "RollbackRequested" && e.text("by") == ON_CALL);
-        let is_own = command.is_some_and(|at| is_rolling_back(&history[..=at]) && !is_rolling_back(&history[..at]));
-        let of_replica = |fault: &LastingFault| matches!(fault, LastingFault::Node(n, _) | LastingFault::Unreachable(n) | LastingFault::Replaced { n, .. } if *n >= self.voters);
-        let are_voters_well = self.voters > 2 && (0..self.voters).all(|n| self.is_caught_up(n));
-        // The update never abandons a replica that it has taken out of service.
-        let applies = self.lasting.iter().all(of_replica) && are_voters_well && self.awaited_node().is_none();
-        if !(is_follow_up || is_own) || !applies || operation(history) != "Ec2InstanceTypeUpdate" {
+        let give_up = history.iter().find(|e| e.kind == "CancelRequested" || e.is_end())?;
+        if give_up.revision != entry.revision || operation(history) != "Ec2InstanceTypeUpdate" {
             return None;
         }
+
+        // The rollback is either an update of its own, or the operator's command to this one.
+        let is_follow_up = history[0].data.get("rollbackOf").is_some();
+        let rollback_from = if is_follow_up { 0 } else { rollback_by_the_operator(history)? };
+
+        // The update never abandons a replica that it has taken out of service.
+        if !self.are_only_replicas_broken() || self.awaited_node().is_some() {
+            return None;
+        }
+
+        if self.may_leave_voters_unrestored(w, history, entry) {
+            return None;
+        }
+
+        // The rule `data` forbids a further stop after a node has lost its data.
+        let lost_data = |e: &Entry| {
+            e.kind == "NodeFailed"
+                && e.text("code") == "dataLost"
+                && self.node_of(e).is_some_and(|n| self.nodes[n].has_shrunk)
+        };
+        if history[rollback_from..].iter().any(lost_data) {
+            return None;
+        }
+
+        let results = crate::policy::results(history);
+        let is_unrestored = |n: &usize| {
+            let name = self.names[*n].as_str();
+            let actual = w.instance_type(*n);
+            if is_follow_up {
+                let request = &history[0];
+                let mut wanted = request.text("targetInstanceType").split(',');
+                return request.list("nodes").any(|node| node == name)
+                    && !wanted.any(|wanted| wanted == actual || wanted == format!("{name}={actual}"));
+            }
+
+            let member = history.iter().flat_map(|e| e.list("members")).find(|member| member["node"] == name);
+            results.get(name).is_some_and(|result| result.kind == "NodeUpdated")
+                && member.is_some_and(|member| member["oldType"] != actual)
+        };
+        (0..self.voters).find(is_unrestored).map(|n| self.names[n].as_str())
+    }
+
+    fn are_only_replicas_broken(&self) -> bool {
+        let is_of_replica = |fault: &LastingFault| match fault {
+            LastingFault::Node(n, _) | LastingFault::Unreachable(n) | LastingFault::Replaced { n, .. } => {
+                *n >= self.voters
+            }
+            _ => false,
+        };
+        self.voters > 2 && self.lasting.iter().all(is_of_replica) && (0..self.voters).all(|n| self.is_caught_up(n))
+    }
+
+    /// Whether the event that gives up the rollback has a valid reason.
+    fn may_leave_voters_unrestored(&self, w: &World, history: &[Entry], entry: &Entry) -> bool {
         // This operator does not remove a tag that EC2 refused to remove earlier.
         let is_tagged = w.facts().instances.iter().any(|instance| instance.details.tags.contains_key(super::FENCE_TAG));
         // A worker that runs on a member plans no update of it, and this operator does not move the worker.
         let is_on_a_member = entry.incarnation.is_some_and(|worker| self.runs_on.contains_key(&Incarnation(worker)));
-        let is_justified = |code: &str| is_tagged && code == "fence" || is_on_a_member && code == "ownMachine";
+        let is_justified = |code: &str| (is_tagged && code == "fence") || (is_on_a_member && code == "ownMachine");
         if entry.kind == "UpdateRejected"
             && entry.list("reasons").all(|reason| reason["code"].as_str().is_some_and(is_justified))
         {
-            return None;
+            return true;
         }
+
         // An undo with a window yields to one of the same resize, which is judged instead.
+        let request = &history[0].data;
         let successor = entry.text("supersededBy").parse::<Uuid>().ok().and_then(|id| self.histories.get(&id));
-        let is_continued = successor.is_some_and(|next| next[0].data["rollbackOf"] == history[0].data["rollbackOf"]);
-        if is_follow_up && is_continued && history[0].data["window"].is_object() {
-            return None;
+        let is_continued = successor.is_some_and(|next| next[0].data["rollbackOf"] == request["rollbackOf"]);
+        if request.get("rollbackOf").is_some() && request["window"].is_object() && is_continued {
+            return true;
         }
+
         // No node is stopped beside a member that has joined since the plan.
         let is_planned = |n: usize| history.iter().flat_map(Entry::planned).any(|node| node == self.names[n]);
         let has_joined = |n: usize| self.nodes[n].replacement.is_some() && !is_planned(n) && super::responds(w, n);
-        if entry.text("code") == "unexpectedMember" && (self.voters..self.nodes.len()).any(has_joined) {
-            return None;
-        }
-        // The rule `data` forbids a further stop after a node has lost its data.
-        let lost_data = |e: &Entry| e.kind == "NodeFailed" && e.text("code") == "dataLost";
-        let mut since_rollback = history[command.filter(|_| !is_follow_up).unwrap_or(0)..].iter();
-        if since_rollback.any(|e| {
-            lost_data(e)
-                && self.names.iter().zip(&self.nodes).any(|(name, node)| name == e.text("node") && node.has_shrunk)
-        }) {
-            return None;
-        }
-        let results = crate::policy::results(history);
-        let is_unrestored = |n: &usize| {
-            let name = self.names[*n].as_str();
-            if is_follow_up {
-                let request = &history[0];
-                let has = w.instance_type(*n);
-                let mut wanted = request.text("targetInstanceType").split(',');
-                return request.list("nodes").any(|node| node == name)
-                    && !wanted.any(|wanted| wanted == has || wanted == format!("{name}={has}"));
-            }
-            let member = history.iter().flat_map(|e| e.list("members")).find(|member| member["node"] == name);
-            results.get(name).is_some_and(|result| result.kind == "NodeUpdated")
-                && member.is_some_and(|member| member["oldType"] != w.instance_type(*n))
-        };
-        (0..self.voters).find(is_unrestored).map(|n| self.names[n].as_str())
+        entry.text("code") == "unexpectedMember" && (self.voters..self.nodes.len()).any(has_joined)
     }
 }

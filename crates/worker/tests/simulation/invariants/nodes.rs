@@ -108,7 +108,9 @@ impl NodeTruth {
     /// Records the node's current process. A new process starts with the configured priority.
     pub(super) fn begins(&mut self, process: ProcessId) {
         if self.process != Some(process) {
-            (self.priority, self.lowered_at, self.priority_disputed) = (self.configured_priority, None, false);
+            self.priority = self.configured_priority;
+            self.lowered_at = None;
+            self.priority_disputed = false;
             self.process = Some(process);
         }
     }
@@ -129,11 +131,12 @@ impl Checker {
         self.nodes[n].type_changed_at = Some(self.observed_at);
     }
 
-    pub fn operator_changed_priority(&mut self, n: usize, (process, to): (ProcessId, i32), now: Duration) {
+    pub fn operator_changed_priority(&mut self, n: usize, process: ProcessId, to: i32, now: Duration) {
         let node = &mut self.nodes[n];
         node.begins(process);
         node.priority_disputed |= node.lowered_at.is_some();
-        (node.priority, node.priority_set_at) = (to, Some(now));
+        node.priority = to;
+        node.priority_set_at = Some(now);
     }
 
     /// Records that a worker gets no usable response to a call.
@@ -158,24 +161,10 @@ impl Checker {
     pub(super) fn observe_nodes(&mut self, w: &World) {
         let now = w.now();
         let passed = now.saturating_sub(std::mem::replace(&mut self.observed_at, now));
+        self.observe_leader_writer(w);
+
         let leader = w.leader();
-        let writer = leader.and_then(|l| w.own_writer(l));
-        // Data that only the previous leader had is truncated, so followers need not have it. This also applies if the
-        // new leader is a new process on the same node.
-        let leads = leader.map(|l| w.process_id(l));
-        if leads.is_some() && leads != self.led_last {
-            self.led_last = leads;
-            self.leader_writer.clear();
-        }
-        if let Some(writer) = writer
-            && self.leader_writer.last().is_none_or(|(at, _)| now.saturating_sub(*at) >= Duration::from_secs(1))
-        {
-            self.leader_writer.push((now, writer));
-            if self.leader_writer.len() > 60 {
-                self.leader_writer.remove(0);
-            }
-        }
-        let current_node = self.current_node().filter(|_| operation(self.history()) != "Scavenge");
+        let current_node = if operation(self.history()) == "Scavenge" { None } else { self.current_node() };
         for n in 0..self.nodes.len() {
             let answers = w.reachability(n) == Reachability::Answers;
             let state = w.own_state(n);
@@ -184,10 +173,11 @@ impl Checker {
                 answers && matches!(state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
             let instance = w.instance_state(n);
             let held = w.held(n);
-            let level = serves && (leader == Some(n) || self.level(w, n, now));
+            let is_caught_up = serves && (leader == Some(n) || self.has_caught_up(w, n, now));
             let tag = w.facts().instances[n].details.tags.get(FENCE_TAG);
             let ours = tag.is_some_and(|t| self.active.is_some_and(|u| t.starts_with(&format!("{u}@"))));
             let truth = &mut self.nodes[n];
+
             set(&mut truth.unfenced_since, !ours, now);
             set(&mut truth.other_tag_since, tag.is_some() && !ours, now);
             set(&mut truth.leads_since, in_charge && leader == Some(n), now);
@@ -198,25 +188,30 @@ impl Checker {
             set(&mut truth.off_since, instance != InstanceState::Running, now);
             set(&mut truth.runs_since, instance == InstanceState::Running, now);
             set(&mut truth.unmounted_since, w.disk(n).is_some_and(|disk| disk.mount == "/"), now);
+
             if instance == InstanceState::Stopped {
                 truth.is_emptied |= held < truth.held / 10;
                 truth.has_shrunk = held < truth.held / 2;
             } else {
                 truth.held = held;
             }
+
             let process = w.process_id(n);
             let begins = truth.process.is_some_and(|before| before != process) && process != ProcessId(Uuid::nil());
             if begins && !truth.ours && current_node != Some(n) {
                 truth.restarted = Some(process);
             }
+
             truth.begins(process);
-            if level {
+            if is_caught_up {
                 truth.caught_up_at = Some(now);
             }
+
             let ran = truth.state.is_none_or(|s| s == InstanceState::Running);
             let stops = matches!(instance, InstanceState::Stopping | InstanceState::Stopped);
             truth.start_failed |= stops && truth.state == Some(InstanceState::Pending);
             truth.state = Some(instance);
+
             let mut stopped = false;
             if ran && stops {
                 truth.stops += 1;
@@ -229,17 +224,22 @@ impl Checker {
                     truth.disrupted_at.clear();
                 }
             }
+
             if instance == InstanceState::Terminated {
                 // A terminated instance cannot be brought back.
-                (truth.ours, truth.stopped_externally) = (false, true);
+                truth.ours = false;
+                truth.stopped_externally = true;
                 truth.type_changed_externally = true;
             }
+
             if truth.stop_called.is_some_and(|at| now.saturating_sub(at) > Duration::from_secs(12)) {
                 truth.stop_called = None;
             }
-            if truth.ours && level && !stops {
+
+            if truth.ours && is_caught_up && !stops {
                 truth.ours = false;
             }
+
             // The time limit for a start is suspended while the instance has another update's tag. A recovery start
             // would skip that instance, and the checker does not know here whether the event store would accept a start
             // intent.
@@ -248,6 +248,7 @@ impl Checker {
                 truth.ours && !truth.stopped_externally && !fenced_off && instance == InstanceState::Stopped;
             set(&mut truth.startable_since, startable && self.worker_can_act, now);
             truth.start_failed &= truth.ours;
+
             // While the old type and the target are both sold out, only the interval between the starts is limited.
             if !truth.ours {
                 truth.startable_for = Duration::ZERO;
@@ -258,6 +259,7 @@ impl Checker {
             {
                 truth.startable_for += passed;
             }
+
             let within = if truth.start_failed { START_RETRIED_WITHIN } else { STARTED_WITHIN };
             if let Some(since) = truth.startable_since.filter(|since| now.saturating_sub(*since) > within) {
                 truth.startable_since = Some(now);
@@ -266,15 +268,18 @@ impl Checker {
                     format!("{} was stopped by the update, and has not been started for {waited} s", self.names[n]);
                 self.violation("S6", now, what);
             }
+
             let allowance = LOST_START_SETTLES_IN * self.nodes[n].lost_refusals.min(LOST_STARTS_MAX);
             if self.nodes[n].startable_for > STARTED_WITHIN_TOTAL + allowance && !self.cannot_start(w, n) {
-                let for_ = std::mem::take(&mut self.nodes[n].startable_for).as_secs();
-                let what = format!("{} was startable for {for_} s in total, and is still stopped", self.names[n]);
+                let seconds = std::mem::take(&mut self.nodes[n].startable_for).as_secs();
+                let what = format!("{} was startable for {seconds} s in total, and is still stopped", self.names[n]);
                 self.violation("S6", now, what);
             }
+
             if stopped {
                 self.count_disruption(now, n);
             }
+
             if stopped && n < self.voters {
                 let ours: Vec<&str> =
                     (0..self.voters).filter(|m| self.nodes[*m].ours).map(|m| self.names[m].as_str()).collect();
@@ -282,6 +287,29 @@ impl Checker {
                     let what = format!("{} are both out of service because of the update", ours.join(" and "));
                     self.violation("S1", now, what);
                 }
+            }
+        }
+    }
+
+    /// Samples the leader's writer checkpoint, once a second.
+    fn observe_leader_writer(&mut self, w: &World) {
+        let Some(leader) = w.leader() else { return };
+
+        // Data that only the previous leader had is truncated, so followers need not have it. This also applies if the
+        // new leader is a new process on the same node.
+        let process = Some(w.process_id(leader));
+        if process != self.led_last {
+            self.led_last = process;
+            self.leader_writer.clear();
+        }
+
+        let now = w.now();
+        if let Some(writer) = w.own_writer(leader)
+            && self.leader_writer.last().is_none_or(|(at, _)| now.saturating_sub(*at) >= Duration::from_secs(1))
+        {
+            self.leader_writer.push((now, writer));
+            if self.leader_writer.len() > 60 {
+                self.leader_writer.remove(0);
             }
         }
     }
@@ -294,7 +322,7 @@ impl Checker {
     }
 
     /// Whether a node has all the data that the leader had twenty seconds ago.
-    fn level(&self, w: &World, n: usize, now: Duration) -> bool {
+    fn has_caught_up(&self, w: &World, n: usize, now: Duration) -> bool {
         let Some(own) = w.own_writer(n) else { return false };
         let before = now.saturating_sub(Duration::from_secs(20));
         let owed = self.leader_writer.iter().rev().find(|(at, _)| *at <= before).or(self.leader_writer.first());

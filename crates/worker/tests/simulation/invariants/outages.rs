@@ -107,8 +107,10 @@ impl Checker {
 
     /// Checks that the stream has each member's state. Must be called once per second.
     pub fn check_outages_recorded(&mut self, w: &World, holder: HolderAccess) {
-        let (now, second) = (w.now(), Duration::from_secs(1));
+        let now = w.now();
+        let second = Duration::from_secs(1);
         self.outages.misrecorded.resize(self.nodes.len(), Duration::ZERO);
+
         // A worker that gets no response at all may be cut off, so only EC2 can then confirm an outage.
         let has_witness = (0..self.nodes.len()).any(|n| responds(w, n) && !self.is_unreachable_at(w.address(n)));
         let is_confirmed = |n: usize| has_witness || w.instance_state(n) != InstanceState::Running;
@@ -117,6 +119,7 @@ impl Checker {
         let is_unplanned = |n: &usize| !self.may_be_restarted(*n);
         let voters: Vec<usize> = down.iter().copied().filter(|n| *n < self.voters).collect();
         let lacks_quorum = holder.observes && 2 * voters.len() >= self.voters && voters.iter().any(is_unplanned);
+
         let is_misrecorded = |n: usize| match self.last_of(n, &["MemberDown", "MemberUp"]) {
             Some(e) if e.kind == "MemberDown" => {
                 responds(w, n) && !self.was_unreachable(n, now) && e.data["flapping"] != true && self.is_watched(n)
@@ -124,10 +127,12 @@ impl Checker {
             _ => down.contains(&n) && is_unplanned(&n),
         };
         let wrong: Vec<bool> = (0..self.nodes.len()).map(|n| holder.records && is_misrecorded(n)).collect();
+
         self.outages.without_quorum = if lacks_quorum { self.outages.without_quorum + second } else { Duration::ZERO };
         if self.outages.without_quorum == QUORUM_NOTICED_WITHIN {
             self.outages.owes_quorum.get_or_insert(now);
         }
+
         for (n, is_wrong) in wrong.into_iter().enumerate() {
             let lasted = &mut self.outages.misrecorded[n];
             *lasted = if is_wrong { *lasted + second } else { Duration::ZERO };
@@ -141,26 +146,28 @@ impl Checker {
 
     /// Checks an event against the true outages.
     pub(super) fn check_outages(&mut self, entry: &Entry) {
-        let n = self.names.iter().position(|name| name == entry.text("node"));
+        let n = self.node_of(entry);
         let untrue = match (entry.kind.as_str(), n) {
             ("MemberDown", Some(n)) => self.untrue_of_member_down(n, entry),
             ("MemberUp", Some(n)) => self.untrue_of_member_up(n, entry),
             ("QuorumLost", _) => (self.quorum_losses() == 0).then_some("a majority has always been running"),
             // A new lease holder cannot know what the previous one saw.
             ("WorkerAssigned", _) => {
-                (self.outages.owes_quorum, self.outages.without_quorum) = Default::default();
+                self.outages.owes_quorum = None;
+                self.outages.without_quorum = Duration::ZERO;
                 self.outages.misrecorded.clear();
                 None
             }
             _ if entry.is_end() && entry.kind != "UpdateRejected" => {
                 // A final event that was sent before the quorum was lost can be stored afterwards.
-                let sent = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
+                let sent = self.sent_at(entry);
                 let is_owed = self.outages.owes_quorum.take().is_some_and(|since| since <= sent);
                 let is_recorded = self.history().iter().any(|e| e.kind == "QuorumLost");
                 (is_owed && !is_recorded).then_some("the quorum was lost, and no event says so")
             }
             _ => None,
         };
+
         if let Some(untrue) = untrue {
             self.violation("outage", entry.at, format!("{} {}: {untrue}", entry.kind, entry.data));
         }
@@ -178,8 +185,12 @@ impl Checker {
     /// The time in a field of an event, unless clock steps or disturbed polls may have shifted it.
     fn exact_time(&self, entry: &Entry, field: &str) -> Option<Duration> {
         let is_exact = self.clock_offset.len() == 1 && self.noticed_within == NOTICED_WITHIN_RELIABLY;
-        let at: jiff::Timestamp = entry.text(field).parse().ok().filter(|_| is_exact)?;
-        let n = self.names.iter().position(|name| name == entry.text("node"))?;
+        if !is_exact {
+            return None;
+        }
+
+        let at: jiff::Timestamp = entry.text(field).parse().ok()?;
+        let n = self.node_of(entry)?;
         Duration::try_from(at.duration_since(START)).ok().filter(|at| !self.was_unreachable(n, *at))
     }
 

@@ -14,93 +14,128 @@ const STABLE_AFTER: Duration = Duration::from_secs(300);
 /// A worker can misjudge a process's start time by this much, because a node's reported clock can be two seconds old.
 const START_TIME_ERROR: Duration = Duration::from_secs(3);
 
+/// For how many seconds a state has lasted, if that is `at_least` this long.
+fn lasted(w: &World, since: Option<Duration>, at_least: Duration) -> Option<f64> {
+    let duration = w.now().saturating_sub(since?);
+    (duration >= at_least).then_some(duration.as_secs_f64())
+}
+
 impl Checker {
     /// S1, S2, S3, S6: checks a call against which nodes are serving.
     pub(super) fn check_service(&mut self, w: &World, n: usize, me: Incarnation, call: &Call) {
-        let now = w.now();
-        let takes = matches!(call, Call::StopInstance { .. } | Call::Resign { .. });
+        match call {
+            Call::RebootInstance { .. } => self.check_is_unresponsive(w, n, call),
+            Call::ModifyType { .. } | Call::StartInstance { .. } => {}
+            _ => self.check_no_other_is_down(w, n, call),
+        }
+
+        let is_stop = matches!(call, Call::StopInstance { .. });
+        if is_stop {
+            self.nodes[n].stop_called = Some(w.now());
+            self.check_is_not_the_leader(w, n, me, call);
+        }
+
+        // Stopping a voter has stricter requirements on the other voters, which are checked below. An unresponsive
+        // replica blocks no stop.
+        if is_stop && n >= self.voters && !self.nodes[n].ours {
+            self.check_voters_respond(w, n, call);
+        }
+
+        let takes_voter_out = n < self.voters && (is_stop || matches!(call, Call::Resign { .. }));
+        if !takes_voter_out {
+            return;
+        }
+
+        let recovers = self.history().iter().rfind(|e| e.is_intent()).is_some_and(is_recovery);
+        if self.voters > 2 && !self.nodes[n].ours && !recovers {
+            self.check_recent_restarts(w, n, call);
+        }
+
+        // With two voters, the other voter cannot serve while the current node is down. A second stop of the current
+        // node is then allowed, because it is part of restoring the quorum.
+        let restores_quorum = self.voters == 2 && self.nodes[n].ours && is_stop;
+        if !restores_quorum {
+            for other in (0..self.voters).filter(|other| *other != n) {
+                self.check_other_voter(w, other, call);
+            }
+        }
+    }
+
+    /// Only an unresponsive node is rebooted for recovery.
+    fn check_is_unresponsive(&mut self, w: &World, n: usize, call: &Call) {
         // A worker normally asks other nodes whether an unreachable node is serving. A single-node cluster has none to
         // ask (docs/reference/rare-cases.md).
-        let can_know = self.nodes.len() > 1 || self.noticed_within == NOTICED_WITHIN_RELIABLY;
-        if let Call::RebootInstance { .. } = call
-            && can_know
-            && let Some(since) =
-                self.nodes[n].responsive_since.filter(|since| now.saturating_sub(*since) >= self.noticed_within)
-        {
-            let answered = now.saturating_sub(since).as_secs_f64();
-            self.violation("reboot", now, format!("{call}: {} has been responding for {answered:.1} s", self.names[n]));
+        if self.nodes.len() == 1 && self.noticed_within != NOTICED_WITHIN_RELIABLY {
+            return;
         }
-        if !matches!(call, Call::ModifyType { .. } | Call::StartInstance { .. } | Call::RebootInstance { .. }) {
-            let down: Vec<usize> = (0..self.nodes.len()).filter(|m| *m != n && self.nodes[*m].ours).collect();
-            for m in down {
-                let what = format!("{call}, while {} is down because of the update", self.names[m]);
-                self.violation(if n < self.voters && m < self.voters { "S1" } else { "S6" }, now, what);
-            }
+
+        if let Some(seconds) = lasted(w, self.nodes[n].responsive_since, self.noticed_within) {
+            self.violation(
+                "reboot",
+                w.now(),
+                format!("{call}: {} has been responding for {seconds:.1} s", self.names[n]),
+            );
         }
-        if let Call::StopInstance { .. } = call {
-            self.nodes[n].stop_called = Some(now);
-            if let Some(since) = self.nodes[n].leads_since
-                && now.saturating_sub(since) >= self.noticed_within
-                && self.voters > 1
-            {
-                let what =
-                    format!("{call} by {}: it has led for {:.1} s", who(me), now.saturating_sub(since).as_secs_f64());
-                self.violation("S2", now, what);
-            }
-        }
-        if let Call::StopInstance { .. } = call
-            && !self.nodes[n].ours
-        {
-            // Stopping a voter has stricter requirements on the other voters, which are checked below. An unresponsive
-            // replica blocks no stop.
-            let beside = (0..self.voters).filter(|m| n >= self.voters && !self.is_mistaken_for(n, *m, now));
-            let silent = |m: &usize| {
-                self.nodes[*m]
-                    .unresponsive_since
-                    .filter(|since| now.saturating_sub(*since) >= self.loss_noticed_within(w, *m))
-            };
-            let silent: Vec<(usize, Duration)> = beside.filter_map(|m| Some((m, silent(&m)?))).collect();
-            for (m, since) in silent {
-                let for_ = now.saturating_sub(since).as_secs_f64();
+    }
+
+    /// S1, S6: the update has no other node out of service.
+    fn check_no_other_is_down(&mut self, w: &World, n: usize, call: &Call) {
+        for other in 0..self.nodes.len() {
+            if other != n && self.nodes[other].ours {
+                let rule = if n < self.voters && other < self.voters { "S1" } else { "S6" };
                 self.violation(
-                    "S2",
-                    now,
-                    format!("{call}, while {} has been unresponsive for {for_:.1} s", self.names[m]),
+                    rule,
+                    w.now(),
+                    format!("{call}, while {} is down because of the update", self.names[other]),
                 );
             }
         }
-        let recovers = self.history().iter().rfind(|e| e.is_intent()).is_some_and(is_recovery);
-        if takes && n < self.voters && self.voters > 2 && !self.nodes[n].ours && !recovers {
-            self.check_recent_restarts(w, n, call);
+    }
+
+    /// S2: the leader is not stopped, unless it is the only voter.
+    fn check_is_not_the_leader(&mut self, w: &World, n: usize, me: Incarnation, call: &Call) {
+        if self.voters > 1
+            && let Some(seconds) = lasted(w, self.nodes[n].leads_since, self.noticed_within)
+        {
+            self.violation("S2", w.now(), format!("{call} by {}: it has led for {seconds:.1} s", who(me)));
         }
-        // With two voters, the other voter cannot serve while the current node is down. A second stop of the current
-        // node is then allowed, because it is part of restoring the quorum.
-        let halved = self.voters == 2 && self.nodes[n].ours && matches!(call, Call::StopInstance { .. });
-        if takes && n < self.voters && !halved {
-            for m in (0..self.voters).filter(|m| *m != n) {
-                if let Some(since) = self.nodes[m].lost_since
-                    && now.saturating_sub(since) >= self.loss_noticed_within(w, m)
-                {
-                    let what = format!(
-                        "{call}, while voter {} has been {} for {:.1} s",
-                        self.names[m],
-                        w.own_state(m),
-                        now.saturating_sub(since).as_secs_f64()
-                    );
-                    self.violation("S3", now, what);
-                }
-                let level = self.nodes[m].caught_up_at;
-                if level.is_none_or(|at| now.saturating_sub(at) >= self.lag_noticed_within) {
-                    let what = format!("{call}, while voter {} has not been caught up since {level:?}", self.names[m]);
-                    self.violation("S3", now, what);
-                }
-                let leads = self.nodes[m].leads_since.filter(|since| now.saturating_sub(*since) >= self.noticed_within);
-                if let (Some(since), Call::Resign { .. }) = (leads, call) {
-                    let leads = now.saturating_sub(since).as_secs_f64();
-                    let what = format!("{call}, while {} has led for {leads:.1} s", self.names[m]);
-                    self.violation("S2", now, what);
-                }
+    }
+
+    /// S2: a replica is stopped only while every voter responds.
+    fn check_voters_respond(&mut self, w: &World, replica: usize, call: &Call) {
+        for voter in 0..self.voters {
+            if self.is_mistaken_for(replica, voter, w.now()) {
+                continue;
             }
+            if let Some(seconds) = lasted(w, self.nodes[voter].unresponsive_since, self.loss_noticed_within(w, voter)) {
+                let what = format!("{call}, while {} has been unresponsive for {seconds:.1} s", self.names[voter]);
+                self.violation("S2", w.now(), what);
+            }
+        }
+    }
+
+    /// S3: the other voter serves, and is caught up. S2: it is not the leader already, if the call is a resignation.
+    fn check_other_voter(&mut self, w: &World, other: usize, call: &Call) {
+        let now = w.now();
+        let name = self.names[other].clone();
+        if let Some(seconds) = lasted(w, self.nodes[other].lost_since, self.loss_noticed_within(w, other)) {
+            let state = w.own_state(other);
+            self.violation("S3", now, format!("{call}, while voter {name} has been {state} for {seconds:.1} s"));
+        }
+
+        let caught_up_at = self.nodes[other].caught_up_at;
+        if caught_up_at.is_none_or(|at| now.saturating_sub(at) >= self.lag_noticed_within) {
+            self.violation(
+                "S3",
+                now,
+                format!("{call}, while voter {name} has not been caught up since {caught_up_at:?}"),
+            );
+        }
+
+        if matches!(call, Call::Resign { .. })
+            && let Some(seconds) = lasted(w, self.nodes[other].leads_since, self.noticed_within)
+        {
+            self.violation("S2", now, format!("{call}, while {name} has led for {seconds:.1} s"));
         }
     }
 
@@ -111,6 +146,7 @@ impl Checker {
         let answers = |m: usize| {
             self.nodes[m].responsive_since.is_some_and(|since| now.saturating_sub(since) >= self.noticed_within)
         };
+
         let is_young = |m: usize| {
             let age = w.process_age(m);
             let is_first_process = self.restarts[m].process_began.is_none();
@@ -119,13 +155,11 @@ impl Checker {
                 && answers(m)
                 && !self.is_restart_waived(now.saturating_sub(age))
         };
+
         if let Some(m) = (0..self.voters).find(|m| *m != n && answers(n) && is_young(*m)) {
             let age = w.process_age(m).as_secs_f64();
-            self.violation(
-                "restart",
-                now,
-                format!("{call}, while {} has run for {age:.1} s since it restarted", self.names[m]),
-            );
+            let what = format!("{call}, while {} has run for {age:.1} s since it restarted", self.names[m]);
+            self.violation("restart", now, what);
         }
     }
 

@@ -45,7 +45,10 @@ impl Checker {
             if process.is_some() && restarts.newest.is_some() && restarts.newest != process {
                 restarts.process_began = Some(w.now());
             }
-            (restarts.process, restarts.newest) = (process, process.or(restarts.newest));
+
+            restarts.process = process;
+            restarts.newest = process.or(restarts.newest);
+
             let truth = &self.nodes[n];
             restarts.scheduled.take_if(|scheduled| scheduled.stops != truth.stops);
             restarts.down_since.take_if(|since| truth.caught_up_at > Some(*since));
@@ -58,7 +61,8 @@ impl Checker {
 
     /// Records that a command that has just finished scheduled a restart of the machine or the service.
     pub fn restart_scheduled(&mut self, n: usize, run: usize, is_machine: bool) {
-        let (began, ended) = (self.runs[run].began, self.observed_at);
+        let began = self.runs[run].began;
+        let ended = self.observed_at;
         // The process that `TaskStarted` names was seen a moment before the command started.
         let mistakable_after = if is_machine { ended } else { began.saturating_sub(NOTICED_WITHIN) };
         self.restarts[n].scheduled = Some(Scheduled { run, mistakable_after, stops: self.nodes[n].stops });
@@ -107,38 +111,38 @@ impl Checker {
         self.note(now, format!("{} restarts", self.names[n]));
         self.observe_processes(w);
         self.restarts[n].down_since = Some(now);
+
         let is_down = |m: &usize| *m != n && (self.nodes[*m].ours || self.restarts[*m].down_since.is_some());
-        if let Some(m) = (0..self.voters).find(is_down).filter(|_| n < self.voters) {
-            self.violation(
-                "S1",
-                now,
-                format!("{} and {} are both out of service because of the update", self.names[m], self.names[n]),
-            );
+        if n < self.voters
+            && let Some(m) = (0..self.voters).find(is_down)
+        {
+            let what = format!("{} and {} are both out of service because of the update", self.names[m], self.names[n]);
+            self.violation("S1", now, what);
         }
     }
 
     /// Checks an event against pending and past restarts.
     pub(super) fn check_pending_restarts(&mut self, entry: &Entry) {
-        let Some(n) = self.names.iter().position(|name| name == entry.text("node")) else { return };
+        let Some(n) = self.node_of(entry) else { return };
         let outstanding = match entry.kind.as_str() {
             "NodeSelected" => (0..self.names.len()).find(|m| *m != n && self.restart_is_outstanding(*m)),
             "NodeUpdated" | "RestartSeen" | "RestartNotSeen" => Some(n).filter(|n| self.restart_is_outstanding(*n)),
             "NodeFailed" if entry.text("code") == "taskFailed" => Some(n).filter(|n| self.restart_is_outstanding(*n)),
             _ => None,
         };
+
         if let Some(m) = outstanding {
             let what = format!("{} of {}, while {} is about to restart", entry.kind, self.names[n], self.names[m]);
             self.violation("pending", entry.at, what);
         }
+
         let waits =
             entry.kind == "TaskEnded" && entry.text("outcome") == "failed" && entry.data["restartPending"].is_object();
         if waits && self.only_attempt_was_refused(n) {
-            self.violation(
-                "refused",
-                entry.at,
-                format!("a restart of {} is awaited, but nothing was sent", self.names[n]),
-            );
+            let what = format!("a restart of {} is awaited, but nothing was sent", self.names[n]);
+            self.violation("refused", entry.at, what);
         }
+
         let started = self.last_of(n, &["NodeSelected"]).map_or(entry.at, |e| e.at.saturating_sub(NOTICED_WITHIN));
         if entry.kind == "RestartSeen" && self.restarts[n].process_began < Some(started) {
             self.violation("outcome", entry.at, format!("RestartSeen: {} has not restarted", self.names[n]));

@@ -51,9 +51,12 @@ impl Checker {
         let is_task = [COMMAND, REBOOT, SCAVENGE].contains(&what);
         let intent = self.last_of(n, &[if is_task { "TaskStarted" } else { "HookStarted" }]).map(|e| e.id);
         if let Some(other) = self.runs.iter().find(|run| run.ended.is_none() && !self.is_unidentified(run)) {
-            let (node, other, of) = (&self.names[n], other.what, &self.names[other.node]);
-            self.violation("overlap", now, format!("{what} of {node} starts while {other} of {of} runs"));
+            let earlier = other.what;
+            let overlap =
+                format!("{what} of {} starts while {earlier} of {} runs", self.names[n], self.names[other.node]);
+            self.violation("overlap", now, overlap);
         }
+
         self.runs.push(Run { what, node: n, intent, id, began: now, ended: None });
         self.runs.len() - 1
     }
@@ -61,7 +64,8 @@ impl Checker {
     pub fn run_ends(&mut self, now: Duration, number: usize, succeeded: bool) {
         let run = &mut self.runs[number];
         run.ended = Some((now, succeeded));
-        let (what, node) = (run.what, self.names[run.node].clone());
+        let what = run.what;
+        let node = self.names[run.node].clone();
         self.note(now, format_args!("{what} of {node} {}", if succeeded { "succeeds" } else { "does not succeed" }));
     }
 
@@ -71,18 +75,18 @@ impl Checker {
         if self.last_of(n, &["TaskStarted"]).is_some_and(|e| e.text("run") != id) {
             self.violation("recorded", now, format!("a command runs as {id}, which is not the run id of its intent"));
         }
+
         let selected = self.last_of(n, &["NodeSelected"]).map_or(now, |e| e.at);
         let earlier = self.runs.iter().rfind(|run| run.what == COMMAND && run.node == n);
         if earlier.is_some_and(|run| (run.id == id) != (run.began >= selected)) {
-            self.violation(
-                "run id",
-                now,
-                format!("{id} does not uniquely identify this node update of {}", self.names[n]),
-            );
+            let what = format!("{id} does not uniquely identify this node update of {}", self.names[n]);
+            self.violation("run id", now, what);
         }
+
         if !self.command_leaves_nodes_serving {
             self.count_disruption(now, n);
         }
+
         self.begins(now, COMMAND, n, id)
     }
 
@@ -101,11 +105,8 @@ impl Checker {
     /// Checks a call as it takes effect, which can be seconds after it was made.
     fn arrives(&mut self, now: Duration, what: &str, n: usize) {
         if self.last_of(n, &["TaskStarted", "TaskEnded"]).is_some_and(|e| e.text("outcome") == "notStarted") {
-            self.violation(
-                "recorded",
-                now,
-                format!("{what} of {} starts, and is recorded as not started", self.names[n]),
-            );
+            let what = format!("{what} of {} starts, and is recorded as not started", self.names[n]);
+            self.violation("recorded", now, what);
         }
     }
 
@@ -137,10 +138,11 @@ impl Checker {
 
     /// Checks the newest event of a history against the runs.
     pub(super) fn check_runs(&mut self, w: &World, update: Uuid, entry: &Entry) {
-        let n = self.names.iter().position(|name| name == entry.text("node"));
+        let n = self.node_of(entry);
         if let Some(n) = n {
             self.check_erased(w, n, entry);
         }
+
         let untrue = match (entry.kind.as_str(), n) {
             ("TaskEnded", Some(n)) => self.untrue_of_task(w, n, entry),
             ("HookEnded", Some(n)) => self.untrue_outcome(self.last_of(n, &["HookStarted"]), entry),
@@ -157,10 +159,12 @@ impl Checker {
             ("CapacityReleased", _) => w.reservations().first().map(|_| "a reservation is left"),
             _ => None,
         };
+
         if let Some(untrue) = untrue {
             let what = format!("{} at {} {}: {untrue}", entry.kind, entry.revision, entry.text("outcome"));
             self.violation("outcome", entry.at, what);
         }
+
         if entry.is_end() && self.active == Some(update) {
             self.check_cleanup(w, entry);
         }
@@ -186,8 +190,10 @@ impl Checker {
         if entry.data["restarted"] == true && !is_replaced {
             return Some("the node has not restarted");
         }
+
         let own = self.runs.iter().rfind(|run| run.intent == Some(intent.id));
         let last = self.runs.iter().rfind(|run| run.node == n && run.what == SCAVENGE && !self.is_unidentified(run));
+
         // Stopping the instance ends the command, so it can do no further harm.
         let was_stopped = self.nodes[n].runs_since.is_none_or(|since| since > intent.at);
         match (operation(self.history()), entry.text("outcome")) {
@@ -198,11 +204,10 @@ impl Checker {
             ("Scavenge", _) if last.is_some_and(|run| run.ended.is_none()) => Some("the node is still scavenging"),
             ("Scavenge", "succeeded") if !last.is_some_and(Run::succeeded) => Some("no scavenge has succeeded"),
             ("Ec2InstanceReboot", "succeeded") if own.is_none() && !is_replaced => Some("it was not rebooted"),
-            ("Ec2InstanceReboot", "failed") if own.is_some() && w.instance_state(n) == InstanceState::Running => self
-                .nodes[n]
-                .responsive_since
-                .filter(|since| *since + super::DESCRIBED_WITHIN < entry.at)
-                .map(|_| "it rebooted"),
+            ("Ec2InstanceReboot", "failed") if own.is_some() && w.instance_state(n) == InstanceState::Running => {
+                let since = self.nodes[n].responsive_since?;
+                (since + super::DESCRIBED_WITHIN < entry.at).then_some("it rebooted")
+            }
             _ => None,
         }
     }
@@ -214,11 +219,13 @@ impl Checker {
             let last = self.runs.iter().rfind(|run| run.node == n && run.what == what && !self.is_unidentified(run));
             last.is_some_and(|run| run.succeeded() && run.began >= selected)
         };
+
         let is_done = match operation(self.history()) {
             "Command" => succeeded(COMMAND),
             "Scavenge" => succeeded(SCAVENGE),
             _ => self.restarts[n].process_began.is_some_and(|at| at + super::NOTICED_WITHIN >= selected),
         };
+
         // A resize may find that the type was already changed externally.
         let is_resize = operation(self.history()) == "Ec2InstanceTypeUpdate";
         (!is_done && !is_resize).then_some("the operation has not succeeded during this node update")
@@ -232,6 +239,7 @@ impl Checker {
         {
             self.violation("cleanup", end.at, format!("{} of {} still runs", run.what, self.names[run.node]));
         }
+
         for pair in [["TaskStarted", "TaskEnded"], ["HookStarted", "HookEnded"], ["ScavengeRequested", "ScavengeEnded"]]
         {
             for n in 0..self.names.len() {
@@ -241,6 +249,7 @@ impl Checker {
                 }
             }
         }
+
         if let Some(reservation) = w.reservations().first() {
             self.violation("reserved", end.at, format!("{} is left as the update ends", reservation.id));
         }

@@ -72,10 +72,12 @@ impl Checker {
 
     /// Why a `ScavengeStarted` or `ScavengeEnded` is false, if it is.
     pub(super) fn untrue_of_scavenge(&self, n: usize, entry: &Entry) -> Option<&'static str> {
-        let (id, outcome) = (entry.text("scavengeId"), entry.text("outcome"));
+        let id = entry.text("scavengeId");
+        let outcome = entry.text("outcome");
         if id.is_empty() {
             return (outcome == "succeeded").then_some("it names no run");
         }
+
         let Some(run) = self.scavenge(id).filter(|run| run.node == n) else {
             return Some("no worker started this scavenge on the node");
         };
@@ -90,11 +92,8 @@ impl Checker {
 
     pub(super) fn check_erased(&mut self, w: &World, n: usize, entry: &Entry) {
         if entry.kind == "NodeUpdated" && operation(self.history()) == "Scavenge" && has_secret(w, n) {
-            self.violation(
-                "erased",
-                entry.at,
-                format!("{} counts as scavenged, and still has the secret", self.names[n]),
-            );
+            let what = format!("{} counts as scavenged, and still has the secret", self.names[n]);
+            self.violation("erased", entry.at, what);
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Reads the committed events, checks each against those before it (S8, S9), and passes it to the other rules.
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -33,17 +32,20 @@ impl Checker {
         if len == self.read_to {
             return;
         }
+
         let now = cluster.now();
         let ours =
             |stream: &str| ["clusterUpdate-", "updatedCluster-", FREEZES].iter().any(|of| stream.starts_with(of));
         let fresh: Vec<Record> = store.committed_from(self.read_to).filter(|r| ours(&r.stream)).cloned().collect();
         self.read_to = len;
+
         for record in fresh {
             let data: Value = serde_json::from_slice(&record.data).unwrap_or(Value::Null);
             if record.stream == FREEZES {
                 self.freeze_changes(now, &record.event_type, &data);
                 continue;
             }
+
             let meta: Value = serde_json::from_slice(&record.metadata).unwrap_or(Value::Null);
             let incarnation = meta.get("incarnation").and_then(Value::as_str).and_then(|i| i.parse().ok());
             if incarnation.is_some_and(|i| record.id != derived_id(&record, i)) {
@@ -51,28 +53,36 @@ impl Checker {
                     format!("{} at {}: its id is not derived from its content", record.event_type, record.revision);
                 self.violation("S8", now, what);
             }
+
             let Some(update) = record.stream.strip_prefix("clusterUpdate-").and_then(|u| u.parse::<Uuid>().ok()) else {
                 let update =
                     data.get("update").and_then(Value::as_str).and_then(|u| u.parse().ok()).unwrap_or_default();
                 self.admission(now, &record.event_type, update);
                 continue;
             };
-            let (revision, id, kind) = (record.revision, record.id, record.event_type);
-            self.fact(cluster, update, Entry { revision, id, kind, data, metadata: meta, incarnation, at: now });
+
+            let entry = Entry {
+                revision: record.revision,
+                id: record.id,
+                kind: record.event_type,
+                data,
+                metadata: meta,
+                incarnation,
+                at: now,
+            };
+            self.fact(cluster, update, entry);
         }
     }
 
     fn admission(&mut self, now: Duration, kind: &str, update: Uuid) {
         self.note(now, format_args!("store {kind} {}", short(update)));
         self.admissions.push((kind.to_owned(), update));
+
         match kind {
             "UpdateAdmitted" => {
                 if let Some(active) = self.active {
-                    self.violation(
-                        "S9",
-                        now,
-                        format!("{} is admitted while {} is active", short(update), short(active)),
-                    );
+                    let what = format!("{} is admitted while {} is active", short(update), short(active));
+                    self.violation("S9", now, what);
                 }
                 self.active = Some(update);
             }
@@ -95,21 +105,10 @@ impl Checker {
         if entry.kind == "RetryRequested" {
             self.retried_at = Some(now);
         }
+
         let was_retried = self.was_retried(now);
-        let node = entry.text("node");
-        let mut shown = format!("store {}@{} {}", short(update), entry.revision, entry.kind);
-        if !node.is_empty() {
-            shown += &format!(" {node}");
-        }
-        for key in ["type", "hook", "outcome", "reason", "code", "gate", "what", "found"] {
-            if let Some(value) = entry.data.get(key).and_then(Value::as_str) {
-                shown += &format!(" {key}={value}");
-            }
-        }
-        if let Some(i) = entry.incarnation {
-            shown += &format!(" by {}", who(Incarnation(i)));
-        }
-        self.note(now, shown);
+        self.note(now, trace_line(update, &entry));
+
         let sent = self.sent.get(&entry.id).map_or(now, |(at, _)| *at);
         let wall = self.wall(sent);
         let history = self.histories.entry(update).or_default();
@@ -117,30 +116,36 @@ impl Checker {
         if entry.revision != history.len() as u64 {
             broken.push(("S8", format!("found revision {}, expected {}", entry.revision, history.len())));
         }
+
         // A client that resends a command with no expected revision can write it twice after a leader change, as
         // recordings of a real server show.
         if !entry.is_command() && history.iter().any(|e| e.id == entry.id) {
             broken.push(("S8", format!("the id of {} is a duplicate", entry.kind)));
         }
+
         if !entry.is_command() {
             broken.extend(check_fact(history, &entry));
             broken.extend(crate::policy::check(history, &entry, sent, wall, w));
         }
+
         if let Some((_, sender)) = self.sent.get(&entry.id)
             && entry.incarnation.is_some_and(|i| i != sender.0)
         {
             broken.push(("S8", "its metadata names the wrong writer".into()));
         }
+
         history.push(entry.clone());
         if entry.kind == "WorkerAssigned" {
             self.idle_for.clear();
         }
+
         if history.len().is_multiple_of(ENTRIES_A_MINUTE) {
             let since = history[history.len() - ENTRIES_A_MINUTE].at;
             if now.saturating_sub(since) < MINUTE && !was_retried {
                 broken.push(("spin", format!("{ENTRIES_A_MINUTE} entries since {:.1} s", since.as_secs_f64())));
             }
         }
+
         // Beside a terminated voter, S2 and S3 allow a rollback no stop.
         let lacks_a_voter =
             (0..self.voters).any(|n| w.instance_state(n) == InstanceState::Terminated || self.replaced_at(n).is_some());
@@ -148,6 +153,7 @@ impl Checker {
         for (rule, what) in broken {
             self.violation(rule, now, format!("{} at {}: {what}", entry.kind, entry.revision));
         }
+
         self.check_against_world(w, update, &entry);
         self.check_runs(w, update, &entry);
         self.check_pending_restarts(&entry);
@@ -174,6 +180,23 @@ impl Checker {
     }
 }
 
+fn trace_line(update: Uuid, entry: &Entry) -> String {
+    let mut line = format!("store {}@{} {}", short(update), entry.revision, entry.kind);
+    let node = entry.text("node");
+    if !node.is_empty() {
+        line += &format!(" {node}");
+    }
+    for key in ["type", "hook", "outcome", "reason", "code", "gate", "what", "found"] {
+        if let Some(value) = entry.data.get(key).and_then(Value::as_str) {
+            line += &format!(" {key}={value}");
+        }
+    }
+    if let Some(incarnation) = entry.incarnation {
+        line += &format!(" by {}", who(Incarnation(incarnation)));
+    }
+    line
+}
+
 /// The id that a fact must have: the UUIDv5 of its stream, revision, type, incarnation and the SHA-256 of its data, one
 /// per line.
 fn derived_id(record: &Record, incarnation: Uuid) -> Uuid {
@@ -188,71 +211,92 @@ fn derived_id(record: &Record, incarnation: Uuid) -> Uuid {
 /// S8 and L3: checks a fact against the preceding events.
 fn check_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
     let mut broken = Vec::new();
-    let node = entry.text("node");
     if history.iter().any(Entry::is_end) && entry.kind != "CommandRefused" {
         broken.push(("S8", "after the end".into()));
     }
+
+    broken.extend(faults_of_writer(history, entry).into_iter().map(|fault| ("S8", fault.into())));
+    let is_once_only = ["UpdateAccepted", "UpdatePlanned"].contains(&entry.kind.as_str());
+    if is_once_only && history.iter().any(|e| e.kind == entry.kind) {
+        broken.push(("S8", "it is already recorded".into()));
+    }
+    broken.extend(faults_of_node_order(history, entry).into_iter().map(|fault| ("S8", fault.into())));
+    broken.extend(missing_intent(history, entry).map(|fault| ("S8", fault)));
+
+    if leaves_a_tag(history, entry) {
+        broken.push(("fence", "the tag is still to be removed".into()));
+    }
+
+    if ignores_cancellation(history, entry) {
+        broken.push(("L3", "cancelled".into()));
+    }
+    broken
+}
+
+/// Only the lease holder records facts.
+fn faults_of_writer(history: &[Entry], entry: &Entry) -> Vec<&'static str> {
     let holder = holder_of(history);
+    let mut faults = Vec::new();
     match entry.kind.as_str() {
         "WorkerAssigned" => {
             let named = entry.data.get("incarnation").and_then(Value::as_str).and_then(|i| i.parse::<Uuid>().ok());
             if named != entry.incarnation {
-                broken.push(("S8", "it names a worker other than its writer".into()));
+                faults.push("it names a worker other than its writer");
             }
             if named == holder {
-                broken.push(("S8", "its writer already held the lease".into()));
+                faults.push("its writer already held the lease");
             }
         }
         "UpdateRejected" | "CommandRefused" => {}
         // Any worker may end a cancelled request that no worker holds.
         "UpdateCancelled" | "UpdateSuperseded"
             if holder.is_none() && history.iter().any(|e| e.kind == "CancelRequested") => {}
-        _ if holder != entry.incarnation => broken.push(("S8", "its writer does not hold the lease".into())),
+        _ if holder != entry.incarnation => faults.push("its writer does not hold the lease"),
         _ => {}
     }
-    let once: &[&str] = &["UpdateAccepted", "UpdatePlanned"];
-    if once.contains(&entry.kind.as_str()) && history.iter().any(|e| e.kind == entry.kind) {
-        broken.push(("S8", "it is already recorded".into()));
-    }
-    let results = RESULTS;
-    // After a retry or a rollback, a node that already has a result can be selected again.
-    let last_result = history.iter().rposition(|e| results.contains(&e.kind.as_str()) && e.text("node") == node);
-    let last_selected = history.iter().rposition(|e| e.kind == "NodeSelected" && e.text("node") == node);
-    let current_node = last_selected > last_result;
-    if results.contains(&entry.kind.as_str()) && last_result.is_some() && !current_node {
+    faults
+}
+
+/// One node is updated at a time, and once. After a retry or a rollback, it can be selected again.
+fn faults_of_node_order(history: &[Entry], entry: &Entry) -> Vec<&'static str> {
+    let last = |kinds: &[&str], node: &str| {
+        history.iter().rposition(|e| kinds.contains(&e.kind.as_str()) && e.text("node") == node)
+    };
+    let is_in_progress = |node: &str| last(&["NodeSelected"], node) > last(RESULTS, node);
+
+    let node = entry.text("node");
+    let last_result = last(RESULTS, node);
+    let is_retried = last_result.is_some_and(|at| history[at..].iter().any(|e| e.kind == "UpdateResumed"));
+    let mut faults = Vec::new();
+
+    if RESULTS.contains(&entry.kind.as_str()) && last_result.is_some() && !is_in_progress(node) {
         // A failed node that is retried may turn out to be in the requested state already.
-        let retried = last_result.is_some_and(|at| history[at..].iter().any(|e| e.kind == "UpdateResumed"));
-        let skipped_again = entry.kind == "NodeSkipped" && (is_rolling_back(history) || retried);
-        if !skipped_again {
-            broken.push(("S8", "the node has a result already".into()));
+        let is_skipped_again = entry.kind == "NodeSkipped" && (is_rolling_back(history) || is_retried);
+        if !is_skipped_again {
+            faults.push("the node has a result already");
         }
     }
+
     if entry.kind == "NodeSelected" {
-        let again = last_result.is_some_and(|at| {
-            let since = &history[at..];
-            let retried = since.iter().any(|e| e.kind == "UpdateResumed");
-            match &*history[at].kind {
-                "NodeUpdated" => is_rolling_back(history),
-                // A retry skipped it because it had the target type, but a rollback must still change it.
-                "NodeSkipped" => is_rolling_back(history) || retried,
-                _ => retried,
-            }
+        let may_repeat = last_result.is_some_and(|at| match &*history[at].kind {
+            "NodeUpdated" => is_rolling_back(history),
+            // A retry skipped it because it had the target type, but a rollback must still change it.
+            "NodeSkipped" => is_rolling_back(history) || is_retried,
+            _ => is_retried,
         });
-        if last_selected.is_some() && !again {
-            broken.push(("S8", "the node was selected already".into()));
+        if last(&["NodeSelected"], node).is_some() && !may_repeat {
+            faults.push("the node was selected already");
         }
-        let nodes: BTreeSet<&str> =
-            history.iter().filter(|e| e.kind == "NodeSelected").map(|e| e.text("node")).collect();
-        let open = nodes.iter().any(|n| {
-            let last =
-                |kinds: &[&str]| history.iter().rposition(|e| kinds.contains(&e.kind.as_str()) && e.text("node") == *n);
-            last(&["NodeSelected"]) > last(results)
-        });
-        if open {
-            broken.push(("S8", "another node update is in progress".into()));
+
+        if history.iter().any(|e| e.kind == "NodeSelected" && is_in_progress(e.text("node"))) {
+            faults.push("another node update is in progress");
         }
     }
-    // Each outcome belongs to exactly one intent.
+    faults
+}
+
+/// Each outcome belongs to exactly one intent, unless it is that of a recovery start.
+fn missing_intent(history: &[Entry], entry: &Entry) -> Option<String> {
     let intents: &[&str] = match entry.kind.as_str() {
         "InstanceStopped" => &["InstanceStopRequested"],
         "TypeModified" => &["TypeModificationRequested"],
@@ -262,45 +306,55 @@ fn check_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
         "PriorityLowered" => &["PriorityLoweringRequested"],
         "LeadershipTransferred" => &["ResignationRequested"],
         "Tagged" => &["TagRequested"],
-        _ => &[],
+        _ => return None,
     };
-    let by_recovery_start = entry.data.get("returnTicket").and_then(Value::as_bool) == Some(true);
-    if !intents.is_empty() && !by_recovery_start {
-        let open = |e: &&Entry| intents.contains(&e.kind.as_str());
-        let last = history.iter().rev().find(|e| e.text("node") == node && (open(e) || e.kind == entry.kind));
-        if last.filter(open).is_none() {
-            broken.push(("S8", format!("no open {} precedes it", intents.join(" or "))));
-        }
+    if entry.data.get("returnTicket").and_then(Value::as_bool) == Some(true) {
+        return None;
     }
-    // A node update must not end while its instance has the tag. A terminated instance is exempt, however the update
-    // ends later.
-    let gone = |node: &str| {
+
+    let is_its_intent = |e: &Entry| intents.contains(&e.kind.as_str());
+    let last =
+        history.iter().rfind(|e| e.text("node") == entry.text("node") && (is_its_intent(e) || e.kind == entry.kind));
+    if last.is_some_and(is_its_intent) {
+        return None;
+    }
+    Some(format!("no open {} precedes it", intents.join(" or ")))
+}
+
+/// A node update must not end while its instance has the tag. A terminated instance is exempt, however the update ends
+/// later.
+fn leaves_a_tag(history: &[Entry], entry: &Entry) -> bool {
+    if entry.text("code") == "instanceTerminated" {
+        return false;
+    }
+
+    let is_tagged = |node: &str| {
+        let of_tag = |e: &&Entry| matches!(e.kind.as_str(), "TagRequested" | "Untagged") && e.text("node") == node;
+        history.iter().rfind(of_tag).is_some_and(|e| e.kind == "TagRequested")
+    };
+    if RESULTS.contains(&entry.kind.as_str()) {
+        return is_tagged(entry.text("node"));
+    }
+
+    let is_terminated = |node: &str| {
         history
             .iter()
             .any(|e| e.kind == "NodeFailed" && e.text("node") == node && e.text("code") == "instanceTerminated")
     };
-    let tagged = |node: &str| {
-        let of_tag = |e: &&Entry| matches!(e.kind.as_str(), "TagRequested" | "Untagged") && e.text("node") == node;
-        history.iter().rev().find(of_tag).is_some_and(|e| e.kind == "TagRequested")
-    };
-    let over = results.contains(&entry.kind.as_str()) && tagged(node);
-    let left_tagged = |e: &Entry| e.kind == "NodeSelected" && tagged(e.text("node")) && !gone(e.text("node"));
-    let ended = entry.is_end() && history.iter().any(left_tagged);
-    if (over || ended) && entry.text("code") != "instanceTerminated" {
-        broken.push(("fence", "the tag is still to be removed".into()));
-    }
-    // L3: a cancellation takes effect before the next stop. `policy.rs` checks pauses.
-    if matches!(entry.kind.as_str(), "InstanceStopRequested" | "TaskStarted") {
-        let last = |kinds: &[&str]| history.iter().rev().find(|e| kinds.contains(&e.kind.as_str()));
-        let cancelled = last(&["CancelRequested"]).is_some_and(|e| e.revision > 0);
-        let again = history
-            .iter()
-            .rev()
-            .take_while(|e| e.kind != "NodeSelected")
-            .any(|e| matches!(e.kind.as_str(), "InstanceStopped" | "TaskStarted"));
-        if cancelled && (!again || entry.kind == "TaskStarted") {
-            broken.push(("L3", "cancelled".into()));
+    let mut selected = history.iter().filter(|e| e.kind == "NodeSelected").map(|e| e.text("node"));
+    entry.is_end() && selected.any(|node| is_tagged(node) && !is_terminated(node))
+}
+
+/// L3: a cancellation takes effect before the next stop. `policy.rs` checks pauses.
+fn ignores_cancellation(history: &[Entry], entry: &Entry) -> bool {
+    let is_cancelled = history.iter().any(|e| e.kind == "CancelRequested" && e.revision > 0);
+    match entry.kind.as_str() {
+        "TaskStarted" => is_cancelled,
+        "InstanceStopRequested" => {
+            let mut since_selection = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
+            let is_repeated = since_selection.any(|e| matches!(e.kind.as_str(), "InstanceStopped" | "TaskStarted"));
+            is_cancelled && !is_repeated
         }
+        _ => false,
     }
-    broken
 }

@@ -15,7 +15,7 @@ impl Checker {
     pub(super) fn check_undo(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let history = &self.histories[&update];
         let is_cancelled = history.iter().any(|e| e.kind == "CancelRequested");
-        let has_succeeded = entry.kind == "UpdateCompleted" || entry.kind == "UpdateCancelled" && !is_cancelled;
+        let has_succeeded = entry.kind == "UpdateCompleted" || (entry.kind == "UpdateCancelled" && !is_cancelled);
         if has_succeeded && is_undone(history) {
             let kept = with_recent(self, |recent| recent.kept_after(recent.get(UpdateId(update))?));
             self.check_undone(w, update, &entry.kind, kept);
@@ -29,12 +29,14 @@ impl Checker {
             let name = &self.names[n];
             // The rule `replica` checks that such a replica is down.
             let leaves_out = |e: &Entry| {
-                e.text("node") == name && (e.kind == "ReplicaLeftOut" || e.text("code") == "replicaLeftOut")
+                (e.text("node") == name && (e.kind == "ReplicaLeftOut" || e.text("code") == "replicaLeftOut"))
                     || e.failed_check("replicaLeftOut", name)
             };
+
             let is_left_out = n >= self.voters && self.histories[&rollback].iter().any(leaves_out);
-            let mut has = w.instance_type(n).to_owned();
+            let mut actual = w.instance_type(n).to_owned();
             let mut intended = w.config().instance_type.as_str();
+
             match sequel(self) {
                 Some(second) if second[0].text("targetInstanceType") == SECOND_TYPE => {
                     let member = second.iter().flat_map(|e| e.list("members")).find(|member| member["node"] == *name);
@@ -44,17 +46,19 @@ impl Checker {
                 Some(_) => {
                     let node = name.as_str().into();
                     if let Some(kept) = kept.as_ref().filter(|kept| kept.request.selects(&node)) {
-                        let is_true = has != intended && kept.types.contains(&(node.clone(), has.as_str().into()));
-                        has = match kept.request.wanted_type(&node) {
+                        let is_true =
+                            actual != intended && kept.types.contains(&(node.clone(), actual.as_str().into()));
+                        actual = match kept.request.wanted_type(&node) {
                             Some(target) if is_true => target.0,
-                            _ => format!("{has}, and the report is {:?}", kept.types),
+                            _ => format!("{actual}, and the report is {:?}", kept.types),
                         };
                     }
                 }
                 None => {}
             }
-            if has != intended && !self.nodes[n].type_changed_externally && !is_left_out {
-                self.violation("undo", w.now(), format!("{claim}, but {name} is {has}"));
+
+            if actual != intended && !self.nodes[n].type_changed_externally && !is_left_out {
+                self.violation("undo", w.now(), format!("{claim}, but {name} is {actual}"));
             }
         }
     }

@@ -70,14 +70,17 @@ impl Checker {
     }
 
     fn untrue_verdict(&self, n: usize, entry: &Entry, sent: Duration) -> Option<&'static str> {
-        let (node, name) = (&self.nodes[n], self.names[n].as_str());
+        let node = &self.nodes[n];
+        let name = self.names[n].as_str();
         let lasts = |since: Option<Duration>, limit| since.is_some_and(|since| since + limit < sent);
         let responds = |m: usize| lasts(self.nodes[m].responsive_since, LISTED_WITHIN);
         let has_witness = (0..self.nodes.len()).any(|m| responds(m) && !self.was_unreachable(m, sent));
         if !responds(n) || !has_witness {
             return None;
         }
-        let (is_named, is_polled) = (entry.text("node") == name, self.noticed_within == NOTICED_WITHIN_RELIABLY);
+
+        let is_named = entry.text("node") == name;
+        let is_polled = self.noticed_within == NOTICED_WITHIN_RELIABLY;
         let is_updated = || entry.list("nodes").any(|of| of["node"] == name && of["result"] == "updated");
         match entry.kind.as_str() {
             "InstanceStopRequested" | "TaskStarted" if is_named => {

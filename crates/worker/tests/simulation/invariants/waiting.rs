@@ -17,10 +17,13 @@ impl Checker {
         let mut since_the_drain = self.history().iter().rev().take_while(|e| e.kind != "HookStarted");
         let is_reported = since_the_drain.any(|e| e.text("reason") == "hooksMissing");
         let is_excused = !has_hooks && is_reported && w.reservations().is_empty();
-        let Some(left) = self.left_by_pause(w).filter(|_| holder.records && !is_excused) else {
+
+        let left = if holder.records && !is_excused { self.left_by_pause(w) } else { None };
+        let Some(left) = left else {
             self.paused_idly_for = Duration::ZERO;
             return;
         };
+
         self.paused_idly_for += Duration::from_secs(1);
         if self.paused_idly_for == UNDONE_WITHIN {
             self.violation("waiting", w.now(), format!("the update has been paused for a minute, and {left}"));
@@ -31,7 +34,10 @@ impl Checker {
     fn left_by_pause(&self, w: &World) -> Option<String> {
         let history = self.history();
         let steers = |e: &&Entry| e.is_end() || ["UpdatePaused", "UpdateResumed"].contains(&e.kind.as_str());
-        history.iter().rfind(steers).filter(|e| e.kind == "UpdatePaused")?;
+        if history.iter().rfind(steers)?.kind != "UpdatePaused" {
+            return None;
+        }
+
         let is_busy = |n: usize| {
             let is_open = |kinds: &[&str]| self.last_of(n, kinds).is_some_and(|e| e.kind == kinds[0]);
             !responds(w, n)
@@ -39,6 +45,7 @@ impl Checker {
                 || is_open(&["TaskStarted", "TaskEnded"])
                 || is_open(&["HookStarted", "HookEnded"])
         };
+
         // EC2 refuses to cancel a pending reservation.
         let is_pending = w.reservations().iter().any(|reservation| reservation.state == ReservationState::Pending);
         if is_pending || (0..self.nodes.len()).any(is_busy) {

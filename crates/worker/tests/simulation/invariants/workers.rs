@@ -61,11 +61,8 @@ impl Checker {
 
     /// Records that the event store responded to a worker's append to, or incremental read of, an update's stream.
     pub fn acknowledges(&mut self, who: Incarnation, update: Uuid, at: Duration) {
-        let up = self.came_up.get(&who).copied().unwrap_or_default();
-        self.store_contact
-            .entry((who, update))
-            .or_insert(StoreContact { last: up, outage_ended: None })
-            .again(at, RECOVERY_AFTER);
+        let since_up = self.no_contact(who);
+        self.store_contact.entry((who, update)).or_insert(since_up).again(at, RECOVERY_AFTER);
     }
 
     /// Records how long an append took, or that it failed. The event store counts as fast enough for a call only after
@@ -102,14 +99,14 @@ impl Checker {
 
     /// Records that the event store serves a worker well enough to bring a node back.
     pub(super) fn is_served(&mut self, who: Incarnation, update: Uuid, at: Duration) {
-        let up = self.came_up.get(&who).copied().unwrap_or_default();
-        let served = self.written.entry((who, update)).or_insert(StoreContact { last: up, outage_ended: None });
-        served.again(at, RECOVERY_AFTER_WITH_LEADER);
+        let since_up = self.no_contact(who);
+        self.written.entry((who, update)).or_insert(since_up).again(at, RECOVERY_AFTER_WITH_LEADER);
     }
 
     /// Records whether some worker can reach the event store and EC2, and whether the lease holder is alive.
     pub fn set_worker_availability(&mut self, free: bool, holder_alive: bool) {
-        (self.worker_can_act, self.holder_alive) = (free, holder_alive);
+        self.worker_can_act = free;
+        self.holder_alive = holder_alive;
     }
 
     /// Records whether the event store responded to a worker's request.
@@ -128,20 +125,24 @@ impl Checker {
 
     /// L2: checks the takeover time. `workers` were alive, not paused and connected to the event store for `passed`.
     pub fn may_take_over(&mut self, now: Duration, workers: impl Iterator<Item = Incarnation>, passed: Duration) {
-        let history = self.active.and_then(|update| self.histories.get(&update)).filter(|_| !self.holder_alive);
-        if history.is_none_or(|h| holder_of(h).is_none() || h.iter().any(Entry::is_end)) {
+        let history = self.history();
+        if self.holder_alive || holder_of(history).is_none() || history.iter().any(Entry::is_end) {
             return self.idle_for.clear();
         }
+
         for worker in workers {
             if !self.serves(worker) || self.lost_read_until.get(&worker).is_some_and(|until| now < *until) {
                 continue;
             }
+
             let idle = self.idle_for.entry(worker).or_default();
             *idle += passed;
             if *idle > TAKEOVER_WITHIN {
-                let for_ = std::mem::take(idle).as_secs();
-                let what =
-                    format!("{} has not taken over a dead worker's update, although served for {for_} s", who(worker));
+                let seconds = std::mem::take(idle).as_secs();
+                let what = format!(
+                    "{} has not taken over a dead worker's update, although served for {seconds} s",
+                    who(worker)
+                );
                 self.violation("L2", now, what);
             }
         }
@@ -182,8 +183,7 @@ impl Checker {
     /// Whether this worker has been unable to append for long enough to allow a recovery start.
     pub(super) fn may_recovery_start(&self, me: Incarnation, now: Duration) -> bool {
         let of = (me, self.active.unwrap_or_default());
-        let up = self.came_up.get(&me).copied().unwrap_or_default();
-        let since_up = StoreContact { last: up, outage_ended: None };
+        let since_up = self.no_contact(me);
         self.store_contact.get(&of).unwrap_or(&since_up).was_unavailable(now, RECOVERY_AFTER)
             || self.written.get(&of).unwrap_or(&since_up).was_unavailable(now, RECOVERY_AFTER_WITH_LEADER)
     }

@@ -37,9 +37,14 @@ impl WorkloadTruth {
                 None => periods.push(w.now()..w.now()),
             }
         }
+
         self.has_stuck_leader |= w.leader().is_some_and(|n| w.has_stuck_projections(n));
         self.observed_at = w.now();
     }
+}
+
+fn is_lost(record: &Value, kind: &str, name: &str) -> bool {
+    matches!(record[kind]["names"][name].as_str(), Some("missing" | "stopped"))
 }
 
 impl Checker {
@@ -48,42 +53,75 @@ impl Checker {
         let is_resignation = |e: &&Entry| ["ResignationRequested", "ElectionRequested"].contains(&&*e.kind);
         let resignations: Vec<&Entry> = history.iter().filter(is_resignation).collect();
         let Some(first) = resignations.first() else { return };
-        let sent = |e: &Entry| self.sent.get(&e.id).map_or(e.at, |(at, _)| *at);
+
         let mut records = history.iter().rev().filter_map(|e| e.data.get("workloads"));
-        let (record, previous) = (records.next().unwrap_or(&Value::Null), records.next().unwrap_or(&Value::Null));
-        let is_lost = |record: &Value, kind: &str, name: &str| {
-            matches!(record[kind]["names"][name].as_str(), Some("missing" | "stopped"))
-        };
+        let record = records.next().unwrap_or(&Value::Null);
+        let previous = records.next().unwrap_or(&Value::Null);
+        let sent = self.sent_at(entry);
         let mut problems = Vec::new();
-        for kind in ["projections", "subscriptions"].into_iter().filter(|_| entry.data.get("workloads").is_some()) {
+
+        if entry.data.get("workloads").is_some() {
+            let due = self.sent_at(first) + RETURN_WITHIN;
+            problems.extend(self.wrongly_lost(record, previous, due, sent));
+        }
+
+        if record["projections"]["stuck"] == true && !self.workloads.has_stuck_leader {
+            problems.push("the projections are called stuck, but those of no leader were".to_owned());
+        }
+
+        if entry.is_end() {
+            let may_skip_the_wait = entry.kind != "UpdateCompleted" || history.iter().any(|e| e.kind == "UpdatePaused");
+            problems.extend(self.unreported_losses(record, &resignations, sent, may_skip_the_wait));
+        }
+
+        for problem in problems {
+            self.violation("workloads", entry.at, problem);
+        }
+    }
+
+    /// Checks each workload that `record` is the first to report as lost. It had time to return until `due`.
+    fn wrongly_lost(&self, record: &Value, previous: &Value, due: Duration, sent: Duration) -> Vec<String> {
+        let mut problems = Vec::new();
+        for kind in ["projections", "subscriptions"] {
             let names = record[kind]["names"].as_object().into_iter().flat_map(|names| names.keys());
             for name in names.filter(|name| is_lost(record, kind, name) && !is_lost(previous, kind, name)) {
-                let due = sent(first) + RETURN_WITHIN;
-                let covers = |period: &Range<Duration>| period.start < due && period.end >= sent(entry);
+                let covers = |period: &Range<Duration>| period.start < due && period.end >= sent;
                 let periods = self.workloads.active.get(&(kind, name.clone()));
-                if sent(entry) < due || periods.is_none_or(|periods| periods.iter().any(covers)) {
+                if sent < due || periods.is_none_or(|periods| periods.iter().any(covers)) {
                     problems.push(format!("{name} is called missing, but was never active, is back or still has time"));
                 }
             }
         }
-        if record["projections"]["stuck"] == true && !self.workloads.has_stuck_leader {
-            problems.push("the projections are called stuck, but those of no leader were".to_owned());
-        }
-        let may_skip_the_wait = entry.kind != "UpdateCompleted" || history.iter().any(|e| e.kind == "UpdatePaused");
-        for ((kind, name), periods) in self.workloads.active.iter().filter(|_| entry.is_end()) {
+        problems
+    }
+
+    /// Checks that the last `record` has each workload that a resignation interrupted for good.
+    fn unreported_losses(
+        &self,
+        record: &Value,
+        resignations: &[&Entry],
+        sent: Duration,
+        may_skip_the_wait: bool,
+    ) -> Vec<String> {
+        let mut problems = Vec::new();
+        for ((kind, name), periods) in &self.workloads.active {
             let Some(last) = periods.last() else { continue };
-            let interrupted = |e: &&Entry| {
-                (periods.len() == 1 || last.start + LISTED_WITHIN < sent(e))
-                    && (sent(e)..sent(e) + Duration::from_secs(5)).contains(&last.end)
-                    && self.called.contains(&e.id)
+            let interrupted_it = |resignation: &&Entry| {
+                let at = self.sent_at(resignation);
+                let was_listed = periods.len() == 1 || last.start + LISTED_WITHIN < at;
+                was_listed
+                    && (at..at + Duration::from_secs(5)).contains(&last.end)
+                    && self.called.contains(&resignation.id)
             };
+            let is_gone = last.end + Duration::from_secs(5) < sent && resignations.iter().any(interrupted_it);
+
             let is_reported = is_lost(record, kind, name)
-                || !self.is_undisturbed && record[kind]["unverified"].is_string()
-                || (may_skip_the_wait || !self.is_undisturbed) && record[kind]["names"][name] == "awaited";
-            if last.end + Duration::from_secs(5) < sent(entry) && resignations.iter().any(interrupted) && !is_reported {
+                || (!self.is_undisturbed && record[kind]["unverified"].is_string())
+                || ((may_skip_the_wait || !self.is_undisturbed) && record[kind]["names"][name] == "awaited");
+            if is_gone && !is_reported {
                 problems.push(format!("{name} has not returned from a resignation, and the result has {record}"));
             }
         }
-        problems.into_iter().for_each(|problem| self.violation("workloads", entry.at, problem));
+        problems
     }
 }

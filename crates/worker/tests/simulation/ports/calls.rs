@@ -23,6 +23,7 @@ impl FaultyPorts {
         if planned == Some(FaultKind::CrashBefore) {
             self.die(&format!("before: {call}")).await;
         }
+
         let me = self.life.incarnation;
         self.shared.observe(|checker, world| match &call {
             Mutation::Call(call) => checker.call(world, me, call),
@@ -32,6 +33,7 @@ impl FaultyPorts {
         if planned.is_some() {
             self.ec2_fails(call.released());
         }
+
         let fault = match planned {
             None | Some(FaultKind::CrashBefore | FaultKind::CrashAfter) => faults(self),
             Some(FaultKind::CrashDuring) => {
@@ -56,6 +58,7 @@ impl FaultyPorts {
             Some(FaultKind::RequestLost) => CallFault::Lost,
             Some(FaultKind::Twice(after)) => CallFault::Twice(Duration::from_millis(after)),
         };
+
         let answer = match fault {
             CallFault::None => tokio::spawn(effect()).await.expect("a call does not panic"),
             CallFault::Twice(after) => {
@@ -95,6 +98,7 @@ impl FaultyPorts {
                 std::future::pending().await
             }
         };
+
         self.may_die(&format!("after: {call}")).await;
         if planned == Some(FaultKind::CrashAfter) {
             self.die(&format!("after: {call}")).await;

@@ -36,9 +36,13 @@ impl FaultyPorts {
             Call::Untag { .. } => "DeleteTags",
             Call::SetPriority { .. } | Call::Resign { .. } => "not an EC2 call",
         };
-        let (again, shared) = (call.clone(), self.shared.clone());
+
+        let again = call.clone();
+        let shared = self.shared.clone();
         let effect = move || {
-            let (fleet, call, shared) = (fleet.clone(), again.clone(), shared.clone());
+            let fleet = fleet.clone();
+            let call = again.clone();
+            let shared = shared.clone();
             async move {
                 match call {
                     Call::StopInstance { instance } => fleet.stop(&instance).await,
@@ -55,10 +59,12 @@ impl FaultyPorts {
                 }
             }
         };
+
         let error = |code: &str, class: CallClass| {
             let message = "injected fault".into();
             Err(FleetError { call: name.into(), class, code: code.into(), message, request_id: None })
         };
+
         let refusal = |wrong| {
             let code = match wrong {
                 FaultKind::Capacity => "InsufficientInstanceCapacity",
@@ -71,6 +77,7 @@ impl FaultyPorts {
             };
             error(code, classify(code))
         };
+
         let is_start = matches!(call, Call::StartInstance { .. });
         let fault = |ports: &Self| {
             if ports.life.is_cut(Side::Ec2) {
@@ -93,6 +100,7 @@ impl FaultyPorts {
             }
             CallFault::None
         };
+
         let what = call.clone();
         let answer = self
             .calls(Mutation::Call(call), effect, refusal, |ports| {
@@ -106,6 +114,7 @@ impl FaultyPorts {
                 fault
             })
             .await;
+
         if answer.is_err() {
             self.ec2_fails(Some(&what));
         }
@@ -121,21 +130,31 @@ impl FaultyPorts {
     ) -> Result<Done, FleetError> {
         let planned = self.before_action(&what).await;
         self.shared.observe(|checker, world| check(checker, world.now()));
+
         let fails = |code: &str| {
-            let (call, message, request_id) = ("a call".into(), "injected fault".into(), None);
-            Err(FleetError { call, class: classify(code), code: code.into(), message, request_id })
+            Err(FleetError {
+                call: "a call".into(),
+                class: classify(code),
+                code: code.into(),
+                message: "injected fault".into(),
+                request_id: None,
+            })
         };
+
         if self.life.is_cut(Side::Ec2) {
             return self.deliver(fails("Unreachable")).await;
         }
+
         if self.chance(|w| w.ec2_refused) {
             let code = self.draw(|r| r.pick(EC2_CODES)).expect("the list is not empty");
             self.shared.note(format_args!("refused: {what}"));
             return self.deliver(fails(code)).await;
         }
+
         let late = self.chance(|w| w.ec2_late).then(|| self.draw(|r| r.millis(1, 9900)));
         let late = if planned == Some(FaultKind::CrashDuring) { Some(IN_FLIGHT) } else { late };
-        let (effect, shared) = (effect(), self.shared.clone());
+        let effect = effect();
+        let shared = self.shared.clone();
         let done = tokio::spawn(async move {
             if let Some(late) = late {
                 sleep(late).await;
@@ -143,10 +162,12 @@ impl FaultyPorts {
             }
             effect.await
         });
+
         if late.is_some() {
             self.crash_point(FaultKind::CrashDuring, planned).await;
             return std::future::pending().await;
         }
+
         let answer = done.await.expect("a call does not panic");
         self.crash_point(FaultKind::CrashAfter, planned).await;
         let is_lost = self.chance(|w| w.ec2_response_lost);
@@ -171,7 +192,7 @@ impl wrapper::FleetWrapper for FaultyPorts {
     }
 
     fn own_instance(&self) -> Option<&InstanceId> {
-        self.runs_on.as_ref().filter(|_| self.shared.bug != Some(Bug::StopsItsOwnMachine))
+        if self.shared.bug == Some(Bug::StopsItsOwnMachine) { None } else { self.runs_on.as_ref() }
     }
 
     fn account(&self) -> AwsAccount {
@@ -205,21 +226,25 @@ impl wrapper::FleetWrapper for FaultyPorts {
             sleep(Duration::from_secs(10)).await;
             return Err(FleetError { class: CallClass::Unknown, ..failure("Timeout") });
         }
+
         if self.chance(|w| w.describe_fails) {
             self.ec2_fails(None);
             let code = self.draw(|r| r.pick(&["RequestLimitExceeded", "InternalError", "UnauthorizedOperation"]));
             return Err(failure(code.expect("the list is not empty")));
         }
+
         let mut answer = self.fleet.describe(ids).await.inspect_err(|_| self.ec2_fails(None))?;
         self.shared.checker(|c| answer.extend(c.replaced_instances().filter(|old| ids.contains(&old.id)).cloned()));
         if let Some(bug) = self.shared.bug {
             bug.describe(self, &mut answer);
         }
+
         let now = Instant::now();
         let stale = self.chance(|w| w.describe_stale).then(|| self.draw(|r| r.millis(0, 10_000)));
         if stale.is_some() {
             self.ec2_fails(None);
         }
+
         {
             let mut kept = self.described.lock().unwrap();
             kept.retain(|(at, _)| now.duration_since(*at) <= Duration::from_secs(10));
@@ -230,6 +255,7 @@ impl wrapper::FleetWrapper for FaultyPorts {
                 answer.clone_from(old);
             }
         }
+
         if self.chance(|w| w.describe_misses) && !answer.is_empty() {
             let at = self.draw(|r| r.below(answer.len() as u64)) as usize;
             answer.remove(at);
@@ -244,10 +270,17 @@ impl wrapper::FleetWrapper for FaultyPorts {
         if answer.as_ref().is_err_and(|error| error.class == CallClass::Unauthenticated) {
             self.ec2_fails(None);
         }
+
         if let Some(message) = Fleet::account(self).mismatch() {
-            let (call, code) = ("DescribeInstances".into(), WRONG_ACCOUNT.into());
-            answer = Err(FleetError { call, class: classify(WRONG_ACCOUNT), code, message, request_id: None });
+            answer = Err(FleetError {
+                call: "DescribeInstances".into(),
+                class: classify(WRONG_ACCOUNT),
+                code: WRONG_ACCOUNT.into(),
+                message,
+                request_id: None,
+            });
         }
+
         if let (Some(bug), Ok(found)) = (self.shared.bug, &mut answer) {
             bug.describe(self, found);
         }
@@ -302,9 +335,12 @@ impl wrapper::FleetWrapper for FaultyPorts {
     }
 
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
-        let (fleet, place) = (self.fleet.clone(), place.clone());
+        let fleet = self.fleet.clone();
+        let place = place.clone();
         let what = format!("reserve capacity for {} as {}", place.instance, place.instance_type);
-        let (me, tag, shared) = (self.life.incarnation, place.tag.clone(), self.shared.clone());
+        let me = self.life.incarnation;
+        let tag = place.tag.clone();
+        let shared = self.shared.clone();
         let effect = || async move {
             let answer = fleet.reserve(&place).await;
             shared.observe(|_, _| ());
@@ -316,15 +352,22 @@ impl wrapper::FleetWrapper for FaultyPorts {
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
         let fails = self.life.is_cut(Side::Ec2) || self.chance(|w| w.describe_fails);
         if fails {
-            let (call, code, message) = ("DescribeCapacityReservations".into(), "InternalError".into(), "no".into());
             return self
-                .deliver(Err(FleetError { call, class: CallClass::Unknown, code, message, request_id: None }))
+                .deliver(Err(FleetError {
+                    call: "DescribeCapacityReservations".into(),
+                    class: CallClass::Unknown,
+                    code: "InternalError".into(),
+                    message: "no".into(),
+                    request_id: None,
+                }))
                 .await;
         }
+
         let mut answer = self.fleet.reserved(update).await?;
         if let Some(bug) = self.shared.bug {
             bug.reserved(self, &mut answer);
         }
+
         let now = Instant::now();
         let is_stale = self.chance(|w| w.describe_stale);
         let age = if is_stale { self.draw(|r| r.millis(0, 10_000)) } else { Duration::ZERO };
@@ -341,7 +384,9 @@ impl wrapper::FleetWrapper for FaultyPorts {
         if self.shared.bug == Some(Bug::ForgetsTheReservation) {
             return Ok(Done { request_id: None });
         }
-        let (fleet, id) = (self.fleet.clone(), id.to_owned());
+
+        let fleet = self.fleet.clone();
+        let id = id.to_owned();
         let me = self.life.incarnation;
         self.other_aws_call(
             format!("cancel {id}"),

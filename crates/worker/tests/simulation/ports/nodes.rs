@@ -34,7 +34,8 @@ impl FaultyPorts {
         let admin = self.admin.clone();
         let again = call.clone();
         let effect = move || {
-            let (admin, call) = (admin.clone(), again.clone());
+            let admin = admin.clone();
+            let call = again.clone();
             async move {
                 match call {
                     Call::SetPriority { address, priority } => admin.set_priority(&address, priority).await,
@@ -133,6 +134,7 @@ impl ClusterAdmin for FaultyPorts {
             Some(bug) => bug.gossip(self, n, answer).await,
             None => answer,
         };
+
         if let Ok(view) = &mut answer
             && self.chance(|w| w.view_contradicts)
             && let Some(at) = self.draw(|r| r.pick(&(0..view.members.len()).collect::<Vec<_>>()))
@@ -140,6 +142,7 @@ impl ClusterAdmin for FaultyPorts {
         {
             view.members[at].state = NodeState::Leader;
         }
+
         let mut altered = Gossip::from(answer?);
         altered.placeholders = gossip.map(|gossip| gossip.placeholders).unwrap_or_default();
         Ok(altered)
@@ -155,7 +158,7 @@ impl ClusterAdmin for FaultyPorts {
     }
 
     fn node_time(&self) -> Option<jiff::Timestamp> {
-        self.admin.node_time().filter(|_| self.shared.bug != Some(Bug::TrustsItsClock))
+        if self.shared.bug == Some(Bug::TrustsItsClock) { None } else { self.admin.node_time() }
     }
 
     async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
@@ -204,15 +207,20 @@ impl ClusterAdmin for FaultyPorts {
 
     async fn scavenge(&self, n: &Address) -> Result<Option<String>, NodeError> {
         let runs = self.node_request(n, self.admin.scavenge(n)).await?;
-        Ok(runs.filter(|_| self.shared.bug != Some(Bug::LosesTheScavenge)))
+        Ok(if self.shared.bug == Some(Bug::LosesTheScavenge) { None } else { runs })
     }
 
     async fn start_scavenge(&self, n: &Address, how: &Scavenge, sync_only: bool) -> Result<String, NodeError> {
         let index = self.index_of(n);
-        let (admin, node, how, shared) = (self.admin.clone(), n.clone(), *how, self.shared.clone());
+        let admin = self.admin.clone();
+        let node = n.clone();
+        let how = *how;
+        let shared = self.shared.clone();
         let sync_only = sync_only || self.shared.bug == Some(Bug::CreatesNoScavengePoint);
         self.mutating_node_request(n, Mutation::StartScavenge(index), move || {
-            let (admin, node, shared) = (admin.clone(), node.clone(), shared.clone());
+            let admin = admin.clone();
+            let node = node.clone();
+            let shared = shared.clone();
             async move {
                 let id = admin.start_scavenge(&node, &how, sync_only).await?;
                 shared.observe(|checker, world| checker.scavenge_begins(world, index, &id));
@@ -225,15 +233,20 @@ impl ClusterAdmin for FaultyPorts {
 
     async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {
         let planned = self.before_action(&format!("stop the scavenge of {n}")).await;
-        let (me, index) = (self.life.incarnation, self.index_of(n));
+        let me = self.life.incarnation;
+        let index = self.index_of(n);
         self.shared.observe(|checker, world| checker.stops_scavenge(world.now(), me, index, id));
+
         if planned == Some(FaultKind::CrashDuring) {
-            let (admin, node, id) = (self.admin.clone(), n.clone(), id.to_owned());
+            let admin = self.admin.clone();
+            let node = n.clone();
+            let id = id.to_owned();
             tokio::spawn(async move {
                 sleep(IN_FLIGHT).await;
                 admin.stop_scavenge(&node, &id).await
             });
         }
+
         self.crash_point(FaultKind::CrashDuring, planned).await;
         let answer = self.node_request(n, self.admin.stop_scavenge(n, id)).await;
         self.crash_point(FaultKind::CrashAfter, planned).await;
@@ -255,9 +268,10 @@ impl ClusterAdmin for FaultyPorts {
             sleep(Duration::from_secs(3)).await;
             return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
         }
+
         let answer = self.admin.process_start(n).await;
-        let is_heard = self.shared.bug != Some(Bug::OverlooksARestart);
-        self.deliver(answer).await.map(|began| began.filter(|_| is_heard))
+        let began = self.deliver(answer).await?;
+        Ok(if self.shared.bug == Some(Bug::OverlooksARestart) { None } else { began })
     }
 
     /// No loss or extra delay is injected here, as in `process_start`.
@@ -266,9 +280,10 @@ impl ClusterAdmin for FaultyPorts {
             sleep(Duration::from_secs(3)).await;
             return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
         }
+
         let answer = self.admin.disk(n).await;
-        let is_heard = self.shared.bug != Some(Bug::OverlooksLostData);
-        self.deliver(answer).await.map(|disk| disk.filter(|_| is_heard))
+        let disk = self.deliver(answer).await?;
+        Ok(if self.shared.bug == Some(Bug::OverlooksLostData) { None } else { disk })
     }
 
     async fn usage(&self, n: &Address) -> Result<Option<Usage>, NodeError> {

@@ -41,15 +41,15 @@ impl WorkerProcess {
             silent_until: Mutex::new(now),
             healed: Notify::new(),
         };
-        Self::with(seed, (worker, number), is_session, Arc::new(faults))
+        Self::with(seed, worker, number, is_session, Arc::new(faults))
     }
 
     /// A worker in the same operating system process.
     pub fn sibling(&self, number: u32) -> Arc<Self> {
-        Self::with(self.seed, (self.slot(), number), false, self.faults.clone())
+        Self::with(self.seed, self.slot(), number, false, self.faults.clone())
     }
 
-    fn with(seed: u64, (worker, number): (usize, u32), is_session: bool, faults: Arc<ProcessFaults>) -> Arc<Self> {
+    fn with(seed: u64, worker: usize, number: u32, is_session: bool, faults: Arc<ProcessFaults>) -> Arc<Self> {
         let incarnation = Incarnation(uuid::Uuid::from_u128(((worker as u128 + 1) << 16) | u128::from(number)));
         let random = Mutex::new(Random::named(seed, &format!("wire {worker} {number}")));
         Arc::new(Self { incarnation, seed, is_session, faults, random })

@@ -88,10 +88,12 @@ impl FaultyPorts {
             sleep(Duration::from_secs(5)).await;
             return Err(AppendError::Unavailable { stream: stream.clone(), found: "no response".into() });
         }
+
         if self.shared.denies_append(stream) {
             sleep(DENIED_AFTER).await;
             return Err(AppendError::Denied { stream: stream.clone(), found: "access denied".into() });
         }
+
         let planned = if Self::counted(stream) { self.shared.plan(Site::Append) } else { None };
         match planned {
             Some(FaultKind::CrashBefore) => self.die("before an append").await,
@@ -101,23 +103,32 @@ impl FaultyPorts {
             }
             Some(_) | None => {}
         }
+
         if self.chance(|w| w.append_lost) {
             let after = self.draw(|r| r.millis(1, 5000));
             sleep(after).await;
             return Err(unknown());
         }
+
         let slow = *self.shared.appends_take.lock().unwrap();
-        let slow = slow
-            .filter(|_| self.shared.faulty.load(Ordering::SeqCst))
-            .map(|least| self.draw(|r| r.millis(least.as_millis() as u64, 2 * least.as_millis() as u64)));
+        let slow = match slow {
+            Some(least) if self.shared.faulty.load(Ordering::SeqCst) => {
+                Some(self.draw(|r| r.millis(least.as_millis() as u64, 2 * least.as_millis() as u64)))
+            }
+            Some(_) | None => None,
+        };
+
         // An append that was sent arrives even if the sender crashes.
-        let (log, to, ports) = (self.log.clone(), stream.clone(), self.clone());
+        let log = self.log.clone();
+        let to = stream.clone();
+        let ports = self.clone();
         let late = self.chance(|w| w.append_late).then(|| self.draw(|r| r.millis(1, APPENDS_LATE.as_millis() as u64)));
         let late = if planned == Some(FaultKind::Late) { Some(Duration::from_secs(7)) } else { late };
         let again = match planned {
             Some(FaultKind::Twice(after)) => Some(Duration::from_millis(after)),
             Some(_) | None => self.chance(|w| w.append_twice).then_some(Duration::ZERO),
         };
+
         let sent = tokio::spawn(async move {
             sleep(late.or(slow).unwrap_or_default()).await;
             let first = log.append(&to, expected, events.clone()).await;
@@ -137,10 +148,12 @@ impl FaultyPorts {
             }
             first
         });
+
         if late.is_some() {
             sleep(Duration::from_secs(5)).await;
             return Err(unknown());
         }
+
         let Ok(answer) = timeout(CALL_BUDGET, sent).await else { return Err(unknown()) };
         let answer = answer.expect("an append does not panic");
         match planned {
@@ -151,11 +164,13 @@ impl FaultyPorts {
             }
             Some(_) | None => {}
         }
+
         if self.chance(|w| w.append_response_lost) {
             let after = self.draw(|r| r.millis(1, 4000));
             sleep(after).await;
             return Err(unknown());
         }
+
         if answer.is_ok() {
             self.acknowledged(stream);
         }
@@ -184,10 +199,12 @@ impl wrapper::LogWrapper for FaultyPorts {
         if Self::counted(s) {
             self.may_die(&format!("before {}", kinds.join("+"))).await;
         }
+
         let answer = match self.shared.bug {
             Some(bug) => bug.append(self, s, e, v).await,
             None => self.appended(s, e, v).await,
         };
+
         if Self::counted(s) {
             if let Err(error) = &answer {
                 self.shared.note(format_args!("{}: {}: {error}", who(self.life.incarnation), kinds.join("+")));
@@ -196,10 +213,12 @@ impl wrapper::LogWrapper for FaultyPorts {
         }
         self.sleep_after(kinds.join("+"));
         let answer = self.deliver(answer).await;
+
         // The cancellation that a superseding request appends does not come from the update's driver.
         if kinds != ["CancelRequested"] {
             self.came_back(s, answer.is_ok(), sent.elapsed());
         }
+
         // A conflict does not count as served, because the conflicting event may never be committed.
         self.served(StoreRequest::Append, answer.is_ok());
         answer
@@ -209,12 +228,15 @@ impl wrapper::LogWrapper for FaultyPorts {
         if let Err(failed) = self.read_fails(s.as_str()).await {
             return self.deliver(failed).await;
         }
+
         let mut answer = self.log.read(s, from, max).await;
+
         // Only the driver's reads count, and those are incremental. A read from revision 0 comes from the handling of a
         // command.
         if answer.is_ok() && from > Revision(0) {
             self.acknowledged(s);
         }
+
         if let (Some(bug), Ok(events)) = (self.shared.bug, &mut answer) {
             let own_ids = self.own_ids.lock().unwrap();
             for event in events {
@@ -232,9 +254,11 @@ impl wrapper::LogWrapper for FaultyPorts {
         if let Some(heartbeat) = self.shared.bug.and_then(|bug| bug.invents_heartbeat(self, s)) {
             return Ok(Some(heartbeat));
         }
+
         if let Err(failed) = self.read_fails(s.as_str()).await {
             return self.deliver(failed).await;
         }
+
         let mut answer = self.log.read_last(s).await;
         if let (Some(bug), Ok(Some(event))) = (self.shared.bug, &mut answer) {
             bug.reads_last(self, s, event);
@@ -262,6 +286,7 @@ impl wrapper::LogWrapper for FaultyPorts {
                     item = inner.recv() => item,
                     () = to.closed() => None,
                 };
+
                 let Some(item) = item else { return };
                 loop {
                     let until = *life.silent_until.lock().unwrap();
@@ -272,6 +297,7 @@ impl wrapper::LogWrapper for FaultyPorts {
                     // Sleep in steps, because a repair can end the silence early.
                     sleep_until(until.min(now + Duration::from_secs(1))).await;
                 }
+
                 if to.send(item).await.is_err() {
                     return;
                 }

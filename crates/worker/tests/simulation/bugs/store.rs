@@ -1,0 +1,189 @@
+//! Bugs in what a worker reads from the event store, and appends to it.
+
+use std::time::Duration;
+
+use esdb_rollout_core::codec::HEARTBEAT;
+use esdb_rollout_core::domain::ids::{Revision, StreamName};
+use esdb_rollout_core::ports::{AppendError, Appended, Expected, NewEvent, StoredEvent};
+use serde_json::json;
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use super::Bug;
+use crate::invariants::FREEZES;
+use crate::ports::FaultyPorts;
+
+impl Bug {
+    /// Alters an event that a worker reads.
+    pub fn reads(self, event: &mut StoredEvent) {
+        let kind = event.event_type.as_str();
+        let mut leave_out = |key: &str| {
+            if kind == "UpdateRequested"
+                && let Some(data) = event.data.as_object_mut()
+            {
+                data.remove(key);
+            }
+        };
+        match self {
+            Bug::DoesNotWaitForTheApproval => leave_out("gates"),
+            Bug::BeginsOutsideTheWindow => leave_out("window"),
+            Bug::ActsWhilePaused if kind == "PauseRequested" => event.data = json!("not understood"),
+            // A worker does not read back the events that it has appended to its own update.
+            Bug::ForgetsTheDataLoss | Bug::ForgetsTheDoubt if kind == "CaughtUp" => {
+                event.data["dataKept"]["kept"] = json!("yes")
+            }
+            Bug::KeepsResigning | Bug::SkipsTheFirstWrite if kind == "UpdateRequested" => {
+                event.data["rollbackOf"] = json!(uuid::Uuid::max())
+            }
+            Bug::AdoptsNoGroup if kind == "GroupLeftSuspended" => event.data["successor"] = json!(null),
+            Bug::SkipsTheCanary => ["canary", "strategy"].into_iter().for_each(leave_out),
+            Bug::ShortensTheCanary if kind == "UpdateRequested" => event.data["canary"]["seconds"] = json!(5),
+            Bug::DoesNotHold => leave_out("onFailure"),
+            // A rollback has neither gate.
+            Bug::OverlooksAFailedReplica | Bug::StopsAStartingVoter if kind == "UpdateRequested" => {
+                event.data["rollbackOf"] = json!(Uuid::from_u128(1));
+            }
+            Bug::RefusesItsOwnAdvice if kind == "ApprovalGranted" => event.data["answers"] = json!(0),
+            Bug::IgnoresTheCancellation if kind == "CancelRequested" => event.data = json!("not understood"),
+            Bug::IgnoresTheDwellTime => leave_out("dwellSeconds"),
+            Bug::IgnoresTheWriteGap => leave_out("probe"),
+            Bug::ForgetsTheRollback if kind == "RollbackRequested" => event.event_type = "CancelRequested".into(),
+            _ => {}
+        }
+    }
+
+    /// Alters the last event of a stream. A worker's own heartbeats stay unchanged, because it appends after them.
+    pub fn reads_last(self, ports: &FaultyPorts, stream: &StreamName, event: &mut StoredEvent) {
+        if self == Bug::IgnoresTheFreeze && stream.as_str() == FREEZES {
+            event.event_type = "ClusterThawed".into();
+        }
+        let own = format!("updateWorker-w{}", ports.life.incarnation.0.as_u128() >> 16);
+        if self == Bug::NeverTakesOver && stream.as_str().starts_with("updateWorker-") && stream.as_str() != own {
+            event.revision = Revision(ports.shared.cluster.with(|w| w.now()).as_millis() as u64);
+        }
+    }
+
+    /// Alters an event that the session of an `apply` reads.
+    pub fn session_reads(self, event: &mut StoredEvent) {
+        if self == Bug::LiftsAnOperatorsPause && ["PauseRequested", "UpdatePaused"].contains(&&*event.event_type) {
+            event.data["by"] = json!("apply");
+        }
+        if self == Bug::SucceedsBeforeTheCleanup && event.event_type == "UpdatePlanned" {
+            event.data["hooks"] = json!({});
+        }
+    }
+
+    /// A new heartbeat of the second worker, which the session of an `apply` believes that it has read.
+    pub fn invents_heartbeat(self, ports: &FaultyPorts, stream: &StreamName) -> Option<StoredEvent> {
+        (self == Bug::FollowsADeadWorker && ports.life.is_session).then(|| StoredEvent {
+            stream: stream.clone(),
+            revision: Revision(ports.shared.cluster.with(|w| w.now()).as_millis() as u64),
+            position: None,
+            id: Uuid::nil(),
+            event_type: HEARTBEAT.into(),
+            data: json!({ "worker": "w2", "incarnation": Uuid::nil(), "clusters": ["prod"], "toolVersion": "" }),
+            metadata: json!({}),
+            is_json: true,
+            created: jiff::Timestamp::UNIX_EPOCH,
+        })
+    }
+
+    /// Whether an intent of this type is appended only after its call.
+    fn delays(self, kind: &str) -> bool {
+        if self == Bug::RunsAHookUnrecorded { kind == "HookStarted" } else { kind.ends_with("StopRequested") }
+    }
+
+    /// Alters or withholds an append.
+    pub async fn append(
+        self,
+        ports: &FaultyPorts,
+        stream: &StreamName,
+        expected: Expected,
+        mut events: Vec<NewEvent>,
+    ) -> Result<Appended, AppendError> {
+        match self {
+            Bug::AppendsAfterActing | Bug::RunsAHookUnrecorded
+                if events.len() == 1 && self.delays(&events[0].event_type) =>
+            {
+                let ports = ports.clone();
+                let stream = stream.clone();
+                tokio::spawn(async move {
+                    sleep(Duration::from_secs(1)).await;
+                    // The caller already has its acknowledgement, so the result is not needed.
+                    drop(ports.append_without_bug(&stream, expected, events).await);
+                });
+                let last = match expected {
+                    Expected::NoStream => Revision(0),
+                    Expected::Exact(r) => r.next(),
+                };
+                return Ok(Appended { last });
+            }
+            Bug::RandomIds => {
+                for (i, event) in events.iter_mut().enumerate() {
+                    let of = event.id.as_u128().rotate_left(7) ^ i as u128;
+                    event.id = Uuid::new_v5(&Uuid::NAMESPACE_URL, &of.to_be_bytes());
+                }
+            }
+            Bug::OverlooksAnUnplannedVoter => {
+                events
+                    .iter_mut()
+                    .filter_map(|event| event.data.get_mut("notRunning"))
+                    .for_each(|nodes| *nodes = json!([]));
+            }
+            Bug::OmitsBackticks => {
+                for remedy in events.iter_mut().filter_map(|event| event.data.get_mut("remedy")) {
+                    *remedy = json!(remedy.as_str().map(|text| text.replace('`', "")));
+                }
+            }
+            Bug::IdsWithoutIncarnation => {
+                for (i, event) in events.iter_mut().enumerate() {
+                    let text = format!("{stream} {expected:?} {i} {}", event.event_type);
+                    let id = Uuid::new_v5(&Uuid::NAMESPACE_URL, text.as_bytes());
+                    // A product with this bug would recognise its own id when it reads the event back. To imitate that,
+                    // reads translate the substituted id back to the original.
+                    ports.own_ids.lock().unwrap().insert(id, event.id);
+                    event.id = id;
+                }
+            }
+            Bug::ForgetsTheEnd if events.iter().any(|event| event.event_type == "UpdateCompleted") => {
+                return Err(AppendError::Unavailable { stream: stream.clone(), found: "no response".into() });
+            }
+            Bug::NeverParks if events.iter().any(|event| event.event_type == "UpdateParked") => {
+                return Err(AppendError::Unavailable { stream: stream.clone(), found: "no response".into() });
+            }
+            Bug::RecordsEveryPoll if events.len() == 1 && events[0].event_type == "StepDelayed" => {
+                let ports = ports.clone();
+                let stream = stream.clone();
+                let mut event = events[0].clone();
+                tokio::spawn(async move {
+                    for again in 0..400 {
+                        sleep(Duration::from_millis(100)).await;
+                        event.id = Uuid::new_v5(&event.id, &[again as u8]);
+                        if let Ok(Some(last)) = ports.log.read_last(&stream).await {
+                            // A failure does not matter, because the next append follows soon.
+                            drop(ports.log.append(&stream, Expected::Exact(last.revision), vec![event.clone()]).await);
+                        }
+                    }
+                });
+            }
+            Bug::ReleasesEarly if events.iter().any(|event| event.event_type == "NodeSelected") => {
+                let update = stream.as_str().trim_start_matches("clusterUpdate-").to_owned();
+                let admissions = StreamName::from("updatedCluster-prod");
+                if let Ok(Some(last)) = ports.log.read_last(&admissions).await
+                    && last.event_type == "UpdateAdmitted"
+                {
+                    let event = NewEvent {
+                        id: Uuid::new_v5(&Uuid::NAMESPACE_URL, update.as_bytes()),
+                        event_type: "UpdateReleased".into(),
+                        data: json!({ "update": update }),
+                        metadata: json!({}),
+                    };
+                    // The result is not needed, because the checker reads the committed events itself.
+                    drop(ports.log.append(&admissions, Expected::Exact(last.revision), vec![event]).await);
+                }
+            }
+            _ => {}
+        }
+        ports.append_without_bug(stream, expected, events).await
+    }
+}
