@@ -43,6 +43,7 @@ fn start(version: &str, configure: fn(Security) -> Security) -> Fixture {
         tls: None,
         atom_pub: false,
     };
+
     let addresses: Vec<Address> = (1..=3).map(|n| fixture.node(n).parse().unwrap()).collect();
     let certificates = Certificates::make(&addresses.iter().map(|a| vec![a.host.clone()]).collect::<Vec<_>>());
     let certificates = certificates.unwrap();
@@ -167,6 +168,7 @@ fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
     let system = json!({ "$r": "auditors" });
     let acl = json!({ "$r": ADMINS, "$w": [ADMINS, "shop"], "$d": ADMINS, "$mr": ADMINS, "$mw": ADMINS });
     append(&fixture, "$settings", "update-default-acl", &json!({ "$userStreamAcl": acl, "$systemStreamAcl": system }));
+
     // This version ignores policies.
     select_policies(&fixture);
     append(&fixture, "$policies", "$policy-updated", &policies());
@@ -181,10 +183,12 @@ fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
         shell(&fixture, init, 3, &["Nothing was changed"]),
         shell(&fixture, &format!("{init} --dry-run"), 3, &[]),
     ];
+
     let command = advice(&outputs[0]);
     for output in &outputs {
         assert!(output.contains("the default ACL in $settings denies it") && advice(output) == command, "{output}");
     }
+
     let text = fixture.read(FILE);
     fixture.write("standing.toml", text.replace("standing_worker = false", ""));
     shell(&fixture, &format!("{PLAN} --config standing.toml"), 3, &[&format!("{command} --config standing.toml")]);
@@ -208,11 +212,13 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
     let mut given = policies();
     given["note"] = json!("kept");
     let rule = |prefix: &str, policy: &str| json!({ "startsWith": prefix, "policy": policy });
+
     // Rules with a longer and with a shorter prefix than ours, and one for another team's cluster.
     let rules = [("clusterUpdate-f", "admins"), ("updatedCluster-theirs", "sales"), ("update", "sales")];
     given["streamRules"] = rules.map(|(prefix, policy)| rule(prefix, policy)).into();
     select_policies(&fixture);
     append(&fixture, "$policies", "$policy-updated", &given);
+
     // The server skips an invalid policy, and ignores ACLs.
     append(&fixture, "$policies", "$policy-updated", &json!({ "streamRules": [] }));
     append(&fixture, "$$$all", "$metadata", &json!({ "$acl": { "$r": "rollout" } }));
@@ -233,6 +239,7 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
         let default = &now["defaultStreamRules"][if stream.starts_with('$') { "systemStreams" } else { "userStreams" }];
         now["streamPolicies"][rule.map_or(default, |rule| &rule["policy"]).as_str().unwrap()].clone()
     };
+
     for (stream, role, keys) in [
         ("invoice-1", "$all", ""),
         ("$settings", ADMINS, ""),
@@ -300,7 +307,8 @@ fn each_denied_permission_gets_the_narrowest_advice() {
 fn denied_writes_are_found_without_writing_and_the_advice_is_quoted() {
     let fixture = start(VERSION, identity);
     set_default_acl(&fixture, &json!({ "$w": "shop" }));
-    let (before, config) = (events(&fixture), "--config 'my file.toml'");
+    let before = events(&fixture);
+    let config = "--config 'my file.toml'";
     setup(&fixture, ODD, config);
     let output = shell(&fixture, &format!("{PLAN} {config}"), 3, &["write clusterUpdate-*", "the default ACL"]);
     shell(&fixture, &format!("{DOCTOR} {config}"), 1, &[advice(&output)]);
@@ -316,6 +324,7 @@ fn denied_writes_are_found_without_writing_and_the_advice_is_quoted() {
     assert!(!output.contains("ACL"), "{output}");
     let init = "esdb-rollout init --credentials-file ADMIN.cred --worker-user";
     shell(&fixture, &format!("{init} rollout"), 3, &["rejected the configured user name or password"]);
+
     // No permission on streams helps a user that cannot manage the nodes.
     log_in(&fixture, "app:secret");
     shell(&fixture, &format!("{init} app"), 3, &["is not in $ops"]);

@@ -58,6 +58,7 @@ fn a_plan_is_shown_and_changes_nothing() {
         "{healthy}"
     );
     assert!(code == 0 && !healthy.contains("unknown"), "{code}: {healthy}");
+
     let (_, verbose, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--verbose"]);
     for part in [
         "note     restartPolicy",
@@ -68,12 +69,15 @@ fn a_plan_is_shown_and_changes_nothing() {
     ] {
         assert!(verbose.contains(part), "{part} in {verbose}");
     }
+
     fixture.world().with(|w| w.make_archiver(3));
     let (_, scavenge) = json_plan(&fixture, &["--strategy", "scavenge"]);
     assert_eq!(failed_checks(&scavenge), [("scavengeArchiver", "failed", "warn")].into());
     let (code, plan) = json_plan(&fixture, &["--target-type", "r6i.large", "--strict"]);
     assert_eq!(failed_checks(&plan), BTreeSet::new());
-    assert_eq!((code, plan["verdict"].as_str()), (0, Some("ready")));
+    assert_eq!(code, 0);
+    assert_eq!(plan["verdict"].as_str(), Some("ready"));
+
     let steps = plan["steps"].as_array().unwrap();
     let of = |key: &str| steps.iter().map(|s| s[key].clone()).collect::<Vec<_>>();
     assert_eq!(of("elections"), [0, 0, 0, 1]);
@@ -85,6 +89,7 @@ fn a_plan_is_shown_and_changes_nothing() {
     // The text output includes the `start` command with the digest.
     let (code, table, _) = fixture.run(&["plan", "--target-type", "r6i.large", "--plan-digest", digest]);
     assert_eq!(code, 0, "{table}");
+
     for line in [
         &*format!(" start --target-type r6i.large --plan-digest {digest}"),
         "One leader election pauses writes",
@@ -93,8 +98,10 @@ fn a_plan_is_shown_and_changes_nothing() {
     ] {
         assert!(table.contains(line), "{line} in {table}");
     }
+
     let (code, other) = json_plan(&fixture, &["--target-type", "r6i.large", "--plan-digest", "0123456789abcdef"]);
-    assert_eq!((code, other["reasons"][0]["code"].as_str()), (3, Some("planDigestDiffers")));
+    assert_eq!(code, 3);
+    assert_eq!(other["reasons"][0]["code"].as_str(), Some("planDigestDiffers"));
 
     // Every unknown configuration key is reported.
     let text = fixture.configuration().replace("tls = false", "tls = false\nvoterz = 3") + "\n[clustrs]\nx = 1\n";
@@ -108,7 +115,9 @@ fn a_plan_is_shown_and_changes_nothing() {
     fixture.write(FILE, fixture.configuration());
     fixture.servers.clear();
     let (code, alone) = json_plan(&fixture, &["--target-type", "R6I.large "]);
-    assert_eq!((code, alone["verdict"].as_str(), alone["digest"].as_str()), (3, Some("refused"), Some(digest)));
+    assert_eq!(code, 3);
+    assert_eq!(alone["verdict"].as_str(), Some("refused"));
+    assert_eq!(alone["digest"].as_str(), Some(digest));
     assert_eq!(alone["reasons"][0]["code"], "noWorker");
 }
 
@@ -123,11 +132,15 @@ fn preflight_checks_detect_misconfigured_instances() {
         let mut details = facts.type_details("r6i.large", "x86_64");
         details.burstable = Some(true);
         details.boot_modes = vec!["legacy-bios".into()];
-        (details.max_interfaces, details.max_volumes, details.baseline_iops) = (Some(2), Some(2), Some(2000));
-        (details.vcpus, details.memory_mib) = (Some(16), Some(1024));
+        details.max_interfaces = Some(2);
+        details.max_volumes = Some(2);
+        details.baseline_iops = Some(2000);
+        details.vcpus = Some(16);
+        details.memory_mib = Some(1024);
         facts.types.insert("r6i.large".into(), details);
         let mut present = facts.type_details("m6i.xlarge", "x86_64");
-        (present.hypervisor, present.instance_storage) = (Some("xen".into()), Some(true));
+        present.hypervisor = Some("xen".into());
+        present.instance_storage = Some(true);
         facts.types.insert("m6i.xlarge".into(), present);
         let instance = &mut facts.instances[3];
         instance.stop_protected = true;
@@ -137,7 +150,8 @@ fn preflight_checks_detect_misconfigured_instances() {
         instance.hibernation = true;
         instance.auto_scaling_group = Some("asg".into());
         instance.volumes[0].kms_key = Some("arn:aws:kms:eu-west-1:1:key/1".into());
-        let (description, not_before) = ("to be stopped".into(), "2020-01-01T00:00:00Z".parse().ok());
+        let description = "to be stopped".into();
+        let not_before = "2020-01-01T00:00:00Z".parse().ok();
         instance.events = vec![ScheduledEvent { code: "instance-stop".into(), description, not_before }];
         let details = &mut instance.details;
         details.ena = Some(false);
@@ -152,6 +166,7 @@ fn preflight_checks_detect_misconfigured_instances() {
         w.keep_in_memory(0);
     });
     let (code, plan) = json_plan(&fixture, &["--target-type", "r6i.large"]);
+
     let refused = [
         "startDenied",
         "typeNotOffered",
@@ -172,6 +187,7 @@ fn preflight_checks_detect_misconfigured_instances() {
         "publicAddress",
         "capacityReservation",
     ];
+
     let warned = [
         "scavengeRunning",
         "burstableType",
@@ -183,11 +199,13 @@ fn preflight_checks_detect_misconfigured_instances() {
         "dedicatedHost",
         "infrastructureAsCode",
     ];
+
     let mut expected: BTreeSet<(&str, &str, &str)> = refused.map(|c| (c, "failed", "refuse")).into();
     expected.extend(warned.map(|c| (c, "failed", "warn")));
     expected.insert(("encryptedVolumes", "unknown", "warn"));
     assert_eq!(failed_checks(&plan), expected);
-    assert_eq!((code, plan["verdict"].as_str()), (3, Some("refused")));
+    assert_eq!(code, 3);
+    assert_eq!(plan["verdict"].as_str(), Some("refused"));
 }
 
 #[test]
@@ -206,7 +224,9 @@ fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
     let mut expected: BTreeSet<(&str, &str, &str)> = unknown.map(|c| (c, "unknown", "warn")).into();
     expected.insert(("autoScalingGroup", "failed", "refuse"));
     assert_eq!(failed_checks(&plan), expected);
-    assert_eq!((code, plan["verdict"].as_str()), (0, Some("readyWithWarnings")));
+    assert_eq!(code, 0);
+    assert_eq!(plan["verdict"].as_str(), Some("readyWithWarnings"));
+
     let waived = plan["checks"].as_array().unwrap().iter().find(|c| c["code"] == "autoScalingGroup").unwrap();
     assert_eq!((&waived["waivedBy"], &waived["why"]), (&"ada".into(), &"its processes are suspended".into()));
     let found = plan["checks"].as_array().unwrap().iter().find(|c| c["code"] == "stopProtection").unwrap();
@@ -220,10 +240,12 @@ fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
     let start = [&["start"], &waive[..], &["--plan-digest", plan["digest"].as_str().unwrap()]].concat();
     let (code, id, stderr) = fixture.run(&start);
     assert_eq!(code, 0, "{stderr}");
+
     let (_, history, _) = fixture.run(&["history", id.trim(), "--output", "json"]);
     let history: Vec<Value> = history.lines().map(|l| serde_json::from_str(l).unwrap()).collect();
     assert_eq!(history[0]["data"]["planDigest"], plan["digest"]);
-    assert_eq!((history[1]["type"].as_str(), history[1]["data"]["answers"].as_u64()), (Some("CheckWaived"), Some(0)));
+    assert_eq!(history[1]["type"].as_str(), Some("CheckWaived"));
+    assert_eq!(history[1]["data"]["answers"].as_u64(), Some(0));
     let (_, status, _) = fixture.run(&["status", id.trim()]);
     assert!(status.contains("WAIVED: autoScalingGroup on esdb-4 by ada: its processes are suspended"), "{status}");
 }
@@ -263,10 +285,13 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
         (&["--run", "upgrade", "--argument", "version=latest"], "commandRefused"),
         (&["--strategy", "Scavenge", "--plan-digest", unchecked["digest"].as_str().unwrap()], "planDigestDiffers"),
     ] {
-        let ((planned, plan), (started, id, stderr)) = (json_plan(&fixture, line), start(line));
-        assert_eq!((planned, plan["reasons"][0]["code"].as_str()), (3, Some(refused)), "{line:?}");
+        let (planned, plan) = json_plan(&fixture, line);
+        let (started, id, stderr) = start(line);
+        assert_eq!(planned, 3, "{line:?}");
+        assert_eq!(plan["reasons"][0]["code"].as_str(), Some(refused), "{line:?}");
         assert!(started == 3 && id.is_empty() && stderr.contains(refused), "{line:?}: {stderr}");
     }
+
     let (_, unknown) = json_plan(&fixture, &["--run", "nosuch"]);
     assert!(unknown["reasons"][0]["remedy"].as_str().unwrap().contains("must be restarted"), "{unknown}");
     let (code, plan) = json_plan(&fixture, &upgrade);
@@ -278,6 +303,7 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     assert_eq!(fixture.run(&["freeze", "--until", "2040-01-01T00:00:00Z", "--why", "sales"]).0, 0);
     let (code, text, _) = fixture.run(&[&["plan"], &upgrade[..]].concat());
     assert_eq!(code, 3, "{text}");
+
     for line in [
         "NOT READY: command `upgrade version=24.10.14` on prod would wait, because the cluster is frozen\n",
         "\neach node: run hook `drain`, run command `upgrade version=24.10.14`, wait for the process to restart, catch up\n",

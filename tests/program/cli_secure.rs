@@ -31,19 +31,23 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
     // The worker's user cannot read $all until an admin grants it.
     let (code, _, stderr) = fixture.run(&["init"]);
     assert!(code == 1 && stderr.contains("--worker-user"), "{code} {stderr}");
+
     let early = fixture.command(&["worker", "--name", "w0", "--from-beginning"]).stdout(Stdio::null()).spawn("early");
     early.wait_for_log("waiting for the event store", 30);
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "worker"]);
     assert!(code == 1 && stderr.contains("--credentials-file"), "{code} {stderr}");
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "$ops", "--credentials-file", &admin]);
     assert!(code == 2 && stderr.contains("login name"), "{code} {stderr}");
+
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "nobody", "--credentials-file", &admin]);
     assert!(code == 3 && stderr.contains("no user nobody"), "{code} {stderr}");
     let let_read = ["init", "--worker-user", "worker", "--credentials-file", &admin];
     let (code, stdout, stderr) = fixture.run(&[&let_read[..], &["--dry-run"]].concat());
     assert!(code == 0 && stdout.contains("Would add user worker to the readers of $all"), "{stdout}{stderr}");
+
     let (code, stdout, stderr) = fixture.run(&let_read);
     assert!(code == 0 && stdout.contains("User worker can now read $all"), "{stdout}{stderr}");
+
     let (code, stdout, stderr) = fixture.run(&let_read);
     assert!(code == 0 && stdout.contains("already"), "{stdout}{stderr}");
     early.wait_for_log("worker started", 30);
@@ -59,6 +63,7 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
         let (code, stdout, stderr) =
             fixture.run(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge", "--wait", "--timeout", "90s"]);
         assert_eq!(code, 3, "{stdout}{stderr}");
+
         let (code, listed, _) = fixture.run(&["list", "--output", "json"]);
         assert_eq!(code, 0);
         let newest: Value = serde_json::from_str(listed.lines().next().unwrap()).unwrap();
@@ -68,6 +73,7 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
         assert!(history.contains("nodeUserDenied") && history.contains(why), "{history}");
         assert!(!history.contains("InstanceStopRequested"), "nothing was stopped: {history}");
     }
+
     let printed: String = fixture.logs().into_values().collect();
     for secret in passwords.iter().map(String::as_str).chain(["Wr0ng-secret"]) {
         assert!(!printed.contains(secret), "a password was printed");

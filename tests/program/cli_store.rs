@@ -76,10 +76,13 @@ fn an_update_runs_end_to_end_from_the_command_line() {
         "--output",
         "json",
     ];
+
     let (code, stdout, stderr) = fixture.run(&line);
     assert_eq!(code, 0, "{stdout}\n{stderr}");
+
     let done = json(&stdout);
-    assert_eq!((done["verdict"].as_str(), done["by"].as_str()), (Some("completed"), Some("ada")));
+    assert_eq!(done["verdict"].as_str(), Some("completed"));
+    assert_eq!(done["by"].as_str(), Some("ada"));
     assert_eq!((&done["notRunning"], done["nodes"].as_array().map(Vec::len)), (&Value::Array(vec![]), Some(3)));
     assert!(
         done["nodes"]
@@ -132,25 +135,28 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     let line = ["start", "--strategy", "Ec2InstanceRestart", "--gates", "afterFirst", "--wait", "--output", "json"];
     let (code, stdout, stderr) = fixture.run(&line);
     assert_eq!(code, 7, "{stdout}\n{stderr}");
+
     let waiting = json(&stdout);
-    assert_eq!(
-        (waiting["verdict"].as_str(), waiting["waiting"]["code"].as_str()),
-        (Some("parked"), Some("approvalAwaited"))
-    );
+    assert_eq!(waiting["verdict"].as_str(), Some("parked"));
+    assert_eq!(waiting["waiting"]["code"].as_str(), Some("approvalAwaited"));
     let second = waiting["update"].as_str().expect("an id").to_owned();
+
     // A third is rejected, which both `start` and `list` report.
     let (code, stdout, stderr) = fixture.run(&["start", "--target-type", "M6I.large"]);
     let third = stdout.trim().to_owned();
     assert!(code == 3 && stderr.contains("clusterBusy") && stderr.contains(&second), "{code}: {stdout}\n{stderr}");
     let list = fixture.run_ok(&["list"]);
     assert!(list.lines().nth(1).is_some_and(|line| line.starts_with(&third) && line.contains("rejected")), "{list}");
+
     // The id of the only running update may be omitted, and any id may be abbreviated.
     let (_, _, stderr) = fixture.run(&["pause", "--why", "lunch"]);
     assert!(stderr.contains(&format!("update {second} of prod")), "{stderr}");
     assert!(fixture.run_ok(&["status", &id[..13]]).contains(&id));
+
     let (code, _, stderr) = fixture.run(&["pause", &second]);
     assert_eq!(code, 3, "{stderr}");
     assert!(stderr.contains("alreadyPaused"), "{stderr}");
+
     let (code, _, stderr) = fixture.run(&["approve", &second]);
     assert_eq!(code, 2, "{stderr}");
     let answers = stderr.rsplit_once("--answers ").expect("the suggested command").1.trim().to_owned();
@@ -163,19 +169,26 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     let list = fixture.run_ok(&["list", "--output", "json"]);
     let ids: Vec<String> = list.lines().map(|l| json(l)["update"].as_str().expect("an id").to_owned()).collect();
     assert_eq!(ids, [third.as_str(), &second, &id], "newest first, without requests from before `init`");
+
     // Two updates were admitted, and the rejected request is counted separately.
     let (code, stdout, stderr) = fixture.run(&["list", "--limit", "1"]);
-    assert_eq!((code, stdout.contains(&id), stderr.contains("cut at --limit 1")), (0, false, true), "{stderr}");
+    assert_eq!(code, 0, "{stderr}");
+    assert!(!stdout.contains(&id), "{stderr}");
+    assert!(stderr.contains("cut at --limit 1"), "{stderr}");
     let (_, stdout, stderr) = fixture.run(&["list", "--limit", "2"]);
     assert!(stdout.contains(&id) && !stderr.contains("--limit"), "{stdout}\n{stderr}");
+
     // An ended update that was deleted is left out.
     let leader = fixture.world().with(|w| w.leader()).expect("a leader");
     let stream = format!("clusterUpdate-{id}");
     let gone =
         fixture.runtime.block_on(fixture.world().write(leader, true, &stream, ExpectedRevision::Any, Write::Tombstone));
     assert!(matches!(gone, WriteOutcome::Done { .. }), "{gone:?}");
+
     let (code, stdout, stderr) = fixture.run(&["list"]);
-    assert_eq!((code, stdout.contains(&second), stdout.contains(&id)), (0, true, false), "{stdout}\n{stderr}");
+    assert_eq!(code, 0, "{stdout}\n{stderr}");
+    assert!(stdout.contains(&second), "{stdout}\n{stderr}");
+    assert!(!stdout.contains(&id), "{stdout}\n{stderr}");
 
     let log = worker.log();
     assert!(!log.contains("tlsCAFile"), "a warning about a setting that was never set: {log}");
@@ -195,7 +208,8 @@ fn history_list_and_watch_name_a_command_with_its_argument_and_probe() {
     let line = ["start", "--run", "tune", "--argument", "s=66", "--max-write-gap", "60s", "--nodes", "esdb-2"];
     let id = fixture.run_ok(&line);
     let watch = fixture.run_ok(&["watch", id.trim()]);
-    let (history, list) = (fixture.run_ok(&["history", id.trim()]), fixture.run_ok(&["list"]));
+    let history = fixture.run_ok(&["history", id.trim()]);
+    let list = fixture.run_ok(&["list"]);
     for (output, row) in [(&watch, "UpdateRequested"), (&history, "UpdateRequested"), (&list, id.trim())] {
         let row = output.lines().find(|line| line.contains(row)).unwrap_or_else(|| panic!("{output}"));
         assert!(row.contains("command `tune s=66`"), "{output}");
@@ -220,6 +234,7 @@ fn the_report_draws_unresponsive_nodes_from_the_field_and_not_from_the_text() {
         delay["data"] = serde_json::json!({
             "step": "between nodes", "reason": "voterNotReady", "detail": detail, "unresponsive": unresponsive,
         });
+
         let events = prefix.iter().chain([&delay]).zip(0..).map(|(event, revision)| ProposedEvent {
             id: Uuid::from_u64_pair(number, revision),
             event_type: event["type"].as_str().expect("a type").to_owned(),
@@ -227,12 +242,15 @@ fn the_report_draws_unresponsive_nodes_from_the_field_and_not_from_the_text() {
             data: event["data"].to_string().into_bytes(),
             metadata: event["metadata"].to_string().into_bytes(),
         });
+
         let id = Uuid::from_u64_pair(number, 0).to_string();
-        let (stream, write) = (format!("clusterUpdate-{id}"), Write::Append(events.collect()));
+        let stream = format!("clusterUpdate-{id}");
+        let write = Write::Append(events.collect());
         let leader = fixture.cluster().leader();
         let written =
             fixture.runtime.block_on(fixture.world().write(leader, true, &stream, ExpectedRevision::Any, write));
         assert!(matches!(written, WriteOutcome::Done { .. }), "{written:?}");
+
         let html = fixture.run_ok(&["report", &id]);
         assert_eq!(html.matches("<rect class=\"silent\"").count(), bars, "{detail}");
     }
@@ -270,6 +288,7 @@ fn a_missing_worker_is_reported() {
     let (code, stdout, _) = fixture.run(&["status", &id, "--exit-code"]);
     assert_eq!(code, 1, "an update without a worker counts as running");
     assert!(stdout.contains("noWorker"), "{stdout}");
+
     let list = fixture.run_ok(&["list"]);
     assert!(list.contains(&id) && list.contains("queued"), "{list}");
     assert!(
@@ -278,8 +297,10 @@ fn a_missing_worker_is_reported() {
     );
     let of_cluster = fixture.run_ok(&["status", "--cluster", "prod"]);
     assert!(of_cluster.contains(&id), "{of_cluster}");
+
     let (code, stdout, stderr) = fixture.run(&["pause", &id]);
-    assert_eq!((code, stdout.trim()), (0, "1"), "{stderr}");
+    assert_eq!(code, 0, "{stderr}");
+    assert_eq!(stdout.trim(), "1", "{stderr}");
     assert!(stderr.contains("no worker responded"), "{stderr}");
 }
 
@@ -300,12 +321,16 @@ fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     let status = wait_for_status(&fixture, &id, "the worker is unresponsive", |s| {
         s["workerSilentSeconds"].as_f64() > Some(19.0)
     });
-    assert_eq!((status["verdict"].as_str(), status["worker"].as_str()), (Some("running"), Some("w1")));
+    assert_eq!(status["verdict"].as_str(), Some("running"));
+    assert_eq!(status["worker"].as_str(), Some("w1"));
+
     let expected = "has sent no heartbeat for";
-    let (table, list) = (fixture.run_ok(&["status", &id]), fixture.run_ok(&["list"]));
+    let table = fixture.run_ok(&["status", &id]);
+    let list = fixture.run_ok(&["list"]);
     for output in [&table, &list] {
         assert!(output.contains(expected) && output.contains(&format!("{down} is DOWN")), "{output}");
     }
+
     let (code, _, stderr) = fixture.run(&["cancel", &id]);
     assert!(code == 0 && stderr.contains(expected), "{stderr}");
     let table = fixture.run_ok(&["status", &id]);
@@ -331,6 +356,7 @@ fn errors_have_an_exit_code_and_a_remedy() {
     let unreachable = free_addresses(1);
     let unreachable = format!("esdb://{}?tls=false", unreachable[0]);
     let unknown = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
+
     let table: [(&[&str], i32, &str); 9] = [
         (&["history"], 2, "no updates in prod"),
         (&["status", unknown], 1, "not found in this event store"),
@@ -346,23 +372,27 @@ fn errors_have_an_exit_code_and_a_remedy() {
         (&["status", unknown, "--store", &unreachable], 9, "check the connection string"),
         (&["status", unknown, "--store", "http://a"], 2, "change the scheme"),
     ];
+
     for (line, code, expected) in table {
         let (found, stdout, stderr) = fixture.run(line);
         assert_eq!(found, code, "{line:?}\n{stdout}\n{stderr}");
         assert!(stderr.contains(expected) && stdout.is_empty(), "{line:?}: {stderr}");
     }
+
     // After the cluster's headline and table, the error is one line that names the host, without the client library's
     // retry messages.
     let (_, _, stderr) = fixture.run(&["status", unknown, "--store", &unreachable]);
     let host = unreachable.trim_start_matches("esdb://").trim_end_matches("?tls=false");
     let error: Vec<&str> = stderr.lines().skip(5).collect();
     assert!(stderr.starts_with("prod: 3 of 3 nodes") && error.len() == 1 && error[0].contains(host), "{stderr}");
+
     // In the systemd journal it has error priority, so `journalctl -p err` finds it.
     let journal = std::fs::File::create(fixture.path("journal")).expect("a file");
     let place = journal.metadata().map(|m| format!("{}:{}", m.dev(), m.ino())).expect("the file's metadata");
     fixture.command(&["status", unknown]).env("JOURNAL_STREAM", &place).stderr(journal).run();
     let line = fixture.read("journal");
     assert!(line.starts_with(&format!("<3>error: update {unknown} not found")), "{line}");
+
     fixture.write(FILE, "[stoer]\n");
     let (code, _, stderr) = fixture.run(&["list"]);
     assert_eq!(code, 2);
@@ -375,6 +405,7 @@ fn a_closed_pipe_is_not_an_error() {
     let id = fixture.run_ok(&["start", "--target-type", "m6i.xlarge"]);
     let mut watch = fixture.command(&["watch", id.trim()]).stdout(Stdio::piped()).spawn("watch");
     let stdout = BufReader::new(watch.child.stdout.take().expect("its stdout"));
+
     // The thread closes the pipe after the first line.
     let reader = std::thread::spawn(|| stdout.lines().next());
     wait_until("a line", TIMEOUT_SECONDS, || reader.is_finished());
@@ -388,6 +419,7 @@ fn a_closed_pipe_is_not_an_error() {
 fn an_active_freeze_is_shown_and_shortening_it_is_reported() {
     let fixture = three_voters();
     fixture.run_ok(&["init"]);
+
     let freeze = |until: &str| {
         let (code, _, stderr) = fixture.run(&["freeze", "--until", until, "--why", "sales"]);
         assert_eq!(code, 0, "{stderr}");
@@ -395,8 +427,10 @@ fn an_active_freeze_is_shown_and_shortening_it_is_reported() {
     };
     assert!(!freeze("1h").contains("shortens"));
     assert!(!freeze("2090-01-01T00:00:00Z").contains("shortens"));
+
     let shortened = freeze("2h");
     assert!(shortened.contains("shortens the freeze set by ada until 2090-01-01T00:00:00Z (sales)"), "{shortened}");
+
     for command in ["status", "list"] {
         let (_, _, stderr) = fixture.run(&[command]);
         assert!(stderr.contains("FROZEN: "), "{command} of a cluster without updates: {stderr}");
@@ -413,6 +447,7 @@ fn an_active_freeze_is_shown_and_shortening_it_is_reported() {
         }
         fixture.run_ok(&["thaw"]);
     }
+
     let (_, mistyped) = fixture.outcome(&["thaw", "--cluster", "prdo"]);
     assert!(mistyped.contains("not among the configured clusters"), "{mistyped}");
 }

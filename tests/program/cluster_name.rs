@@ -40,6 +40,7 @@ fn a_resize_completes_if_the_user_disables_verification_for_the_store() {
     if !has_resolver() {
         return;
     }
+
     let fixture = with_wildcard();
     let refusal = refusal(&fixture);
     let address = refusal.split_once("to ADDRESS, as in '").unwrap().1.split('\'').next().unwrap();
@@ -47,6 +48,7 @@ fn a_resize_completes_if_the_user_disables_verification_for_the_store() {
     assert_outcome(fixture.outcome(&["doctor"]), 0, &["certificates are not verified", "`cluster_dns` verifies"]);
     assert_outcome(fixture.outcome(&["policy"]), 0, &["ec2:StopInstances"]);
     assert_outcome(fixture.outcome(&[&PLAN[..], &["--probe"]].concat()), 0, &["READY", "write probe (--probe"]);
+
     let (_, unconfirmed) = fixture.outcome(&[&["apply"], &PLAN[1..], &["--probe"]].concat());
     assert!(unconfirmed.contains("write probe (--probe"), "{unconfirmed}");
 
@@ -70,10 +72,13 @@ fn a_store_elsewhere_has_its_own_ca_and_credentials() {
     if !has_resolver() {
         return;
     }
-    let (fixture, other) = (with_wildcard(), Fixture::with_shape(Shape::default(), Some(|_, ip| vec![ip])));
+
+    let fixture = with_wildcard();
+    let other = Fixture::with_shape(Shape::default(), Some(|_, ip| vec![ip]));
     assert!(refusal(&fixture).contains("add --store esdb://HOST:2113"));
     let with_store = |store: &str| fixture.setup(&[&format!("Cluster.LAB.test.:{PORT}"), "--store", store]);
-    let (host, ca) = (other.node(1), other.path("ca.pem"));
+    let host = other.node(1);
+    let ca = other.path("ca.pem");
 
     assert_outcome(with_store(&format!("esdb://{}.9:{PORT}", fixture.net)), 9, &["--store", "refused"]);
     assert_outcome(with_store(&format!("esdb://{host}?tls=false")), 2, &["set tls=true"]);
@@ -117,6 +122,7 @@ fn names_that_are_advertised_to_clients_need_no_exception() {
     let fixture =
         Fixture::with_shape(Shape::addressed(Private, Private, Some(AbsoluteName)), Some(|_, _| vec![WILDCARD.into()]));
     assert_outcome(fixture.setup(&[&format!("esdb+discover://{NAME}:{PORT}?tlsVerifyCert=false")]), 0, &[]);
+
     let text = fixture.read(FILE);
     assert!(text.contains(&format!("\"esdb1.lab.test.:{PORT}\"")), "{text}");
     assert!(!text.contains("cluster_dns") && !text.contains("tlsVerifyCert"), "{text}");
@@ -129,6 +135,7 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
     if !has_resolver() {
         return;
     }
+
     // Every certificate covers the name that the first node advertises, and only the first covers an IP address.
     let fixture = Fixture::with_shape(
         Shape::addressed(Name, Name, None),
@@ -136,6 +143,7 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
             ["esdb1.lab.test".into(), NAME.into()].into_iter().chain((number == 1).then_some(ip)).collect()
         }),
     );
+
     let [first, second] = [1, 2].map(|number| fixture.node(number));
     let rejected = format!("is valid only for esdb1.lab.test, {NAME}");
     for hosts in [&first, &second, &format!("esdb1.lab.test:{PORT},{NAME}:{PORT}")] {
@@ -149,11 +157,13 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
 #[test]
 fn a_worker_that_the_library_assembles_uses_the_name() {
     let fixture = with_wildcard();
-    let (node, ec2): (&Address, _) = (&fixture.node(1).parse().unwrap(), fixture.ec2());
+    let node: &Address = &fixture.node(1).parse().unwrap();
+    let ec2: _ = fixture.ec2();
     let text = format!(
         "[store]\nconnection = 'esdb://{node}?tlsVerifyCert=false'\n[clusters.prod]\nseeds = ['{node}']\n\
          cluster_dns = '{NAME}'\nca_file = 'ca.pem'\naws = {{ region = 'eu-west-1', endpoint = '{ec2}' }}\n"
     );
+
     fixture.write(FILE, text);
     let config = config::load(&Overrides { file: Some(fixture.path(FILE).into()), ..Overrides::default() }).unwrap();
     let args = WorkerArgs {
@@ -164,6 +174,7 @@ fn a_worker_that_the_library_assembles_uses_the_name() {
         from_beginning: false,
         log_format: LogFormat::Text,
     };
+
     fixture.runtime.block_on(async {
         let worker = assemble(&config, &args, SystemClock::start()).await.unwrap();
         worker.clusters[&ClusterName::from("prod")].admin.gossip(node).await.unwrap();
@@ -193,11 +204,13 @@ async fn a_password_is_sent_only_to_a_verified_node() {
         }
     });
     let ca_file = tempfile::NamedTempFile::new().unwrap();
+
     let client = |cluster_dns| {
         let credentials = Some(Credentials::new("ops", "secret"));
         let config = AdminConfig { tls: true, ca_file: Some(ca_file.path().into()), credentials };
         HttpAdmin::with_cluster_dns(config, cluster_dns).unwrap()
     };
+
     let other_ca = Certificates::make(&[]).unwrap().ca_pem().to_owned();
     for (ca, cluster_dns) in [(own.cert.pem(), None), (own.cert.pem(), Some("a.b.lab.test")), (other_ca, Some(NAME))] {
         fs::write(&ca_file, ca).unwrap();

@@ -31,7 +31,8 @@ fn two_clusters() -> (Fixture, Fixture) {
 
 /// Stops a follower's instance, and returns the node's name.
 fn stop_a_follower(fixture: &Fixture) -> String {
-    let (world, n) = (fixture.world(), fixture.cluster().follower());
+    let world = fixture.world();
+    let n = fixture.cluster().follower();
     world.with(|w| w.stop_instances(&[w.instance_of(n).clone()])).unwrap();
     wait_until("a stopped instance", 60, || world.with(|w| w.instance_state(n).to_string()) == "stopped");
     format!("node-{}", n + 1)
@@ -77,7 +78,8 @@ fn nodes_shows_each_cluster_without_an_event_store() {
 
     let [shown] = &json_lines(&prod.run_ok(&["nodes", "--cluster", "PROD", "--output", "json"]))[..] else { panic!() };
     let n = prod.world().with(|w| w.leader()).unwrap();
-    let (leader, disk) = (&shown["nodes"][n], prod.world().with(|w| w.disk(n)).unwrap());
+    let leader = &shown["nodes"][n];
+    let disk = prod.world().with(|w| w.disk(n)).unwrap();
     assert_eq!([&shown["cluster"], &leader["role"], &leader["instanceType"]], ["prod", "leader", "m6i.large"]);
     assert_eq!([&leader["memoryTotalBytes"], &leader["diskTotalBytes"]], [8 << 30, disk.total]);
     assert_eq!(shown["problems"], json!([]));
@@ -96,7 +98,8 @@ fn what_nodes_cannot_read_hides_nothing_else() {
     let (code, stdout, _) = prod.run(&["nodes", "--output", "json"]);
     let [absent, broken, whole, without_ec2] = &json_lines(&stdout)[..] else { panic!("{stdout}") };
     let problems = |cluster: &Value| cluster["problems"].as_array().unwrap().len();
-    assert_eq!((code, [absent, broken, whole, without_ec2].map(problems)), (9, [1, 1, 0, 1]), "{stdout}");
+    assert_eq!(code, 9, "{stdout}");
+    assert_eq!([absent, broken, whole, without_ec2].map(problems), [1, 1, 0, 1], "{stdout}");
     assert!(broken["problems"][0].to_string().contains("missing.pem"), "{broken}");
     let node = &without_ec2["nodes"][3];
     assert!(node["instanceType"].is_null() && node["name"] == staging.node(4) && node["role"] == "replica", "{node}");
@@ -108,6 +111,7 @@ fn nodes_and_the_page_find_the_instances_of_unmapped_nodes() {
     let fixture = Fixture::with_shape(Shape::default(), None);
     assert_outcome(fixture.setup(&[&fixture.node(1), "--cluster", "prod"]), 0, &[]);
     assert_outcome(fixture.outcome(&["init"]), 0, &[]);
+
     let address = fixture.node(9);
     let _worker = fixture.command(&["worker", "--listen", &address]).spawn("worker");
     let get = |path: &str| fixture.send(fixture.http.get(format!("http://{address}{path}"))).ok();
@@ -116,6 +120,7 @@ fn nodes_and_the_page_find_the_instances_of_unmapped_nodes() {
         counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap()).sum()
     };
     assert_eq!(ec2_reads(wait_for("the server", 60, || get("/metrics"))), 0, "nobody views the page");
+
     let nodes = || json_lines(&get("/api/clusters").unwrap())[0]["clusters"][0]["nodes"].clone();
     wait_until("every type", 20, || (0..4).all(|n| nodes()[n]["instanceType"] == "m6i.large"));
     assert!(nodes()[0]["version"].as_str().unwrap().starts_with(VERSION));
@@ -131,6 +136,7 @@ fn a_bare_status_starts_with_every_cluster() {
     let stopped = stop_a_follower(&staging);
     prod.run_ok(&["init"]);
     prod.run_ok(&["freeze", "--cluster", "staging", "--until", "2098-01-01T00:00:00Z"]);
+
     let status = |expected: i32| {
         let (code, stdout, stderr) = prod.run(&["status"]);
         let lines = Vec::from_iter(stdout.lines().skip(1).take(2).map(str::to_owned));
@@ -219,7 +225,8 @@ fn a_queued_update_names_the_update_ahead_and_does_not_blame_a_live_worker() {
     allow_two_updates(&prod);
     prod.run_ok(&["init"]);
     let _worker = prod.command(&["worker", "--name", "w1", "--max-concurrent-updates", "1"]).spawn("worker");
-    let (ahead, queued) = (schedule(&prod, "staging"), schedule(&prod, "prod"));
+    let ahead = schedule(&prod, "staging");
+    let queued = schedule(&prod, "prod");
     let cases: [&[&str]; 5] = [
         &["status", &queued],
         &["status", &queued, "--config", "one-update.toml"],
@@ -227,6 +234,7 @@ fn a_queued_update_names_the_update_ahead_and_does_not_blame_a_live_worker() {
         &["list", "--cluster", "prod", "--output", "json"],
         &["watch", &queued, "--timeout", "11"],
     ];
+
     let mut wrong = String::new();
     for command in cases {
         let (_, output) = prod.outcome(command);
@@ -258,6 +266,7 @@ fn nodes_of_twelve_clusters() {
     for fixture in others.iter().chain([&first]) {
         fixture.cluster().wire.set_round_trip(Duration::from_millis(150));
     }
+
     let median = |command: &[&str], clusters: usize| {
         let mut times = [(); 5].map(|()| {
             let started = now();
@@ -268,6 +277,8 @@ fn nodes_of_twelve_clusters() {
         times.sort();
         times[2].as_secs_f64()
     };
-    let (one, twelve) = (median(&["nodes", "--cluster", "c1"], 1), median(&["nodes"], 12));
+
+    let one = median(&["nodes", "--cluster", "c1"], 1);
+    let twelve = median(&["nodes"], 12);
     println!("nodes: {one:.2} s for one cluster, {twelve:.2} s for twelve, ratio {:.2}", twelve / one);
 }

@@ -11,18 +11,22 @@ use crate::support::{self, VERSION, free_addresses};
 
 #[test]
 fn commands_work_with_tls_from_another_continent() {
-    let (mut fixture, certificates) = (Fixture::new(), Certificates::make(&vec![vec!["127.0.0.1".into()]; 4]).unwrap());
+    let mut fixture = Fixture::new();
+    let certificates = Certificates::make(&vec![vec!["127.0.0.1".into()]; 4]).unwrap();
     fixture.write("ca.pem", certificates.ca_pem());
     fixture.serve(World::new(support::config(VERSION)), Some(Security::new(certificates, support::users())));
     fixture.set_env(AWS_KEYS);
     let cluster = fixture.cluster();
+
     // One seed, so that the other nodes are asked in a second round.
     let seed = &cluster.addresses[cluster.follower()];
-    let (store, ec2) = (cluster.voters().replace("//", "//admin:changeit@").replace("tls=false&", ""), fixture.ec2());
+    let store = cluster.voters().replace("//", "//admin:changeit@").replace("tls=false&", "");
+    let ec2 = fixture.ec2();
     let config = format!(
         "[store]\nconnection = '{store}'\nca_file = 'ca.pem'\n[clusters.prod]\nseeds = ['{seed}']\nca_file = 'ca.pem'\n\
          aws = {{ region = 'eu-west-1', endpoint = '{ec2}' }}\n"
     );
+
     fixture.write(FILE, config);
     cluster.wire.set_round_trip(Duration::from_millis(350));
     let direct = format!("esdb://admin:changeit@{seed}?tlsCaFile=ca.pem");

@@ -62,6 +62,7 @@ async fn an_instance_changes_its_type() {
         client.describe_instances().into_paginator().page_size(3).items().send().try_collect().await.expect("pages");
     let instances: Vec<_> = all.iter().flat_map(|r| r.instances()).collect();
     assert_eq!(instances.len(), 4);
+
     let named = Filter::builder().name("tag:Name").values("node <2>*").build();
     let found = client.describe_instances().filters(named).send().await.expect("a response");
     let instance = &found.reservations()[0].instances()[0];
@@ -70,6 +71,7 @@ async fn an_instance_changes_its_type() {
     assert_eq!(instance.architecture().map(|a| a.as_str()), Some("x86_64"));
     assert_eq!(instance.hibernation_options().and_then(|h| h.configured()), Some(false));
     assert!(instance.placement().and_then(|p| p.availability_zone()).is_some());
+
     let id = instance.instance_id().expect("an id").to_owned();
     let by_address =
         Filter::builder().name("network-interface.addresses.private-ip-address").values("127.0.0.1").build();
@@ -91,6 +93,7 @@ async fn an_instance_changes_its_type() {
     let change = &stopped.stopping_instances()[0];
     assert_eq!(change.previous_state().and_then(|s| s.name()), Some(&InstanceStateName::Running));
     assert_eq!(change.current_state().and_then(|s| s.name()), Some(&InstanceStateName::Stopping));
+
     until(&client, &id, InstanceStateName::Stopped).await;
     let found = client.describe_instances().instance_ids(&id).send().await.expect("a response");
     let reason = found.reservations()[0].instances()[0].state_reason().and_then(|r| r.code()).map(str::to_owned);
@@ -102,6 +105,7 @@ async fn an_instance_changes_its_type() {
         started.starting_instances()[0].current_state().and_then(|s| s.name()),
         Some(&InstanceStateName::Pending)
     );
+
     until(&client, &id, InstanceStateName::Running).await;
     let found = client.describe_instances().instance_ids(&id).send().await.expect("a response");
     assert_eq!(found.reservations()[0].instances()[0].instance_type(), Some(&InstanceType::M6iXlarge));
@@ -119,6 +123,7 @@ async fn a_tag_can_be_overwritten_and_is_deleted_only_if_its_value_matches() {
         let tags = found.reservations()[0].instances()[0].tags().to_vec();
         tags.iter().find(|t| t.key() == Some("esdb-rollout:update")).and_then(|t| t.value()).map(str::to_owned)
     };
+
     for dry in [
         client
             .create_tags()
@@ -142,17 +147,21 @@ async fn a_tag_can_be_overwritten_and_is_deleted_only_if_its_value_matches() {
         assert_eq!(dry, Err(Some("DryRunOperation".to_owned())));
     }
     assert_eq!(seen().await, None);
+
     for value in ["u@1", "u@2"] {
         client.create_tags().resources(&id).tags(tag(value)).send().await.expect("a tag");
         assert_eq!(seen().await.as_deref(), Some(value));
     }
     client.delete_tags().resources(&id).tags(tag("u@1")).send().await.expect("a mismatched value is not an error");
     assert_eq!(seen().await.as_deref(), Some("u@2"));
+
     client.delete_tags().resources(&id).tags(tag("u@2")).send().await.expect("removed");
     assert_eq!(seen().await, None);
+
     cluster.world.with(|w| w.facts_mut().denied.insert("CreateTags".into()));
     let error = client.create_tags().resources(&id).tags(tag("u@3")).send().await.expect_err("denied");
     assert_eq!(error.code(), Some("UnauthorizedOperation"));
+
     let error =
         client.delete_tags().resources("i-00000000000000fff").tags(tag("u@3")).send().await.expect_err("unknown");
     assert_eq!(error.code(), Some("InvalidInstanceID.NotFound"));
@@ -167,6 +176,7 @@ async fn instance_types_and_offerings_are_described() {
         client.describe_instance_types().instance_types(InstanceType::M7gLarge).send().await.expect("a response");
     let known = &types.instance_types()[0];
     assert_eq!(known.processor_info().expect("a processor").supported_architectures(), [ArchitectureType::Arm64]);
+
     let error = client
         .describe_instance_types()
         .instance_types(InstanceType::from("x9.huge"))
@@ -183,6 +193,7 @@ async fn instance_types_and_offerings_are_described() {
         .send()
         .await
         .expect("a response");
+
     let mut zones: Vec<_> = offers.instance_type_offerings().iter().filter_map(|o| o.location()).collect();
     zones.sort_unstable();
     assert_eq!(zones, ["eu-west-1a", "eu-west-1b", "eu-west-1c"]);
@@ -204,6 +215,7 @@ async fn errors_have_ec2s_codes_and_statuses() {
     let error =
         client.describe_instances().instance_ids("i-00000000000000fff").send().await.expect_err("no such instance");
     assert_eq!(error.code(), Some("InvalidInstanceID.NotFound"));
+
     let error = client.describe_instances().instance_ids("nonsense").send().await.expect_err("no id");
     assert_eq!(error.code(), Some("InvalidInstanceID.Malformed"));
     let id = cluster.world.with(|w| w.instance_of(0).0.clone());
@@ -211,6 +223,7 @@ async fn errors_have_ec2s_codes_and_statuses() {
     assert_eq!(error.code(), Some("DryRunOperation"));
     assert_eq!(error.raw_response().map(|r| r.status().as_u16()), Some(412));
     assert_eq!(state(&client, &id).await, InstanceStateName::Running);
+
     let error = client.describe_vpcs().send().await.expect_err("no such action");
     assert_eq!(error.code(), Some("InvalidAction"));
     assert_eq!(error.meta().message(), Some("The action DescribeVpcs is not valid for this web service."));
@@ -231,6 +244,7 @@ async fn reservations_are_idempotent_and_running_instances_fill_them() {
         let reservations = fleet.reserved(update).await.expect("a response");
         reservations.iter().map(|r| r.is_free).collect::<Vec<_>>()
     };
+
     // Another instance in the same zone fills the second reservation.
     let rows = [(4, vec![false]), (4, vec![false]), (5, vec![false; 2]), (6, vec![false, false, true])];
     for (revision, expected) in rows {
@@ -238,23 +252,25 @@ async fn reservations_are_idempotent_and_running_instances_fill_them() {
         assert_eq!(free().await, expected);
     }
     assert_eq!(fleet.reserved(UpdateId(Uuid::from_u128(8))).await, Ok(vec![]), "another update has none");
+
     for reservation in fleet.reserved(update).await.expect("a response") {
-        assert_eq!(
-            (reservation.zone.as_deref(), reservation.instance_type.as_str()),
-            (Some("eu-west-1a"), "m6i.large")
-        );
+        assert_eq!(reservation.zone.as_deref(), Some("eu-west-1a"));
+        assert_eq!(reservation.instance_type.as_str(), "m6i.large");
         fleet.cancel_reservation(&reservation.id).await.expect("a response");
     }
     assert_eq!(free().await, [false; 0]);
+
     cluster.world.with(|w| w.sell_out("m6i.xlarge", true));
     let refused = fleet.reserve(&reservation_for("m6i.xlarge", 7)).await.expect_err("no capacity");
-    assert_eq!((refused.code.as_str(), refused.class), ("InsufficientInstanceCapacity", CallClass::Capacity));
+    assert_eq!(refused.code, "InsufficientInstanceCapacity");
+    assert_eq!(refused.class, CallClass::Capacity);
 
     // The server reports an available count for a pending reservation, and filters by state.
     let states = async || {
         let reservations = fleet.reserved(update).await.expect("a response");
         reservations.iter().map(|r| (r.state, r.is_free)).collect::<Vec<_>>()
     };
+
     for (revision, pending_for) in [(8, Duration::from_nanos(1)), (9, Duration::from_secs(3600))] {
         cluster.world.with(|w| w.set_provisioning_time(pending_for));
         fleet.reserve(&reservation_for("m6i.xlarge", revision)).await.expect("EC2 accepts the request");
@@ -266,6 +282,7 @@ async fn reservations_are_idempotent_and_running_instances_fill_them() {
         let settings = ReservationSettings::new(Some(platform.into()), Some("open".into()));
         cluster.world.with(|w| w.set_reservation_settings(0, settings));
     };
+
     for (revision, platform) in
         (10..).zip(["Red Hat BYOL Linux", "Red Hat Enterprise Linux with HA", "Ubuntu Pro Linux"])
     {
@@ -280,10 +297,14 @@ async fn reservations_are_idempotent_and_running_instances_fill_them() {
     };
     let found = inspect().await;
     assert_eq!(found.settings[&instance].reservation_platform(), Ok("Ubuntu Pro"));
-    assert_eq!((found.create, found.describe, found.cancel), (Some(Right::Allowed), Right::Allowed, Right::Allowed));
+    assert_eq!(found.create, Some(Right::Allowed));
+    assert_eq!(found.describe, Right::Allowed);
+    assert_eq!(found.cancel, Right::Allowed);
     assert_eq!(states().await, before, "a dry run reserves nothing");
+
     cluster.world.with(|w| w.facts_mut().denied.insert("CreateCapacityReservation".into()));
     assert!(matches!(inspect().await.create, Some(Right::Denied(_))));
+
     cluster.world.with(|w| w.facts_mut().denied.insert("CancelCapacityReservation".into()));
     let found = inspect().await;
     assert!(matches!((&found.describe, &found.cancel), (Right::Allowed, Right::Denied(_))), "{found:?}");
@@ -302,14 +323,18 @@ async fn a_groups_refreshes_scheduled_actions_and_unused_targets_are_read() {
     let cluster = Cluster::start(config(VERSION)).await;
     let refreshes = vec![InstanceRefresh::new("r-2", "InProgress"), InstanceRefresh::new("r-1", "Successful")];
     let actions = vec![ScheduledAction::new("night", "2100-01-01T00:00:00Z".parse().ok())];
+
     cluster.world.with(|w| {
         let group = w.add_to_group("db", 0..4);
-        (group.refreshes, group.scheduled_actions) = (refreshes.clone(), actions.clone());
-        (group.load_balancer, group.target_group_is_unused) = (true, true);
+        group.refreshes = refreshes.clone();
+        group.scheduled_actions = actions.clone();
+        group.load_balancer = true;
+        group.target_group_is_unused = true;
     });
     let fleet = fleet(&cluster).await;
     assert_eq!(fleet.instance_refreshes("db").await, Ok(refreshes));
     assert_eq!(fleet.scheduled_actions("db").await, Ok(actions));
+
     let group = fleet.describe_group("db").await.unwrap().unwrap();
     assert_eq!(fleet.target_states(&group.load_balancers[0]).await.unwrap()[0].1, "Target.NotInUse");
     cluster.wire.shutdown().await;

@@ -30,6 +30,7 @@ fn start_clusters(clusters: usize, seed: u64, max_concurrent: usize) -> (Fixture
     let sims: Vec<Fixture> = (0..clusters as u64).map(start).collect();
     let mut fixture = Fixture::new();
     fixture.set_env(AWS_KEYS);
+
     for (n, sim) in sims.iter().enumerate() {
         let config = sim.read(FILE);
         let (store, cluster) = config.split_once("[clusters.sim]").unwrap();
@@ -38,6 +39,7 @@ fn start_clusters(clusters: usize, seed: u64, max_concurrent: usize) -> (Fixture
         }
         fixture.extend_config(&format!("[clusters.sim-{n}]{cluster}\n"));
     }
+
     fixture.run_retrying(&["init"]);
     (fixture, sims)
 }
@@ -69,58 +71,71 @@ fn every_update_of_a_fleet_survives_random_worker_kills_and_restarts() {
     let mut workers: Vec<Process> = (0..WORKERS).map(|n| start_worker(&fixture, n)).collect();
     let updates: Vec<String> = (0..clusters).map(|n| start_update(&fixture, n)).collect();
     let mut open: Vec<&String> = updates.iter().collect();
+
     // Two updates take long enough for two disruptions. A larger fleet gets three disruptions per cluster.
     let mut disruptions = if clusters <= 2 { 2 } else { 3 * clusters as u64 };
     let gap = |random: &mut Random| random.millis(6_000, 20_000);
     let mut next = gap(&mut random);
-    let (mut killed, mut terminated) = (0, 0);
+    let mut killed = 0;
+    let mut terminated = 0;
     let limit = Duration::from_secs(180 + 120 * clusters as u64);
     while !open.is_empty() {
         std::thread::sleep(Duration::from_millis(500));
         for (n, process) in workers.iter_mut().enumerate() {
             assert_eq!(process.child.try_wait().unwrap(), None, "w{n} exited");
         }
+
         if started.elapsed() >= next && disruptions > 0 {
             disruptions -= 1;
             // Usually pick the lease holder of the first active update.
             let holder = open.iter().find_map(|update| holder(&fixture.history(update)));
             let any = random.below(WORKERS as u64) as usize;
-            let n = holder.filter(|_| killed + terminated < 2 || random.percent(70)).unwrap_or(any);
+            let n = match holder {
+                Some(holder) if killed + terminated < 2 || random.percent(70) => holder,
+                _ => any,
+            };
             let process = &mut workers[n];
+
             // The first disruption is SIGTERM, the second is SIGKILL, and the rest are random.
-            if killed + terminated == 1 || killed + terminated > 1 && random.percent(60) {
+            if killed + terminated == 1 || (killed + terminated > 1 && random.percent(60)) {
                 killed += 1;
                 process.child.kill().unwrap();
             } else {
                 terminated += 1;
                 process.signal("TERM");
             }
+
             let status = process.child.wait().unwrap();
             println!("{:>6.1} s: w{n} exited: {status}", started.elapsed().as_secs_f64());
             *process = start_worker(&fixture, n);
             next = started.elapsed() + gap(&mut random);
         }
+
         open.retain(|update| !fixture.history(update).iter().any(is_end));
         assert!(started.elapsed() <= limit, "{open:?} have not ended after {limit:?}");
     }
+
     let mut assignments: BTreeMap<String, usize> = BTreeMap::new();
     let mut spans: Vec<(jiff::Timestamp, jiff::Timestamp)> = Vec::new();
     for update in &updates {
         let history = fixture.history(update);
         assert_completed(&history);
         let at = |event: Option<&Value>| event.unwrap()["at"].as_str().unwrap().parse().unwrap();
-        spans
-            .push((at(history.iter().find(|e| e["type"] == "WorkerAssigned")), at(history.iter().find(|e| is_end(e)))));
+        let assigned_at = at(history.iter().find(|e| e["type"] == "WorkerAssigned"));
+        let ended_at = at(history.iter().find(|e| is_end(e)));
+        spans.push((assigned_at, ended_at));
         for assigned in history.iter().filter(|e| e["type"] == "WorkerAssigned") {
             *assignments.entry(assigned["data"]["reason"].to_string()).or_default() += 1;
         }
     }
+
     let concurrent =
         |(started, _): &(jiff::Timestamp, _)| spans.iter().filter(|(b, e)| b <= started && started < e).count();
     let most = spans.iter().map(concurrent).max().unwrap();
     assert!(most <= max_concurrent, "{most} updates ran at a time");
     assert!(killed > 0 && terminated > 0, "{killed} killed, {terminated} terminated");
     assert!(assignments.keys().any(|reason| reason != "\"admitted\""), "nothing was taken over: {assignments:?}");
+
     println!(
         "{clusters} clusters, at most {most} at a time, seed {seed}: {:.0} s, {killed} killed, {terminated} terminated, assignments {assignments:?}",
         started.elapsed().as_secs_f64()

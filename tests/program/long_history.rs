@@ -35,9 +35,11 @@ impl Bench {
     fn with_updates(count: u128) -> Self {
         let fixture = Fixture::with_shape(Shape::default(), None);
         assert_outcome(fixture.setup(&[&fixture.node(1), "--cluster", "prod"]), 0, &[]);
+
         fixture.resize();
         let log = fixture.runtime.block_on(async { SimPorts::new(fixture.world().clone(), 1).event_log() });
-        let (bench, admissions) = (Self { fixture, log }, StreamName::from("updatedCluster-prod"));
+        let bench = Self { fixture, log };
+        let admissions = StreamName::from("updatedCluster-prod");
         let admitted = bench.read(&admissions);
         let first = UpdateId(admitted[0].data["update"].as_str().unwrap().parse().unwrap());
         let events = bench.read(&first.stream());
@@ -49,6 +51,7 @@ impl Bench {
                 data: event.data.to_string().replace(&first.to_string(), &update.to_string()).parse().unwrap(),
                 metadata: event.metadata.clone(),
             };
+
             let last = Expected::Exact(Revision(2 * number as u64 - 1));
             for (stream, expected, events) in
                 [(&update.stream(), Expected::NoStream, &events), (&admissions, last, &admitted)]
@@ -93,6 +96,7 @@ fn a_long_history() {
             |name: &str| median(|| seconds(|| assert_outcome(bench.fixture.outcome(&[name]), 0, &["completed"])));
         [command("status"), command("list"), median(|| bench.first_plan())]
     });
+
     for (n, name) in ["status", "list", "first plan"].iter().enumerate() {
         println!("{name}: {:.3} s with 20, {:.3} s with 1,000, ratio {:.2}", short[n], long[n], long[n] / short[n]);
     }

@@ -37,6 +37,7 @@ fn pagerduty_violations(event: &Value) -> Vec<&'static str> {
     let known = |value: &Value, all: &[&str]| {
         value.as_object().is_some_and(|map| map.keys().all(|k| all.contains(&k.as_str())))
     };
+
     let payload = &event["payload"];
     let triggers = event["event_action"] == "trigger";
     let rules = [
@@ -80,9 +81,11 @@ fn slack_violations(message: &Value) -> Vec<String> {
         Some(_) => {}
         None => found.push(format!("{what}: no text")),
     };
+
     text("text", &message["text"]);
     for block in message["blocks"].as_array().expect("blocks") {
-        assert_eq!((&block["type"], &block["text"]["type"]), (&json!("section"), &json!("mrkdwn")), "{block}");
+        assert_eq!(block["type"], json!("section"), "{block}");
+        assert_eq!(block["text"]["type"], json!("mrkdwn"), "{block}");
         assert_eq!(block["text"]["verbatim"], true, "{block}");
         text("block", &block["text"]["text"]);
     }
@@ -101,8 +104,13 @@ fn teams_violations(message: &Value) -> Vec<String> {
                 })
             })
     };
+
     let mut found = Vec::new();
-    let mut expect = |holds: bool, what: String| found.extend(Some(what).filter(|_| !holds));
+    let mut expect = |holds: bool, what: String| {
+        if !holds {
+            found.push(what);
+        }
+    };
     expect(message["type"] == "message", "type".into());
     expect(message["attachments"].as_array().is_some_and(|all| all.len() == 1), "attachments".into());
     let content_type = &message["attachments"][0]["contentType"];
@@ -112,6 +120,7 @@ fn teams_violations(message: &Value) -> Vec<String> {
         "card".into(),
     );
     expect(message.to_string().len() < 28 * 1024, "its length".into());
+
     for block in card["body"].as_array().into_iter().flatten() {
         // This is the only element whose text is never parsed as markup.
         expect(is_a(block, "RichTextBlock", &[("inlines", &[])]), format!("block {block}"));
@@ -158,9 +167,11 @@ async fn receive(State(calls): State<Calls>, method: Method, uri: Uri, headers: 
     if method == Method::GET {
         return "OK".into_response();
     }
+
     if headers.get("content-type").is_none_or(|of| of != "application/json") {
         return (StatusCode::BAD_REQUEST, "no JSON").into_response();
     }
+
     match path {
         "v2/enqueue" => match pagerduty_violations(&value) {
             none if none.is_empty() => {
@@ -232,13 +243,17 @@ fn example(language: &str, needle: &str) -> String {
 /// Starts a loopback SMTP relay. Returns its address and the mails that it receives, with their SMTP commands.
 fn relay(runtime: &Runtime) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-    let (at, mails) = (listener.local_addr().unwrap().to_string(), Arc::new(Mutex::new(Vec::new())));
+    let at = listener.local_addr().unwrap().to_string();
+    let mails = Arc::new(Mutex::new(Vec::new()));
     let taken = mails.clone();
     runtime.spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let (read, mut write) = stream.into_split();
-            let (mut lines, mut mail, mut is_data) = (BufReader::new(read).lines(), String::new(), false);
+            let mut lines = BufReader::new(read).lines();
+            let mut mail = String::new();
+            let mut is_data = false;
             write.write_all(b"220 relay\r\n").await.unwrap();
+
             while let Ok(Some(line)) = lines.next_line().await {
                 mail += &format!("{line}\n");
                 let response = match line.as_str() {
@@ -283,6 +298,7 @@ fn notify_test_sends_each_channel_a_valid_payload_and_prints_the_response() {
     write("mail.py", &example("python", "smtplib"));
     let (relay, mails) = relay(&server.runtime);
     write("page.sh", "cat > \"$1\"; env | grep ESDB_ROLLOUT > \"$1.env\"\n");
+
     let sections = format!(
         r#"
 [clusters."a<!here>&b"]
@@ -314,22 +330,26 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
         teams = example("toml", "teams_url_file"),
         ntfy = example("toml", "ntfy.sh").replace("https://ntfy.sh", at),
     );
+
     write("x.toml", &sections);
     let (code, shown, stderr) = notify_test(&fixture, &["--output", "json"]);
     assert_eq!(code, 0, "{shown}{stderr}");
+
     let responses: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let names: Vec<&str> = responses.iter().map(|response| response["receiver"].as_str().unwrap()).collect();
     assert_eq!(names, ["sh", "bearer", "placed", "slack", "pagerduty", "mail", "teams", "phone"]);
     assert!(responses.iter().all(|response| response["taken"] == true), "{shown}");
     assert!(responses[4]["answer"].as_str().unwrap().contains("202 Accepted"), "{shown}");
     assert!(stderr.contains("Cannot contact the workers: no event store is configured"), "{stderr}");
+
     let mail = mails.lock().unwrap().pop().expect("a mail");
     for part in ["<oncall@example.com>", "\nSubject: a<!here>&b: test notification from ", "\nesdb-rollout list\n"] {
         assert!(mail.contains(part), "{part}\n{mail}");
     }
 
     let message: Value = serde_json::from_slice(&std::fs::read(fixture.scratch("message.json")).unwrap()).unwrap();
-    assert_eq!((&message["test"], &message["moment"]), (&json!(true), &json!("needsPerson")), "{message}");
+    assert_eq!(message["test"], json!(true), "{message}");
+    assert_eq!(message["moment"], json!("needsPerson"), "{message}");
     let env = std::fs::read_to_string(fixture.scratch("message.json.env")).unwrap();
     assert!(env.contains("ESDB_ROLLOUT_MOMENT=needsPerson\n") && !env.contains("topsecret"), "{env}");
 
@@ -338,15 +358,15 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
         (&headers["authorization"], &headers["x-team"]),
         (&"Bearer topsecret".parse().unwrap(), &"db".parse().unwrap())
     );
-    assert_eq!(
-        (headers["idempotency-key"].to_str().unwrap(), &body["test"]),
-        (body["id"].as_str().unwrap(), &json!(true))
-    );
+    assert_eq!(headers["idempotency-key"].to_str().unwrap(), body["id"].as_str().unwrap());
+    assert_eq!(body["test"], json!(true));
     for sent in [&message, &body] {
         assert!(sent["incident"].is_null() && sent["opens"].is_null(), "nothing would resolve it: {sent}");
     }
+
     let (headers, _) = server.to("in/topsecret").pop().unwrap();
-    assert_eq!((headers["x-api-key"].to_str().unwrap(), headers.get("authorization")), ("key topsecret", None));
+    assert_eq!(headers["x-api-key"].to_str().unwrap(), "key topsecret");
+    assert_eq!(headers.get("authorization"), None);
 
     let slack = server.to("services/T0/B0/topsecret").pop().unwrap().1;
     assert!(slack["text"].as_str().unwrap().starts_with("a&lt;!here&gt;&amp;b: "), "{slack}");
@@ -363,6 +383,7 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
     std::fs::remove_file(fixture.scratch("hook.secret")).unwrap();
     let (code, shown, _) = notify_test(&fixture, &["slack", "pagerduty", "bearer", "teams"]);
     assert_eq!(code, 1, "{shown}");
+
     for expected in [
         "410 Gone: channel_is_archived",
         "400 Bad Request",
@@ -380,11 +401,13 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
 
 #[test]
 fn only_the_start_of_a_response_is_read_and_it_is_quoted_without_secrets() {
-    let (server, fixture) = (Server::start(), Fixture::new());
+    let server = Server::start();
+    let fixture = Fixture::new();
     let write = |name: &str, text: &str| fixture.write(&fixture.scratch(name), text);
     let at = &server.at;
     write("slack.url", &format!("{at}/echo/topsecret1?sig=topsecret2"));
     write("secret", "topsecret3");
+
     let channels = [
         "slack_url_file = 'slack.url'".to_owned(),
         format!("webhook = '{at}/echo'\nsecret_file = 'secret'"),
@@ -404,25 +427,28 @@ fn a_worker_process_sends_notifications_and_heartbeats() {
     fixture.extend_config(&sections);
     let _worker = fixture.worker();
     let update = fixture.run_ok(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge"]);
+
     wait_until("both requests", 120, || !server.to("hook").is_empty() && !server.to("ping/w1").is_empty());
     let (_, notification) = server.to("hook").remove(0);
-    assert_eq!(
-        (&notification["moment"], notification["update"].as_str()),
-        (&json!("started"), Some(update.trim())),
-        "{notification}"
-    );
+    assert_eq!(notification["moment"], json!("started"), "{notification}");
+    assert_eq!(notification["update"].as_str(), Some(update.trim()), "{notification}");
 
     // The worker sends the test, except to a channel that was configured after the worker started.
     fixture.extend_config(&format!("[[notify]]\nname = \"new\"\nwebhook = \"{}/new\"\n", server.at));
+
     let (_, shown, stderr) = fixture.run(&["notify", "test", "--output", "json"]);
     let outcomes: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let outcomes: Vec<_> =
         outcomes.iter().map(|o| (o["receiver"].as_str().unwrap(), &o["taken"], &o["worker"])).collect();
-    let (yes, w1, nobody) = (json!(true), json!("w1"), Value::Null);
+    let yes = json!(true);
+    let w1 = json!("w1");
+    let nobody = Value::Null;
     let host = server.at.trim_start_matches("http://").replace(':', "-");
     assert_eq!(outcomes, [(&*host, &yes, &w1), ("new", &yes, &nobody), ("heartbeat", &yes, &w1)], "{stderr}");
     assert!(stderr.contains("The configuration loaded by w1 does not include new."), "{stderr}");
+
     let sent: Vec<Value> =
         server.to("hook").into_iter().map(|(_, sent)| sent).filter(|sent| sent["test"] == true).collect();
-    assert_eq!((sent.len(), &sent[0]["worker"]), (1, &w1), "{sent:?}");
+    assert_eq!(sent.len(), 1, "{sent:?}");
+    assert_eq!(&sent[0]["worker"], &w1, "{sent:?}");
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::update::event::{CheckOutcome, Severity};
-use esdb_rollout::update::state::End;
 use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -53,8 +52,8 @@ fn by_sid<'a>(statements: &'a [Value], sid: &str) -> &'a Value {
 
 /// The contents of the files with this extension, in a directory of the repository and below it.
 fn files(directory: &str, extension: &str) -> Vec<String> {
-    let (mut left, mut found): (Vec<PathBuf>, _) =
-        (vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(directory)], vec![]);
+    let mut left: Vec<PathBuf> = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(directory)];
+    let mut found: _ = vec![];
     while let Some(path) = left.pop() {
         if path.is_dir() {
             left.extend(std::fs::read_dir(path).expect("a directory").map(|entry| entry.expect("an entry").path()));
@@ -94,6 +93,7 @@ fn the_ssm_statements_allow_exactly_what_the_packaged_scripts_call() {
     let printed = with_every_feature();
     let called: BTreeSet<String> = words_after("aws ssm ").iter().map(|call| call.replace('-', "")).collect();
     assert_eq!(actions(&printed, "ssm").iter().map(|action| action.to_lowercase()).collect::<BTreeSet<_>>(), called);
+
     let arn = |name| format!("arn:aws:ssm:eu-west-1::document/AWS-Run{name}");
     let documents: Vec<String> = words_after("AWS-Run").into_iter().map(arn).collect();
     assert_eq!(by_sid(&printed, "SendDocuments")["Resource"], json!(documents));
@@ -107,13 +107,19 @@ async fn update_without(denied: BTreeSet<String>, strategy: &str) -> Option<Vec<
     if strategy.starts_with("Ec2InstanceTypeUpdate") {
         data["targetInstanceType"] = "m6i.xlarge".into();
     }
+
     let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.expect("the request is stored");
     let (worker, _stop) = rig.spawn(0);
-    let ended = tokio::time::timeout(Duration::from_secs(600), rig.ended(Duration::from_secs(3600))).await;
+    let ended = tokio::time::timeout(Duration::from_secs(600), rig.until_end(Duration::from_secs(3600))).await;
     worker.abort();
-    let (_, state) = ended.ok()?;
-    let checks = state.plan.filter(|_| matches!(state.end, Some(End::Completed(_))))?.checks.into_iter();
+
+    let stream = ended.ok()?;
+    if stream.verdict() != "completed" {
+        return None;
+    }
+
+    let checks = stream.state().plan.clone()?.checks.into_iter();
     let warnings = checks.filter(|c| c.outcome != Some(CheckOutcome::Passed) && c.severity != Some(Severity::Info));
     Some(warnings.map(|check| check.code).collect())
 }
@@ -122,7 +128,8 @@ async fn update_without(denied: BTreeSet<String>, strategy: &str) -> Option<Vec<
 /// several policies share is denied only for the first.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn each_policy_is_sufficient_and_each_of_its_actions_is_needed() {
-    let (all, mut tested) = (actions(&with_every_feature(), "ec2"), BTreeSet::new());
+    let all = actions(&with_every_feature(), "ec2");
+    let mut tested = BTreeSet::new();
     for (options, strategy, expected) in [
         ("resize", "Ec2InstanceTypeUpdate", 11),
         ("restart", "Ec2InstanceRestart", 10),
@@ -135,6 +142,7 @@ async fn each_policy_is_sufficient_and_each_of_its_actions_is_needed() {
         let usual = update_without(BTreeSet::new(), strategy).await;
         assert!(usual.is_some(), "{strategy}");
         assert_eq!(update_without(&all - &allowed, strategy).await, usual, "{options}");
+
         for action in allowed.into_iter().filter(|action| tested.insert(action.clone())) {
             assert_ne!(update_without([action.clone()].into(), strategy).await, usual, "{action} is not needed");
         }
@@ -145,25 +153,30 @@ async fn each_policy_is_sufficient_and_each_of_its_actions_is_needed() {
 async fn discovery_fills_in_the_account_instances_groups_keys_and_types() {
     let cluster = Cluster::start(config(VERSION)).await;
     cluster.until("a leader", |w| w.leader().is_some()).await;
+
     let ids: Vec<String> = cluster.world.with(|w| {
         w.facts_mut().instances[1].volumes[0].kms_key = Some(KEY.into());
         w.facts_mut().instances[2].auto_scaling_group = Some("db*".into());
         (0..w.node_count()).map(|n| w.instance_of(n).to_string()).collect()
     });
-    let (ec2, seed) = (cluster.wire.ec2_endpoint().expect("EC2 is served"), &cluster.addresses[0]);
+    let ec2 = cluster.wire.ec2_endpoint().expect("EC2 is served");
+    let seed = &cluster.addresses[0];
     let mut configuration = format!(
         "[clusters.prod]\nseeds = ['{seed}']\nvoters = 3\ntls = false\nfence = false\nallowed_types = ['r6i.*']\n\
          auto_scaling_groups = 'suspend'\naws = {{ region = 'eu-west-1', endpoint = 'http://{ec2}' }}\n"
     );
+
     for (n, (id, address)) in ids.iter().zip(&cluster.addresses).enumerate() {
         configuration += &format!("nodes.esdb-{n} = {{ instance_id = '{id}', address = '{address}' }}\n");
     }
+
     let printed = statements(&configuration, "");
     let arns: Vec<String> = ids.iter().map(|id| format!("arn:aws:ec2:eu-west-1:123456789012:instance/{id}")).collect();
     let modify = by_sid(&printed, "ModifyInstanceTypeOnly");
     assert_eq!(modify["Resource"], json!(arns));
     assert_eq!(modify["Condition"], json!({ "StringLike": { "ec2:Attribute/InstanceType": ["m6i.large", "r6i.*"] } }));
     assert_eq!(by_sid(&printed, "UseVolumeKeys")["Resource"], json!([KEY]));
+
     let group = "arn:aws:autoscaling:eu-west-1:123456789012:autoScalingGroup:*:autoScalingGroupName/db${*}";
     assert_eq!(by_sid(&printed, "SuspendProcesses")["Resource"], json!([group]));
     assert_eq!(by_sid(&printed, "TagCurrentInstance"), &Value::Null);
@@ -199,6 +212,7 @@ fn a_policy_without_ssm_has_a_note_if_a_packaged_script_is_configured() {
          clusters = ['prod']\n\
          [commands.own]\ncommand = ['/bin/true']\nrestarts = 'nothing'\n"
     );
+
     let note = |options: &str| {
         let (code, stdout, stderr) = run(&configuration, &format!("{WITHOUT_DISCOVERY} --kms-key {KEY} {options}"));
         assert!(code == 0 && serde_json::from_str::<Value>(&stdout).is_ok(), "{stdout}\n{stderr}");
@@ -220,6 +234,7 @@ fn clusters_share_a_policy_only_if_they_share_a_role() {
     assert_eq!(statements(&with_role, "--assume-roles")[0]["Resource"], json!([role]));
     let only_prod = statements(&with_role, &format!("{WITHOUT_DISCOVERY} --cluster prod"));
     assert_eq!(only_prod, statements(OFFLINE, WITHOUT_DISCOVERY));
+
     for (options, fix) in [
         (WITHOUT_DISCOVERY, "--cluster"),
         ("--cluster nosuch", "nosuch"),

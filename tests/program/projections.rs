@@ -34,7 +34,8 @@ fn configured(cluster: &Cluster) -> Fixture {
     let mut fixture = Fixture::new();
     fixture.timeout_seconds = PATIENCE.as_secs();
     fixture.set_env([("RUST_LOG", "error,esdb_rollout=debug")]);
-    let (store, seeds) = (cluster.voters(), Vec::from_iter(cluster.addresses.iter().map(ToString::to_string)));
+    let store = cluster.voters();
+    let seeds = Vec::from_iter(cluster.addresses.iter().map(ToString::to_string));
     let text =
         format!("[store]\nconnection = '{store}'\n[clusters.prod]\nseeds = {seeds:?}\nvoters = 3\ntls = false\n");
     fixture.write(FILE, text);
@@ -86,6 +87,7 @@ async fn wait_for_links(cluster: &Cluster, stream: &str, count: usize) -> Vec<St
         ReadOutcome::Found(page) => page.records,
         ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
     };
+
     cluster.until("the links", |w| read(w).len() >= count).await;
     let found = cluster.world.with(read);
     assert!(found.iter().all(|r| r.event_type == "$>" && !r.is_json));
@@ -112,20 +114,25 @@ async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
     let cluster = start(VERSION).await;
     let fixture = configured(&cluster);
     let (code, missing) = actions(&fixture, &["projections", "status", "--output", "json"]);
-    assert_eq!((code, missing[STATES].1.as_str(), missing["$by_category"].1.as_str()), (1, "missing", "Running"));
+    assert_eq!(code, 1);
+    assert_eq!(missing[STATES].1.as_str(), "missing");
+    assert_eq!(missing["$by_category"].1.as_str(), "Running");
 
     // Append the events first, so that the emitting projection reaches them before it is allowed to emit.
     let (_, stream) = update(1);
     append(&cluster, &stream, &history("completed")).await;
+
     let both_running = |action: &str| {
         let row = (action.to_owned(), "Running".to_owned());
         (0, BTreeMap::from([(STATES.to_owned(), row.clone()), (LINKS.to_owned(), row)]))
     };
     let deploy = ["projections", "deploy", "--output", "json"];
     assert_eq!(actions(&fixture, &deploy), both_running("created"));
+
     let links = wait_for_links(&cluster, "clusterUpdates-prod", 3).await;
     assert_eq!(links, [format!("0@{stream}"), format!("2@{stream}"), format!("49@{stream}")]);
     assert_eq!(actions(&fixture, &deploy), both_running("unchanged"));
+
     // An update compares these statuses before and after a leader change.
     let admin = HttpAdmin::new(AdminConfig { tls: false, ca_file: None, credentials: None }).unwrap();
     let leader = &cluster.addresses[cluster.leader()];
@@ -142,22 +149,28 @@ async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
             emit_option: Some(wire::update_req::options::EmitOption::EmitEnabled(false)),
         }),
     };
+
     service.update(change(text)).await.unwrap();
     let (_, other) = update(2);
     append(&cluster, &other, &history("rejected")).await;
     let (code, stdout, _) = fixture.run(&["projections", "status"]);
     assert_eq!(code, 1, "{stdout}");
     assert!(stdout.contains("Faulted (Enabled)"), "{stdout}");
+
     let reason = format!("{LINKS}: 'emit' is not allowed by the projection/configuration/mode");
     assert!(stdout.contains(&reason), "{stdout}");
     let (code, rows) = actions(&fixture, &deploy);
-    assert_eq!((code, rows[LINKS].0.as_str(), rows[STATES].0.as_str()), (0, "allowed to emit", "unchanged"));
+    assert_eq!(code, 0);
+    assert_eq!(rows[LINKS].0.as_str(), "allowed to emit");
+    assert_eq!(rows[STATES].0.as_str(), "unchanged");
     assert_eq!(wait_for_links(&cluster, "clusterUpdates-prod", 4).await.len(), 4);
 
     // Deploying over different source code resets the projection, which emits every link again.
     service.update(change(&format!("// older\n{text}"))).await.unwrap();
     let (code, rows) = actions(&fixture, &deploy);
-    assert_eq!((code, rows[LINKS].0.as_str()), (0, "changed"));
+    assert_eq!(code, 0);
+    assert_eq!(rows[LINKS].0.as_str(), "changed");
+
     let links = wait_for_links(&cluster, "clusterUpdates-prod", 8).await;
     assert_eq!(links[..4], links[4..]);
     assert_eq!(actions(&fixture, &deploy), both_running("unchanged"));
@@ -168,7 +181,9 @@ async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
     let (code, stdout, _) = fixture.run(&["projections", "status"]);
     assert!(code == 1 && stdout.contains(&format!("{LINKS}: its source cannot be loaded")), "{stdout}");
     let (code, rows) = actions(&fixture, &deploy);
-    assert_eq!((code, rows[LINKS].0.as_str(), rows[STATES].0.as_str()), (0, "changed", "started"));
+    assert_eq!(code, 0);
+    assert_eq!(rows[LINKS].0.as_str(), "changed");
+    assert_eq!(rows[STATES].0.as_str(), "started");
     assert_eq!(actions(&fixture, &deploy), both_running("unchanged"));
 
     // Without `$by_category` the projections have no input. The command warns, but does not start it.
@@ -190,6 +205,7 @@ async fn a_permission_error_names_the_required_groups() {
     let dir = tempfile::tempdir().unwrap();
     let ca_file = dir.path().join("ca.pem");
     std::fs::write(&ca_file, ca).unwrap();
+
     let hosts: Vec<String> = cluster.addresses[..3].iter().map(ToString::to_string).collect();
     for (user, password, is_allowed) in [("worker", "W0rker-secret", false), ("operator", "Op3rator-secret", true)] {
         let projections = Projections::new(&StoreConfig {
@@ -198,12 +214,14 @@ async fn a_permission_error_names_the_required_groups() {
             credentials: Some(Credentials::new(user, password)),
             connection_name: String::new(),
         });
+
         let leader = projections.unwrap().leader().await.unwrap();
         let created = leader.create("a", UP_STATE).await.map_err(|e| e.to_string());
         if is_allowed {
             assert_eq!(created, Ok(()));
             let text = leader.text("a").await.unwrap().expect("the source code");
-            assert_eq!((text.text.as_str(), text.emit), (UP_STATE, false));
+            assert_eq!(text.text.as_str(), UP_STATE);
+            assert!(!text.emit);
         } else {
             let error = created.unwrap_err();
             assert!(
@@ -299,16 +317,20 @@ async fn the_service_responds_as_recorded() {
         ];
         append(&cluster, stream, &events).await;
     }
+
     let mut leader = connect(&cluster, cluster.leader()).await;
     let mut follower = connect(&cluster, cluster.follower()).await;
     let mut replayed = 0;
+
     for line in &recording {
         let case = line["case"].as_str().unwrap();
         if NOT_REPLAYED.iter().any(|(c, _)| *c == case) {
             continue;
         }
+
         let found = replay(&mut leader, &mut follower, case, &streams[0]).await;
         let mut found = found.unwrap_or_else(|status| refused(&status));
+
         let mut expected = match line.get("ok") {
             Some(ok) if ok.get("state").is_some() => json!({ "ok": plain(&ok["state"]) }),
             Some(ok) if ok.get("result").is_some() => json!({ "ok": plain(&ok["result"]) }),
@@ -327,6 +349,7 @@ async fn the_service_responds_as_recorded() {
             None if line["code"] == 4 => json!({ "code": 4 }),
             None => json!({ "code": line["code"], "details": line["details"] }),
         };
+
         if case == "statistics of the thrower" {
             // The server reports its position and progress relative to a page of events. The simulator has no pages.
             for shown in [&mut found, &mut expected] {
@@ -358,6 +381,7 @@ async fn the_service_responds_as_recorded() {
             ReadOutcome::Found(page) => page.records,
             ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
         };
+
         cluster.until(case, |w| read(w).len() >= expected.len()).await;
         let found = cluster.world.with(read).into_iter();
         let found: Vec<Value> = found.map(|r| String::from_utf8(r.data).unwrap().into()).collect();
@@ -382,6 +406,7 @@ async fn replay(
         _ => "up-state",
     }
     .to_owned();
+
     let create = |text: &str| wire::CreateReq {
         options: Some(wire::create_req::Options {
             query: text.to_owned(),
@@ -391,6 +416,7 @@ async fn replay(
             })),
         }),
     };
+
     let state = |partition: &str| wire::StateReq {
         options: Some(wire::state_req::Options { name: name.clone(), partition: partition.to_owned() }),
     };

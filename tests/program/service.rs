@@ -12,16 +12,19 @@ fn a_worker_reports_its_start_unless_it_is_misconfigured() {
     let fixture = Fixture::with_cluster(config(VERSION));
     let systemd = UnixDatagram::bind(fixture.path("notify")).unwrap();
     systemd.set_nonblocking(true).unwrap();
+
     let is_ready = || {
         let mut message = [0; 64];
         systemd.recv(&mut message).is_ok_and(|length| message[..length] == *b"READY=1")
     };
     let worker = || fixture.command(&["worker"]).env("NOTIFY_SOCKET", &fixture.path("notify"));
     assert_outcome(worker().outcome(), 2, &["esdb-rollout init"]);
+
     fixture.run_ok(&["init"]);
     fixture.write("invalid.toml", fixture.read(FILE) + "unknown = 1\n");
     assert_outcome(worker().args(&["--config", "invalid.toml"]).outcome(), 2, &["unknown"]);
     assert!(!is_ready());
+
     let unreachable = format!("esdb://{}?tls=false", fixture.node(9));
     for store in [fixture.cluster().voters(), unreachable] {
         let _worker = worker().args(&["--store", &store]).spawn("worker");

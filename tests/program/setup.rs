@@ -39,6 +39,7 @@ fn start_at(version: &str, tls: bool, hardening: Hardening, address: fn(&str, u1
         tls: tls.then_some(Folder::Temporary),
         atom_pub: false,
     };
+
     let addresses = (1..=4).map(|n| address(&fixture.net, n)).collect();
     let stage = Stage::open_hardened_at(&wishes, addresses, Ec2Of::World(None), hardening);
     let stage = fixture.runtime.block_on(stage).unwrap();
@@ -116,6 +117,7 @@ fn one_address_of_an_insecure_cluster_is_enough() {
     assert_outcome(fixture.outcome(&["setup", &format!("esdb://{}", fixture.node(1))]), 2, &["does not use TLS"]);
     let wrong_region = fixture.outcome(&["setup", &fixture.node(1), "--region", "us-east-2"]);
     assert_outcome(wrong_region, 2, &["EC2 in us-east-2 has no instance", "--region"]);
+
     let zone = fixture.outcome(&["setup", &fixture.node(1), "--region", "eu-west-1a"]);
     assert_outcome(zone, 2, &["EC2 in eu-west-1a has no instance"]);
     let no_region = fixture.command(&["setup", &fixture.node(1)]).env_remove("AWS_REGION").outcome();
@@ -130,11 +132,14 @@ fn one_address_of_an_insecure_cluster_is_enough() {
     let warnings = ["neither sent nor saved", "userCertFile", "percent-decod"];
     assert_outcome(fixture.outcome(&["setup", &connection]), 0, &[&["esdb-4", VERSION], &warnings[..]].concat());
     assert_eq!(files(&fixture), ["esdb-rollout.toml"]);
+
     let text = fixture.read(FILE);
     assert!(text.contains("\nstanding_worker = false\n") && !text.contains("changeit"), "{text}");
     let config = config::parse("x".as_ref(), &text).unwrap();
     let cluster = &config.clusters[&ClusterName::from("esdb")];
-    assert_eq!((&cluster.seeds, cluster.voters, cluster.tls), (&stage.addresses, Some(3), false));
+    assert_eq!(&cluster.seeds, &stage.addresses);
+    assert_eq!(cluster.voters, Some(3));
+    assert!(!cluster.tls);
     assert_eq!(cluster.aws.region.as_deref(), Some("eu-west-1"));
 
     assert_outcome(fixture.outcome(&["setup", &fixture.node(1), "--cluster", "other"]), 2, &["never overwrites"]);
@@ -155,6 +160,7 @@ fn one_address_of_an_insecure_cluster_is_enough() {
         2,
         &["failed file*clusters.esdb.votres"],
     );
+
     let zone = doctor_with(&fixture, "eu-west-1", "eu-west-1a", &["--offline"]);
     assert_problems(zone, 1, &["failed clusters.esdb configuration*set eu-west-1 in"]);
     assert_problems(doctor_with(&fixture, "?tls", "?tsl", &["--offline"]), 1, &["failed store configuration*tsl"]);
@@ -164,10 +170,12 @@ fn one_address_of_an_insecure_cluster_is_enough() {
         1,
         &["instances: EC2 in us-east-2*aws.region"],
     );
+
     let replaced = format!("failed*connection*{}*but lists {}*; if", fixture.node(9), fixture.node(2));
     assert_problems(doctor_with(&fixture, &fixture.node(2), &fixture.node(9), &[]), 1, &[&replaced, &replaced]);
     let (_, table) = fixture.outcome(&["doctor", "--config", "changed.toml"]);
     assert!(table.contains("store, clusters.esdb") && table.contains("1 check failed"), "{table}");
+
     stage.world.with(|world| world.facts_mut().denied.insert("ModifyInstanceAttribute".into()));
     assert_problems(doctor(&fixture), 1, &["failed clusters.esdb iam: ec2:ModifyInstanceAttribute*policy"]);
 
@@ -193,7 +201,8 @@ fn nodes_behind_one_address_get_a_mapping_instead_of_a_question_about_the_region
 fn a_secure_cluster_needs_its_ca_and_an_operator() {
     let (fixture, stage) = start(VERSION, true, Hardening::default());
     let before = state(&stage);
-    let (node, ca) = (fixture.node(2), ca_file(&stage));
+    let node = fixture.node(2);
+    let ca = ca_file(&stage);
     let other = |name: &str, text: &str| {
         fixture.write(&fixture.scratch(name), text);
         fixture.scratch(name)
@@ -209,6 +218,7 @@ fn a_secure_cluster_needs_its_ca_and_an_operator() {
         &[&format!("{other_ca} is not its CA")],
     );
     assert_outcome(fixture.outcome(&["setup", &node, "--ca-file", &ca]), 2, &["requires a user", "--credentials-file"]);
+
     let (code, output) = as_user(&other("wrong.cred", "ops:Wr0ng-secret"));
     assert!(!output.contains("Wr0ng-secret"), "{output}");
     assert_outcome((code, output), 2, &["rejected the user name or password of `ops`"]);
@@ -250,8 +260,11 @@ fn on_a_terminal_setup_asks_until_the_answers_work() {
     let line = format!("'{PROGRAM}' setup {}", fixture.node(1));
     let script = fixture.program("timeout", &["120", "script", "-qec", &line, "/dev/null"]).env_remove("AWS_REGION");
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn("terminal");
-    let (mut keyboard, mut screen) = (script.child.stdin.take().unwrap(), script.child.stdout.take().unwrap());
-    let (password, mut shown) = (password(&stage, "ops"), String::new());
+    let mut keyboard = script.child.stdin.take().unwrap();
+    let mut screen = script.child.stdout.take().unwrap();
+    let password = password(&stage, "ops");
+    let mut shown = String::new();
+
     for (question, answer) in [
         ("CA certificate file", "missing.pem"),
         ("CA certificate file", &ca_file(&stage)),
@@ -268,10 +281,12 @@ fn on_a_terminal_setup_asks_until_the_answers_work() {
             screen.read_exact(&mut byte).unwrap_or_else(|_| panic!("no question `{question}`: {shown}"));
             shown.push(char::from(byte[0]));
         }
+
         // The terminal's echo is switched off just after the password prompt is printed.
         std::thread::sleep(Duration::from_millis(if question.starts_with("Password") { 500 } else { 0 }));
         writeln!(keyboard, "{answer}").unwrap();
     }
+
     screen.read_to_string(&mut shown).unwrap();
     assert!(script.child.wait().unwrap().success() && shown.contains("not tested with 25.0.1"), "{shown}");
     assert!(shown.contains("rejected the user name or password") && !shown.contains(&password), "{shown}");

@@ -32,12 +32,14 @@ fn dns_discovery_with_advertised_names_and_tls() {
     if !has_resolver() {
         return;
     }
+
     let leader = World::new(support::config(VERSION)).leader().unwrap();
     let priorities = (0..3).map(|n| if n == leader { 10 } else { 0 }).collect();
     let fixture =
         Fixture::with_shape(Shape::addressed(Private, Name, None).with(|s| s.priorities = priorities), NAMES_ONLY);
     assert_outcome(fixture.setup(&[&format!("esdb+discover://{NAME}:{PORT}")]), 0, &[]);
     assert_ready(&fixture, &[]);
+
     let output = fixture.resize();
     let leader = fixture.world().with(|world| world.address(world.leader().unwrap()).clone());
     assert!(output.contains(&format!("-X POST -d '' https://{leader}/admin/node/resign")), "{output}");
@@ -60,15 +62,18 @@ fn a_configuration_with_every_gossip_entry_as_a_seed_still_works() {
     if !has_resolver() {
         return;
     }
+
     let fixture = Fixture::with_shape(Shape::addressed(Private, Name, None), None);
     let mut entries: Vec<_> =
         fixture.world().with(|w| w.view(0)).members.iter().map(|m| m.address.to_string()).collect();
     entries.reverse();
+
     let text = format!(
         "standing_worker = false\n[store]\nconnection = 'esdb://{}?tls=false'\n[clusters.node]\nseeds = {entries:?}\n\
          voters = 3\ntls = false\naws = {{ region = 'eu-west-1' }}\n",
         entries.join(",")
     );
+
     fixture.write(FILE, text);
     assert_outcome(fixture.outcome(&["doctor"]), 0, &["4 alive, of which 3 voting"]);
     assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
@@ -98,9 +103,16 @@ fn placeholders_with_the_addresses_of_the_members() {
 
 #[test]
 fn a_retired_seed_without_a_reported_cluster_size() {
-    let fixture =
-        Fixture::with_shape(Shape::default().with(|s| (s.retired_seed, s.hides_options) = (true, true)), None);
-    let (node, retired) = (fixture.node(1), fixture.node(97));
+    let fixture = Fixture::with_shape(
+        Shape::default().with(|s| {
+            s.retired_seed = true;
+            s.hides_options = true;
+        }),
+        None,
+    );
+
+    let node = fixture.node(1);
+    let retired = fixture.node(97);
     assert_outcome(fixture.setup(&[&node]), 2, &["3 live voters", &retired, "--voters N"]);
     assert_outcome(fixture.setup(&[&node, "--voters", "2"]), 2, &["ClusterSize is not 2", "--voters N"]);
     assert_outcome(fixture.setup(&[&node, "--voters", "3"]), 0, &["note: ", &retired]);
@@ -110,13 +122,21 @@ fn a_retired_seed_without_a_reported_cluster_size() {
 
 #[test]
 fn a_replaced_voter_and_a_removed_replica() {
-    let fixture =
-        Fixture::with_shape(Shape::default().with(|s| (s.replaced_voter, s.removed_replica) = (true, true)), None);
-    let (node, former) = (fixture.node(1), [fixture.node(98), fixture.node(99)]);
+    let fixture = Fixture::with_shape(
+        Shape::default().with(|s| {
+            s.replaced_voter = true;
+            s.removed_replica = true;
+        }),
+        None,
+    );
+    let node = fixture.node(1);
+    let former = [fixture.node(98), fixture.node(99)];
     assert_outcome(fixture.setup(&[&node, "--voters", "4"]), 2, &["ClusterSize is 3; omit the option"]);
+
     let (code, output) = fixture.setup(&[&node]);
     assert!(code == 0 && output.matches("note: gossip").count() == 2 && !output.contains("warning"), "{output}");
     assert_ready(&fixture, &["note", &former[0], &former[1]]);
+
     for command in [&PLAN[..], &["doctor"]] {
         let (code, output) = fixture.outcome_with("voters = 3", "voters = 4", command);
         assert!(code != 0 && output.contains("set `voters = 3`"), "{output}");
@@ -151,6 +171,7 @@ fn addresses_for_clients_that_this_machine_cannot_reach() {
 fn addresses_for_clients_that_ec2_does_not_know() {
     let fixture = Fixture::with_shape(Shape::addressed(Private, Private, Some(Translated)), None);
     assert_outcome(fixture.setup(&[&fixture.node(1)]), 0, &["warning: no instance for", "address_translated = true"]);
+
     let (code, refusal) = fixture.outcome(&PLAN);
     let refusal = refusal.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut text = fixture.read(FILE);
@@ -160,6 +181,7 @@ fn addresses_for_clients_that_ec2_does_not_know() {
         text += &format!("[clusters.{cluster}.nodes.n{number}]\ninstance_id{keys}\n");
     }
     assert!(code == 3 && text.matches("\ninstance_id").count() == 4, "{refusal}");
+
     fixture.write(FILE, text);
     assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
 }

@@ -35,18 +35,22 @@ fn start() -> (Fixture, Calls) {
     let fixture = Fixture::with_sim("--seed 5 --speed 10 --replicas 0");
     fixture.run_retrying(&["init"]);
     let recorded = Calls::default();
-    let (calls, http, ec2) = (recorded.clone(), fixture.http.clone(), fixture.ec2());
+    let calls = recorded.clone();
+    let http = fixture.http.clone();
+    let ec2 = fixture.ec2();
     let forward = move |form: String| async move {
         calls.lock().unwrap().extend(change(&form));
         let request = http.post(ec2).header(CONTENT_TYPE, FORM).body(form);
         let response = request.send().await.expect("EC2 responds");
         (response.status(), [(CONTENT_TYPE, "text/xml;charset=UTF-8")], response.text().await.expect("a body"))
     };
+
     let proxy = format!("{}.101:{EC2_PORT}", fixture.net);
     let listener = fixture.runtime.block_on(TcpListener::bind(&proxy)).unwrap();
     fixture.runtime.spawn(async { axum::serve(listener, Router::new().fallback(forward)).await });
     let config = fixture.read(FILE);
     assert!(config.contains(&fixture.ec2()), "{config}");
+
     fixture.write(FILE, config.replace(&fixture.ec2(), &format!("http://{proxy}")));
     (fixture, recorded)
 }
@@ -120,6 +124,7 @@ fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() 
     drop(doomed);
     let mut worker = fixture.worker();
     wait_until("our node is stopped", 60, || has_state(&fixture, &ours, "stopped"));
+
     // A new worker starts the stopped node once the event store has had no leader for a minute. The timeout also allows
     // for slow polls, because two nodes are unresponsive.
     wait_until("our node is restarted", 150, || has_state(&fixture, &ours, "running"));
@@ -138,9 +143,12 @@ fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() 
     assert!(started.len() == 1 && started[0]["returnTicket"] == true, "{started:#?}");
     assert_eq!(actions_on(&calls, &ours), ["CreateTags", "StopInstances", "StartInstances", "DeleteTags"]);
     assert_eq!(calls.lock().unwrap().len(), 4, "no other instance is touched");
+
     let (code, status, _) = fixture.run(&["status", &update, "--exit-code", "--output", "json"]);
     let status: Value = serde_json::from_str(&status).unwrap();
-    let (verdict, why, down) = (&status["verdict"], &status["code"], &status["notRunning"]);
+    let verdict = &status["verdict"];
+    let why = &status["code"];
+    let down = &status["notRunning"];
     assert_eq!((code, text(verdict), text(why)), (5, "failed".into(), "storeLost".into()), "{status}");
     assert_eq!(*down, serde_json::json!([missing]), "{status}");
 }
@@ -150,8 +158,10 @@ fn an_update_continues_after_the_store_loses_its_leader_twice_while_a_node_is_do
     let (fixture, calls) = start();
     let mut worker = fixture.worker();
     let (update, ours) = stops_a_voter(&fixture, &["--dwell-seconds", "15"]);
-    let (mut led, mut rebooted) = (Vec::new(), Vec::new());
+    let mut led = Vec::new();
+    let mut rebooted = Vec::new();
     let next = |led: &[String]| wait_for("a new leader", 60, || leader(&fixture).filter(|(by, _)| !led.contains(by)));
+
     // Reboot the first leader while the instance is stopping. Reboot the second leader only after the worker has
     // appended through it, or the two outages would merge and last long enough to trigger a recovery start.
     for fact in ["InstanceStopRequested", "InstanceStopped"] {
@@ -162,14 +172,17 @@ fn an_update_continues_after_the_store_loses_its_leader_twice_while_a_node_is_do
         led.push(process);
         rebooted.push(instance);
     }
+
     next(&led);
     fixture.wait_for_event(&mut worker, &update, "NodeUpdated");
+
     // A rebooted leader can win the next election, so the other voter may not have restarted yet.
     for instance in instances(&fixture, "instance-state-name", "running") {
         if instance != ours && !rebooted.contains(&instance) {
             change_instance(&fixture, &instance, "RebootInstances");
         }
     }
+
     // Two voters have just restarted, so no other voter is stopped until they have been up for several minutes.
     wait_until("the voterRestarted delay", 60, || {
         let history = fixture.history(&update);

@@ -121,6 +121,7 @@ fn options(seed: u64) -> Options {
 async fn an_update_survives_certificate_renewal_while_a_node_is_down() {
     CapturedLog::capture();
     let mut renewal = None;
+
     let report = run(&options(12), &mut |progress| match progress {
         RehearsalProgress::Ready(stage) => {
             let secrets = stage.secrets().expect("a secure stage");
@@ -142,6 +143,7 @@ async fn an_update_survives_certificate_renewal_while_a_node_is_down() {
     })
     .await
     .unwrap();
+
     assert!(renewal.is_none(), "the certificates were renewed");
     assert_eq!((report.verdict, report.writes.lost), (RehearsalVerdict::Completed, 0), "{}", report.text());
 }
@@ -149,7 +151,10 @@ async fn an_update_survives_certificate_renewal_while_a_node_is_down() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_least_privileged_user_completes_an_update_over_tls() {
     let lines = CapturedLog::capture();
-    let (mut known, mut folder, mut history) = (Vec::new(), PathBuf::new(), String::new());
+    let mut known = Vec::new();
+    let mut folder = PathBuf::new();
+    let mut history = String::new();
+
     let report = run(&options(11), &mut |progress| match progress {
         RehearsalProgress::Ready(stage) => {
             let secrets = stage.secrets().expect("a secure stage");
@@ -166,6 +171,7 @@ async fn a_least_privileged_user_completes_an_update_over_tls() {
     })
     .await
     .unwrap();
+
     assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Completed, Exit::Completed), "{}", report.text());
     assert_eq!((report.elections, report.writes.lost, report.writes.duplicated), (1, 0, 0), "{}", report.text());
     assert!(report.writes.acknowledged > 100, "{}", report.text());
@@ -175,6 +181,7 @@ async fn a_least_privileged_user_completes_an_update_over_tls() {
     assert!(history.contains("UpdateCompleted"), "{history}");
     assert_no_secret("the history", &history, &known);
     assert_no_secret("the report", &serde_json::to_string(&report).unwrap(), &known);
+
     let text = lines.text();
     assert!(text.lines().count() > 100, "the lines were captured");
     assert_no_secret("the log", &text, &known);
@@ -287,6 +294,7 @@ async fn an_untrusted_certificate_is_reported_and_no_request_is_sent() {
     CapturedLog::capture();
     let stream = StreamName::from("clusterUpdate-x");
     let other = Secure::start(&["127.0.0.1"]).await;
+
     for (names, ca, found, remedy) in [
         (["127.0.0.1"].as_slice(), Some(other.ca()), "invalid peer certificate", "ca_file"),
         (["127.9.9.9", "esdb.example"].as_slice(), None, "certificate not valid for name", "AdvertiseHostToClientAs"),
@@ -298,8 +306,10 @@ async fn an_untrusted_certificate_is_reported_and_no_request_is_sent() {
         let node = secure.cluster.addresses[0].clone();
         let error = admin.gossip(&node).await.unwrap_err();
         assert!(matches!(&error, NodeError::Tls { .. }) && error.to_string().contains(found), "{error}");
+
         let error = admin.set_priority(&node, -1).await.unwrap_err();
         assert!(matches!(error, NodeError::Tls { .. }), "{error}");
+
         let refusals = secure.refusals(admin).await;
         assert_eq!(refusals.len(), 1, "{refusals:?}");
         assert!(refusals[0].0 == "nodeNotTrusted" && refusals[0].1.contains(found), "{refusals:?}");
@@ -312,6 +322,7 @@ async fn an_untrusted_certificate_is_reported_and_no_request_is_sent() {
         assert!(matches!(error, ReadError::Unavailable { .. }), "{error}");
         assert!(error.to_string().contains(found) && error.to_string().contains(remedy), "{error}");
         let error = log.append(&stream, Expected::NoStream, vec![event(1)]).await.unwrap_err();
+
         // The client library does not return when the TLS handshake fails, so the outcome may be unknown.
         assert!(matches!(error, AppendError::Unavailable { .. } | AppendError::Unknown { .. }), "{error}");
         assert!(error.to_string().contains(found) && error.to_string().contains(remedy), "{error}");
@@ -325,14 +336,14 @@ async fn an_untrusted_certificate_is_reported_and_no_request_is_sent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ca_file_that_was_renewed_is_read_again() {
     CapturedLog::capture();
-    let (before, secure) = (Secure::start(&["127.0.0.1"]).await, Secure::start(&["127.0.0.1"]).await);
+    let before = Secure::start(&["127.0.0.1"]).await;
+    let secure = Secure::start(&["127.0.0.1"]).await;
     let ca_file = before.ca();
-    let (admin, log) = (
-        secure.admin(ca_file.clone(), login("operator", "Op3rator-secret")),
-        secure.store(ca_file.clone(), login("admin", "changeit")),
-    );
+    let admin = secure.admin(ca_file.clone(), login("operator", "Op3rator-secret"));
+    let log = secure.store(ca_file.clone(), login("admin", "changeit"));
     let stream = StreamName::from("clusterUpdate-x");
     assert!(log.read_last(&stream).await.is_err());
+
     std::fs::copy(secure.ca(), &ca_file).expect("the new CA");
     admin.gossip(&secure.cluster.addresses[0]).await.expect("its certificate is accepted now");
     assert_eq!(log.read_last(&stream).await, Ok(None));
@@ -351,7 +362,9 @@ async fn a_hardened_cluster_works_as_a_store_but_needs_http_gossip_to_be_updated
         let stream = StreamName::from("clusterUpdate-x");
         log.append(&stream, Expected::NoStream, vec![event(1)]).await.expect("an append");
         let probe = log.probe().await;
-        assert_eq!((probe.voters, probe.answered, probe.leader_reported), (3, 3, true));
+        assert_eq!(probe.voters, 3);
+        assert_eq!(probe.answered, 3);
+        assert!(probe.leader_reported);
         assert_eq!(log.read_everywhere(&stream).await.len(), 3);
 
         let admin = secure.admin(secure.ca(), login("operator", "Op3rator-secret"));
@@ -372,20 +385,24 @@ async fn a_hardened_cluster_works_as_a_store_but_needs_http_gossip_to_be_updated
 async fn a_node_is_contacted_by_host_name_and_matched_by_resolved_address() {
     CapturedLog::capture();
     let mut world = config(VERSION);
-    (world.voters, world.replicas) = (1, 0);
+    world.voters = 1;
+    world.replicas = 0;
     world.names.truncate(1);
     world.addresses = vec![Address::new("localhost", world.addresses[0].port)];
     let (cluster, ca) = Cluster::start_secure(world, |_| vec!["localhost".to_owned()]).await;
+
     cluster.until("a leader", |w| w.leader().is_some()).await;
     let files = tempfile::tempdir().expect("a folder");
     let ca_file = files.path().join("ca.pem");
     std::fs::write(&ca_file, ca).expect("the CA");
     let operator = login("operator", "Op3rator-secret");
-    let (node, by_ip) = (cluster.addresses[0].clone(), Address::new("127.0.0.1", cluster.addresses[0].port));
+    let node = cluster.addresses[0].clone();
+    let by_ip = Address::new("127.0.0.1", cluster.addresses[0].port);
     let admin =
         HttpAdmin::new(AdminConfig { tls: true, ca_file: Some(ca_file.clone()), credentials: operator.clone() });
     let admin = admin.expect("a client");
     assert_eq!(admin.gossip(&node).await.expect("a response").server, node);
+
     let error = admin.gossip(&by_ip).await.unwrap_err();
     assert!(matches!(error, NodeError::Tls { .. }), "the certificate covers only the host name: {error}");
     assert!(admin.resolve("localhost").await.expect("addresses").contains(&Ipv4Addr::LOCALHOST.into()));
@@ -403,8 +420,12 @@ async fn a_node_is_contacted_by_host_name_and_matched_by_resolved_address() {
         admin: Arc::new(admin),
         fleet: ec2(&cluster).await,
     };
+
     let found = survey(&handle, None).await;
-    assert_eq!((found.reasons.len(), found.missing.len(), found.voters), (0, 0, Some(Voters(1))), "{found:?}");
+    assert_eq!(found.reasons.len(), 0, "{found:?}");
+    assert_eq!(found.missing.len(), 0, "{found:?}");
+    assert_eq!(found.voters, Some(Voters(1)), "{found:?}");
+
     let members: Vec<_> = found.members.values().map(|m| (m.address.clone(), m.instance.id.clone())).collect();
     assert_eq!(members, [(node.clone(), cluster.world.with(|w| w.instance_of(0).clone()))]);
 
@@ -427,6 +448,7 @@ async fn authentication_and_permission_errors_state_their_cause() {
         Credentials::new("worker", "W0rker-secret"),
         Credentials::new("operator", "Wr0ng-secret"),
     ];
+
     let node = secure.cluster.addresses[secure.cluster.leader()].clone();
     let stream = StreamName::from("clusterUpdate-x");
     let mut errors = String::new();
@@ -445,6 +467,7 @@ async fn authentication_and_permission_errors_state_their_cause() {
         let admin = secure.admin(secure.ca(), user);
         admin.gossip(&node).await.expect("gossip is open");
         assert!(admin.live(&node).await.expect("health is open"));
+
         for error in [admin.set_priority(&node, -1).await, admin.resign(&node).await] {
             let error = error.unwrap_err();
             assert!(matches!(&error, NodeError::Status { status: 401, .. }) && note(&error).contains(why), "{error}");
@@ -453,6 +476,7 @@ async fn authentication_and_permission_errors_state_their_cause() {
         assert_eq!(refusals.len(), 1, "{refusals:?}");
         assert!(refusals[0].0 == "nodeUserDenied" && note(&refusals[0].1).contains(why), "{refusals:?}");
     }
+
     let operator = secure.admin(secure.ca(), Some(known[0].clone()));
     assert_eq!(secure.refusals(operator.clone()).await, []);
     operator.set_priority(&node, 0).await.expect("an operator may set priorities");
@@ -470,16 +494,20 @@ async fn authentication_and_permission_errors_state_their_cause() {
     assert_eq!(log.read(&stream, Revision(0), 10).await.expect("any user may read").len(), 1);
     let error = log.end_of_log().await.unwrap_err();
     assert!(matches!(error, ReadError::Denied { .. }) && note(&error).contains("access denied"), "{error}");
+
     let error = log.let_read_all("operator").await.unwrap_err();
     assert!(matches!(error, AppendError::Denied { .. }) && note(&error).contains("access denied"), "{error}");
+
     let admin = secure.store(secure.ca(), login("admin", "changeit"));
     assert!(admin.let_read_all("operator").await.expect("an admin may grant read access"));
     assert!(!admin.let_read_all("operator").await.expect("an admin may grant read access"), "the grant is idempotent");
     assert!(admin.let_read_all("worker").await.expect("an admin may grant read access"), "a second user is added");
-    assert_eq!((admin.has_user("operator").await, admin.has_user("nobody").await), (Some(true), Some(false)));
+    assert_eq!(admin.has_user("operator").await, Some(true));
+    assert_eq!(admin.has_user("nobody").await, Some(false));
     assert_eq!(log.has_user("nobody").await, None, "only an admin may look up users");
     assert!(log.end_of_log().await.expect("read access was granted").is_some());
     assert!(admin.end_of_log().await.expect("admins keep read access").is_some());
+
     let metadata = admin.read_last(&StreamName::from("$$$all")).await.expect("metadata").expect("an event");
     assert_eq!(metadata.data, json!({"$acl": {"$r": ["$admins", "operator", "worker"]}}));
 

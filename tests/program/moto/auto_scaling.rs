@@ -72,6 +72,7 @@ async fn the_adapter_reads_suspends_and_resumes_a_group() {
     else {
         panic!("{:?}", group.load_balancers);
     };
+
     for (balancer, healthy) in [(target_group, "healthy"), (classic, "InService")] {
         let states = BTreeSet::from_iter(fleet.target_states(balancer).await.unwrap());
         assert_eq!(states, ids.iter().map(|id| (id.clone(), healthy.to_owned())).collect(), "{balancer}");
