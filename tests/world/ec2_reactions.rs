@@ -202,7 +202,7 @@ async fn check_row(row: Row) {
         let named = format!("esdb-{}", n + 1);
         let is_alert =
             |l: &str| ["UpdateParked", "ForeignChangeSeen", "InstanceStartFailed"].iter().any(|w| l.contains(w));
-        assert!(state.end.is_none(), "{name}: the update ended with {named} down\n{shown}");
+        assert!(stream.state().end.is_none(), "{name}: the update ended with {named} down\n{shown}");
         assert!(shown.lines().any(|l| is_alert(l) && l.contains(&named)), "{name}: {named} is down\n{shown}");
     }
 

@@ -200,7 +200,7 @@ impl OnCall {
         if !self.has_requests_left() {
             return None;
         }
-        self.requests = self.requests + 1;
+        self.requests += 1;
         self.commands = 0;
         self.has_rolled_back = false;
 
