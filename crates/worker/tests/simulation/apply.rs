@@ -4,14 +4,16 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::domain::ids::{Incarnation, UpdateId};
 use esdb_rollout_core::foreground::{Ending, Goal};
+use esdb_rollout_core::ports::{Clock, EventLog};
 use esdb_rollout_sim::world::Random;
 use esdb_rollout_worker::session::{Heartbeats, Options, POLL_INTERVAL, Runner, Session};
 use esdb_rollout_worker::{Commands, Worker};
 use tokio::time::{sleep, timeout};
 
-use crate::invariants::{Exited, who};
+use crate::invariants::{Checker, Entry, Exited, who};
 use crate::ports::{FaultyPorts, WorkerProcess};
 use crate::scenario::{Act, Command, Cue, OLD, Scenario, Side, TARGET};
 
@@ -138,30 +140,24 @@ impl Process {
 
         let started = shared.cluster.with(|w| w.now());
         let workers = Mutex::new(Vec::new());
-        let new_worker = Box::new(|| {
+        let new_worker = || {
             let life = self.life.sibling(self.lives.fetch_add(1, Ordering::SeqCst) + 1);
             let (worker, ports) = (self.build)(life.clone());
             shared.note(format_args!("{} starts its worker {}", who(self.life.incarnation), who(life.incarnation)));
             *self.handle.worker.lock().unwrap() = Some((life.incarnation, Arc::downgrade(&ports)));
             workers.lock().unwrap().push(life.incarnation.0);
             (worker, ports as Arc<dyn Commands>)
-        });
+        };
 
         let (cluster, handle) = own.clusters.first_key_value().expect("one cluster");
         let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now())
             .expecting_a_worker(self.life.incarnation.0.as_u128().is_multiple_of(2));
-        let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: None };
-
-        // `apply` has read the update before its session starts, from single nodes if the event store has no leader.
-        let history = match esdb_rollout_worker::read_history(log, self.update, clock.now()).await {
-            Ok(history) => history,
-            Err(_) => {
-                let copy = esdb_rollout_worker::read_without_leader(log, clock, self.update, Duration::ZERO).await;
-                copy.map(|(history, _)| history).unwrap_or_default()
-            }
+        let session_of = async |update| {
+            let runner = Runner { cluster: cluster.clone(), handle, new_worker: Box::new(&new_worker), why: None };
+            Session::new((update, read(log, clock, update).await), (log, clock), &heartbeats, Some(runner))
         };
 
-        let mut session = Session::new((self.update, history), (log, clock), &heartbeats, Some(runner));
+        let mut session = session_of(self.update).await;
         let limit = if let Launch::Timeout(limit) = self.launch { Some(limit) } else { None };
         let deadline = limit.map(|limit| clock.now().after(limit));
         let options = |goal| Options { goal, stays: self.launch == Launch::Stay, deadline };
@@ -182,10 +178,20 @@ impl Process {
             (goal, session.run(options(goal), interrupt).await)
         };
 
-        let (goal, ending) = tokio::select! {
+        let attend_and_guard = async {
+            let (goal, ending) = attend.await;
+            let Some(superseded) = shared.checker(|c| left_unfinished(c, self.update, ending)) else {
+                return (self.update, goal, ending);
+            };
+
+            let mut session = session_of(superseded).await;
+            (superseded, Goal::Guard, session.run(options(Goal::Guard), interrupt).await)
+        };
+
+        let (update, goal, ending) = tokio::select! {
             biased;
             never = heartbeats.monitor(log, clock) => match never {},
-            ended = attend => ended,
+            ended = attend_and_guard => ended,
         };
 
         // A process that is suspended or dead does not exit.
@@ -198,7 +204,7 @@ impl Process {
         let wire = &shared.wire;
         let is_cut = |side| self.life.was_cut(side, Duration::from_secs(30));
         let exited = Exited {
-            update: self.update.0,
+            update: update.0,
             slot: self.slot,
             session: self.life.incarnation,
             workers: workers.lock().unwrap().clone(),
@@ -211,4 +217,31 @@ impl Process {
         };
         shared.observe(|c, w| c.check_exit(w, &exited));
     }
+}
+
+/// `apply` has read the update before its session starts, from single nodes if the event store has no leader.
+async fn read(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> History {
+    match esdb_rollout_worker::read_history(log, update, clock.now()).await {
+        Ok(history) => history,
+        Err(_) => {
+            let copy = esdb_rollout_worker::read_without_leader(log, clock, update, Duration::ZERO).await;
+            copy.map(|(history, _)| history).unwrap_or_default()
+        }
+    }
+}
+
+/// The unfinished update that `update` was to supersede, if `update` ended before it started. The command then guards
+/// that one, as `Apply::guard_superseded` does.
+fn left_unfinished(c: &Checker, update: UpdateId, ending: Ending) -> Option<UpdateId> {
+    let history = &c.histories[&update.0];
+    let has_started = history.iter().any(|e| e.kind == "WorkerAssigned");
+    if has_started || !matches!(ending, Ending::Rejected | Ending::Cancelled) {
+        return None;
+    }
+
+    let superseded = history[0].text("supersedes").parse().ok()?;
+    if c.histories.get(&superseded)?.iter().any(Entry::is_end) {
+        return None;
+    }
+    Some(UpdateId(superseded))
 }
