@@ -16,6 +16,9 @@ use super::{ACT_WINDOW, Checker, Entry, operation};
 /// A node passes the load balancer's health check within this time after its process has started.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 
+/// Gossip drops a member that has been dead for this long.
+const DROPPED_AFTER: Duration = Duration::from_secs(30 * 60);
+
 /// The longest time from the read of a group to the plan that adopts it.
 const ADOPTS_WITHIN: Duration = Duration::from_secs(15);
 
@@ -251,6 +254,14 @@ impl Checker {
         dead.filter(|n| history.iter().any(|e| leaves_out(e, &self.names[*n]))).collect()
     }
 
+    /// Whether gossip had dropped this node before the plan, and its instance still exists. The update then sees an
+    /// unhealthy member of the group, and cannot know that it is a replica.
+    fn is_unknown_member(&self, w: &World, n: usize, history: &[Entry]) -> bool {
+        let Some(plan) = history.iter().find(|e| e.kind == "UpdatePlanned") else { return false };
+        let was_dropped = self.nodes[n].unresponsive_since.is_some_and(|since| since + DROPPED_AFTER <= plan.at);
+        was_dropped && w.instance_state(n) != InstanceState::Terminated
+    }
+
     /// Checks the newest event. No update waits for a group in which only such replicas are unhealthy.
     pub(super) fn check_wait_for_replicas(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let group = entry.text("group");
@@ -273,6 +284,10 @@ impl Checker {
         }
 
         let dead = self.dead_replicas(w, &self.histories[&update]);
+        if dead.iter().any(|n| self.is_unknown_member(w, *n, &self.histories[&update])) {
+            return;
+        }
+
         let is_healthy = |n: usize| !self.is_broken(n) && super::responds(w, n) && w.process_age(n) > 5 * HEALTHY_AFTER;
         if !dead.is_empty() && (0..self.nodes.len()).all(|n| dead.contains(&n) || is_healthy(n)) {
             self.violation("resumed", entry.at, "the update waits for a replica that it has left out".into());
