@@ -2,9 +2,10 @@
 
 use std::sync::OnceLock;
 
+use esdb_rollout_core::aggregate::{Extension, ProbeSpec};
 use esdb_rollout_core::domain::ids::StreamName;
 use esdb_rollout_core::ports::wrapper::LogWrapper;
-use esdb_rollout_core::ports::{AppendError, Appended, Clock, EventLog};
+use esdb_rollout_core::ports::{AppendError, Appended, Clock, EventLog, ReadError, StoredEvent};
 use esdb_rollout_rig::quick_world;
 
 use super::*;
@@ -64,4 +65,74 @@ async fn a_woken_worker_stops_no_voter_beside_one_that_failed_during_its_sleep()
         let stream = rig.until_end(LIMIT).await.assert_completed();
         assert_eq!(truth.check(), vec![1; 4], "{stream}");
     }
+}
+
+/// Once the probe has written, the event store hangs during a read of the freeze, and the machine then sleeps.
+struct SleepsInFreezeRead {
+    rig: Rig,
+    stage: watch::Sender<Stage>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Starting,
+    ProbeHasWritten,
+    StoreHangs,
+    Woken,
+}
+
+impl Clock for SleepsInFreezeRead {
+    fn now(&self) -> Moment {
+        self.rig.clock.now()
+    }
+
+    fn wall(&self) -> jiff::Timestamp {
+        self.rig.clock.wall() + seconds(if *self.stage.borrow() == Stage::Woken { 600 } else { 0 })
+    }
+}
+
+impl LogWrapper for SleepsInFreezeRead {
+    fn inner(&self) -> &dyn EventLog {
+        &*self.rig.log
+    }
+
+    async fn append(&self, s: &StreamName, e: Expected, events: Vec<NewEvent>) -> Result<Appended, AppendError> {
+        self.stage.subscribe().wait_for(|stage| *stage != Stage::StoreHangs).await.unwrap();
+        let appended = self.rig.log.append(s, e, events).await;
+        if s.0.starts_with("probeWrites-") && *self.stage.borrow() == Stage::Starting {
+            self.stage.send_replace(Stage::ProbeHasWritten);
+        }
+        appended
+    }
+
+    async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
+        if !s.0.starts_with("frozenCluster-") || *self.stage.borrow() != Stage::ProbeHasWritten {
+            return self.rig.log.read_last(s).await;
+        }
+
+        self.stage.send_replace(Stage::StoreHangs);
+        sleep(seconds(3)).await;
+        self.stage.send_replace(Stage::Woken);
+        Err(ReadError::Unavailable { what: s.to_string(), found: "no response".into() })
+    }
+}
+
+/// The failed read stops the probe, before the worker has noticed the sleep.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_probe_that_is_stopped_on_waking_does_not_record_the_sleep_as_measured() {
+    let rig = Rig::new(quick_world(3));
+    let laptop = Arc::new(SleepsInFreezeRead { rig: rig.share(), stage: watch::Sender::new(Stage::Starting) });
+    let mut spec = Spec::new(Operation::Resize);
+    spec.probe = Some(ProbeSpec::new(Some(seconds(1))));
+    start(&rig, &spec).await;
+    let _worker = Rig { log: laptop.clone(), clock: laptop.clone(), ..rig.share() }.spawn(0);
+
+    sleep(seconds(30)).await;
+
+    let stream = rig.read().await;
+    let Some(Extension::Probed(interval)) = stream.extensions().find(|e| matches!(e, Extension::Probed(_))) else {
+        panic!("the write gap is not recorded\n{stream}");
+    };
+    let measured = interval.measured_until.duration_since(interval.measured_from);
+    assert!(measured.as_secs() < 30, "{measured:#} count as measured\n{stream}");
 }
