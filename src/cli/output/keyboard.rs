@@ -18,10 +18,10 @@ use crate::views::screen::Screen;
 
 /// The time limit of a question that its command can succeed without. A shell may hold the rest of a pasted block, which
 /// this process cannot detect.
-const OFFER_LIMIT: TimeLimit = TimeLimit { duration: Duration::from_secs(30), text: "30 s" };
+const OFFER_LIMIT: Duration = Duration::from_secs(30);
 
 /// The time limit of a question without which its command fails. It is enough to read a plan and to ask a colleague.
-const CONFIRMATION_LIMIT: TimeLimit = TimeLimit { duration: Duration::from_secs(15 * 60), text: "15 minutes" };
+const CONFIRMATION_LIMIT: Duration = Duration::from_mins(15);
 
 /// The terminal is polled, because a blocking read would outlive its question and consume the next line.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -30,11 +30,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_LINE: usize = 4096;
 
 pub(crate) const ONLY_YES: &str = "only `yes` confirms";
-
-struct TimeLimit {
-    duration: Duration,
-    text: &'static str,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
@@ -134,20 +129,20 @@ impl Keyboard {
     }
 
     /// Prints `context` and the time limit, and asks. Prints nothing if input is pending.
-    async fn ask_within(&self, limit: TimeLimit, context: &Screen, question: &str, if_unanswered: &str) -> Consent {
+    async fn ask_within(&self, limit: Duration, context: &Screen, question: &str, if_unanswered: &str) -> Consent {
         if !self.is_idle() {
             return Consent::Unanswered;
         }
 
         note_screen(context);
-        note(&format!("Without an answer in {}, {if_unanswered}.", limit.text));
+        note(&format!("Without an answer in {}, {if_unanswered}.", in_words(limit)));
         loop {
-            match tokio::time::timeout(limit.duration, self.ask_once(question)).await {
+            match tokio::time::timeout(limit, self.ask_once(question)).await {
                 Ok(Answer::AlmostYes) => {}
                 Ok(Answer::Yes) => return Consent::Given,
                 Ok(Answer::No | Answer::Other) => return Consent::Declined,
                 Err(_) => {
-                    note(&format!("no answer within {}", limit.text));
+                    note(&format!("no answer within {}", in_words(limit)));
                     return Consent::Unanswered;
                 }
             }
@@ -207,6 +202,13 @@ impl Keyboard {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(String::new())
+    }
+}
+
+fn in_words(limit: Duration) -> String {
+    match limit.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds => format!("{} minutes", seconds / 60),
     }
 }
 
