@@ -1,5 +1,7 @@
 //! Scheduled updates, with a standing worker. The recipes of the manual run as written.
 
+use esdb_rollout::sim::model::{ExpectedRevision, Write, WriteOutcome};
+
 use crate::fixture::process::{Process, assert_outcome};
 use crate::fixture::{Fixture, wait_for};
 use crate::support::{VERSION, config};
@@ -87,6 +89,22 @@ fn urgent_work_replaces_a_scheduled_resize_and_retry_restores_it_unless_that_und
     let refusal = ["would overwrite a later resize", &format!("--target-type m6i.2xlarge --not-before {LATER}`")];
     assert_outcome(fixture.outcome(&["retry", &again]), 3, &refusal);
     assert_eq!(scheduled(&fixture), None);
+}
+
+#[test]
+fn a_retry_that_cannot_check_for_later_resizes_offers_a_command_with_the_start_time() {
+    let fixture = with_a_worker(|_| String::new());
+    let resize = schedule(&fixture, &["--target-type", "m6i.xlarge"]);
+    fixture.run_ok(&["cancel", &resize]);
+    assert_outcome(fixture.outcome(&["watch", &resize]), 6, &[]);
+
+    // The event store refuses to read a stream that has been deleted permanently.
+    let leader = fixture.world().with(|world| world.leader().unwrap());
+    let deletion = fixture.world().write(leader, true, "updatedCluster-prod", ExpectedRevision::Any, Write::Tombstone);
+    assert!(matches!(fixture.runtime.block_on(deletion), WriteOutcome::Done { .. }));
+
+    let refusal = ["cannot check whether this would overwrite", &format!("m6i.xlarge --not-before {LATER}`")];
+    assert_outcome(fixture.outcome(&["retry", &resize]), 3, &refusal);
 }
 
 #[test]
