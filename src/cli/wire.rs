@@ -12,7 +12,7 @@ use self::no_access::NoAccess;
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
 use crate::app::poll::ClusterClients;
-use crate::cli::args::worker::WorkerArgs;
+use crate::cli::args::worker::{WorkerArgs, own_instance_from_environment};
 pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
 #[doc(hidden)]
 pub use crate::cli::dispatch::interactive_program;
@@ -200,13 +200,13 @@ pub(super) fn notifier(notify: Notify, worker: &Worker) -> Result<Notifier, Fail
 
 /// Identifies the EC2 instance that this process runs on, from `--own-instance` or else by a one-time detection.
 #[derive(Default)]
-pub(super) struct OwnInstance {
-    pub configured: Option<InstanceId>,
-    pub found: OnceCell<OwnMachine>,
+struct OwnInstance {
+    configured: Option<InstanceId>,
+    found: OnceCell<OwnMachine>,
 }
 
 impl OwnInstance {
-    pub async fn identify(&self, fleet: &Ec2Fleet) -> OwnMachine {
+    async fn identify(&self, fleet: &Ec2Fleet) -> OwnMachine {
         if let Some(id) = &self.configured {
             return id.clone().into();
         }
@@ -215,6 +215,12 @@ impl OwnInstance {
         }
         self.found.get_or_init(detect_own_machine).await.clone()
     }
+}
+
+/// Identifies that instance for a command that has no option `--own-instance`.
+pub(super) async fn identify_own_machine(fleet: &Ec2Fleet) -> Result<OwnMachine, Failure> {
+    let own_instance = OwnInstance { configured: own_instance_from_environment()?, ..OwnInstance::default() };
+    Ok(own_instance.identify(fleet).await)
 }
 
 async fn detect_own_machine() -> OwnMachine {

@@ -30,6 +30,9 @@ const CONFIRM: &str = " Type `yes` to confirm: ";
 /// The end of the shell's prompt, which starts with the last exit code.
 const READY: &str = " ready>";
 const CTRL_C: &str = "\x03";
+/// A second cluster, which does not respond.
+const STAGING: &str =
+    "[clusters.staging]\nseeds = ['127.0.0.1:9']\naws = { region = 'eu-west-1', endpoint = 'http://127.0.0.1:9' }\n";
 
 /// Asserts that the output has these parts in this order, however it is wrapped.
 #[track_caller]

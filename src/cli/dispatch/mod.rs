@@ -15,9 +15,10 @@ use crate::app::names::cluster_or_only;
 use crate::app::plan::PlanTarget;
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::validation::KnownCommands;
+use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::global::settings;
 use crate::cli::args::operation::TaskArgs;
-use crate::cli::args::worker::{WorkerArgs, own_instance_from_environment};
+use crate::cli::args::worker::WorkerArgs;
 use crate::cli::command_line::{CliCommand, CommandLine};
 use crate::cli::commands::apply::notice::Expiry;
 use crate::cli::commands::steer::interactive::{Accepted, Control};
@@ -34,8 +35,8 @@ use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::{first_write, read_all};
 use crate::cli::wire::{
-    Fleets, OwnInstance, add_clusters, build_worker, client, clients, fleet, fleet_failure, fleet_without_prompt,
-    handle, load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary,
+    Fleets, add_clusters, build_worker, client, clients, fleet, fleet_failure, fleet_without_prompt, handle,
+    identify_own_machine, load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary,
     worker_without_clusters,
 };
 use crate::cli::{named, service};
@@ -71,8 +72,8 @@ pub(super) async fn execute(
     CommandLine { mut global, mut command, short_id, cluster, yes }: CommandLine,
     keyboard: Option<Keyboard>,
 ) -> Result<Exit, Failure> {
-    let control_keyboard = keyboard.as_ref().filter(|keyboard| control::is_control(&command, yes, keyboard));
-    start_logging(&command, control_keyboard.is_some())?;
+    let requester = keyboard.as_ref().and_then(|keyboard| control::requester(&command, yes, keyboard));
+    start_logging(&command, requester.is_some())?;
     expect_questions(keyboard.is_some());
 
     // `setup` writes its own file, and a second worker must not start by accident.
@@ -113,13 +114,15 @@ pub(super) async fn execute(
         Box::pin(selection::apply(&selection, &mut command, log().await?, &clock)).await?;
     }
 
-    if let Some(keyboard) = control_keyboard {
-        let control = Control { keyboard, yes, settings: &settings, log: log().await?, clock: &clock };
+    if let Some(keyboard) = &keyboard
+        && let Some(asked) = requester
+    {
+        let control = Control { keyboard, yes, asked: &asked, settings: &settings, log: log().await?, clock: &clock };
         let Some(accepted) = Box::pin(control::execute(&control, command, &selection)).await? else {
             return Ok(Exit::Completed);
         };
         let keyboard = if yes { None } else { Some(keyboard.clone()) };
-        return with_detached_output(run_accepted(accepted, &settings, keyboard, clock)).await;
+        return with_detached_output(run_accepted(accepted, asked, &settings, keyboard, clock)).await;
     }
 
     // A command that needs the event store reports invalid settings itself.
@@ -221,15 +224,14 @@ async fn show_plan(
 
     let fleet = fleet(cluster, settings).await.map_err(|error| Failure::usage(error.message))?;
     load_credentials(&fleet).await;
-    let own_instance = OwnInstance { configured: own_instance_from_environment()?, ..OwnInstance::default() };
-    let own_instance = own_instance.identify(&fleet).await;
+    let own_machine = identify_own_machine(&fleet).await?;
 
     if spec.probe.is_some()
         && let Some(warning) = probe_warning(settings, &name)
     {
         note(&warning);
     }
-    let cluster = handle(cluster, settings.cluster_dns(&name), fleet.running_on(own_instance))?;
+    let cluster = handle(cluster, settings.cluster_dns(&name), fleet.running_on(own_machine))?;
     let neighbours = neighbours(config, &name);
 
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
@@ -312,7 +314,8 @@ async fn with_detached_output(running: impl Future<Output = Result<Exit, Failure
 
 /// Runs the update of a control command. Without working AWS credentials, it takes no lease.
 async fn run_accepted(
-    Accepted { update, cluster, asked }: Accepted,
+    Accepted { update, cluster }: Accepted,
+    asked: ByAndWhy,
     settings: &Settings,
     keyboard: Option<Keyboard>,
     clock: SystemClock,

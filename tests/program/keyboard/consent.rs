@@ -14,20 +14,50 @@ fn a_rollback_without_an_id_asks_before_it_ends_a_resize_that_has_not_started() 
     terminal.fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--gates", "afterFirst", "--by", "bob"]);
 
     // It is queued.
-    assert_shows(&terminal.runs("rollback").asks("Cancel it?"), &["by bob", "has not started", "in 15 minutes"]);
+    let preview = ["by bob", "has changed no node yet, so `rollback` would cancel it", "FROZEN"];
+    let question = terminal.runs("rollback").asks("Cancel it?");
+    assert_shows(&question, &preview);
+    assert_shows(&question, &["Without an answer in 15 minutes"]);
     terminal.types("no\n").exits(2);
-    terminal.runs("rollback --yes").exits(2);
-    assert_shows(&terminal.types("esdb-rollout rollback\n(exit 42)").exits(2), &["not confirmed", "--yes"]);
+
+    let refusal =
+        [&preview[..], &["nothing was changed", "resize of prod to m6i.xlarge: esdb-rollout cancel"]].concat();
+    assert_shows(&terminal.runs("rollback --yes").exits(2), &refusal);
+    assert_shows(&terminal.types("esdb-rollout rollback\n(exit 42)").exits(2), &refusal);
     terminal.types("\n").exits(42);
 
     // It is frozen, and starts during the question.
     let _worker = terminal.fixture.worker();
     wait_until("the plan", 60, || !terminal.events("UpdatePlanned").is_empty());
-    terminal.runs("rollback").asks("Cancel it?");
+    assert_shows(&terminal.runs("rollback").asks("Cancel it?"), &preview);
     terminal.fixture.run_ok(&["thaw"]);
     wait_until("the first node", 60, || !terminal.events("NodeSelected").is_empty());
     assert_shows(&terminal.types("yes\n").exits(2), &CHANGED);
     assert_eq!((terminal.events("CancelRequested").len(), terminal.events("RollbackRequested").len()), (0, 0));
+}
+
+#[test]
+fn a_yes_for_an_update_that_has_been_superseded_names_its_successor() {
+    let mut terminal = Terminal::open();
+    terminal.fixture.run_retrying(&["init"]);
+    let _worker = terminal.fixture.worker();
+    let supersede = |terminal: &mut Terminal, options: &[&str]| {
+        let old = terminal.latest();
+        let start = ["start", "--target-type", "m6i.xlarge", "--supersede", &old];
+        let new = terminal.fixture.run_ok(&[&start, options].concat());
+        wait_until("its end", 60, || terminal.fixture.run_ok(&["history", &old]).contains("UpdateSuperseded"));
+
+        let advice = format!("esdb-rollout status {}", &new[..8]);
+        assert_shows(&terminal.types("yes\n").exits(3), &["superseded during the question", "did nothing", &advice]);
+    };
+
+    terminal.fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--not-before", "2099-01-03T02:00:00Z"]);
+    assert_shows(&terminal.runs("rollback").asks("Cancel it?"), &["It would start Sat 3 Jan 2099 02:00"]);
+    supersede(&mut terminal, &["--gates", "afterFirst"]);
+
+    wait_until("the gate", 120, || !terminal.events("ApprovalAwaited").is_empty());
+    terminal.runs("approve").asks("Approve?");
+    supersede(&mut terminal, &["--not-before", "2099-01-03T02:00:00Z"]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! What `resume` asks and stores, for an update that no process runs. `INSTA_UPDATE=always` rewrites the snapshots.
 
-use super::{CONFIRM, CTRL_C, RESUME_HERE, RUN_HERE, Terminal, assert_shows};
+use super::{CONFIRM, CTRL_C, RESUME_HERE, RUN_HERE, STAGING, Terminal, assert_shows};
 use crate::fixture::screen::{masked, of_command};
 use crate::fixture::wait_until;
 
@@ -76,7 +76,7 @@ fn silence_and_what_may_be_a_script_resume_without_running() {
 
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
-fn after_a_kill_it_says_whether_the_update_is_paused() {
+fn after_a_kill_a_question_names_the_stopped_node_and_whether_the_update_is_paused() {
     let mut terminal = Terminal::open();
     terminal.stops_the_replica().kills();
     wait_until("the lease to expire", 90, || terminal.fixture.outcome(&["status"]).1.contains("noWorker"));
@@ -95,4 +95,11 @@ fn after_a_kill_it_says_whether_the_update_is_paused() {
         ],
     );
     assert_eq!(terminal.resumptions(), 1);
+
+    // With several clusters, `rollback` asks too. In a pasted block, its question stays unanswered.
+    terminal.fixture.extend_config(STAGING);
+    let parts = ["esdb-4 was out of service", "not confirmed", "to bring esdb-4 back: esdb-rollout apply --recover"];
+    let question = terminal.runs("rollback").asks("Roll back prod, and run the update here?");
+    assert_shows(&(question + &terminal.types("no\n").exits(2)), &parts);
+    assert_shows(&terminal.types("esdb-rollout rollback\n(exit 42)").exits(2), &parts);
 }

@@ -5,7 +5,7 @@ use axum::http::header::CONTENT_TYPE;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::{CONFIRM, CTRL_C, READY, RESIZE, RUN_HERE, Terminal, assert_shows};
+use super::{CONFIRM, CTRL_C, READY, RESIZE, RUN_HERE, STAGING, Terminal, assert_shows};
 use crate::fixture::process::assert_outcome;
 use crate::fixture::simulator::FORM;
 use crate::fixture::{FILE, Fixture, wait_until};
@@ -116,8 +116,7 @@ fn among_several_clusters_a_command_names_its_cluster_and_refuses_another() {
     assert!(terminal.types("y\n").asks("Approve?").contains("only `yes` confirms"));
     terminal.types("no\n").exits(7);
     let resize = terminal.latest();
-    let staging = "[clusters.staging]\nseeds = [\"127.0.0.1:9\"]\naws = { region = \"eu-west-1\", endpoint = \"http://127.0.0.1:9\" }\n";
-    terminal.fixture.write(FILE, terminal.fixture.read(FILE) + staging);
+    terminal.fixture.extend_config(STAGING);
 
     assert_outcome(terminal.fixture.outcome(&["rollback", "--cluster", "staging"]), 2, &["in progress in staging"]);
     let commands = "status watch history report pause resume cancel retry rollback approve";

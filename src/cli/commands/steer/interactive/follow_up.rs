@@ -1,49 +1,60 @@
 //! `retry` and `rollback` at a keyboard. A new update is planned and shown before it is recorded. So is a command that
 //! the user may not mean: for a cluster that they did not name, or one that would only cancel an update.
 
-use super::preview::{self, Preview};
-use super::{Accepted, Control, Question, Silence, risk};
-use crate::aggregate::follow_up::{Instruction, Meaning, Verb};
+use super::{Accepted, Control, Outcome, Question, Silence, preview, risk};
+use crate::aggregate::follow_up::{FollowUp, Instruction, Meaning, Verb};
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
-use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::commands::steer::follow_up::{RetryStage, carry_out, describe, resolve, start_without_waiting};
+use crate::cli::commands::steer::headline;
 use crate::cli::named::Selection;
 use crate::cli::output::print::{note, note_screen};
+use crate::domain::ids::UpdateId;
 use crate::views::plain;
 use crate::views::screen::{Screen, Text};
 
 impl Control<'_> {
-    pub async fn follow_up(
-        &self,
-        instruction: &Instruction,
-        selection: &Selection,
-    ) -> Result<Option<Accepted>, Failure> {
+    pub async fn follow_up(&self, instruction: &Instruction, selection: &Selection) -> Outcome {
         let Self { log, clock, .. } = *self;
-        let asked = ByAndWhy { by: instruction.by.clone(), why: instruction.why.clone() };
         let shown = resolve(instruction, &selection.clusters, log, clock).await?;
 
-        if self.yes {
-            self.check_yes(instruction, &shown, selection).await?;
-            if let Some(accepted) = self.submit_to_run(&shown, &asked).await? {
-                return Ok(Some(accepted));
-            }
-        } else if self.asks_first(&shown, selection) {
+        if self.asks_first(&shown, selection) {
             let question = self.question(instruction, &shown, selection).await?;
             // The answer is about the update that was shown, even if another one is the latest by then.
-            let verb = match instruction.verb {
-                Verb::Rollback { in_window, .. } => Verb::Rollback { of: Some(shown.subject.update), in_window },
-                retry @ Verb::Retry(_) => retry,
-            };
-            let named = Instruction { verb, ..instruction.clone() };
-            return self.ask_and_record(&shown, question, resolve(&named, &[], log, clock), asked).await;
+            let mut named = instruction.clone();
+            if let Verb::Rollback { of, .. } = &mut named.verb {
+                *of = Some(shown.subject.update);
+            }
+            let resolve = async |subject| Resolved::of_named(&named, subject, log, clock, note).await;
+            return self.ask_and_record(&shown, question, resolve).await;
+        }
+
+        if self.yes
+            && !shown.resolution.is_guess
+            && let Meaning::Submit(follow_up) = &shown.resolution.meaning
+        {
+            // A follow-up that supersedes nothing is about an update that has ended, and the latest may not be meant.
+            let is_implied = !selection.has_id && follow_up.request.supersedes.is_none();
+            if is_implied && self.is_alone(&follow_up.request.cluster).await {
+                return Err(self.refuse_without_an_id(instruction, &shown, follow_up));
+            }
+            if let Some(cluster) = self.cluster_to_run(&shown).await {
+                let update = self.record_to_run(&shown).await?;
+                note_request(update, &shown, follow_up);
+                return Ok(Some(Accepted { update, cluster }));
+            }
         }
 
         let (update, advice) = carry_out(&shown, log, clock).await?;
-        Ok(self.offer(update, asked, advice).await)
+        Ok(self.offer(update, advice).await)
     }
 
+    /// Whether the command needs an answer. `--yes` replaces any but that to a cancellation.
     fn asks_first(&self, resolved: &Resolved, selection: &Selection) -> bool {
+        if self.yes {
+            return resolved.resolution.only_cancels;
+        }
+
         let is_cluster_implied = !selection.has_id && selection.clusters.len() > 1;
         let needs_an_answer = match resolved.resolution.meaning {
             Meaning::Submit(_) => true,
@@ -70,32 +81,35 @@ impl Control<'_> {
         selection: &Selection,
     ) -> Result<Question, Failure> {
         // Input that is already pending may be the rest of a pasted block, and is left for the shell.
-        let was_idle = self.keyboard.is_idle();
-        if was_idle && matches!(resolved.resolution.meaning, Meaning::Submit(_)) {
+        let can_ask = self.can_ask();
+        if can_ask && matches!(resolved.resolution.meaning, Meaning::Submit(_)) {
             note("Checking the cluster…");
         }
         let (preview, cluster) = tokio::join!(Box::pin(preview::of(self, resolved)), self.cluster_to_run(resolved));
-        if was_idle {
+        if can_ask {
             self.keyboard.discard_input();
         }
         let preview = preview?;
 
-        let not_confirmed = || Failure::usage("not confirmed, so nothing was changed");
-        let id = if selection.has_id { String::new() } else { format!("{} ", resolved.subject.update) };
+        let id = resolved.subject.update;
+        let (action, remedy) = if resolved.resolution.only_cancels {
+            let subject = plain(&headline::subject(&resolved.subject, self.clock));
+            ("Cancel it".to_owned(), format!("to cancel the {subject}: esdb-rollout cancel {id}"))
+        } else {
+            let options = if selection.has_id { "--yes".to_owned() } else { format!("{id} --yes") };
+            (self.action(instruction, resolved, preview.has_refusals), format!("to skip the question, add `{options}`"))
+        };
+        let cause = if self.yes { "--yes does not confirm that" } else { "not confirmed" };
         Ok(Question {
-            action: self.action(instruction, resolved, &preview),
             screen: preview.screen,
+            action,
             runs_here: cluster.is_some(),
-            if_declined: not_confirmed(),
-            if_unanswered: Silence::Fail(not_confirmed().with_remedy(format!("to skip the question, add `{id}--yes`"))),
+            not_confirmed: Failure::usage(format!("{cause}, so nothing was changed")),
+            if_unanswered: Silence::Fail(remedy),
         })
     }
 
-    fn action(&self, instruction: &Instruction, resolved: &Resolved, preview: &Preview) -> String {
-        if resolved.resolution.only_cancels {
-            return "Cancel it".to_owned();
-        }
-
+    fn action(&self, instruction: &Instruction, resolved: &Resolved, has_refusals: bool) -> String {
         let verb = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" };
         let mut action = verb.to_owned();
         if let Some(name) = resolved.subject.cluster()
@@ -103,61 +117,33 @@ impl Control<'_> {
         {
             action += &format!(" {}", plain(name.as_str()));
         }
-        if preview.has_refusals {
+        if has_refusals {
             action += " anyway";
         }
         action
     }
 
-    /// Fails if `--yes` would confirm something about an update that the user may not mean.
-    async fn check_yes(
-        &self,
-        instruction: &Instruction,
-        resolved: &Resolved,
-        selection: &Selection,
-    ) -> Result<(), Failure> {
+    /// Names the update that `--yes` would apply to, and returns the error that asks for its ID.
+    fn refuse_without_an_id(&self, instruction: &Instruction, resolved: &Resolved, follow_up: &FollowUp) -> Failure {
         let subject = &resolved.subject;
-        if resolved.resolution.only_cancels {
-            note_screen(&preview::of(self, resolved).await?.screen);
-            return Err(Failure::usage("--yes does not confirm that, so nothing was changed")
-                .with_remedy(format!("to cancel it: esdb-rollout cancel {}", subject.update)));
-        }
-
-        // A follow-up that supersedes nothing is about an update that has ended, and the latest may not be meant.
-        if let Meaning::Submit(follow_up) = &resolved.resolution.meaning
-            && !resolved.resolution.is_guess
-            && !selection.has_id
-            && follow_up.request.supersedes.is_none()
-            && self.is_alone(&follow_up.request.cluster).await
-        {
-            let mut screen = Screen::of_lines([Text::from("Latest: ").then(preview::mention(subject, self.clock))]);
-            screen.push_all(resolved.caveat(follow_up));
-            note_screen(&screen);
-            let command = if matches!(instruction.verb, Verb::Retry(_)) { "retry" } else { "rollback" };
-            return Err(Failure::usage("--yes needs the ID of an update that has ended, so nothing was changed")
-                .with_remedy(format!("to see the plan: esdb-rollout {command} {}", subject.update)));
-        }
-        Ok(())
-    }
-
-    /// Submits a new update without a question, if this process has to run it. Returns `None` if it has recorded
-    /// nothing.
-    async fn submit_to_run(&self, resolved: &Resolved, asked: &ByAndWhy) -> Result<Option<Accepted>, Failure> {
-        let follow_up = match &resolved.resolution.meaning {
-            Meaning::Submit(follow_up) if !resolved.resolution.is_guess => follow_up,
-            _ => return Ok(None),
-        };
-        let Some(cluster) = self.cluster_to_run(resolved).await else { return Ok(None) };
-        let update = self.record_to_run(resolved).await?;
-
-        let headline = Text::from(format!("Requested: {} (", describe(follow_up))).then(Text::id(update)).then(")");
-        let mut screen = Screen::of_lines([headline]);
+        let mut screen = Screen::of_lines([Text::from("Latest: ").then(preview::mention(subject, self.clock))]);
         screen.push_all(resolved.caveat(follow_up));
-        if follow_up.request.not_before.is_some() {
-            screen.append(start_without_waiting(resolved, follow_up, RetryStage::PickedUp(update)));
-        }
-        screen.push(risk(&resolved.subject));
         note_screen(&screen);
-        Ok(Some(Accepted { update, cluster, asked: asked.clone() }))
+
+        let command = if matches!(instruction.verb, Verb::Retry(_)) { "retry" } else { "rollback" };
+        Failure::usage("--yes needs the ID of an update that has ended, so nothing was changed")
+            .with_remedy(format!("to see the plan: esdb-rollout {command} {}", subject.update))
     }
+}
+
+/// Describes a new update that `--yes` runs here, because no preview has.
+fn note_request(update: UpdateId, resolved: &Resolved, follow_up: &FollowUp) {
+    let headline = Text::from(format!("Requested: {} (", describe(follow_up))).then(Text::id(update)).then(")");
+    let mut screen = Screen::of_lines([headline]);
+    screen.push_all(resolved.caveat(follow_up));
+    if follow_up.request.not_before.is_some() {
+        screen.append(start_without_waiting(resolved, follow_up, RetryStage::PickedUp(update)));
+    }
+    screen.push(risk(&resolved.subject));
+    note_screen(&screen);
 }

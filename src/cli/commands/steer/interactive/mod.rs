@@ -11,7 +11,6 @@ mod follow_up;
 mod plan;
 mod preview;
 mod recheck;
-mod refusals;
 mod runner;
 
 use crate::aggregate::follow_up::Meaning;
@@ -26,7 +25,6 @@ use crate::cli::commands::steer::follow_up::{carry_out, submit_follow_up};
 use crate::cli::commands::steer::headline;
 use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, note_screen};
-use crate::cli::queries::heard::of_worker;
 use crate::config::Settings;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog};
@@ -42,13 +40,16 @@ const LOG_TARGET: &str = "esdb_rollout::cli::commands::control";
 pub(crate) struct Accepted {
     pub update: UpdateId,
     pub cluster: ClusterName,
-    pub asked: ByAndWhy,
 }
+
+/// The result of a control command: its update, if this process is to run it.
+pub(crate) type Outcome = Result<Option<Accepted>, Failure>;
 
 pub(crate) struct Control<'a> {
     pub keyboard: &'a Keyboard,
     /// Whether to do what a script would, and to accept the offer.
     pub yes: bool,
+    pub asked: &'a ByAndWhy,
     pub settings: &'a Settings,
     pub log: &'a dyn EventLog,
     pub clock: &'a dyn Clock,
@@ -61,66 +62,66 @@ struct Question {
     action: String,
     /// Whether `yes` also runs the update in this process.
     runs_here: bool,
-    if_declined: Failure,
+    not_confirmed: Failure,
     if_unanswered: Silence,
 }
 
 /// What a command does if its question gets no answer.
 enum Silence {
-    Fail(Failure),
+    /// Fail as if it was declined, with this remedy.
+    Fail(String),
     /// Record the command without running the update, as in a script. The text announces that.
     Record(&'static str),
 }
 
 impl Control<'_> {
-    /// Asks about the command that was `shown`, and records it unless something has changed meanwhile. `current`
-    /// resolves it once more. Returns the update if this process is to run it.
+    /// Asks about the command that was `shown`, and records it unless something has changed meanwhile. `resolve` gives
+    /// its meaning once its subject has been read again.
     async fn ask_and_record(
         &self,
         shown: &Resolved,
         question: Question,
-        current: impl Future<Output = Result<Resolved, Failure>>,
-        asked: ByAndWhy,
-    ) -> Result<Option<Accepted>, Failure> {
+        resolve: impl AsyncFnOnce(Tracked) -> Result<Resolved, Failure>,
+    ) -> Outcome {
         let active = self.active_update(shown).await;
         let consent = self.ask(shown, &question, &active).await;
-        let current = match (consent, question.if_unanswered) {
-            (Consent::Declined, _) => Err(question.if_declined),
-            (Consent::Unanswered, Silence::Fail(failure)) => Err(failure),
-            (Consent::Given, _) | (Consent::Unanswered, Silence::Record(_)) => {
-                Box::pin(current).await.and_then(|current| recheck::unless_changed(shown, current))
-            }
+        let checked = match (consent, question.if_unanswered) {
+            (Consent::Declined, _) => Err(question.not_confirmed),
+            (Consent::Unanswered, Silence::Fail(remedy)) => Err(question.not_confirmed.with_remedy(remedy)),
+            (Consent::Given, _) | (Consent::Unanswered, Silence::Record(_)) => self.recheck(shown, resolve).await,
         };
-        let current = match current {
+        let current = match checked {
             Ok(current) => current,
             Err(failure) => {
-                let Some(recovery) = self.recovery(&active, question.runs_here).await else { return Err(failure) };
+                let Some(recovery) = self.recovery(active, question.runs_here).await else { return Err(failure) };
                 return Err(failure.with_remedy(recovery));
             }
         };
 
         // A worker or another `apply` may have taken the update over during the question.
         let cluster = if question.runs_here { self.cluster_to_run(&current).await } else { None };
-        let Some(cluster) = cluster else {
-            let (_, advice) = carry_out(&current, self.log, self.clock).await?;
-            advice.show();
-            return Ok(None);
-        };
-
+        let Some(cluster) = cluster else { return self.record_only(&current).await };
         let update = self.record_to_run(&current).await?;
-        if consent == Consent::Given {
-            return Ok(Some(Accepted { update, cluster, asked }));
-        }
-        if let Meaning::Append(command) = &current.resolution.meaning {
+        if consent != Consent::Given
+            && let Meaning::Append(command) = &current.resolution.meaning
+        {
             headline::show(&current.subject, command, self.clock);
         }
-        self.leave_unattended(update, consent, &active).await;
-        Ok(None)
+        Ok(self.run_if_agreed(consent, Accepted { update, cluster }, active).await)
+    }
+
+    /// Neither `--yes` nor pending input is an answer. Such input may be the rest of a pasted block.
+    fn can_ask(&self) -> bool {
+        !self.yes && self.keyboard.is_idle()
     }
 
     async fn ask(&self, shown: &Resolved, question: &Question, active: &Tracked) -> Consent {
         let mut screen = question.screen.clone();
         screen.push_all(node_left_down(active));
+        if !self.can_ask() {
+            note_screen(&screen);
+            return Consent::Unanswered;
+        }
 
         // "Run the update" would suggest the opposite of a cancellation.
         let text = if question.runs_here && !shown.resolution.only_cancels {
@@ -133,6 +134,13 @@ impl Control<'_> {
             Silence::Fail(_) => self.keyboard.confirm(&screen, &text).await,
             Silence::Record(outcome) => self.keyboard.offer(&screen, &text, outcome).await,
         }
+    }
+
+    /// Records a command as a script does, and makes no offer.
+    async fn record_only(&self, resolved: &Resolved) -> Outcome {
+        let (_, advice) = carry_out(resolved, self.log, self.clock).await?;
+        advice.show();
+        Ok(None)
     }
 
     /// Records a command for an update that no other process runs.
@@ -150,49 +158,44 @@ impl Control<'_> {
     }
 
     /// Offers to run an update whose command is recorded, if that is the only step left. Otherwise prints the advice.
-    async fn offer(&self, update: UpdateId, asked: ByAndWhy, advice: Advice) -> Option<Accepted> {
-        let Some((recorded, cluster)) = self.runnable(update).await else {
-            advice.show();
-            return None;
-        };
-
-        let active = self.active_update(&recorded).await;
-        let mut screen = Screen::of_lines(node_left_down(&active));
-        if self.yes {
-            screen.push(risk(&recorded.subject));
-            note_screen(&screen);
-            return Some(Accepted { update, cluster, asked });
+    async fn offer(&self, update: UpdateId, advice: Advice) -> Option<Accepted> {
+        if let Some(tracked) = or_no_offer(Tracked::read(self.log, self.clock, update).await)
+            && let recorded = Resolved::of_one(tracked, Meaning::Continue { update, resume: None })
+            && let Some(cluster) = self.cluster_to_run(&recorded).await
+            && (self.yes || self.can_ask())
+        {
+            let active = self.active_update(&recorded).await;
+            let consent = self.ask_to_run(&recorded.subject, &active).await;
+            return self.run_if_agreed(consent, Accepted { update, cluster }, active).await;
         }
-
-        screen.push("No worker is running it. It can run here, or wait for `apply` or a worker.");
-        screen.push(risk(&recorded.subject));
-        let consent = self.keyboard.offer(&screen, "Run the update here?", "it is not run here").await;
-        if consent == Consent::Given {
-            return Some(Accepted { update, cluster, asked });
-        }
-        self.leave_unattended(update, consent, &active).await;
+        advice.show();
         None
     }
 
-    /// The update and its cluster, if it falls to this process to run it, and the user can be asked.
-    async fn runnable(&self, update: UpdateId) -> Option<(Resolved, ClusterName)> {
-        let tracked = or_no_offer(Tracked::read(self.log, self.clock, update).await)?;
-        let recorded = Resolved::of_one(tracked, Meaning::Continue { update, resume: None });
-        let cluster = self.cluster_to_run(&recorded).await?;
+    async fn ask_to_run(&self, tracked: &Tracked, active: &Tracked) -> Consent {
+        let mut screen = Screen::of_lines(node_left_down(active));
+        if self.yes {
+            screen.push(risk(tracked));
+            note_screen(&screen);
+            return Consent::Given;
+        }
 
-        let can_confirm = self.yes || self.keyboard.is_idle();
-        can_confirm.then_some((recorded, cluster))
+        screen.push_all(["No worker is running it. It can run here, or wait for `apply` or a worker.", risk(tracked)]);
+        self.keyboard.offer(&screen, "Run the update here?", "it is not run here").await
     }
 
-    /// Says what to do about an update whose command is recorded, and that the user has not agreed to run.
-    async fn leave_unattended(&self, update: UpdateId, consent: Consent, active: &Tracked) {
-        if consent == Consent::Unanswered {
-            note("--yes accepts this offer without a question.");
+    /// Returns the `offered` update if the user has agreed to run it. Otherwise says how to do that later.
+    async fn run_if_agreed(&self, consent: Consent, offered: Accepted, active: Tracked) -> Option<Accepted> {
+        match consent {
+            Consent::Given => return Some(offered),
+            Consent::Declined => {}
+            Consent::Unanswered => note("--yes accepts this offer without a question."),
         }
-        note(&format!("To run it: esdb-rollout apply --update {update}"));
+        note(&format!("To run it: esdb-rollout apply --update {}", offered.update));
         if let Some(recovery) = self.recovery(active, true).await {
             note(&format!("Or, {recovery}"));
         }
+        None
     }
 
     /// The update that may have a node out of service: the one that the command affects, or one that it supersedes.
@@ -202,30 +205,15 @@ impl Control<'_> {
         superseded.unwrap_or_else(|| affected.clone())
     }
 
-    /// How to bring back a node that `active` has out of service, unless a standing worker is doing that.
-    /// `was_unattended` means that its lease holder was known to be gone before the question.
-    async fn recovery(&self, active: &Tracked, was_unattended: bool) -> Option<String> {
-        let holder_of = |tracked: &Tracked| tracked.state().holder.as_ref().map(|holder| holder.incarnation);
-        let previous_holder = holder_of(active);
-
+    /// How to bring back a node that `active` has out of service. `was_unattended` means that no process ran it before
+    /// the question. Checking that again would take seconds, in which the user may leave without reading this line.
+    async fn recovery(&self, mut active: Tracked, was_unattended: bool) -> Option<String> {
         // The event store may need that node, so an older read is better than none.
-        let current = or_no_offer(Tracked::read(self.log, self.clock, active.update).await);
-        let active = current.as_ref().unwrap_or(active);
+        let new_events = or_no_offer(active.catch_up(self.log, self.clock).await.map_err(Failure::from)).unwrap_or(0);
         let node = active.history.update().node_out_of_service()?;
-        let recovery = plain(&format!("to bring {node} back: {}", recover_command(active.cluster()?)));
 
-        // Confirming that a holder is gone takes seconds, in which the user may leave without reading this line.
-        let is_still_unattended = was_unattended && holder_of(active) == previous_holder;
-        if is_still_unattended || current.is_none() {
-            return Some(recovery);
-        }
-
-        let heard = of_worker(self.log, self.clock, active.state()).await;
-        if heard.silent.is_some() {
-            return Some(recovery);
-        }
-        // The lease of an `apply` that has just been killed has not expired yet.
-        heard.is_foreground().then(|| format!("if its `apply` has been killed, {recovery}"))
+        let condition = if was_unattended && new_events == 0 { "" } else { "if no process is running the update, " };
+        Some(plain(&format!("{condition}to bring {node} back: {}", recover_command(active.cluster()?))))
     }
 }
 

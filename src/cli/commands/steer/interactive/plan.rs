@@ -1,52 +1,92 @@
 //! Plans the new update of `retry` or `rollback` as `apply` would, but never prompts for credentials or waits long.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Control, or_no_offer};
 use crate::aggregate::follow_up::FollowUp;
 use crate::app::failure::Failure;
+use crate::app::follow_up::Resolved;
+use crate::app::follow_up_plan::{Outlook, PlannedFollowUp, is_about_aws_access};
 use crate::app::plan::{PlanTarget, plan_follow_up};
-use crate::app::tracked::Tracked;
 use crate::app::unfinished::unfinished_update;
 use crate::app::validation::KnownCommands;
-use crate::cli::args::worker::own_instance_from_environment;
-use crate::cli::wire::{OwnInstance, fleet_without_prompt, handle, neighbours};
-use crate::domain::ids::ClusterName;
+use crate::cli::wire::{fleet_without_prompt, handle, identify_own_machine, neighbours};
 use crate::ports::{Clock, SystemClock};
+use crate::update::event::Reason;
+use crate::views::plain;
 use crate::views::plan::OperationPlan;
-use crate::worker::ClusterHandle;
 
 /// A rollback may be urgent, and the worker runs the same checks.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Control<'_> {
-    /// Returns the plan, and the cluster's unfinished update. The error says why this machine has no plan.
-    pub(super) async fn plan(&self, follow_up: &FollowUp) -> Result<(OperationPlan, Option<Tracked>), Failure> {
-        let planning = async {
-            let name = &follow_up.request.cluster;
-            let handle = self.connect(name).await?;
-            let target = PlanTarget { cluster: &handle, neighbours: &neighbours(&self.settings.config, name) };
-            let commands = KnownCommands::of_client(self.settings);
-            let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
+/// What this machine knows about a new update.
+pub(super) enum Planned {
+    Accepted(OperationPlan),
+    /// There is no plan to show, because of this cause.
+    Unavailable(String),
+    Refused {
+        plan: OperationPlan,
+        /// Whether the request must not be recorded. Otherwise a worker may still accept it.
+        is_binding: bool,
+        /// The lines that give an `apply` for the same change, if there is one.
+        alternative: Vec<String>,
+    },
+}
 
-            let (plan, unfinished) = tokio::join!(
-                plan_follow_up(follow_up, &commands, target, self.log, &clock),
-                unfinished_update(self.log, self.clock, name)
-            );
-            Ok((plan, or_no_offer(unfinished).flatten()))
+impl Control<'_> {
+    pub(super) async fn plan(&self, resolved: &Resolved, follow_up: &FollowUp, is_alone: bool) -> Planned {
+        let unfinished = unfinished_update(self.log, self.clock, &follow_up.request.cluster);
+        let planning = async { tokio::join!(self.run_checks(follow_up), unfinished) };
+        let (plan, unfinished) = match tokio::time::timeout(TIMEOUT, Box::pin(planning)).await {
+            Ok((Ok(plan), unfinished)) => (plan, or_no_offer(unfinished).flatten()),
+            Ok((Err(failure), _)) => return Planned::Unavailable(failure.to_string()),
+            Err(_) => return Planned::Unavailable(format!("the checks took over {} s", TIMEOUT.as_secs())),
         };
 
-        match tokio::time::timeout(TIMEOUT, Box::pin(planning)).await {
-            Ok(planned) => planned,
-            Err(_) => Err(Failure::unreachable(format!("the checks took over {} s", TIMEOUT.as_secs()))),
+        let planned = PlannedFollowUp { follow_up, plan: plan.view(), unfinished: unfinished.as_ref() };
+        let outlook = planned.judge(is_alone, self.clock);
+        let is_binding = matches!(outlook, Outlook::Rejected(_));
+        match outlook {
+            Outlook::Accepted => Planned::Accepted(plan),
+            Outlook::NotYet(reasons) => Planned::Unavailable(format!("it cannot be planned yet ({})", codes(&reasons))),
+            // Operators often have read-only credentials, because the worker makes the changes.
+            Outlook::RefusedHere(reasons) if reasons.iter().all(is_about_aws_access) => {
+                let codes = codes(&reasons);
+                Planned::Unavailable(format!("this machine lacks AWS access ({codes}), but the worker uses its own"))
+            }
+            Outlook::RefusedHere(reasons) | Outlook::Rejected(reasons) => {
+                Planned::Refused { alternative: alternative(&planned, &reasons, resolved), plan, is_binding }
+            }
         }
     }
 
-    async fn connect(&self, name: &ClusterName) -> Result<ClusterHandle, Failure> {
+    async fn run_checks(&self, follow_up: &FollowUp) -> Result<OperationPlan, Failure> {
+        let name = &follow_up.request.cluster;
         let (cluster, fleet) = fleet_without_prompt(name, self.settings).await?;
-        let own_instance = OwnInstance { configured: own_instance_from_environment()?, ..OwnInstance::default() };
-        let own_instance = own_instance.identify(&fleet).await;
-        handle(cluster, self.settings.cluster_dns(name), fleet.running_on(own_instance))
+        let own_machine = identify_own_machine(&fleet).await?;
+        let handle = handle(cluster, self.settings.cluster_dns(name), fleet.running_on(own_machine))?;
+
+        let target = PlanTarget { cluster: &handle, neighbours: &neighbours(&self.settings.config, name) };
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
+        Ok(plan_follow_up(follow_up, &KnownCommands::of_client(self.settings), target, self.log, &clock).await)
     }
+}
+
+fn codes(refusals: &[Reason]) -> String {
+    let codes = BTreeSet::from_iter(refusals.iter().map(|refusal| refusal.code.as_str()));
+    Vec::from_iter(codes).join(", ")
+}
+
+fn alternative(planned: &PlannedFollowUp<'_>, refusals: &[Reason], resolved: &Resolved) -> Vec<String> {
+    let Some(alternative) = planned.alternative(refusals, &resolved.subject) else { return Vec::new() };
+    let mut lines = vec![
+        "To make this change with an ordinary update, to which freezes apply:".to_owned(),
+        plain(&format!("{} {}", resolved.apply_command(planned.follow_up), alternative.options)),
+    ];
+    if alternative.needs_a_waiver {
+        lines.push("That update needed --waive; check that its reason still holds.".to_owned());
+    }
+    lines
 }

@@ -1,10 +1,10 @@
 //! Shows what `retry` or `rollback` would do, before its question.
 
-use super::{Control, refusals};
+use super::Control;
+use super::plan::Planned;
 use crate::aggregate::follow_up::{FollowUp, Meaning};
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
-use crate::app::follow_up_plan::{Alternative, Outlook, PlannedFollowUp, is_about_aws_access};
 use crate::app::kept_nodes::forecast;
 use crate::app::tracked::Tracked;
 use crate::app::validation::KnownCommands;
@@ -13,11 +13,12 @@ use crate::cli::commands::steer::follow_up::{RetryStage, describe, start_without
 use crate::cli::commands::steer::headline::{pause, subject};
 use crate::cli::output::print::note_screen;
 use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::queries::freezes::ActiveFreezes;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason;
 use crate::domain::words::count;
 use crate::ports::Clock;
-use crate::update::event::{Event, Reason, UpdateRequested};
+use crate::update::event::{Event, UpdateRequested};
 use crate::views::operator_actions::gates_line;
 use crate::views::plan::{OperationPlan, Usage, not_yet};
 use crate::views::screen::{Screen, Text, ago, node_lines};
@@ -43,39 +44,32 @@ pub(super) async fn of(control: &Control<'_>, resolved: &Resolved) -> Result<Pre
             screen.append(heading(resolved.update(*update)));
         }
         Meaning::Continue { .. } => screen.push("This resumes its rollback."),
-        Meaning::Append(_) if resolved.resolution.only_cancels => screen.append(cancellation(resolved, control.clock)),
+        Meaning::Append(_) if resolved.resolution.only_cancels => screen.append(cancellation(control, resolved).await),
         Meaning::Append(Event::RetryRequested(_)) => screen.push("This retries the step that failed."),
         Meaning::Append(Event::RollbackRequested(_)) => {
             screen.push(format!("This returns its nodes{}, starting now.", subject.state().rollback_target()));
             screen.push_all(resolved.kept_nodes().as_ref().map(forecast));
         }
-        Meaning::Append(_) => screen.push("This cancels it, and undoes nothing."),
-        Meaning::Refuse(_) => {}
+        Meaning::Append(_) | Meaning::Refuse(_) => {}
     }
     screen.push_all(pause(resolved.affected()));
     Ok(Preview { screen, has_refusals: false })
 }
 
 /// Says that the subject would be cancelled, and names the resize that the user may mean instead.
-fn cancellation(resolved: &Resolved, clock: &dyn Clock) -> Screen {
-    let why = if resolved.subject.as_recent().is_resize() { "has not started" } else { "is no resize" };
+async fn cancellation(control: &Control<'_>, resolved: &Resolved) -> Screen {
+    let Control { log, clock, .. } = *control;
+    let subject = &resolved.subject;
+    let why = if subject.as_recent().is_resize() { "has changed no node yet" } else { "is no resize" };
     let mut screen = Screen::of_lines([format!("This update {why}, so `rollback` would cancel it, and undo nothing.")]);
-    screen.push_all(resolved.subject.scheduled_start(clock).map(|start| format!("It would start {start}.")));
+    screen.push_all(subject.scheduled_start(clock).map(|start| format!("It would start {start}.")));
+    screen.push_all(ActiveFreezes::read(subject.cluster(), log, clock).await.lines(clock.wall()));
     if let Some(resize) = resolved.undoable_resize() {
         let id = resize.update;
         screen.push(Text::from("Earlier: ").then(mention(resize, clock)));
         screen.push(format!("To roll that back{}: esdb-rollout rollback {id}", resize.state().rollback_target()));
     }
     screen
-}
-
-/// What the preview of a new update can show.
-enum Planned {
-    Accepted(Box<OperationPlan>),
-    /// The recorded types, because of this cause.
-    Unavailable(String),
-    /// The recorded types, and the refusals of this machine.
-    RefusedHere(Screen),
 }
 
 async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &FollowUp) -> Result<Preview, Failure> {
@@ -87,39 +81,23 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
     let verb = if undoes_subject { "Roll back " } else { "Retry " };
     let headline = Text::from(verb).then(mention(&resolved.subject, clock));
 
-    let (planned, outages) = tokio::join!(control.plan(follow_up), outages(control, resolved, &request.cluster));
-    let planned = match planned {
-        Err(failure) => Planned::Unavailable(failure.to_string()),
-        Ok((plan, unfinished)) => {
-            let planned = PlannedFollowUp { follow_up, plan: plan.view(), unfinished: unfinished.as_ref() };
-            match planned.judge(is_alone, clock) {
-                Outlook::Accepted => Planned::Accepted(Box::new(plan)),
-                Outlook::Rejected(reasons) => {
-                    let alternative = planned.alternative(&reasons, &resolved.subject);
-                    screen.append(rejected_plan(&plan, headline, alternative.is_some()));
-                    note_screen(&screen);
-                    return Err(rejection(resolved, follow_up, alternative));
-                }
-                Outlook::RefusedHere(reasons) => refused_here(&plan, &planned, &reasons, resolved),
-                Outlook::NotYet(reasons) => {
-                    Planned::Unavailable(format!("it cannot be planned yet ({})", refusals::codes(&reasons)))
-                }
-            }
+    let (planned, outages) =
+        tokio::join!(control.plan(resolved, follow_up, is_alone), outages(control, resolved, &request.cluster));
+    match &planned {
+        Planned::Accepted(plan) => screen.append(plan.short_screen_under(headline, &Usage::default())),
+        Planned::Refused { plan, is_binding: true, alternative } => {
+            screen.append(plan.short_screen_under(headline, &Usage::default()));
+            return Err(reject(screen, follow_up, plan, alternative));
         }
-    };
-
-    if let Planned::Accepted(plan) = &planned {
-        screen.append(plan.short_screen_under(headline, &Usage::default()));
-    } else {
-        screen.push(headline);
-        screen.push_all(recorded_types(resolved, request));
-        screen.push(match &planned {
-            Planned::Unavailable(cause) => format!("These are the recorded types: {cause}."),
-            _ => "These are the recorded types.".to_owned(),
-        });
-        screen.push_all(outages);
-        screen.push_all(gates_line(request.gates.as_deref().unwrap_or_default()));
-        screen.push_all(not_yet(request, clock.wall()).map(|when| format!("It waits: {when}")));
+        Planned::Unavailable(_) | Planned::Refused { .. } => {
+            let cause = if let Planned::Unavailable(cause) = &planned { format!(": {cause}") } else { String::new() };
+            screen.push(headline);
+            screen.push_all(recorded_types(resolved, request));
+            screen.push(format!("These are the recorded types{cause}."));
+            screen.push_all(outages);
+            screen.push_all(gates_line(request.gates.as_deref().unwrap_or_default()));
+            screen.push_all(not_yet(request, clock.wall()).map(|when| format!("It waits: {when}")));
+        }
     }
 
     if is_alone {
@@ -133,43 +111,26 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
         screen.append(start_without_waiting(resolved, follow_up, RetryStage::NotStored));
     }
 
-    let Planned::RefusedHere(refusals) = planned else { return Ok(Preview { screen, has_refusals: false }) };
-    screen.append(refusals);
+    let Planned::Refused { plan, alternative, .. } = planned else {
+        return Ok(Preview { screen, has_refusals: false });
+    };
+    let headline = "With this machine's configuration and credentials, the plan is refused:";
+    screen.push("");
+    screen.append(plan.short_screen_under(headline.into(), &Usage::default()));
+    screen.push("The worker checks it again with its own, and may reject it too.");
+    screen.push_all(alternative);
     Ok(Preview { screen, has_refusals: true })
 }
 
-fn refused_here(
-    plan: &OperationPlan,
-    planned: &PlannedFollowUp<'_>,
-    reasons: &[Reason],
-    resolved: &Resolved,
-) -> Planned {
-    // Operators often have read-only credentials, because the worker makes the changes.
-    if reasons.iter().all(is_about_aws_access) {
-        let codes = refusals::codes(reasons);
-        return Planned::Unavailable(format!("this machine lacks AWS access ({codes}), but the worker uses its own"));
-    }
-
-    let mut screen = refusals::of_this_machine(plan);
-    if let Some(alternative) = planned.alternative(reasons, &resolved.subject) {
-        screen.push_all(refusals::alternative(&alternative, resolved, planned.follow_up));
-    }
-    Planned::RefusedHere(screen)
-}
-
-fn rejected_plan(plan: &OperationPlan, headline: Text, has_alternative: bool) -> Screen {
-    let mut screen = plan.short_screen_under(headline, &Usage::default());
-    if has_alternative && plan.view().reasons.iter().any(|refusal| refusal.code == reason::CLUSTER_BUSY) {
+/// Prints the `screen` of a plan that would be rejected, and returns the error.
+fn reject(mut screen: Screen, follow_up: &FollowUp, plan: &OperationPlan, alternative: &[String]) -> Failure {
+    if !alternative.is_empty() && plan.view().reasons.iter().any(|refusal| refusal.code == reason::CLUSTER_BUSY) {
         screen.push("With `apply`, --supersede cancels that update. If it is still needed, request it again later.");
     }
-    screen
-}
+    note_screen(&screen);
 
-fn rejection(resolved: &Resolved, follow_up: &FollowUp, alternative: Option<Alternative>) -> Failure {
     let mut lines = vec![format!("the {} would be rejected, so nothing was changed", describe(follow_up))];
-    if let Some(alternative) = &alternative {
-        lines.extend(refusals::alternative(alternative, resolved, follow_up));
-    }
+    lines.extend_from_slice(alternative);
     Failure::refused(lines.join("\n"))
 }
 
@@ -181,7 +142,7 @@ fn start(planned: &Planned, follow_up: &FollowUp) -> Option<&'static str> {
         Planned::Accepted(_) if is_immediate => Some("It starts now, despite windows and freezes."),
         _ if is_immediate => Some("It starts if its checks pass, despite windows and freezes."),
         Planned::Unavailable(_) => Some("Its checks may still reject it."),
-        Planned::Accepted(_) | Planned::RefusedHere(_) => None,
+        Planned::Accepted(_) | Planned::Refused { .. } => None,
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! An update that only makes progress has not changed, and neither has a cluster that elects another leader.
 
+use anyhow::anyhow;
+
+use super::Control;
 use crate::aggregate::follow_up::Meaning;
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
@@ -10,19 +13,42 @@ use crate::domain::ids::UpdateId;
 use crate::update::event::Event;
 use crate::update::state::{Body, Recorded};
 
-/// Returns `current`, unless it would record something that the user did not agree to when they saw `shown`.
-pub(super) fn unless_changed(shown: &Resolved, current: Resolved) -> Result<Resolved, Failure> {
+impl Control<'_> {
+    /// Reads the subject of the command that was `shown` again, and returns what the command means now.
+    pub(super) async fn recheck(
+        &self,
+        shown: &Resolved,
+        resolve: impl AsyncFnOnce(Tracked) -> Result<Resolved, Failure>,
+    ) -> Result<Resolved, Failure> {
+        let subject = Tracked::read(self.log, self.clock, shown.subject.update).await?;
+        let successor = subject.state().cancelled.as_ref().and_then(|cancellation| cancellation.superseded_by);
+        let checked = Box::pin(resolve(subject)).await.and_then(|current| unless_changed(shown, current));
+
+        match (checked, successor) {
+            // The usual error would not say what has happened. Its exit code stays.
+            (Err(failure), Some(successor)) if shown.subject.state().cancelled.is_none() => {
+                let error = anyhow!("the update was superseded during the question, so this command did nothing");
+                let remedy = format!("to see the update that replaces it: esdb-rollout status {successor}");
+                Err(Failure::Error { exit: failure.exit(), error }.with_remedy(remedy))
+            }
+            (checked, _) => checked,
+        }
+    }
+}
+
+/// Returns `current`, unless it is refused, or would record something that the user did not agree to.
+fn unless_changed(shown: &Resolved, current: Resolved) -> Result<Resolved, Failure> {
     let meaning = &current.resolution.meaning;
-    if matches!(meaning, Meaning::Refuse(_) | Meaning::Continue { resume: None, .. }) {
-        return Ok(current);
+    match meaning {
+        Meaning::Refuse(refusal) => return Err(current.refuse(refusal)),
+        Meaning::Continue { resume: None, .. } => return Ok(current),
+        Meaning::Append(_) | Meaning::Submit(_) | Meaning::Continue { .. } => {}
     }
 
     let as_shown = |tracked: &Tracked| shown.recent.iter().find(|known| known.update == tracked.update);
-    let is_overtaken =
-        |now: &Tracked| as_shown(now).is_some_and(|then| has_started(then, now) || was_paused(then, now));
     let mut new_updates = current.recent.iter().rev().take_while(|tracked| as_shown(tracked).is_none());
     if *meaning != shown.resolution.meaning
-        || current.recent.iter().any(is_overtaken)
+        || current.recent.iter().any(|now| as_shown(now).is_some_and(|then| is_overtaken(then, now)))
         || new_updates.any(|new| new.as_recent().has_started())
     {
         return Err(changed_during_the_question(current.affected().update));
@@ -36,14 +62,12 @@ pub(super) fn changed_during_the_question(update: UpdateId) -> Failure {
         .with_remedy(format!("to see what happened: esdb-rollout history {update}"))
 }
 
-fn has_started(then: &Tracked, now: &Tracked) -> bool {
-    now.as_recent().has_started() && !then.as_recent().has_started()
-}
-
-/// An external change counts as a pause, because `resume` and `rollback` would accept that change.
-fn was_paused(then: &Tracked, now: &Tracked) -> bool {
+/// Whether an update has started or been paused. An external change counts as a pause, because `resume` and `rollback`
+/// would accept that change.
+fn is_overtaken(then: &Tracked, now: &Tracked) -> bool {
+    let has_started = now.as_recent().has_started() && !then.as_recent().has_started();
     let is_pause = |recorded: &Recorded| matches!(&recorded.body, Body::Event(event) if matches!(**event, Event::PauseRequested(_)));
     let mut new_events = now.history.recorded().iter().skip(then.history.recorded().len());
     let has_new_external_change = now.state().foreign.is_some() && now.state().foreign != then.state().foreign;
-    new_events.any(is_pause) || has_new_external_change
+    has_started || new_events.any(is_pause) || has_new_external_change
 }
