@@ -158,7 +158,7 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
 fn a_worker_that_the_library_assembles_uses_the_name() {
     let fixture = with_wildcard();
     let node: &Address = &fixture.node(1).parse().unwrap();
-    let ec2: _ = fixture.ec2();
+    let ec2 = fixture.ec2();
     let text = format!(
         "[store]\nconnection = 'esdb://{node}?tlsVerifyCert=false'\n[clusters.prod]\nseeds = ['{node}']\n\
          cluster_dns = '{NAME}'\nca_file = 'ca.pem'\naws = {{ region = 'eu-west-1', endpoint = '{ec2}' }}\n"

@@ -53,7 +53,7 @@ fn by_sid<'a>(statements: &'a [Value], sid: &str) -> &'a Value {
 /// The contents of the files with this extension, in a directory of the repository and below it.
 fn files(directory: &str, extension: &str) -> Vec<String> {
     let mut left: Vec<PathBuf> = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(directory)];
-    let mut found: _ = vec![];
+    let mut found = vec![];
     while let Some(path) = left.pop() {
         if path.is_dir() {
             left.extend(std::fs::read_dir(path).expect("a directory").map(|entry| entry.expect("an entry").path()));
