@@ -377,3 +377,27 @@ async fn a_retry_keeps_a_start_time_that_has_not_passed() {
     let retry = retried(&undo).await.read().await;
     assert_eq!(retry.state().request.as_ref().unwrap().not_before, None);
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_retry_keeps_the_first_reason_and_names_only_the_update_that_it_repeats() {
+    for reason in [Some("OPS-4711"), None] {
+        let rig = world(513).await;
+        request(&rig, json!({ "why": reason, "notBefore": rig.clock.wall() + LIMIT })).await;
+        let _worker = rig.spawn(0);
+
+        let mut earlier = rig.share();
+        for _ in 0..3 {
+            earlier.until("WorkerAssigned", 1).await;
+            earlier.append(CancelRequested::default().into(), 2).await;
+            ended(&earlier).await;
+
+            let again = retried(&earlier).await;
+            let expected = match reason {
+                Some(reason) => format!("{reason} (retry of {})", earlier.update),
+                None => format!("retry of {}", earlier.update),
+            };
+            assert_eq!(again.read().await.state().request.as_ref().unwrap().why, Some(expected));
+            earlier = again;
+        }
+    }
+}

@@ -11,6 +11,7 @@ mod kept_nodes;
 mod overwrite;
 mod recent;
 mod request;
+mod retry_reason;
 
 use jiff::Timestamp;
 
@@ -143,7 +144,7 @@ fn retry(
         return Ok(Meaning::Append(RetryRequested { answers, check: None, node: None, until: None, by, why }.into()));
     }
 
-    let follow_up = FollowUp::retry(subject, instruction, now)?;
+    let follow_up = FollowUp::retry(subject, recent, instruction, now)?;
     match recent.under_way().find(|other| already_does(*other, &follow_up, now)) {
         Some(existing) => Ok(Meaning::Continue { update: existing.id, resume: None }),
         None => submit(follow_up, subject, recent),

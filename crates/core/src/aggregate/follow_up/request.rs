@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 
-use super::{Instruction, RecentUpdate, Refusal, is_completed};
+use super::retry_reason::retry_reason;
+use super::{Instruction, Recent, RecentUpdate, Refusal, is_completed};
 use crate::aggregate::{Operation, Spec};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::update::event::{ResumedNode, UpdateRequested};
@@ -24,7 +25,12 @@ pub struct FollowUp {
 impl FollowUp {
     /// Repeats an ended update. The plan digest and the superseded update do not carry over. A start time that has not
     /// passed does, except to an undo.
-    pub(super) fn retry(ended: RecentUpdate<'_>, instruction: &Instruction, now: Timestamp) -> Result<Self, Refusal> {
+    pub(super) fn retry<'a>(
+        ended: RecentUpdate<'a>,
+        recent: Recent<'a>,
+        instruction: &Instruction,
+        now: Timestamp,
+    ) -> Result<Self, Refusal> {
         let state = ended.state();
         let spec = ended.update.spec().clone();
         let request = state.request.as_ref().ok_or(Refusal::UnreadableRequest)?;
@@ -37,7 +43,7 @@ impl FollowUp {
 
         let not_before = if spec.rolls_back.is_none() { request.not_before.filter(|at| *at > now) } else { None };
         let mut request =
-            UpdateRequested { not_before, ..inherited(request, instruction, format!("retry of {}", ended.id)) };
+            UpdateRequested { not_before, ..inherited(request, instruction, retry_reason(ended, recent)) };
 
         let mut resumes = request.resumes.take().unwrap_or_default();
         // After a resize, a node's instance type shows that it is done. Other operations leave no visible trace, so the
