@@ -165,8 +165,8 @@ impl Running {
             let cluster = &found["clusters"][0];
             cluster["update"].is_object() && [1, 2].iter().any(|n| cluster["nodes"][n]["serves"] == true)
         };
-
         self.served.until("/api/clusters", is_read).await;
+
         let document = Document::read();
         let mut errors = Vec::new();
         for path in ["/api/clusters", "/api/updates"] {
@@ -174,6 +174,7 @@ impl Running {
             document.check(schema, &self.served.json(path).await, path, &mut errors);
         }
         assert!(errors.is_empty(), "{}", errors.join("\n"));
+
         self.served.json("/api/clusters").await["clusters"][0].take()
     }
 
@@ -277,6 +278,7 @@ async fn a_voter_that_is_down_during_a_command_is_out_of_service() {
     request["nodes"] = json!(["esdb-2"]);
     let mut running = Running::start(Rig::new(quick_world(510)), request, None).await;
     running.status_at("nodeSilent").await;
+
     let cluster = running.open_page().await;
     assert_eq!(cluster["update"]["notRunning"], json!(["esdb-2"]), "{cluster}");
     assert_eq!(cluster["outOfService"][0]["node"], "esdb-2", "{cluster}");
@@ -295,7 +297,8 @@ async fn a_node_that_has_served_throughout_its_command_is_never_out_of_service()
     let mut running = Running::start(Rig::new(quick_world(509)), command("tune"), None).await;
     running.rig.until("NodeRejoined", 1).await;
     let cluster = running.open_page().await;
-    assert_eq!((&cluster["outOfService"], &cluster["update"]["notRunning"]), (&json!([]), &json!([])), "{cluster}");
+    assert_eq!(cluster["outOfService"], json!([]), "{cluster}");
+    assert_eq!(cluster["update"]["notRunning"], json!([]), "{cluster}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -303,6 +306,7 @@ async fn a_node_is_down_while_it_reboots() {
     let mut running =
         Running::start(Rig::new(quick_world(503)), json!({ "strategy": "Ec2InstanceReboot" }), None).await;
     running.rig.until("TaskStarted", 1).await;
+
     let cluster = running.open_page().await;
     assert_eq!(cluster["update"]["notRunning"], json!([FIRST.0]), "{cluster}");
     assert!(cluster["outOfService"][0]["since"].is_string(), "{cluster}");
@@ -314,6 +318,7 @@ async fn the_report_shows_a_canarys_election_and_verdict() {
     let request = json!({ "targetInstanceType": "m6i.xlarge", "canary": { "seconds": 10 } });
     let running = Running::start(Rig::new(quick_world(510)), request, None).await;
     running.status_at("completed").await;
+
     let canary = running.rig.world.with(|w| w.config().names[w.leader().unwrap()].clone());
     let report = running.text("/api/updates/ID/report").await;
     assert_contains(
@@ -342,6 +347,7 @@ async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
         "{status}"
     );
     assert_eq!(json!(status)["warnings"][0]["node"], FIRST.0);
+
     let ended = running.message("ended").await;
     assert!(ended.subject.ends_with("has completed, with 1 warning") && ended.text.contains(warning), "{ended:?}");
 
@@ -371,7 +377,8 @@ async fn the_retry_button_names_the_hook_that_it_skips_and_a_drained_node_counts
         let resize = json!({ "targetInstanceType": "m6i.xlarge" });
         let mut running = Running::start(Rig::new(quick_world(505)), resize, Some("refuse")).await;
         let trouble = running.status_at("hookFailed").await.trouble.expect("it is parked");
-        assert_eq!((trouble.title.as_str(), trouble.node), ("the before_node hook is failing", Some(FIRST.0.into())));
+        assert_eq!(trouble.title, "the before_node hook is failing");
+        assert_eq!(trouble.node, Some(FIRST.0.into()));
 
         if cancels {
             running.rig.append(CancelRequested::default().into(), 2).await;
@@ -393,11 +400,12 @@ async fn a_rollback_of_a_command_says_that_nothing_was_undone() {
     let mut running = Running::start(Rig::new(quick_world(506)), command("tune"), None).await;
     running.rig.until("NodeUpdated", 1).await;
     running.rig.append(RollbackRequested::default().into(), 2).await;
+
     let status = running.status_at("cancelled").await;
-    let expected = "was undone, because the command `tune` cannot be rolled back: it has already run on esdb-4";
     let ended = running.message("ended").await;
     assert_eq!(running.open_page().await["update"]["notUndone"], json!([FIRST.0]));
 
+    let expected = "was undone, because the command `tune` cannot be rolled back: it has already run on esdb-4";
     for text in [status.to_string(), ended.subject + &ended.text, running.text("/api/updates/ID/report").await] {
         assert_contains(&text, &[expected]);
         assert_lacks(&text, &["rolled back to", "was rolled back", "Rolled back"]);
@@ -411,6 +419,7 @@ async fn a_cancelled_scavenge_offers_a_retry_of_every_node() {
     running.rig.until("TaskStarted", 1).await;
     running.rig.append(CancelRequested::default().into(), 2).await;
     running.status_at("cancelled").await;
+
     running.open_page().await;
     assert_contains(&running.text("/api/updates/ID").await, &["will scavenge every selected node"]);
     assert_contains(&running.text("/api/updates/ID/report").await, &["Not every node was finished"]);
@@ -428,6 +437,7 @@ async fn the_report_of_a_probed_update_has_only_the_result_of_the_probe() {
     let (successor, _stop) = running.rig.spawn(1);
     let status = running.status_at("completed").await.progress;
     successor.abort();
+
     let longest = status.writes.as_ref().expect("writes were probed").longest_gap_seconds;
     assert!(longest > 10.0 && status.unmeasured_seconds > Some(10.0), "{status}");
 
@@ -448,9 +458,11 @@ impl AdminWrapper for Distrusting {
     fn inner(&self) -> &dyn ClusterAdmin {
         &*self.nodes
     }
+
     async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
         Ok(AdminWrapper::gossip_with_placeholders(self, node).await?.view)
     }
+
     async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
         let gossip = self.nodes.gossip_with_placeholders(node).await?;
         if self.distrusted.lock().unwrap().as_ref() == Some(node) {
@@ -497,6 +509,7 @@ async fn unresponsive_nodes_are_recorded_and_drawn_on_the_timeline() {
     let resize = json!({ "targetInstanceType": "m6i.xlarge", "nodes": [FIRST.0, "esdb-2"], "gates": ["afterFirst"] });
     let mut running = Running::start(Rig::new(quick_world(508)), resize, None).await;
     running.status_at("approvalAwaited").await;
+
     running.rig.world.with(|w| w.restart_from_inside(FIRST.1, HOUR));
     let other = running.rig.world.with(|w| [0, 2].into_iter().find(|n| w.leader() != Some(*n)).unwrap());
     running.rig.world.with(|w| w.restart_from_inside(other, HOUR));
@@ -506,6 +519,7 @@ async fn unresponsive_nodes_are_recorded_and_drawn_on_the_timeline() {
     sleep(Duration::from_secs(30)).await;
     running.rig.append(grant, 2).await;
     sleep(Duration::from_secs(120)).await;
+
     running.open_page().await;
     let events = running.served.json(&format!("/api/updates/{}/history", running.rig.update)).await;
     let delay = events.as_array().unwrap().iter().rfind(|event| event["type"] == "StepDelayed").expect("a delay");

@@ -88,7 +88,9 @@ async fn cancel_and_rollback_restore_the_old_type_of_an_unresponsive_node() {
         assert_eq!(stream.state().broken.as_deref(), None, "{stream}");
         assert_eq!(types(&rig)[node], OLD, "{stream}");
         assert_eq!(result_of(stream.state(), &format!("esdb-{}", node + 1)), Some(NodeResult::RolledBack), "{stream}");
-        assert!(!rolls_back || types(&rig) == [OLD; 4], "{stream}");
+        if rolls_back {
+            assert_eq!(types(&rig), [OLD; 4], "{stream}");
+        }
 
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
@@ -107,6 +109,7 @@ async fn cancelling_a_restart_stops_and_starts_an_unresponsive_node_once_more() 
     let restart = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" });
     rig.append(Event::UpdateRequested(serde_json::from_value(restart).unwrap()), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     until_parked(&rig).await;
     rig.append(CancelRequested::default().into(), 2).await;
 
@@ -158,9 +161,9 @@ async fn a_type_that_an_operator_sets_on_an_unresponsive_node_is_kept_even_if_it
         let truth = rig.watch_truth();
         rig.append(request(TARGET).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
+
         until_parked(&rig).await;
         resize_manually(&rig, 3, to).await;
-
         if cancelled {
             tokio::time::sleep(Duration::from_secs(5)).await;
             rig.append(CancelRequested::default().into(), 2).await;
@@ -211,6 +214,7 @@ async fn an_update_with_an_unresponsive_node_can_be_superseded() {
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     until_parked(&rig).await;
     let next = another(&rig, 77);
     next.append(request_with(json!({ "supersedes": rig.update })).into(), 2).await;
@@ -231,9 +235,9 @@ async fn a_rollback_is_superseded_only_by_a_request_that_covers_its_nodes() {
         let rig = Rig::new(quick_world(84));
         rig.append(request(TARGET).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
+
         rig.until("NodeUpdated", 2).await;
         rig.append(RollbackRequested::default().into(), 2).await;
-
         let next = another(&rig, 78);
         next.append(request_with(json!({ "supersedes": rig.update, "nodes": nodes })).into(), 3).await;
 

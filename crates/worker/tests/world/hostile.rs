@@ -18,15 +18,14 @@ use esdb_rollout_core::ports::StoredEvent;
 use esdb_rollout_core::update::event::{CancelRequested, Event, Kind};
 use esdb_rollout_core::update::react::answer_command;
 use esdb_rollout_core::update::state::{Body, End, Recorded, State, UNANSWERED_HELD, fold};
+use esdb_rollout_rig::tap::{Kind as CallKind, Tap, tapped};
+use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
 use esdb_rollout_worker::{Limits, Stop, Worker, WorkerError};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use unseen::look;
 use uuid::Uuid;
-
-use esdb_rollout_rig::tap::{Kind as CallKind, Tap, tapped};
-use esdb_rollout_rig::{Rig, quick_world, request};
 
 /// Returns the type and data of every event fixture.
 fn fixtures() -> Vec<(String, Value)> {
@@ -103,18 +102,21 @@ proptest! {
             .enumerate()
             .map(|(i, w)| decode(&stored(i, &examples[*w].0, examples[*w].1.clone(), true), Moment::default()))
             .collect();
-        let whole = fold(&history);
+
         let cut = cut.min(history.len());
-        let mut on = fold(&history[..cut]);
+        let mut incremental = fold(&history[..cut]);
         for recorded in &history[cut..] {
-            on.evolve(recorded);
+            incremental.evolve(recorded);
         }
         // Events that were already folded are ignored.
         for recorded in &history[..cut] {
-            on.evolve(recorded);
+            incremental.evolve(recorded);
         }
-        prop_assert_eq!(&on, &whole);
+
+        let whole = fold(&history);
+        prop_assert_eq!(&incremental, &whole);
         prop_assert_eq!(whole.last_revision(), Some(Revision(history.len() as u64 - 1)));
+
         // Only events in a legal order can mark a node as out of service or as updated.
         if let Some(current) = &whole.in_hand {
             prop_assert!(whole.plan.as_ref().is_some_and(|p| p.members.iter().any(|m| m.node == current.node)));
@@ -215,16 +217,10 @@ fn forged(forgeries: &[Forgery]) -> Vec<StoredEvent> {
             }
             Forgery::Leaf(a, b, with) => {
                 let event = &mut history[a % len];
-                let mut data = event.data.take();
-                let mut metadata = event.metadata.take();
-                {
-                    let mut all = leaves(&mut data);
-                    all.extend(leaves(&mut metadata));
-                    let count = all.len();
-                    *all[b % count] = with.clone();
-                }
-                event.data = data;
-                event.metadata = metadata;
+                let mut all = leaves(&mut event.data);
+                all.extend(leaves(&mut event.metadata));
+                let count = all.len();
+                *all[b % count] = with.clone();
             }
             Forgery::Drop(_) => {}
         }
@@ -251,6 +247,7 @@ proptest! {
         let now = Moment(Duration::from_secs(if late { 100_000_000 } else { 1 }));
         let history: Vec<Recorded> =
             forged(&forgeries).iter().map(|e| decode(e, Moment::default())).collect();
+
         let mut state = State::default();
         for (n, recorded) in history.iter().enumerate() {
             state.evolve(recorded);
@@ -311,6 +308,11 @@ fn two_clusters(seed: u64) -> (Rig, Rig, Worker) {
     (one, other, worker)
 }
 
+fn request_for_the_other_cluster() -> Event {
+    let request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
+    Event::UpdateRequested(serde_json::from_value(request).unwrap())
+}
+
 async fn write(rig: &Rig, stream: &str, id: u128, event: (&str, Vec<u8>, Vec<u8>)) {
     let (event_type, data, metadata) = event;
     let event = ProposedEvent { id: Uuid::from_u128(id), event_type: event_type.into(), is_json: true, data, metadata };
@@ -334,11 +336,10 @@ async fn malformed_events_are_refused_and_all_updates_continue() {
     let malformed = malformed(Uuid::from_u128(0xbad));
     let (working, stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
-    let other_request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
-    other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
+    other.append(request_for_the_other_cluster(), 2).await;
+
     let update = one.update.stream();
     let mut id = 1000;
-
     for fact in ["UpdatePlanned", "InstanceStopRequested", "InstanceStarted", "NodeUpdated"] {
         one.until(fact, 1).await;
         for event in malformed.clone() {
@@ -393,8 +394,7 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         assert_eq!(parked, Some("historyIllegal"), "{fact}: {one_stream}");
         assert!(state.in_hand.as_ref().is_none_or(|h| !Activity::of(h).is_under_way()), "{fact}: {one_stream}");
 
-        let other_request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
-        other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
+        other.append(request_for_the_other_cluster(), 2).await;
         let other_stream = other.until_end(Duration::from_secs(7200)).await;
         assert_eq!(other_stream.verdict(), "completed", "{fact}: {other_stream}");
         // The next node may have been selected before the forged event was appended.
@@ -414,11 +414,12 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         let cancelled = one_stream.expect_cancelled();
         assert_eq!(cancelled.not_running, ["esdb-2".into()], "{fact}");
 
+        // The first node may not have been selected yet when the forged event was appended.
+        let found: Vec<_> = cancelled.nodes.iter().filter_map(|n| n.left_in.as_deref()).collect();
+        assert!(found == left || (found.is_empty() && fact == "UpdateCompleted"), "{fact}: {found:?}");
+
         one.world.with(|w| w.start_instances(std::slice::from_ref(&instance))).unwrap();
         tokio::time::sleep(Duration::from_secs(300)).await;
-        let found: Vec<_> = cancelled.nodes.iter().filter_map(|n| n.left_in.as_deref()).collect();
-        // The first node may not have been selected yet when the forged event was appended.
-        assert!(found == left || found.is_empty() && fact == "UpdateCompleted", "{fact}: {found:?}");
 
         // The cluster is released. The next update's preflight checks find any tag left on the current node.
         let next = Rig { update: UpdateId(Uuid::from_u128(902)), ..one.share() };
@@ -445,17 +446,22 @@ async fn a_command_of_the_maximum_event_size_gets_a_response() {
     let truth = one.watch_truth();
     let (working, stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
+
     let update = one.update.stream();
-    let most = |key: &str| format!("{{\"{key}\":\"{}\"}}", "x".repeat((1 << 20) - key.len() - 7)).into_bytes();
-    let commands =
-        [("PauseRequested", "why"), ("ResumeRequested", "by"), ("PauseRequested", "other"), ("CancelRequested", "why")];
-    for (n, (command, key)) in commands.into_iter().enumerate() {
-        one.until(["InstanceStopped", "UpdatePaused", "NodeUpdated", "CommandRefused"][n], 1).await;
-        write(&one, update.as_str(), 100 + n as u128, (command, most(key), vec![])).await;
+    let largest_data = |key: &str| format!("{{\"{key}\":\"{}\"}}", "x".repeat((1 << 20) - key.len() - 7)).into_bytes();
+    let commands = [
+        ("InstanceStopped", "PauseRequested", "why"),
+        ("UpdatePaused", "ResumeRequested", "by"),
+        ("NodeUpdated", "PauseRequested", "other"),
+        ("CommandRefused", "CancelRequested", "why"),
+    ];
+    for (n, (after, command, key)) in commands.into_iter().enumerate() {
+        one.until(after, 1).await;
+        write(&one, update.as_str(), 100 + n as u128, (command, largest_data(key), vec![])).await;
     }
 
     let stream = one.until_end(Duration::from_secs(900)).await;
-    assert!(matches!(stream.state().end, Some(End::Cancelled(_))), "{:?}", stream.state().broken);
+    stream.expect_cancelled();
     let outline = stream.outline();
     for fact in ["UpdatePaused", "UpdateResumed", "CommandRefused"] {
         assert_eq!(outline.matches(fact).count(), 1, "{outline}");
@@ -473,6 +479,7 @@ fn the_number_and_size_of_pending_commands_are_bounded() {
     let request = stored(0, "UpdateRequested", json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" }), false);
     let mut state = State::default();
     state.evolve(&decode(&request, Moment::default()));
+
     let long = "x".repeat(60_000);
     let names = vec!["a"; 990];
     let commands = [
@@ -494,6 +501,7 @@ fn the_number_and_size_of_pending_commands_are_bounded() {
     let largest = state.unanswered.iter().take(commands.len()).map(|u| format!("{u:?}").len()).max();
     assert!(largest.is_some_and(|bytes| bytes < 5_000), "{largest:?}");
     assert!(state.broken.as_ref().is_some_and(|why| why.contains("pending commands")), "{:?}", state.broken);
+
     let cancel = stored(UNANSWERED_HELD + 501, "CancelRequested", json!({}), false);
     state.evolve(&decode(&cancel, Moment::default()));
     assert!(state.cancelled.is_some());
@@ -506,13 +514,14 @@ fn the_state_kept_for_forged_facts_is_bounded() {
     let upto = |event_type: &str| real.iter().position(|e| e.event_type == event_type).unwrap() + 1;
     let mut state = State::default();
     let mut next = 0;
-    let mut go = |state: &mut State, event: &StoredEvent, data: Value| {
+    let mut append = |state: &mut State, event: &StoredEvent, data: Value| {
         state.evolve(&decode(&StoredEvent { revision: Revision(next), data, ..event.clone() }, Moment::default()));
         next += 1;
     };
 
     let begun = upto("InstanceStartRequested");
-    real[..begun].iter().for_each(|e| go(&mut state, e, e.data.clone()));
+    real[..begun].iter().for_each(|e| append(&mut state, e, e.data.clone()));
+
     let asked = &real[begun - 1];
     let failed: Vec<_> = fixtures().into_iter().filter(|(t, _)| t == "InstanceStartFailed").map(|(_, d)| d).collect();
     for attempt in 1..=2_000 {
@@ -520,22 +529,23 @@ fn the_state_kept_for_forged_facts_is_bounded() {
         for key in ["node", "instance", "type"] {
             data[key] = asked.data[key].clone();
         }
-
         data["attempt"] = json!(attempt);
         data["code"] = json!("x".repeat(10_000));
         let event = StoredEvent { event_type: "InstanceStartFailed".into(), ..asked.clone() };
-        go(&mut state, &event, data);
+        append(&mut state, &event, data);
+
         let mut again = asked.data.clone();
         again["attempt"] = json!(attempt + 1);
-        go(&mut state, asked, again);
+        append(&mut state, asked, again);
         assert_eq!(state.broken, None, "attempt {attempt}");
     }
 
     let held = &state.in_hand.as_ref().unwrap().failed_starts;
     assert_eq!(held.len(), 1_000);
     assert_eq!(held.iter().map(|f| f.code.len()).max(), Some(200));
+
     let awaited = StoredEvent { event_type: "ApprovalAwaited".into(), ..asked.clone() };
-    go(&mut state, &awaited, json!({ "gate": "eachNode", "node": "y".repeat(10_000), "detail": "" }));
+    append(&mut state, &awaited, json!({ "gate": "eachNode", "node": "y".repeat(10_000), "detail": "" }));
     assert_eq!(state.awaited.as_ref().map(|a| a.node.clone()), Some(None));
     assert_eq!(state.broken, None);
 }
@@ -576,7 +586,6 @@ async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
             })
             .collect()
     };
-
     for batch in 0..3 {
         let leader = one.world.with(|w| w.leader()).unwrap();
         let write = Write::Append(many(1_000_000 + batch * 10_000));
@@ -585,8 +594,7 @@ async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
         assert!(matches!(done, WriteOutcome::Done { .. }), "{done:?}");
     }
 
-    let other_request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
-    other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
+    other.append(request_for_the_other_cluster(), 2).await;
     let began = one.clock.now();
     one.until("InstanceStarted", 1).await;
     let waited = one.clock.now().since(began);
@@ -609,9 +617,11 @@ impl Withheld {
     fn new(stream: &str) -> Arc<Withheld> {
         Arc::new(Withheld { stream: stream.into(), withheld: AtomicBool::new(true) })
     }
+
     fn allow(&self) {
         self.withheld.store(false, Ordering::Relaxed);
     }
+
     fn withholds(&self, stream: &str) -> bool {
         stream == self.stream && self.withheld.load(Ordering::Relaxed)
     }
@@ -622,10 +632,13 @@ impl Tap for Withheld {
     async fn before(&self, _: CallKind, _: &str) -> usize {
         0
     }
+
     async fn after(&self, _: usize) {}
+
     fn is_away(&self, stream: &str) -> bool {
         stream != "$all" && self.withholds(stream)
     }
+
     fn denies(&self, _: CallKind, stream: &str) -> bool {
         stream == "$all" && self.withholds(stream)
     }
@@ -638,8 +651,7 @@ async fn an_unreadable_stream_does_not_block_other_updates() {
     let worker = Worker { log: tapped(&one, withheld.clone()).log.clone(), ..worker };
     let (working, _stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
-    let other_request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
-    other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
+    other.append(request_for_the_other_cluster(), 2).await;
 
     other.until_end(Duration::from_secs(900)).await.assert_completed();
     assert_eq!(one.read().await.recorded().len(), 1, "the request has not been read");
@@ -662,8 +674,8 @@ async fn a_worker_without_permission_to_read_all_fails_after_a_minute() {
     tokio::time::sleep(Duration::from_secs(30)).await;
     withheld.allow();
     rig.append(request("m6i.xlarge").into(), 1).await;
-
     rig.until_end(Duration::from_secs(900)).await.assert_completed();
+
     stop.send(Stop::AtSafePoint).unwrap();
     let_in.await.unwrap().unwrap();
 }

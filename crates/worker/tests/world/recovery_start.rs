@@ -11,13 +11,11 @@ use esdb_rollout_core::domain::ids::{ClusterName, InstanceId};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use esdb_rollout_core::update::event::Event;
 use esdb_rollout_core::update::limits::ACT_WINDOW;
-use esdb_rollout_core::update::state::End;
+use esdb_rollout_rig::tap::{Kind, Tap, tapped};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
 use esdb_rollout_worker::{ClusterHandle, NodeMapping, Stop};
 use tokio::sync::watch;
-
-use esdb_rollout_rig::tap::{Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_another_voter_is_lost() {
@@ -113,9 +111,9 @@ enum Loss {
 async fn loses_a_voter(rig: &Rig, loss: Loss) -> (usize, usize) {
     // The replica is updated first, so the second stop is a voter's.
     rig.until("InstanceStopRequested", 2).await;
-    let outline = rig.read().await.outline();
-    let node = outline.lines().rfind(|l| l.starts_with("InstanceStopRequested")).and_then(|l| l.split("esdb-").nth(1));
-    let ours = node.unwrap().parse::<usize>().unwrap() - 1;
+    let stream = rig.read().await;
+    let instance = &stream.state().in_hand.as_ref().unwrap().instance;
+    let ours = rig.world.with(|w| (0..3).find(|n| w.instance_of(*n) == instance)).unwrap();
     while rig.world.with(|w| w.instance_state(ours)) == InstanceState::Running {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -144,8 +142,8 @@ fn recovery_starts(stream: &Snapshot) -> usize {
 async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Duration) {
     // When leadership flaps, half of all seeds let appends through between two leaders, so that no recovery start is
     // needed. Seed 24 does not.
-    let flaps = matches!(loss, Loss::VolumeIsSlow { stable_leader: false });
-    let rig = slow_to_stop(if flaps { 24 } else { 21 });
+    let seed = if loss == (Loss::VolumeIsSlow { stable_leader: false }) { 24 } else { 21 };
+    let rig = slow_to_stop(seed);
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (mut worker, mut stop) = rig.spawn(0);
     if recoverer == Recoverer::TookOver {
@@ -159,21 +157,22 @@ async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Du
     if let Recoverer::Successor { clusters } = recoverer {
         worker.abort();
         let mut successor = rig.worker(1);
-        let (name, handle) = successor.clusters.first_key_value().map(|(n, h)| (n.clone(), h.clone())).unwrap();
+        let handle = successor.clusters[&"prod".into()].clone();
         let others = (1..clusters).map(|n| (ClusterName(format!("a{n}")), handle.clone()));
-        successor.clusters = Arc::new(others.chain([(name, handle.clone())]).collect());
+        Arc::make_mut(&mut successor.clusters).extend(others);
         (_, stop) = rig.spawn_worker(successor);
     }
 
+    let flaps =
+        matches!(loss, Loss::VolumeHangs { stable_leader: false } | Loss::VolumeIsSlow { stable_leader: false });
     let lost_at = rig.clock.now();
     let mut killed_at = lost_at;
     while rig.world.with(|w| w.instance_state(ours)) != InstanceState::Running {
-        if matches!(loss, Loss::VolumeHangs { stable_leader: false } | Loss::VolumeIsSlow { stable_leader: false })
-            && rig.clock.now().since(killed_at) > Duration::from_secs(30)
-        {
+        if flaps && rig.clock.now().since(killed_at) > Duration::from_secs(30) {
             killed_at = rig.clock.now();
             rig.world.with(|w| w.leader().into_iter().for_each(|leader| w.kill(leader)));
         }
+
         // The stop takes 20 s and the start 10 s. A recovery start is allowed after 10 s without a leader, or after 60
         // s for a new worker or with a leader that commits nothing.
         if rig.clock.now().since(lost_at) >= back_within {
@@ -198,7 +197,8 @@ async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Du
     let shown = stream.lines();
     assert_eq!(recovery_starts(&stream), 1, "{shown}");
     assert!(!shown.contains("describingInstances"), "the new worker had not observed the instances yet\n{shown}");
-    let Some(End::Failed(end)) = &stream.state().end else { panic!("{:?}\n{shown}", stream.state().end) };
+
+    let end = stream.expect_failed();
     assert_eq!(end.code, "storeLost", "{shown}");
     assert_eq!(end.not_running.len(), 0, "{shown}");
     drop(stop);
@@ -223,17 +223,21 @@ impl Tap for StoreFaults {
         }
         usize::from(kind == Kind::Append && self.acknowledges_late.load(Ordering::Relaxed))
     }
+
     async fn after(&self, late: usize) {
         if late == 1 {
             tokio::time::sleep(ACT_WINDOW + Duration::from_secs(1)).await;
         }
     }
+
     fn loses_answers(&self, _: &str) -> bool {
         self.acknowledges_nothing.load(Ordering::Relaxed)
     }
+
     fn is_away(&self, _: &str) -> bool {
         self.unreachable.load(Ordering::Relaxed)
     }
+
     fn denies(&self, _: Kind, stream: &str) -> bool {
         self.denies.load(Ordering::Relaxed) && stream.starts_with("clusterUpdate-")
     }
@@ -249,7 +253,9 @@ impl Tap for LeaderUnreachable {
     async fn before(&self, _: Kind, _: &str) -> usize {
         0
     }
+
     async fn after(&self, _: usize) {}
+
     fn has_no_way_to_the_leader(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
@@ -367,6 +373,7 @@ async fn the_guard_ignores_a_tag_that_its_update_tried_to_remove() {
             let id = w.instance_of(3).clone();
             w.stop_instances(&[id]).unwrap();
         });
+
         let (_second, _stop) = tapped(&rig, Arc::new(LeaderUnreachable(AtomicBool::new(true)))).spawn(1);
         tokio::time::sleep(Duration::from_secs(120)).await;
         assert_eq!(rig.world.with(|w| w.instance_state(3)) == InstanceState::Running, is_tagged_again);
@@ -429,6 +436,7 @@ async fn after_a_minute_of_late_acknowledgements_the_node_is_started_unchanged()
         let (rig, faults, _stop) = isolated_at_first_stop().await;
         slow(&faults).store(true, Ordering::Relaxed);
         faults.unreachable.store(false, Ordering::Relaxed);
+
         until_state(&rig, 3, InstanceState::Stopped).await;
         let stopped_at = rig.clock.now();
         until_state(&rig, 3, InstanceState::Running).await;
@@ -451,6 +459,7 @@ async fn a_start_whose_intent_is_acknowledged_too_late_is_requested_again() {
         let (rig, faults, _stop) = isolated_at_first_stop().await;
         faults.unreachable.store(false, Ordering::Relaxed);
         rig.until("TypeModificationRequested", 1).await;
+
         slow(&faults).store(true, Ordering::Relaxed);
         let from = rig.clock.now();
         rig.until("InstanceStartRequested", 3).await;
@@ -471,6 +480,7 @@ async fn denied_access_to_the_event_store_does_not_trigger_a_recovery_start() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     faults.denies.store(true, Ordering::Relaxed);
     faults.unreachable.store(false, Ordering::Relaxed);
+
     until_state(&rig, 3, InstanceState::Stopped).await;
     tokio::time::sleep(Duration::from_secs(40)).await;
     assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Stopped, "unexpected recovery start");
@@ -503,6 +513,7 @@ async fn an_oversized_stream_does_not_keep_the_next_worker_from_starting_the_nod
     until_state(&rig, 3, InstanceState::Stopped).await;
     let (_successor, _stop) = rig.spawn(1);
     until_state(&rig, 3, InstanceState::Running).await;
+
     for _ in 0..3600 {
         if rig.world.with(|w| (0..4).all(|n| w.instance_type(n) == "m6i.xlarge")) {
             return;

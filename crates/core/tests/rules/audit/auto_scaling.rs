@@ -1,6 +1,6 @@
 //! Tests of what keeps a member of an Auto Scaling group up, and of when the group is resumed.
 
-use esdb_rollout_core::aggregate::{Decision, GroupWatch, Inputs, RecoverySuspension};
+use esdb_rollout_core::aggregate::{Decision, GroupWatch, Inputs, RecoverySuspension, SuspensionPermit};
 use esdb_rollout_core::domain::auto_scaling::{Group, ProcessNames, REPLACING_PROCESSES, REQUIRED_PROCESSES};
 use esdb_rollout_core::update::action::CallOutcome;
 use esdb_rollout_core::update::limits::ACT_WINDOW;
@@ -253,13 +253,17 @@ fn a_recovery_suspension_is_recorded_with_the_lift_that_caused_it() {
     assert!(next.starts_with("GroupSuspensionLifted, GroupSuspensionRestored"), "the lift is missing: {next}");
 }
 
-/// The owner may have changed the group since that read.
-#[test]
-fn a_recovery_suspension_needs_a_recent_read_of_an_unprotected_group() {
+fn permit_while_the_node_is_stopped() -> SuspensionPermit {
     let mut case = suspended();
     case.stop_the_node();
     let polls = case.with_inputs(|update, inputs| update.decide(inputs, NOW).polls);
-    let permit = &polls.groups.unwrap().permits[GROUP];
+    polls.groups.unwrap().permits[GROUP].clone()
+}
+
+/// The owner may have changed the group since that read.
+#[test]
+fn a_recovery_suspension_needs_a_recent_read_of_an_unprotected_group() {
+    let permit = permit_while_the_node_is_stopped();
 
     let resumed = Group::default();
     assert!(permit.processes(&resumed, ago(ACT_WINDOW.as_secs()), NOW).is_some());
@@ -273,10 +277,7 @@ fn a_recovery_suspension_needs_a_recent_read_of_an_unprotected_group() {
 /// Another worker may have ended the update and resumed the group, and a later update may have stopped another node.
 #[test]
 fn a_worker_that_is_cut_off_suspends_a_group_only_for_its_own_stopped_node() {
-    let mut case = suspended();
-    case.stop_the_node();
-    let polls = case.with_inputs(|update, inputs| update.decide(inputs, NOW).polls);
-    let permit = &polls.groups.unwrap().permits[GROUP];
+    let permit = permit_while_the_node_is_stopped();
 
     let stopped = |n| [instance::instance(id(n), "a.old".into(), InstanceState::Stopped)];
     assert!(permit.has_no_leader((0, 3), false, &stopped(0)));
