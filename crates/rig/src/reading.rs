@@ -57,11 +57,6 @@ impl Rig {
         self.until_end(limit).await.released()
     }
 
-    /// [`Self::read`], for a test of the released fold.
-    pub async fn history(&self) -> Vec<Recorded> {
-        self.read().await.recorded().to_vec()
-    }
-
     async fn read_after_count(&self, event_type: &str, times: usize) -> Snapshot {
         let started = Instant::now();
         let mut snapshot = self.read().await;

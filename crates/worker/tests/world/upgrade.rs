@@ -133,11 +133,13 @@ fn every_prefix_folds_as_it_did_in_its_release() {
     let resizes = resizes.map(|name| (name.to_owned(), json!({ "operation": { "name": "resize" } })));
     for (name, spec) in RELEASES.into_iter().flat_map(of).chain(resizes) {
         let (events, folded) = recorded(&name);
-        let (history, mut update) = (decoded(&events), Update::default());
+        let history = decoded(&events);
+        let mut update = Update::default();
         for (at, then) in folded.iter().enumerate() {
             let entry = Entry::decode(&events[at], Moment::default());
             let is_read = matches!(history[at].body, Body::Event(_)) || entry.extension.is_some();
             assert!(is_read, "{name} {at}: {:?}", history[at].body);
+
             let state = fold(&history[..=at]);
             assert_eq!(&summary(&state), then, "{name} {at}");
             update.evolve(&entry);
@@ -150,7 +152,8 @@ fn every_prefix_folds_as_it_did_in_its_release() {
 #[test]
 fn every_prefix_of_a_canary_folds_as_it_did_in_its_release() {
     for name in WITH_CANARY {
-        let ((events, folded), mut update) = (recorded(name), Update::default());
+        let (events, folded) = recorded(name);
+        let mut update = Update::default();
         for (event, then) in events.iter().zip(folded) {
             update.evolve(&Entry::decode(event, Moment::default()));
             assert_eq!(summary(update.state()), then, "{}", event.revision);
@@ -211,14 +214,17 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
     if IN_GROUP.contains(&name) {
         rig.world.with(|w| _ = w.add_to_group("esdb-prod", 0..3));
     }
-    let (truth, scripts) = (rig.watch_truth(), Scripts::new(&rig, name.ends_with("hooks")));
+    let truth = rig.watch_truth();
+    let scripts = Scripts::new(&rig, name.ends_with("hooks"));
     let processes = |w: &mut World| [0, 1, 2].map(|n| w.process_id(n));
     let before = rig.world.with(processes);
+
     replay(&rig, &scripts, &events[..cut]).await;
     let paused = fold(&decoded(&events[..cut])).paused.is_some() || events[cut - 1].event_type == "PauseRequested";
     if paused && events[cut - 1].event_type != "ResumeRequested" {
         rig.append(ResumeRequested::default().into(), 9).await;
     }
+
     let (_stop, stopped) = watch::channel(Stop::No);
     let worker = tokio::spawn(rig.worker(9).run_with(scripts.clone(), StartPoint::CheckpointOrBeginning, stopped));
     let operator = WITH_CANARY.contains(&name).then(|| tokio::spawn(retry_lost_elections(rig.share())));
@@ -227,20 +233,23 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
     operator.inspect(JoinHandle::abort);
 
     let shown = format!("{name}, taken over after {cut} events\n{}", lines(&history));
-    let kind = |end: Option<End>| end.as_ref().map(discriminant);
+    assert_eq!(state.broken, None, "{shown}");
+
     // `725c8da` did not verify that a scavenged node had reached a new scavenge point.
     let is_scavenged = |event: &&StoredEvent| event.event_type == "TaskEnded" && event.data["code"].is_null();
-    let did_not_verify = effect.scavenges && name.starts_with("725c8da");
-    let unverified = events[..cut].iter().filter(is_scavenged).filter(|_| did_not_verify);
-    let unverified: Vec<&str> = unverified.map(|event| event.data["node"].as_str().unwrap()).collect();
-    assert_eq!(state.broken, None, "{shown}");
+    let mut unverified = Vec::new();
+    if effect.scavenges && name.starts_with("725c8da") {
+        unverified.extend(events[..cut].iter().filter(is_scavenged).map(|event| event.data["node"].as_str().unwrap()));
+    }
     if unverified.is_empty() {
+        let kind = |end: Option<End>| end.as_ref().map(discriminant);
         assert_eq!(kind(state.end), kind(fold(&decoded(events)).end), "{shown}");
     } else {
         let Some(End::Failed(failed)) = &state.end else { panic!("{shown}") };
         assert_eq!(failed.code, "scavengeUnverified", "{shown}");
         assert!(failed.remedy.contains(&format!("scavenged {}, and", unverified.join(", "))), "{shown}");
     }
+
     assert_eq!(truth.check(), [effect.stops; 3], "{shown}");
     let after = rig.world.with(processes);
     rig.world.with(|w| {
@@ -261,6 +270,7 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
         assert!(w.groups().values().all(|group| group.suspended.is_empty()), "{shown}");
     });
     assert_eq!(*scripts.drained.lock().unwrap(), BTreeSet::new(), "{shown}");
+
     // A command that runs again keeps its id.
     let runs = scripts.runs.lock().unwrap();
     let nodes: BTreeSet<_> = runs.iter().map(|(node, _)| node).collect();
@@ -271,8 +281,9 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
 /// A canary can lose all of its elections by chance, which parks the update.
 async fn retry_lost_elections(rig: Rig) {
     tokio::time::sleep(Duration::from_secs(200)).await;
-    let state = fold(&rig.history().await);
-    if state.parked.is_some_and(|parked| parked.code == "canaryNotElected") {
+    let stream = rig.read().await;
+    let state = stream.state();
+    if state.parked.as_ref().is_some_and(|parked| parked.code == "canaryNotElected") {
         let retry: RetryRequested = serde_json::from_value(json!({ "answers": state.parked_at })).unwrap();
         rig.append(retry.into(), 9).await;
     }

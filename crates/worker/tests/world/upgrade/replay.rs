@@ -92,12 +92,14 @@ impl Commands for Scripts {
 
 /// Recreates the state of the event store and the world after the worker had written `events` and made their calls.
 pub async fn replay(rig: &Rig, scripts: &Arc<Scripts>, events: &[StoredEvent]) {
-    let (mut last, records_hooks) = (None, events.iter().any(|event| event.event_type == "HookStarted"));
+    let records_hooks = events.iter().any(|event| event.event_type == "HookStarted");
+    let mut last = None;
     for batch in events.chunk_by(|a, b| written_at(a) == written_at(b)) {
         sleep(written_at(&batch[0]).duration_since(rig.clock.wall()).try_into().unwrap_or_default()).await;
         if batch[0].event_type == "WorkerAssigned" && batch[0].data["reason"] == "admitted" {
             admit(rig).await;
         }
+
         let mut new = Vec::new();
         for event in batch {
             let mut data = in_this_world(rig, event).await;
@@ -114,6 +116,7 @@ pub async fn replay(rig: &Rig, scripts: &Arc<Scripts>, events: &[StoredEvent]) {
         let stream = rig.update.stream();
         eventually("an append", async || rig.log.append(&stream, Expected::after(last), new.clone()).await.ok()).await;
         last = batch.last().map(|event| event.revision);
+
         for event in batch {
             perform(rig, scripts, event, records_hooks).await;
         }
@@ -121,8 +124,8 @@ pub async fn replay(rig: &Rig, scripts: &Arc<Scripts>, events: &[StoredEvent]) {
 }
 
 async fn admit(rig: &Rig) {
-    let (cluster, admitted) =
-        (ClusterName::from("prod"), AdmissionEvent::UpdateAdmitted(Admission { update: rig.update }));
+    let cluster = ClusterName::from("prod");
+    let admitted = AdmissionEvent::UpdateAdmitted(Admission { update: rig.update });
     let event = encode_admission(&cluster, &admitted, None, &rig.worker(0).writer, rig.clock.wall()).unwrap();
     rig.log.append(&cluster.admission_stream(), Expected::NoStream, vec![event]).await.unwrap();
 }
@@ -179,10 +182,13 @@ async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent, records
         "GroupResumeRequested" => w.resume_processes(&text("group"), &processes()).unwrap(),
         _ => {}
     });
+
     let Some(n) = rig.world.with(|w| index_of(w, &data["node"])) else { return };
     let is_single_run = data.get("disk").is_none();
-    let (node, instance) = (NodeName(text("node")), rig.world.with(|w| w.instance_of(n).clone()));
+    let node = NodeName(text("node"));
+    let instance = rig.world.with(|w| w.instance_of(n).clone());
     let instances = std::slice::from_ref(&instance);
+
     rig.world.with(|w| match event.event_type.as_str() {
         "NodeSelected" if scripts.has_hooks => _ = scripts.drained.lock().unwrap().insert(node),
         "NodeUpdated" if !records_hooks => _ = scripts.drained.lock().unwrap().remove(&node),
@@ -196,7 +202,8 @@ async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent, records
         "TypeModificationRequested" => w.modify_instance_type(&instance, &InstanceType(text("type"))).unwrap(),
         "InstanceStartRequested" => _ = w.start_instances(instances).unwrap(),
         "CapacityRequested" => {
-            let (zone, tag) = (w.zone_of(&instance).unwrap(), tag_of(rig.update, event.revision));
+            let zone = w.zone_of(&instance).unwrap();
+            let tag = tag_of(rig.update, event.revision);
             w.reserve(&InstanceType(text("type")), &zone, text("until").parse().unwrap(), &tag, &tag).unwrap();
         }
         "CapacityReleaseRequested" => w.reservations().iter().for_each(|r| w.cancel_reservation(&r.id).unwrap()),
@@ -213,7 +220,9 @@ async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent, records
         "TaskStarted" | "HookStarted" => {
             // A command outlives the worker that started it.
             let command = text(if event.event_type == "TaskStarted" { "task" } else { "command" });
-            let (scripts, instance, id) = (scripts.clone(), instance.clone(), text("run"));
+            let scripts = scripts.clone();
+            let instance = instance.clone();
+            let id = text("run");
             tokio::spawn(async move { scripts.execute(&command, node, instance, id.parse().unwrap()).await });
         }
         _ => {}

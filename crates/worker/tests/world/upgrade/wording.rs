@@ -8,8 +8,7 @@ use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::instance::FENCE_TAG;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent, StoredEvent};
-use esdb_rollout_core::update::state::End;
-use esdb_rollout_rig::{Rig, lines, request};
+use esdb_rollout_rig::{Rig, request};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::timeline::Line;
 use esdb_rollout_worker::{CLUSTER_FROZEN, freeze_stream, read_all};
@@ -23,9 +22,7 @@ type Obstruction = fn(&mut World);
 type Edit = fn(&mut Value);
 
 async fn remedy(rig: &Rig) -> String {
-    let (history, state) = rig.ended(LIMIT).await;
-    let Some(End::Failed(end)) = state.end else { panic!("{}", lines(&history)) };
-    end.remedy
+    rig.until_end(LIMIT).await.expect_failed().remedy.clone()
 }
 
 /// Runs a resize in which `obstruct` happens after the event `after`, and returns its events up to the first of type
@@ -34,9 +31,11 @@ async fn record(after: &str, obstruct: Obstruction, until: &str) -> (Vec<StoredE
     let rig = recorded_world();
     rig.append(request("m6i.xlarge").into(), 1).await;
     let _worker = rig.spawn(0);
+
     rig.until(after, 1).await;
     rig.world.with(obstruct);
     let remedy = remedy(&rig).await;
+
     let mut events = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
     events.truncate(events.iter().position(|event| event.event_type == until).expect(until) + 1);
     (events, remedy)
@@ -53,7 +52,8 @@ fn history(events: &[StoredEvent]) -> History {
 }
 
 fn without_text(data: &mut Value) {
-    (data["found"], data["observed"]) = (json!("reworded"), json!([]));
+    data["found"] = json!("reworded");
+    data["observed"] = json!([]);
 }
 
 fn without_fields(data: &mut Value) {
@@ -67,6 +67,7 @@ async fn a_refusal_needs_either_its_fields_or_its_text() {
         let instance = w.instance_of(w.leader().unwrap()).clone();
         w.create_tags(&[instance], &[(FENCE_TAG.into(), "11111111-2222-4333-8444-555555555555@8".into())]).unwrap();
     }
+
     let rows: [(&str, Obstruction, &str); 2] = [
         ("NodeSelected", tag_the_leader, "`aws ec2 delete-tags --region eu-west-1 --resources i-0"),
         (
@@ -75,13 +76,17 @@ async fn a_refusal_needs_either_its_fields_or_its_text() {
             "grant the worker's role ec2:CreateTags",
         ),
     ];
+
     for (after, obstruct, advice) in rows {
         let (events, original) = record(after, obstruct, "ForeignChangeSeen").await;
         assert!(original.contains(advice), "{original}");
+
         let row = |history: History| Line::in_history(history.recorded().last().unwrap(), &history).essence;
         for edit in [without_text, without_fields] {
-            let (rig, changed) = (recorded_world(), edited(&events, edit));
+            let changed = edited(&events, edit);
             assert_eq!(row(history(&changed)), row(history(&events)));
+
+            let rig = recorded_world();
             replay(&rig, &Scripts::new(&rig, false), &changed).await;
             let _worker = rig.spawn(1);
             assert_eq!(remedy(&rig).await, original);
@@ -104,16 +109,18 @@ async fn the_disk_before_a_stop_needs_either_its_field_or_its_text() {
 async fn a_freeze_is_recognised_by_its_revision_and_not_by_its_text() {
     async fn frozen_world() -> Rig {
         let rig = recorded_world();
-        let (id, data) = (Uuid::from_u128(1), json!({ "until": "2026-01-02T00:00:00Z" }));
-        let event = NewEvent { id, event_type: CLUSTER_FROZEN.into(), data, metadata: json!({}) };
+        let data = json!({ "until": "2026-01-02T00:00:00Z" });
+        let event = NewEvent { id: Uuid::from_u128(1), event_type: CLUSTER_FROZEN.into(), data, metadata: json!({}) };
         rig.log.append(&freeze_stream(&"prod".into()), Expected::NoStream, vec![event]).await.unwrap();
         rig
     }
+
     let rig = frozen_world().await;
     rig.append(request("m6i.xlarge").into(), 1).await;
     let _worker = rig.spawn(0);
     rig.until("StepDelayed", 1).await;
     let events = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
+
     let rows: [(Edit, usize); 2] =
         [(|delay| delay["detail"] = "reworded".into(), 1), (|delay| delay["freezeRevision"] = 7.into(), 2)];
     for (edit, delays) in rows {
@@ -122,7 +129,8 @@ async fn a_freeze_is_recognised_by_its_revision_and_not_by_its_text() {
         let _worker = rig.spawn(1);
         rig.until("WorkerAssigned", 2).await;
         tokio::time::sleep(Duration::from_secs(300)).await;
-        let history = lines(&rig.history().await);
-        assert_eq!(history.matches("StepDelayed").count(), delays, "{history}");
+
+        let stream = rig.read().await;
+        assert_eq!(stream.count("StepDelayed"), delays, "{stream}");
     }
 }
