@@ -4,6 +4,7 @@
 
 mod bug_queries;
 mod calls;
+mod calm;
 mod canary;
 mod data_loss;
 mod disruptions;

@@ -4,7 +4,7 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
-use super::{Checker, Entry, operation};
+use super::{Checker, Entry};
 
 impl Checker {
     /// Checks the final state, after all faults are repaired and the update has ended.
@@ -95,26 +95,5 @@ impl Checker {
             "NodeUpdated" | "NodeRolledBack" => e.text("type") == actual,
             _ => false,
         })
-    }
-
-    /// Without a fault, the update completes, with no more elections and stops than it needs.
-    fn check_calm_update(&mut self, w: &World, history: &[Entry]) {
-        let now = w.now();
-        match history.iter().find(|e| e.kind == "UpdateCompleted") {
-            Some(end) => self.check_leader_priority(w, end),
-            None => self.violation("L1", now, "nothing went wrong, and the update did not complete".into()),
-        }
-
-        let canary_elections = history.iter().filter(|e| e.kind == "ElectionRequested").count() as u64;
-        if w.elections() > canary_elections.max(1) {
-            self.violation("S10", now, format!("nothing went wrong, and {} elections were held", w.elections()));
-        }
-
-        let is_task = ["Ec2InstanceReboot", "Scavenge", "Command"].contains(&operation(history));
-        let expected_stops = if is_task { 0 } else { 1 };
-        if self.nodes.iter().any(|node| node.stops != expected_stops) {
-            let what = format!("nothing went wrong, and instances were stopped {:?} times", self.stops());
-            self.violation("S8", now, what);
-        }
     }
 }
