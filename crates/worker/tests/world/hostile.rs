@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use esdb_rollout_core::aggregate::Activity;
-use esdb_rollout_core::codec::decode;
-use esdb_rollout_core::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
+use esdb_rollout_core::codec::{CHECKPOINT, decode};
+use esdb_rollout_core::domain::ids::{CHECKPOINT_STREAM, ClusterName, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::StoredEvent;
@@ -21,7 +21,7 @@ use esdb_rollout_core::update::state::{Body, End, Recorded, State, UNANSWERED_HE
 use esdb_rollout_rig::tap::{Kind as CallKind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
-use esdb_rollout_worker::{Limits, Stop, Worker, WorkerError};
+use esdb_rollout_worker::{Limits, Stop, Worker, WorkerError, checkpoint};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use unseen::look;
@@ -605,6 +605,19 @@ async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
     one.until_end(Duration::from_secs(7200)).await.assert_completed();
     assert_eq!(truth.check(), [1, 1, 1, 1]);
     working.abort();
+}
+
+/// A worker skips every request before its checkpoint.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_event_of_another_type_is_no_checkpoint_even_if_it_has_a_position() {
+    for (event_type, expected) in [(CHECKPOINT, Some(7)), ("SomethingElse", None)] {
+        let rig = Rig::new(quick_world(65));
+        let data = br#"{"commit":7,"prepare":7}"#.to_vec();
+        write(&rig, CHECKPOINT_STREAM, 1, (event_type, data, vec![])).await;
+
+        let (_, position) = checkpoint(&*rig.log).await.unwrap();
+        assert_eq!(position.map(|position| position.commit), expected, "{event_type}");
+    }
 }
 
 /// An event store in which one stream is unavailable (as with large events over a slow link), or `$all` is denied.

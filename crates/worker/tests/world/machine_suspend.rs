@@ -1,9 +1,10 @@
-//! A worker whose machine is suspended just before a call. To its process, only the wall clock moves.
+//! A worker whose machine is suspended shortly before a call. To its process, only the wall clock moves.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use esdb_rollout_core::domain::auto_scaling::{GroupAccess, StatusByInstance};
 use esdb_rollout_core::domain::ids::{InstanceId, StreamName};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use esdb_rollout_core::domain::time::Moment;
@@ -11,6 +12,8 @@ use esdb_rollout_core::ports::wrapper::{FleetWrapper, LogWrapper};
 use esdb_rollout_core::ports::{
     AppendError, Appended, Clock, Done, EventLog, Expected, Fleet, FleetError, LocalRead, NewEvent,
 };
+use esdb_rollout_core::update::event::UpdateRequested;
+use esdb_rollout_rig::access::Access;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use tokio::time::sleep;
 
@@ -161,6 +164,68 @@ async fn the_guard_starts_no_instance_on_a_description_from_before_a_suspend() {
 
         let state = rig.world.with(|w| w.instance_state(3));
         assert_eq!(state, expected, "the instance got the hold tag during the suspend: {is_held_meanwhile}");
+        worker.abort();
+        rig.world.stop();
+    }
+}
+
+/// A machine that is suspended for nine seconds while the first good status checks of the resized replica are on their
+/// way to it. So short a suspend counts as a clock adjustment.
+struct SuspendedDuringAGroupPoll {
+    rig: Rig,
+    /// Whether the replica's instance is impaired meanwhile.
+    is_impaired_meanwhile: bool,
+    has_woken: AtomicBool,
+}
+
+impl Clock for SuspendedDuringAGroupPoll {
+    fn now(&self) -> Moment {
+        self.rig.clock.now()
+    }
+
+    fn wall(&self) -> jiff::Timestamp {
+        let wall = self.rig.clock.wall();
+        if self.has_woken.load(Ordering::Relaxed) { wall + Duration::from_secs(9) } else { wall }
+    }
+}
+
+impl FleetWrapper for SuspendedDuringAGroupPoll {
+    fn inner(&self) -> &dyn Fleet {
+        &*self.rig.fleet
+    }
+
+    async fn status_checks(&self, ids: &[InstanceId]) -> Result<StatusByInstance, FleetError> {
+        let checks = self.rig.fleet.status_checks(ids).await?;
+        let is_resized = self.rig.world.with(|w| w.instance_type(3) == "m6i.xlarge");
+        let is_healthy = checks.values().all(|check| check.instance == "ok");
+
+        if is_resized && is_healthy && !self.has_woken.swap(true, Ordering::Relaxed) {
+            self.rig.world.with(|w| w.impair_instance(3, self.is_impaired_meanwhile));
+            // The worker notices the jump of its clock before the response arrives.
+            sleep(Duration::from_secs(3)).await;
+        }
+        Ok(checks)
+    }
+}
+
+/// The resumed group would terminate the impaired member.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn no_group_is_resumed_on_status_checks_from_before_a_short_suspend() {
+    for (is_impaired_meanwhile, resumes) in [(false, 1), (true, 0)] {
+        let rig = Rig::new(quick_world(98));
+        rig.world.with(|w| _ = w.add_to_group("esdb-prod", 0..4));
+        let has_woken = AtomicBool::new(false);
+        let machine = Arc::new(SuspendedDuringAGroupPoll { rig: rig.share(), is_impaired_meanwhile, has_woken });
+        let worker = Rig { fleet: machine.clone(), clock: machine.clone(), ..rig.share() }.worker(0);
+
+        rig.append(UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request("m6i.xlarge") }.into(), 1).await;
+        let (worker, _stop) = rig.spawn_with(worker, Arc::new(Access(GroupAccess::Suspend)));
+        rig.until("NodeUpdated", 1).await;
+        sleep(Duration::from_secs(180)).await;
+
+        let stream = rig.read().await;
+        assert!(machine.has_woken.load(Ordering::Relaxed), "the machine was never suspended\n{stream}");
+        assert_eq!(stream.count("GroupResumeRequested"), resumes, "{stream}");
         worker.abort();
         rig.world.stop();
     }

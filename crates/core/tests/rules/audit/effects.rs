@@ -6,7 +6,7 @@ use esdb_rollout_core::domain::auto_scaling::{Group, GroupMember, ProcessNames, 
 use super::auto_scaling::{about_to_reboot, about_to_resume, about_to_stop, resume_intent};
 use super::canary::{resignation_intent, with_baseline};
 use super::case::{Case, GROUP, hook_intent, outline};
-use super::steps::{delayed, step_outline};
+use super::steps::{delayed, step_outline, task_started};
 use super::*;
 
 /// A description of a change, and the change.
@@ -99,6 +99,18 @@ fn a_reboot_needs_a_suspended_group_unless_the_instance_has_left_it() {
 
         assert_eq!(violated_rules(&mut case, &reboot), expected, "the resumed group has only {}", id(member));
     }
+}
+
+/// No worker writes this history, but the fold accepts it. The instance's start has then taken the task's place.
+#[test]
+fn a_task_is_refused_on_a_node_that_was_already_started() {
+    let mut case = Case::selected_for(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
+    case.record_intent(task_started("reboot"));
+    let Decision::Execute(mut reboot) = safe_decision(&mut case, "reboot i-0") else { unreachable!() };
+
+    case.record(&[("InstanceStarted", json!({ "returnTicket": true })), ("InstanceRebootRequested", json!({}))]);
+    reboot.intent = case.record_intent(task_started("reboot"));
+    assert_eq!(violated_rules(&mut case, &Decision::Execute(reboot)), ["S6"]);
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! Tests of planning, and of the preflight checks that are repeated during an update.
 
-use esdb_rollout_core::aggregate::{Operation, ResolvedSpec, Spec};
+use esdb_rollout_core::aggregate::{Inputs, Operation, ResolvedSpec, Spec};
+use esdb_rollout_core::domain::inspection::{Attributes, Unanswered};
+use esdb_rollout_core::domain::survey_details::SurveyDetails;
+use esdb_rollout_core::ports::CallClass;
 use esdb_rollout_core::update::event::CheckOutcome;
 use esdb_rollout_core::update::limits::{LASTING, SURVEY_TIMEOUT};
 use esdb_rollout_core::update::observed::{Survey, SurveyedMember};
@@ -9,7 +12,7 @@ use esdb_rollout_core::update::react::held_by_checks;
 
 use super::case::Case;
 use super::later::*;
-use super::steps::delayed;
+use super::steps::{delayed, step_outline};
 use super::*;
 
 /// A request that has a worker, and no plan yet.
@@ -44,7 +47,11 @@ impl Later {
 
     /// Runs the preflight checks, as soon as the survey is complete.
     fn assess(self, spec: Spec) -> Assessment {
-        self.surveyed().evaluate(|state, observed| {
+        self.surveyed().assess_its_survey(spec)
+    }
+
+    fn assess_its_survey(&self, spec: Spec) -> Assessment {
+        self.evaluate(|state, observed| {
             let request = state.request.as_ref().unwrap();
             ResolvedSpec::from(spec).assess(request, observed.survey.unwrap(), &[], observed, NOW, NOW)
         })
@@ -170,10 +177,71 @@ fn a_resize_is_rejected_with_the_digest_of_a_restart() {
     ]);
 }
 
+/// The digest of a restart depends on checks that the task itself does not need.
+#[test]
+fn a_task_with_the_digest_of_a_restart_waits_for_the_checks_of_a_restart() {
+    let with_stop_protection = |stop_protected| {
+        let attributes = Attributes { stop_protected, shutdown_behavior: Ok("stop".into()) };
+        let mut later = requested().later(1).surveyed();
+        later.survey.as_mut().unwrap().inspection.attributes.insert(id(0), attributes);
+        later
+    };
+    let protected = with_stop_protection(Ok(true));
+    let throttled = with_stop_protection(Err(Unanswered { class: CallClass::Retry, why: "throttled".into() }));
+    let digest = protected.assess_its_survey(Spec::new(Operation::Restart)).plan.unwrap().digest;
+
+    let mut case = Case::planned();
+    case.request(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot", "planDigest": digest }));
+    case.scenario.events.truncate(2);
+
+    for (later, expected) in [(throttled, "wait surveying"), (protected, "UpdateAccepted, UpdatePlanned")] {
+        let decision = case.with_inputs(|update, inputs| {
+            let observed = Observed { survey: later.survey.as_ref(), ..inputs.observed.clone() };
+            update.decide(&Inputs::new(observed, inputs.signals), NOW).decision
+        });
+        assert_eq!(step_outline(&decision), expected);
+    }
+}
+
 #[test]
 fn a_plan_does_not_offer_to_update_a_stopped_replica_that_is_not_selected() {
     let stopped = requested_for(&[0]).down_for(REPLICA, 60).later(1).with_state(REPLICA, InstanceState::Stopped);
 
     let remedy = failure(&stopped.assess(resize()), "memberDown").unwrap();
     assert!(remedy.contains("the update runs without it"), "{remedy}");
+}
+
+#[test]
+fn a_plan_checks_the_permission_to_reserve_capacity_only_if_it_updates_a_node() {
+    let is_checked = |instance_type: &str| {
+        let mut spec = resize();
+        spec.hold_capacity = true;
+        let assessment = requested_for(&[0]).later(1).with_type(0, instance_type).assess(spec);
+        assessment.checks.iter().any(|check| check.code == "reserveDenied")
+    };
+
+    assert!(is_checked("a.old"));
+    assert!(!is_checked("a.new"), "the node already has the target type");
+}
+
+#[test]
+fn unreadable_options_suggest_an_archiver_only_on_a_replica_whose_version_has_them() {
+    let doubted_nodes = |version: &str| {
+        let mut later = requested().later(1);
+        let mut details = SurveyDetails::default();
+        for n in 0..4 {
+            let mut view = later.scenario.view(n, later.scenario.polls + 1);
+            view.members.iter_mut().for_each(|member| member.version = Some(version.into()));
+            later.watch.absorb(&name(n), NOW, Answer::View { view, live: Some(true) });
+            details.archivers.insert(name(n), Err("401".into()));
+        }
+        later.watch.set_survey_details(details);
+
+        let checks = later.assess(Spec::new(Operation::Scavenge(Default::default()))).checks;
+        let doubts = checks.into_iter().filter(|check| check.code == "scavengeArchiver");
+        Vec::from_iter(doubts.filter_map(|check| check.node))
+    };
+
+    assert_eq!(doubted_nodes("25.0.1"), [name(REPLICA)]);
+    assert_eq!(doubted_nodes("24.10.14"), []);
 }

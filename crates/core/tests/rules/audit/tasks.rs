@@ -2,9 +2,11 @@
 
 use esdb_rollout_core::aggregate::{CommandTerms, Decision, EffectReport, Extension, Outcome};
 use esdb_rollout_core::update::action::{Again, CallOutcome};
+use esdb_rollout_core::update::limits::HOLD_CALLS_AFTER;
 
 use super::case::Case;
-use super::decisions::Fact;
+use super::decisions::{Fact, done};
+use super::later::cancel;
 use super::steps::{delayed, entries_of, parked, step_outline, task_started};
 use super::*;
 
@@ -112,6 +114,18 @@ fn an_orphaned_command_does_not_end_while_its_time_limit_is_unknown() {
     assert_eq!(case.next(), "TaskEnded");
 }
 
+#[test]
+fn a_command_that_may_still_run_does_not_park_the_update_after_an_hour() {
+    let (fact, mut started) = task_started("patch");
+    started["timeoutSeconds"] = json!(3 * HOLD_CALLS_AFTER.as_secs());
+
+    let mut case = before_a_command();
+    case.scenario.events[0].1["nodeTimeoutSeconds"] = started["timeoutSeconds"].clone();
+    case.record(&[(fact, started), delayed("taskRuns")]);
+    case.age_events(HOLD_CALLS_AFTER.as_secs() + 1);
+    assert_eq!(case.next_step(), "wait taskRuns");
+}
+
 /// Two reasons for a park would keep replacing each other.
 #[test]
 fn an_overdue_restart_of_an_interrupted_command_parks_only_an_update_that_is_not_parked() {
@@ -179,4 +193,22 @@ fn a_worker_that_takes_over_a_selected_node_without_its_command_offers_the_lease
 
     let offered_for = case.with_inputs(|update, inputs| update.decide(inputs, NOW).needs_another_worker);
     assert_eq!(offered_for, Some(name(0)));
+}
+
+/// An event after the final one would make the history invalid.
+#[test]
+fn a_cancellation_that_replaces_a_nodes_result_is_the_last_event() {
+    let unknown = json!({ "task": "reboot", "run": Uuid::nil(), "outcome": "unknown", "code": "outcomeUnknown",
+                          "restarted": true });
+    let mut returned = done();
+    returned.retain(|(fact, _)| ["NodeRejoined", "CaughtUp"].contains(fact));
+
+    let mut case = Case::selected_for(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
+    case.scenario.events[3].1["members"][0]["version"] = json!("24.10.14");
+    case.record(&[task_started("reboot"), ("TaskEnded", unknown)]);
+    case.record(&returned);
+    assert_eq!(case.next(), "NodeFailed, ForeignChangeSeen", "the node's version has changed");
+
+    case.record(&[cancel()]);
+    assert_eq!(case.next(), "UpdateCancelled");
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::foreground::Ending;
-use esdb_rollout_core::ports::wrapper::AdminWrapper;
-use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
+use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
+use esdb_rollout_core::ports::{ClusterAdmin, Fleet, FleetError, NodeError, Wanted};
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_views::status::Status;
 use esdb_rollout_worker::ClusterPoller;
@@ -100,5 +101,40 @@ async fn the_number_of_voters_comes_from_any_node_or_else_from_the_configuration
         handle.voters = voters.map(Voters);
         let ending = MemberCheck::new("prod".into(), &handle).confirm(&History::default(), &*rig.clock).await;
         assert_eq!(ending, expected, "{failing} nodes fail, {voters:?}");
+    }
+}
+
+/// Finds every instance in this state, with the reason of a stop a month ago.
+struct StoppedLastMonth(Arc<dyn Fleet>, InstanceState);
+
+impl FleetWrapper for StoppedLastMonth {
+    fn inner(&self) -> &dyn Fleet {
+        &*self.0
+    }
+
+    async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
+        let mut instances = self.0.find(wanted).await?;
+        for instance in &mut instances {
+            instance.state = self.1;
+            instance.transition_reason = Some("User initiated (2025-12-01 12:00:00 GMT)".into());
+        }
+        Ok(instances)
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_unresponsive_node_is_down_since_its_last_stop_only_if_its_instance_is_still_stopped() {
+    let stopped_at: jiff::Timestamp = "2025-12-01T12:00:00Z".parse().unwrap();
+
+    for (state, expected) in [(InstanceState::Stopped, vec![stopped_at]), (InstanceState::Running, vec![])] {
+        let rig = Rig::new(quick_world(81));
+        rig.world.with(|w| w.freeze(3));
+
+        let mut poller = ClusterPoller::of_handle(&rig.worker(0).clusters[&"prod".into()]);
+        poller.poll(&[], &*rig.clock).await;
+        poller.describe_silent(&[], &StoppedLastMonth(rig.fleet.clone(), state)).await.unwrap();
+
+        let down_since = Vec::from_iter(poller.latest().nodes.iter().filter_map(|node| node.silent_since));
+        assert_eq!(down_since, expected, "{state}");
     }
 }
