@@ -2,6 +2,7 @@
 //! the Docker build context, and that every test file is compiled.
 
 mod cli;
+mod views;
 
 use std::collections::BTreeSet;
 use std::fmt;

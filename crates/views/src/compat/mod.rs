@@ -8,23 +8,24 @@ use std::fmt;
 use jiff::Timestamp;
 
 use self::projected::Projected;
+use crate::advice::account::Account;
 use crate::aggregate::{Entry, History, Operation, Spec};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::scavenge::Scavenge;
-use crate::events;
-use crate::old_streams::estimate_by_text;
-use crate::plan::{PlanView, Wording};
-use crate::status::nodes::current_node::out_since;
-use crate::status::overview::Overview;
-use crate::status::progress::Progress;
-use crate::status::trouble::{Account, Heard};
-use crate::status::why::{Why, awaiting_predecessor, why_in};
-use crate::timeline::{Line, essence};
+use crate::observed::heard::Heard;
+use crate::recorded::current_node::out_since;
+use crate::recorded::events;
+use crate::recorded::old_streams::estimate_by_text;
+use crate::recorded::why::{Why, awaiting_predecessor, why_in};
+use crate::render::plan::{PlanView, Wording};
+use crate::render::timeline::{Line, essence};
+use crate::summary::overview::Overview;
+use crate::summary::progress::Progress;
+use crate::summary::verdict::Verdict;
 use crate::update::event::Event;
 use crate::update::state::{Recorded, State};
 use crate::update::strategy::Strategy;
 use crate::update::task::Run;
-use crate::verdict::Verdict;
 
 impl Account {
     /// Builds the account of an update from its history and the `state` that the history folds to.

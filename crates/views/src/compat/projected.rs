@@ -7,10 +7,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::Span;
 use crate::aggregate::{Activity, Spec, means_down};
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
+use crate::recorded::Span;
 use crate::update::event::*;
 use crate::update::plan::Waiver;
 use crate::update::state::{

@@ -1,17 +1,18 @@
-//! Screens, tables, and the wording that the status, the plan and the timeline share.
+//! The vocabulary: screens and tables, codes, commands, and the wording that every other layer shares.
 
 mod ansi;
-#[doc(hidden)]
-pub mod canary;
+pub(crate) mod codes;
+pub(crate) mod commands;
 pub mod gate;
 pub mod operation;
+pub(crate) mod repair;
 #[doc(hidden)]
 pub mod screen;
 pub(crate) mod server_versions;
 
 use crate::domain::ids::NodeName;
 use crate::domain::words::shell_word;
-use crate::seconds_between;
+use crate::update::event::Role;
 
 /// Joins node names with commas.
 pub(crate) fn names(nodes: &[NodeName]) -> String {
@@ -65,6 +66,19 @@ pub fn short_seconds(seconds: f64) -> String {
 /// Formats the time from `since` to `until`. With `or_earlier`, the period may have begun before `since`.
 pub(crate) fn length(since: jiff::Timestamp, or_earlier: bool, until: jiff::Timestamp) -> String {
     format!("{}{}", if or_earlier { "at least " } else { "" }, short_seconds(seconds_between(since, until)))
+}
+
+/// Seconds from `a` to `b`. The result is clamped at zero because the clocks of different writers can disagree.
+pub(crate) fn seconds_between(a: jiff::Timestamp, b: jiff::Timestamp) -> f64 {
+    crate::update::state::round_ms(b.duration_since(a).as_secs_f64().max(0.0))
+}
+
+pub(crate) fn role_word(role: Role) -> &'static str {
+    match role {
+        Role::Leader => "leader",
+        Role::Follower => "follower",
+        Role::ReadOnlyReplica => "replica",
+    }
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use crate::aggregate::{Operation, Outcome, ScavengeStep, Spec, Update};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::scavenge::Scavenge;
+use crate::text::{names, quoted, short_seconds};
 use crate::update::event::{CheckOutcome, PlannedCheck, UpdatePlanned, UpdateRequested};
 use crate::update::state::MISSING_MEMBER;
 use crate::update::strategy::wanted_types;
-use crate::{names, quoted, short_seconds};
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
 pub fn noun(operation: &Operation) -> String {
@@ -90,7 +90,7 @@ pub fn planned_erasure(
     let Operation::Scavenge(scavenge) = operation else { return None };
     let is_missing = |check: &PlannedCheck| check.code == MISSING_MEMBER && check.outcome == Some(CheckOutcome::Failed);
     let nodes = match plan.filter(|plan| plan.checks.iter().any(is_missing)) {
-        Some(plan) => format!(", only on {}", crate::names(&plan.order)),
+        Some(plan) => format!(", only on {}", crate::text::names(&plan.order)),
         None if request.nodes.is_some() => ", on the selected nodes only".to_owned(),
         None => String::new(),
     };

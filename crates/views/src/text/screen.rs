@@ -7,7 +7,7 @@
 use std::fmt;
 
 use crate::domain::ids::UpdateId;
-use crate::{columns, plain};
+use crate::text::{columns, plain};
 
 /// How much a screen shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::domain::ids::NodeName;
+use crate::text::{names, plain};
 use crate::update::event::UpdatePlanned;
-use crate::{names, plain};
 
 /// The server version of each member, or `None` for a member that reports none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

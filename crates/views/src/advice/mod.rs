@@ -1,0 +1,26 @@
+//! What an operator should know and do: one status for every output. Start at `Account::build`, in `account.rs`.
+//!
+//! ```text
+//! stream ─▶ Update::current_node ─┐
+//! ClusterPoller ─▶ ClusterPoll ───┼─▶ Account, with its Status ─▶ terminal, API, page, report, alerts, metrics
+//! heartbeats ─▶ Heard ────────────┘
+//! ```
+//!
+//! | question | module |
+//! | --- | --- |
+//! | Is the cluster healthy? | `cluster` |
+//! | What should an operator know? | `notices`, and `trouble` for the released form of the update's problem |
+//! | What should they do? | `steps` |
+//! | Does the update's end raise an alert? | `final_alerts` and `final_incident` |
+
+pub(crate) mod account;
+#[doc(hidden)]
+pub(crate) mod cluster;
+#[doc(hidden)]
+pub mod final_alerts;
+#[doc(hidden)]
+pub mod final_incident;
+pub(crate) mod notices;
+#[doc(hidden)]
+pub mod steps;
+pub mod trouble;

@@ -1,0 +1,143 @@
+//! A notice: one thing that an operator should know about a cluster or an update. Every output renders the same list.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
+use crate::recorded::why::Why;
+use crate::text::{length, plain};
+use crate::update::event::Number;
+
+/// A problem that clears within this time raises no alert.
+pub const ALERT_DELAY: Duration = Duration::from_secs(10);
+
+/// How urgent a notice is, most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Severity {
+    /// An operator is needed. While the update is unfinished, an alert is sent.
+    Alert,
+    Warning,
+    Info,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Notice {
+    /// A stable code.
+    pub code: String,
+    pub severity: Severity,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeName>,
+    /// A few words that precede the message, such as `esdb-2 is DOWN`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
+    pub message: String,
+    /// What to do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
+    /// The command to run next, if one command helps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// Whether the status's steps replace the remedy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub in_steps: bool,
+    /// When the condition began, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// Whether it may have begun before `since`, when nothing was watching.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub or_earlier: bool,
+    /// When the instance start is next retried. While a retry is in progress, this time is not in the future.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_try: Option<Timestamp>,
+    #[serde(skip)]
+    pub(crate) numbers: Vec<Number>,
+    /// Identifies the problem of an alert. It stays the same across retries.
+    #[serde(skip)]
+    pub key: String,
+    /// How long the problem had existed when the notice was made, or zero if that is unknown.
+    #[serde(skip)]
+    pub lasted: Duration,
+    /// How long the problem must last before an alert is sent.
+    #[serde(skip)]
+    pub delay: Duration,
+}
+
+impl Notice {
+    pub(crate) fn new(severity: Severity, code: Code, node: Option<&NodeName>, message: String) -> Self {
+        Self::with_stored_code(severity, code.as_str(), node, message)
+    }
+
+    /// A notice with a code from a stream, which may be EC2's or a later release's.
+    pub(crate) fn with_stored_code(severity: Severity, code: &str, node: Option<&NodeName>, message: String) -> Self {
+        Self {
+            code: code.to_owned(),
+            severity,
+            node: node.cloned(),
+            title: None,
+            message,
+            remedy: None,
+            command: None,
+            in_steps: false,
+            since: None,
+            or_earlier: false,
+            next_try: None,
+            numbers: Vec::new(),
+            key: node.map_or_else(|| code.to_owned(), |node| format!("{code} {node}")),
+            lasted: Duration::ZERO,
+            delay: ALERT_DELAY,
+        }
+    }
+
+    pub(crate) fn since(self, since: Option<Timestamp>, now: Timestamp) -> Self {
+        let lasted = since.and_then(|since| Duration::try_from(now.duration_since(since)).ok());
+        Self { since, lasted: lasted.unwrap_or_default(), ..self }
+    }
+
+    /// The cause and the remedy.
+    pub(crate) fn why(&self) -> Why {
+        Why {
+            numbers: self.numbers.clone(),
+            remedy: self.remedy.clone(),
+            ..Why::with_stored_code(&self.code, &self.message)
+        }
+    }
+
+    /// The title and its times, such as `esdb-4 is DOWN (1m20s); next attempt at 20:26:10 UTC`.
+    pub fn headline(&self, now: Timestamp) -> String {
+        let age = self.since.map(|since| length(since, self.or_earlier, now));
+        headline(self.title.as_ref().unwrap_or(&self.message), age, self.next_try, now)
+    }
+
+    /// The headline, the code and the message, as one line for a terminal.
+    pub fn line(&self, now: Timestamp) -> String {
+        plain(&match &self.title {
+            Some(_) => format!("{}: {}", self.headline(now), self.why().what()),
+            None if self.severity == Severity::Info => self.message.clone(),
+            None => format!("WARNING: {}: {}", self.code, self.message),
+        })
+    }
+
+    /// [`Self::line`], followed by what to do.
+    pub fn advice(&self, now: Timestamp) -> String {
+        match &self.remedy {
+            Some(remedy) => format!("{}; {}", self.line(now), plain(remedy)),
+            None => self.line(now),
+        }
+    }
+}
+
+pub(crate) fn headline(title: &str, age: Option<String>, next_try: Option<Timestamp>, now: Timestamp) -> String {
+    let retry = match next_try {
+        Some(next) if next > now => format!("; next attempt at {}", next.strftime("%H:%M:%S UTC")),
+        Some(_) => "; retrying the start now".to_owned(),
+        None => String::new(),
+    };
+    format!("{}{}{retry}", plain(title), age.map(|age| format!(" ({age})")).unwrap_or_default())
+}

@@ -1,0 +1,73 @@
+//! The live observations from which an update's problem is diagnosed, and the released form of that problem.
+//!
+//! Two released names differ from today's terms: [`Trouble`] is a problem that needs attention, and [`Heard`] has the
+//! liveness of the worker.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+pub use super::account::Account;
+use crate::advice::notices::notice::{self, Notice};
+pub use crate::compat::down_since;
+use crate::domain::ids::NodeName;
+pub use crate::observed::heard::{Heard, Restarts, STORE_AWAY_AFTER};
+use crate::recorded::why::Why;
+#[doc(hidden)]
+pub use crate::text::codes::is_observed;
+pub use crate::text::codes::{STORE_AWAY, WORKER_KEEPS_ENDING};
+use crate::text::length;
+
+/// A problem that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Trouble {
+    /// A short title, such as `esdb-4 is DOWN`.
+    pub title: String,
+    /// The affected node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeName>,
+    /// When the update took the node out of service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// When the instance start is next retried. While a retry is in progress, this time is not in the future.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_try: Option<Timestamp>,
+    /// The cause and the remedy.
+    #[serde(flatten)]
+    pub why: Why,
+    /// Identifies the problem for deduplication. It stays the same across retries.
+    #[serde(skip)]
+    pub key: String,
+    /// How long the problem had existed when it was detected, or zero if that is unknown.
+    #[serde(skip)]
+    pub lasted: Duration,
+    /// The time of the diagnosis.
+    #[serde(skip)]
+    at: Timestamp,
+}
+
+impl Trouble {
+    /// The released form of an alert.
+    pub(crate) fn of(alert: &Notice, at: Timestamp) -> Self {
+        let Notice { node, title, since, next_try, key, lasted, .. } = alert.clone();
+        Self { title: title.unwrap_or_default(), node, since, next_try, why: alert.why(), key, lasted, at }
+    }
+
+    /// The first line of the status, such as `esdb-4 is DOWN (1m20s); next attempt at 20:26:10 UTC`.
+    pub fn headline(&self) -> String {
+        notice::headline(&self.title, self.since.map(|since| length(since, false, self.at)), self.next_try, self.at)
+    }
+
+    /// The headline, cause and remedy in one line.
+    pub fn line(&self) -> String {
+        format!("{}: {}", self.headline(), self.why.line())
+    }
+
+    /// Whether the problem comes from live observations and is not recorded in the update's history.
+    pub fn is_heard(&self) -> bool {
+        is_observed(&self.why.code)
+    }
+}

@@ -1,0 +1,42 @@
+//! Fallbacks for streams of older releases, whose events lack some fields.
+//!
+//! This is the only module of this crate that derives facts from the prose of events. The phrases here must keep
+//! matching what those releases wrote, whatever the current wording is.
+
+use crate::aggregate::{Extension, History};
+use crate::domain::ids::NodeName;
+use crate::recorded::events;
+use crate::update::event::{Event, Evidence};
+use crate::update::plan::foretold;
+use crate::update::state::State;
+
+/// Whether the update was accepted by a worker that recorded none of the added fields.
+pub fn lacks_added_fields(history: &History) -> bool {
+    let accepted = events(history.recorded()).find(|(_, event)| matches!(event, Event::UpdateAccepted(_)));
+    let added_fields = accepted.and_then(|(recorded, _)| history.extension(recorded.revision));
+    !matches!(added_fields, Some(Extension::Accepted(_)))
+}
+
+/// The nodes that the text of the current park or delay reports as unresponsive.
+pub fn unresponsive_by_text(state: &State) -> Vec<NodeName> {
+    let text = match (&state.parked, &state.delayed) {
+        (Some(parked), _) => parked.found.as_str(),
+        (None, Some(delay)) => delay.detail.as_str(),
+        (None, None) => return Vec::new(),
+    };
+
+    // The leading space keeps a node's name from matching the end of a longer one.
+    let text = format!(" {text}");
+    let members = state.plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node);
+    members.filter(|node| text.contains(&format!(" {node} does not answer"))).cloned().collect()
+}
+
+/// EC2's message for `code`, which older workers recorded only as evidence of the form `code: message`.
+pub(crate) fn ec2_message_by_text<'a>(code: &str, observed: &'a [Evidence]) -> Option<&'a str> {
+    observed.iter().filter(|e| e.by == "ec2").find_map(|e| e.what.strip_prefix(code)?.strip_prefix(": "))
+}
+
+/// The estimated seconds per node, parsed from the text of the plan's checks.
+pub(crate) fn estimate_by_text(state: &State) -> Option<f64> {
+    foretold(state.plan.as_ref()?)
+}

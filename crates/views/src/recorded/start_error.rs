@@ -1,0 +1,37 @@
+//! EC2's explanation of a failed instance start. The folded state keeps only the error code.
+
+use crate::aggregate::{Extension, History};
+use crate::domain::ids::Revision;
+use crate::recorded::events;
+use crate::recorded::old_streams::ec2_message_by_text;
+use crate::update::event::Event;
+use crate::update::state::FirstFailure;
+
+pub(crate) struct StartError<'a> {
+    code: &'a str,
+    pub message: &'a str,
+}
+
+impl<'a> StartError<'a> {
+    /// The last failed start, if EC2 explained it.
+    pub fn last(history: &'a History) -> Option<Self> {
+        Self::last_before(history, history.next_revision())
+    }
+
+    /// The failed start that caused the update's failure, if one did and EC2 explained it.
+    pub fn causing(failure: &FirstFailure, history: &'a History) -> Option<Self> {
+        Self::last_before(history, failure.revision).filter(|error| error.code == failure.code)
+    }
+
+    fn last_before(history: &'a History, limit: Revision) -> Option<Self> {
+        let mut earlier = events(history.recorded()).rev().filter(|(recorded, _)| recorded.revision < limit);
+        let (revision, failure) = earlier.find_map(|(recorded, event)| {
+            if let Event::InstanceStartFailed(failure) = event { Some((recorded.revision, failure)) } else { None }
+        })?;
+        let message = match history.extension(revision) {
+            Some(Extension::StartFailed(explanation)) => &explanation.ec2_message,
+            _ => ec2_message_by_text(&failure.code, &failure.observed)?,
+        };
+        Some(Self { code: &failure.code, message })
+    }
+}

@@ -1,0 +1,55 @@
+//! Describes an update that is being cancelled or rolled back.
+
+use super::Why;
+use crate::aggregate::{Activity, CurrentNode, Operation, Service, Update};
+use crate::domain::reason::Code;
+use crate::text::short_seconds;
+use crate::update::state::State;
+
+/// When an update that selects no further node ends.
+#[doc(hidden)]
+pub fn when_it_ends(state: &State) -> &'static str {
+    if state.in_hand.is_some() { "once its current node is back in service" } else { "after its cleanup" }
+}
+
+/// When a cancelled update ends. The worker interrupts neither a command nor the wait for its restart.
+#[doc(hidden)]
+pub fn when_cancelled(update: &Update) -> String {
+    match (&update.spec().operation, update.current_node(), update.awaited_restart()) {
+        (Operation::Run(run), Some(CurrentNode { node, activity: Activity::Task, service, .. }), _) => {
+            let mut when = format!("once command `{}` has finished on {node}", run.command);
+            if let Some((deadline, restart)) = update.command_deadline() {
+                when += &format!(" or times out at {} UTC", deadline.strftime("%H:%M:%S"));
+                if let Some(restart) = restart {
+                    when += &format!(", plus up to {} for a pending restart", short_seconds(restart.wait_seconds));
+                }
+            }
+            if service == Service::Down {
+                when += "; the node must also be back in service";
+            }
+            when
+        }
+        (_, Some(CurrentNode { node, service: Service::AwaitsRestart, .. }), Some(restart)) => {
+            let limit = short_seconds(restart.wait_seconds);
+            format!("once {node} has restarted, or {limit} after its command if it does not")
+        }
+        _ => when_it_ends(update.state()).to_owned(),
+    }
+}
+
+pub(super) fn ending(state: &State, operation: &Operation) -> Option<Why> {
+    let when = when_it_ends(state);
+    if state.cancelled.is_some() {
+        return Some(Why::of(Code::CANCELLING, format!("the update was cancelled and ends {when}")));
+    }
+    if !state.goes_back() {
+        return None;
+    }
+
+    let detail = if operation.is_reversible() {
+        "restoring the previous instance type of the updated nodes".to_owned()
+    } else {
+        format!("the operation cannot be undone; the update ends {when}")
+    };
+    Some(Why::of(Code::ROLLING_BACK, detail))
+}

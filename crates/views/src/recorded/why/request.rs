@@ -1,0 +1,50 @@
+//! Describes a request that has no plan yet.
+
+use super::Why;
+use crate::domain::ids::UpdateId;
+use crate::domain::reason::Code;
+use crate::text::{seconds_between, short_seconds};
+use crate::update::state::State;
+
+pub(super) fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
+    if state.plan.is_some() {
+        return None;
+    }
+    if state.last.is_none() {
+        return Some(Why::of(Code::NO_REQUEST, "the update's stream is empty"));
+    }
+    if let Some(bad) = &state.bad_request {
+        return Some(Why::with_stored_code(&bad.code, bad.found.as_str()).remedy(bad.remedy.as_str()));
+    }
+
+    let request = state.request.as_ref();
+    if state.holder.is_none() {
+        // Only the superseded update's own stream shows whether it has ended.
+        let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(&update, state, now)) };
+        let waits = format!("requested {} ago; starts when update {old} has ended", waited(state, now));
+        return Some(Why::of(Code::WAITS_FOR_SUPERSEDED, waits).remedy(status_remedy(old)));
+    }
+
+    let not_before = request.and_then(|r| r.not_before).filter(|at| *at > now);
+    Some(match not_before {
+        Some(at) => Why::of(Code::NOT_BEFORE, format!("scheduled to start at {at}")),
+        None => Why::of(Code::SURVEYING, "inspecting the cluster and its instances"),
+    })
+}
+
+/// The time since the request.
+fn waited(state: &State, now: jiff::Timestamp) -> String {
+    short_seconds(state.requested_at.map_or(0.0, |at| seconds_between(at, now)))
+}
+
+pub(super) fn status_remedy(other: UpdateId) -> String {
+    format!("check that update: `esdb-rollout status {other}`")
+}
+
+pub(super) fn no_worker(id: &dyn std::fmt::Display, state: &State, now: jiff::Timestamp) -> Why {
+    Why::of(Code::NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now)))
+        .remedy(format!(
+            "start a worker that is configured for this event store and this cluster: `esdb-rollout worker`; without a \
+             standing worker: `esdb-rollout apply --update {id}`"
+        ))
+}

@@ -1,0 +1,104 @@
+//! An update's status as a pipe gets it, and the parts that a terminal shows too.
+
+use std::fmt;
+
+use crate::advice::account::Account;
+use crate::advice::notices::notice::{Notice, Severity};
+use crate::advice::notices::update_notices::REQUEST_QUEUED;
+use crate::advice::steps;
+use crate::render::operator_actions;
+use crate::summary::overview::Overview;
+use crate::text::codes::is_of_the_cluster;
+use crate::text::screen::Screen;
+
+impl Account {
+    /// The cluster and the steps, and then every detail of the update.
+    #[doc(hidden)]
+    pub fn full_screen(&self) -> Screen {
+        let status = &self.status;
+        let mut screen = Screen::default();
+
+        // A task's failure is the root cause, so only the state of the cluster precedes it.
+        if status.headline.is_none() {
+            screen.append(self.task_failure());
+        }
+        screen.append(self.present());
+        screen.push_all(steps::lines(&status.steps));
+        screen.push_all(self.if_killed.clone());
+        if status.headline.is_some() || !status.steps.is_empty() {
+            screen.push("");
+        }
+
+        if status.headline.is_some() {
+            screen.append(self.task_failure());
+        }
+        screen.push_all(self.other_problem());
+
+        // The present roles matter only while the update can still act on them.
+        let members = if self.progress.is_unfinished() { self.polled_members() } else { &[] };
+        screen.append(self.remainder().screen(members, status.at, self.other_notices()));
+        screen.push_all(self.remedies_for_nodes_left_down());
+        screen.push_all(self.upcoming_approval());
+
+        if !self.operator_actions.is_empty() {
+            screen.push("");
+            screen.append(operator_actions::table(&self.operator_actions));
+        }
+        screen
+    }
+
+    pub(super) fn task_failure(&self) -> Screen {
+        self.progress.task_failure.as_ref().map(|failure| failure.screen()).unwrap_or_default()
+    }
+
+    /// The reason for a wait that needs an operator. It precedes the steps to take.
+    pub(super) fn leading_problem(&self) -> Option<&Notice> {
+        if self.progress.waiting.is_some() { self.own_problem() } else { None }
+    }
+
+    /// The problem if it does not lead. That of an ended update is a node that it left down, which its record shows.
+    pub(super) fn other_problem(&self) -> Option<String> {
+        let problem = self.own_problem()?;
+        if !self.progress.is_unfinished() || self.leading_problem().is_some() || self.status.has_title_of(problem) {
+            return None;
+        }
+        Some(problem.headline(self.status.at))
+    }
+
+    /// The progress, without what the problems and the steps already say.
+    pub(super) fn remainder(&self) -> Overview {
+        let mut progress = self.progress.clone();
+        progress.worker_silent_seconds = None;
+        let has_newer_source = self.problem.is_some() || self.status.headline.is_some();
+        if progress.is_unfinished() && has_newer_source {
+            progress.not_running.clear();
+        }
+
+        progress.waiting.take_if(|why| self.leading_problem().is_some() || is_of_the_cluster(&why.code));
+        if let Some(waiting) = &mut progress.waiting
+            && self.is_wait_in_steps()
+        {
+            waiting.remedy = None;
+        }
+        progress
+    }
+
+    /// The notices that no other line shows.
+    pub(super) fn other_notices(&self) -> Vec<String> {
+        let waiting = self.progress.waiting.as_ref().map(|why| why.code.as_str());
+        let is_shown = |notice: &&Notice| {
+            let code = notice.code.as_str();
+            let is_the_wait = notice.severity == Severity::Info && waiting == Some(code);
+            notice.severity == Severity::Alert || is_of_the_cluster(code) || code == REQUEST_QUEUED || is_the_wait
+        };
+
+        let others = self.status.notices.iter().filter(|notice| !is_shown(notice));
+        others.map(|notice| notice.line(self.status.at)).collect()
+    }
+}
+
+impl fmt::Display for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.full_screen().fmt(f)
+    }
+}

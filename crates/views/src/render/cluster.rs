@@ -1,0 +1,107 @@
+//! The first lines of a status in a terminal: the cluster, what is wrong, and the steps to take.
+
+use std::fmt;
+
+use crate::advice::cluster::Status;
+use crate::advice::notices::notice::Notice;
+use crate::advice::notices::problem::{AWAITS_APPROVAL, IS_PAUSED, is_covered};
+use crate::advice::steps;
+use crate::domain::reason;
+use crate::text::codes::is_of_the_cluster;
+use crate::text::screen::{Form, Screen, Text};
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.screen().fmt(f)
+    }
+}
+
+impl Status {
+    /// The headline, the notices about the cluster and its queued requests, and the steps.
+    pub fn screen(&self) -> Screen {
+        let mut screen = Screen::of_lines(self.headline.clone());
+        screen.push_all(self.problem_lines(None));
+        screen.push_all(steps::lines(&self.steps));
+        screen
+    }
+
+    /// The same with a table of the members. A terminal gets the steps last.
+    pub fn screen_with_members(&self, form: Form) -> Screen {
+        if form == Form::Full {
+            let mut screen = self.screen();
+            screen.append(self.table());
+            return screen;
+        }
+
+        let mut screen = Screen::of_lines(self.headline.clone());
+        screen.push_all(self.problem_lines(None));
+        screen.append(self.table());
+        screen.push_all(steps::lines(&self.steps));
+        screen
+    }
+
+    fn table(&self) -> Screen {
+        if self.members.iter().all(|member| member.name.as_str() == member.address.to_string()) {
+            let rows = self.members.iter().map(|m| vec![m.name.to_string(), m.summary(self.at)]);
+            return Screen::of_table(&["NODE", "NOW"], rows);
+        }
+        let rows = self.members.iter().map(|m| vec![m.name.to_string(), m.address.to_string(), m.summary(self.at)]);
+        Screen::of_table(&["NODE", "ADDRESS", "NOW"], rows)
+    }
+
+    /// One line for each notice about the cluster or its queued requests, and for the update's `problem`.
+    pub(crate) fn problem_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
+        let notices = self.notices.iter().filter(|n| is_of_the_cluster(&n.code) || n.code == reason::REQUEST_QUEUED);
+        self.lines(notices, problem)
+    }
+
+    /// One line for each alert about the cluster, for the update's `problem`, and for each step.
+    #[doc(hidden)]
+    pub fn attention_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
+        let mut lines = self.alert_lines(problem);
+        lines.extend(steps::lines(&self.steps).into_iter().map(Text::from));
+        lines
+    }
+
+    /// The same without the steps.
+    #[doc(hidden)]
+    pub fn alert_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
+        let alerts = self.alerts().filter(|alert| is_of_the_cluster(&alert.code));
+        self.lines(alerts, problem.filter(|problem| !is_of_the_cluster(&problem.code)))
+    }
+
+    fn lines<'a>(&self, notices: impl Iterator<Item = &'a Notice>, problem: Option<&Notice>) -> Vec<Text> {
+        let with_remedy = |line: Text, notice: &Notice| match &notice.remedy {
+            Some(remedy) if !notice.in_steps => line.then(format!("; {remedy}")),
+            _ => line,
+        };
+        let notices = notices.map(|notice| with_remedy(notice.line(self.at).into(), notice));
+        notices.chain(problem.map(|problem| with_remedy(self.problem_line(problem), problem))).collect()
+    }
+
+    fn problem_line(&self, problem: &Notice) -> Text {
+        let is_title_implied =
+            matches!(problem.title.as_deref(), Some(AWAITS_APPROVAL | IS_PAUSED)) || self.has_title_of(problem);
+        let why = problem.why();
+
+        if why.quotes_a_pause() {
+            if is_title_implied {
+                why.text()
+            } else {
+                Text::from(problem.headline(self.at)).then(": ").then(why.text())
+            }
+        } else if !is_title_implied {
+            problem.line(self.at).into()
+        } else if problem.message.starts_with(&problem.code) {
+            problem.message.as_str().into()
+        } else {
+            why.what().into()
+        }
+    }
+
+    /// Whether a notice about the cluster says what the title of the update's problem says.
+    pub(crate) fn has_title_of(&self, problem: &Notice) -> bool {
+        is_covered(problem, self)
+            || self.alerts().any(|alert| is_of_the_cluster(&alert.code) && alert.title == problem.title)
+    }
+}

@@ -1,0 +1,14 @@
+//! The screens and documents: an update's status, a cluster's members, a plan and a history.
+//!
+//! Most are methods of the types of lower layers, which must not call them.
+
+mod account;
+pub mod article;
+mod cluster;
+#[doc(hidden)]
+pub mod inventory;
+mod operator_actions;
+mod overview;
+pub mod plan;
+mod progress;
+pub mod timeline;

@@ -1,0 +1,362 @@
+//! The output of `plan`: whether the update can start, the findings of the preflight checks, and the steps in order.
+
+mod canary;
+mod checks;
+mod fact;
+mod findings;
+mod nearest_size;
+mod operation_plan;
+mod schedule;
+mod text;
+#[doc(hidden)]
+pub(crate) mod verdict;
+
+use serde::Serialize;
+
+#[doc(hidden)]
+pub use self::fact::labelled;
+pub use self::findings::{node_label, passed_parts};
+#[doc(hidden)]
+pub use self::nearest_size::with_nearest_size;
+pub use self::operation_plan::{OperationPlan, PlannedFreeze};
+pub use self::schedule::not_yet;
+#[doc(hidden)]
+pub use self::schedule::past_start;
+#[doc(hidden)]
+pub use self::text::Usage;
+pub(crate) use self::text::Wording;
+use self::verdict::PlanVerdict;
+use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
+use crate::domain::reason::{self, Code};
+use crate::update::event::{PlannedCheck, Reason, Role, UpdateRequested};
+use crate::update::plan::Assessment;
+use crate::update::state::FROZEN;
+use crate::update::strategy::Strategy;
+
+/// The planned update of one node.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlannedStep {
+    /// The node's name.
+    pub node: NodeName,
+    /// The node's current role.
+    pub role: Role,
+    /// The ID of the node's instance.
+    pub instance: InstanceId,
+    /// The node's advertised address.
+    pub address: Address,
+    /// The instance's Availability Zone.
+    pub zone: Option<String>,
+    /// The current instance type.
+    pub from_type: InstanceType,
+    /// The instance type after the update.
+    pub to_type: InstanceType,
+    /// The number of leader elections that this step causes.
+    pub elections: u32,
+    /// Predicted seconds out of service, or `None` if there is no history to predict from.
+    pub out_of_service_seconds: Option<f64>,
+    /// Why the node is skipped, if it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub already: Option<String>,
+}
+
+/// A plan, for display as text or JSON.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlanView {
+    /// `ready`, `readyWithWarnings` or `refused`.
+    pub verdict: &'static str,
+    /// The name of the cluster to update.
+    pub cluster: ClusterName,
+    /// The operation on each node.
+    pub strategy: Strategy,
+    /// The target type of a resize.
+    pub target_instance_type: Option<InstanceType>,
+    /// The plan digest, or `None` if the plan is incomplete.
+    pub digest: Option<String>,
+    /// The number of voters.
+    pub voters: Option<u32>,
+    /// The steps, in order.
+    pub steps: Vec<PlannedStep>,
+    /// The total number of leader elections.
+    pub elections: u32,
+    /// Predicted total seconds with one node out of service, or `None` if there is no history to predict from.
+    pub exposure_seconds: Option<f64>,
+    /// Why the update would be rejected.
+    pub reasons: Vec<Reason>,
+    /// The result of every check, in its stored form.
+    pub checks: Vec<PlannedCheck>,
+}
+
+impl PlanView {
+    /// Builds the view of an assessment. `refused` lists additional reasons to reject the request.
+    pub fn of(request: &UpdateRequested, found: &Assessment, refused: Vec<Reason>) -> Self {
+        let mut reasons = refused;
+        reasons.extend(found.reasons.iter().cloned());
+        if found.reasons.is_empty() && !found.missing.is_empty() {
+            reasons.push(Reason::of(
+                Code::CLUSTER_NOT_OBSERVABLE,
+                found.missing.join(", "),
+                "a response from every expected member, and its instance's state from EC2",
+                "repair the cluster or the network connection to it, and try again",
+            ));
+        }
+
+        let verdict = if !reasons.is_empty() {
+            PlanVerdict::REFUSED
+        } else if found.warnings().next().is_some() {
+            PlanVerdict::READY_WITH_WARNINGS
+        } else {
+            PlanVerdict::READY
+        };
+
+        let complete_plan = if found.missing.is_empty() { found.plan.as_ref() } else { None };
+        let steps = steps(found);
+        let exposure_seconds =
+            if steps.is_empty() { None } else { steps.iter().map(|step| step.out_of_service_seconds).sum() };
+        Self {
+            verdict,
+            cluster: request.cluster.clone(),
+            strategy: request.strategy,
+            target_instance_type: request.target_instance_type.clone(),
+            digest: complete_plan.map(|plan| plan.digest.clone()),
+            voters: found.plan.as_ref().map(|plan| plan.voters.0),
+            elections: steps.iter().map(|step| step.elections).sum(),
+            exposure_seconds,
+            steps,
+            reasons,
+            checks: found.checks.clone(),
+        }
+    }
+
+    /// Whether the plan is refused, unless its only obstacle is a change freeze or the lack of a worker.
+    fn needs_a_fix(&self) -> bool {
+        self.is_refused() && !self.only_frozen() && !self.only_lacks_a_worker()
+    }
+
+    /// Whether at least one node would be updated. Also true if the steps are unknown.
+    pub fn has_work(&self) -> bool {
+        self.steps.is_empty() || self.steps.iter().any(|s| s.already.is_none())
+    }
+
+    /// Whether the only obstacle is that no worker would pick up the request, so that the steps are valid.
+    pub fn only_lacks_a_worker(&self) -> bool {
+        let [only] = self.reasons.as_slice() else { return false };
+        only.code == reason::NO_WORKER || only.code == reason::STORE_NOT_INITIALISED
+    }
+
+    /// Whether a change freeze is the only obstacle.
+    fn only_frozen(&self) -> bool {
+        matches!(self.reasons.as_slice(), [only] if only.code == FROZEN)
+    }
+}
+
+fn steps(found: &Assessment) -> Vec<PlannedStep> {
+    let Some(plan) = &found.plan else { return Vec::new() };
+    let planned_step = |step: &crate::update::plan::ForetoldStep| {
+        let member = plan.members.iter().find(|member| member.node == step.node)?;
+        Some(PlannedStep {
+            node: member.node.clone(),
+            role: member.role,
+            instance: member.instance.clone(),
+            address: member.address.clone(),
+            zone: member.zone.clone(),
+            from_type: member.old_type.clone(),
+            to_type: member.new_type.clone(),
+            elections: step.elections,
+            out_of_service_seconds: step.out_of_service,
+            already: step.already.clone(),
+        })
+    };
+    found.steps.iter().filter_map(planned_step).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::aggregate::Operation;
+    use crate::test_history::request;
+    use crate::text::screen::{Form, Screen};
+    use crate::update::event::{CheckOutcome, Severity, Window};
+    use crate::update::plan::NO_HISTORY;
+
+    fn check(code: &str, outcome: CheckOutcome, severity: Severity) -> PlannedCheck {
+        let (wanted, remedy) = (Some("better".into()), Some("repair it".into()));
+        let (outcome, severity) = (Some(outcome), Some(severity));
+        PlannedCheck {
+            code: code.into(),
+            found: "x".into(),
+            outcome,
+            severity,
+            wanted,
+            remedy,
+            ..PlannedCheck::default()
+        }
+    }
+
+    fn found(checks: Vec<PlannedCheck>) -> Assessment {
+        Assessment { checks, reasons: vec![], missing: vec![], plan: None, steps: vec![], cluster_id: String::new() }
+    }
+
+    #[test]
+    fn the_label_of_a_finding_does_not_depend_on_its_text() {
+        for (code, outcome, label) in [
+            ("creditsLost", CheckOutcome::Failed, None),
+            ("creditsLost", CheckOutcome::Unknown, Some("a")),
+            ("burstableType", CheckOutcome::Failed, Some("a")),
+            ("ofANewerRelease", CheckOutcome::Failed, Some("a")),
+        ] {
+            let (node, found) = (Some("a".into()), "t3.large is a burstable type".into());
+            let check = PlannedCheck { node, found, ..check(code, outcome, Severity::Warn) };
+            assert_eq!(node_label(&check), label, "{code}");
+        }
+    }
+
+    #[test]
+    fn a_member_that_is_down_has_one_warning() {
+        let of = |node: &str, code, outcome| PlannedCheck {
+            node: Some(node.into()),
+            ..check(code, outcome, Severity::Warn)
+        };
+        let checks = vec![
+            of("a", reason::MEMBER_DOWN, CheckOutcome::Failed),
+            of("a", "scavengeRunning", CheckOutcome::Unknown),
+            of("a", "inMemoryDatabase", CheckOutcome::Unknown),
+            of("b", "inMemoryDatabase", CheckOutcome::Unknown),
+        ];
+        let request = serde_json::from_value(serde_json::json!({ "cluster": "prod" })).unwrap();
+        let text = Screen::of_lines(PlanView::of(&request, &found(checks), vec![]).finding_lines(false, Form::Full))
+            .to_string();
+        assert!(text.contains("not checked there: scavengeRunning, inMemoryDatabase"), "{text}");
+        assert!(text.matches("warning").count() == 2 && text.contains("inMemoryDatabase: b: unknown"), "{text}");
+    }
+
+    #[test]
+    fn the_verdict_precedes_the_findings_and_remedies() {
+        let mut waived = check("stopProtection", CheckOutcome::Failed, Severity::Refuse);
+        (waived.waived_by, waived.why) = (Some("ada".into()), Some("lifted at noon".into()));
+        let mut surveyed = check("oneInstanceTwoNodes", CheckOutcome::Passed, Severity::Refuse);
+        surveyed.found = "no instance matches two members".into();
+        let of = |node: &str, found: &str| PlannedCheck {
+            node: Some(node.into()),
+            found: found.into(),
+            ..check("memoryShrinks", CheckOutcome::Failed, Severity::Warn)
+        };
+        let checks = vec![
+            check("ownMachine", CheckOutcome::Passed, Severity::Refuse),
+            surveyed,
+            check("restartPolicy", CheckOutcome::Unknown, Severity::Info),
+            check("diskUnknown", CheckOutcome::Unknown, Severity::Info),
+            waived,
+            check("vcpuQuota", CheckOutcome::Unknown, Severity::Warn),
+            of("esdb-1", "8 MiB to 2 MiB"),
+            of("esdb-2", "8 MiB to 2 MiB"),
+            of("esdb-3", "4 MiB to 2 MiB"),
+        ];
+        let view = PlanView::of(&request(), &found(checks.clone()), vec![]);
+        assert_eq!(
+            view.to_string(),
+            "\
+READY, with warnings: a resize of prod to m6i.xlarge can start
+warning  vcpuQuota: unknown: x
+         fix: repair it
+warning  memoryShrinks: esdb-1, esdb-2: 8 MiB to 2 MiB
+         esdb-3: 4 MiB to 2 MiB
+         fix: repair it
+WAIVED   stopProtection: x
+         waived by ada: lifted at noon
+note     diskUnknown: unknown: x
+         fix: repair it
+"
+        );
+        let all = view.text(true);
+        for line in [
+            "passed   worker runs on a separate machine: x",
+            "passed   no instance matches two members",
+            "         required: better",
+            "note     restartPolicy: unknown: x",
+        ] {
+            assert!(all.lines().any(|l| l == line), "{line} in {all}");
+        }
+        // After a refusal, unknown checks are only listed.
+        let refused =
+            [check("spotInstance", CheckOutcome::Failed, Severity::Refuse)].into_iter().chain(checks).collect();
+        let reason = |code: &str| Reason {
+            code: code.into(),
+            found: "x".into(),
+            wanted: "better".into(),
+            remedy: "repair it".into(),
+        };
+        let reasons = vec![reason("spotInstance")];
+        let view = PlanView::of(&request(), &Assessment { reasons, ..found(refused) }, vec![]);
+        let text = view.to_string();
+        let begins = "NOT READY: a resize of prod to m6i.xlarge would be rejected\nREFUSED  spotInstance: x\n         required: better\n         fix: repair it\n";
+        assert!(text.starts_with(begins), "{text}");
+        assert!(
+            text.ends_with("not checked yet: enough vCPU quota (vcpuQuota)\n") && !text.contains("diskUnknown"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_missing_estimate_is_mentioned_only_if_the_history_could_not_be_read() {
+        for (reason, is_shown) in [(format!("{NO_HISTORY} update"), false), ("access denied".into(), true)] {
+            let exposure = PlannedCheck {
+                found: reason.clone(),
+                ..check(reason::EXPOSURE, CheckOutcome::Unknown, Severity::Info)
+            };
+            let view = PlanView::of(&request(), &found(vec![exposure]), vec![]);
+            let has_reason = |verbose| {
+                view.impact(&Wording::new(&view, &Operation::Resize), verbose)
+                    .any(|fact| fact.sentence.contains(&reason))
+            };
+            assert_eq!((has_reason(false), has_reason(true)), (is_shown, true), "{reason}");
+        }
+    }
+
+    #[test]
+    fn a_delayed_start_is_shown_with_its_time() {
+        let now: jiff::Timestamp = "2026-12-21T12:00:00Z".parse().unwrap();
+        let window = |cron: &str| Some(Window { cron: cron.into(), minutes: 180, time_zone: "Europe/Madrid".into() });
+        let at = |text: &str| Some(text.parse::<jiff::Timestamp>().unwrap());
+        let opens = |when: &str| Some(format!("no node is updated until the maintenance window opens: {when}"));
+        let rows = [
+            (None, None, None),
+            (window("0 * * * *"), None, None),
+            (None, at("2026-12-21T11:00:00Z"), None),
+            (
+                None,
+                at("2026-12-22T02:00:00Z"),
+                Some("the update starts Tue 22 Dec 02:00 (UTC), in 14 hours".to_owned()),
+            ),
+            (window("0 2 * * SAT"), None, opens("Sat 26 Dec 02:00 (Europe/Madrid), in 5 days")),
+            (
+                window("0 2 * * SAT"),
+                at("2026-12-27T00:00:00Z"),
+                opens("Sat 2 Jan 2027 02:00 (Europe/Madrid), in 12 days"),
+            ),
+        ];
+        for (window, not_before, expected) in rows {
+            assert_eq!(not_yet(&UpdateRequested { window, not_before, ..request() }, now), expected);
+        }
+    }
+
+    #[test]
+    fn verdicts() {
+        let passed = || vec![check("ownMachine", CheckOutcome::Passed, Severity::Refuse)];
+        let warned = vec![check("vcpuQuota", CheckOutcome::Unknown, Severity::Warn)];
+        assert_eq!(PlanView::of(&request(), &found(passed()), vec![]).verdict, "ready");
+        assert_eq!(PlanView::of(&request(), &found(warned), vec![]).verdict, "readyWithWarnings");
+        let unseen = Assessment { missing: vec!["esdb-1 has not responded".into()], ..found(passed()) };
+        let view = PlanView::of(&request(), &unseen, vec![]);
+        assert_eq!((view.verdict, view.reasons[0].code.as_str()), ("refused", "clusterNotObservable"));
+        assert!(view.to_string().contains("\nREFUSED  clusterNotObservable: esdb-1 has not responded\n"));
+        let reason = |code: &str| Reason { code: code.into(), ..view.reasons[0].clone() };
+        let codes: Vec<String> = PlanView::of(&request(), &unseen, vec![reason("clusterBusy")])
+            .reasons
+            .into_iter()
+            .map(|r| r.code)
+            .collect();
+        assert_eq!(codes, ["clusterBusy", "clusterNotObservable"], "both reasons are reported");
+    }
+}

@@ -1,0 +1,455 @@
+//! Adds the operation's details to a plan: the steps on each node, the hooks, the write probe and the change freeze.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use serde::{Serialize, Serializer};
+use serde_json::json;
+
+use super::canary;
+use super::fact::Fact;
+use super::findings::node_label;
+use super::nearest_size::with_nearest_size;
+use super::text::{Usage, Wording};
+use super::{PlanView, schedule};
+use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec, Update};
+use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::domain::reason::Code;
+use crate::text::operation::{planned_erasure, with_arguments};
+use crate::text::screen::{Form, Screen, Text};
+use crate::text::server_versions::ServerVersions;
+use crate::update::event::{Reason, UpdateRequested};
+use crate::update::plan::Assessment;
+use crate::update::state::FROZEN;
+
+/// The explanation of `--hold-capacity`, shown below a plan.
+const RESERVED_CAPACITY: &str = "
+capacity is reserved for each node from before its stop until it has caught up:
+  - EC2 reserves one instance of the new type and one of the old type. Each is billed like a running instance of that type
+  - this needs capacity for one more instance of the old type, too. If there is none, the node is not stopped
+  - the reservations are open, so any matching launch in the account can still use them before the node starts
+";
+
+/// What happens to all subscribers.
+const ALL_SUBSCRIBERS: &str = "must resubscribe when their node restarts or resigns";
+
+/// What happens to consumers if no node restarts.
+const PERSISTENT_SUBSCRIBERS: &str =
+    "of persistent subscriptions are disconnected when the leader resigns, and must resubscribe";
+
+/// A change freeze, as shown in a plan.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PlannedFreeze {
+    until: Timestamp,
+    /// Who froze the cluster, until when, and why.
+    message: String,
+}
+
+impl PlannedFreeze {
+    /// A freeze that ends at `until`.
+    pub fn new(until: Timestamp, message: String) -> Self {
+        Self { until, message }
+    }
+
+    /// Returns the refusal if the freeze is still in effect when the update is due to start.
+    fn blocks(&self, request: &UpdateRequested, now: Timestamp) -> Option<Reason> {
+        if schedule::due_start(request, now) >= self.until {
+            return None;
+        }
+        Some(Reason::of(
+            Code::FROZEN,
+            self.message.clone(),
+            "no change freeze when the update is due to start",
+            "end the freeze, or schedule the update with --not-before; `start` accepts the request, which then waits",
+        ))
+    }
+}
+
+/// A [`PlanView`] of any operation.
+#[derive(Clone, Debug, PartialEq)]
+pub struct OperationPlan {
+    view: PlanView,
+    spec: ResolvedSpec,
+    hooks: HookNames,
+    freeze: Option<PlannedFreeze>,
+    server_versions: ServerVersions,
+    /// What a scavenge erases if it is requested now.
+    erases: Option<String>,
+    schedule: Option<String>,
+    fallback_types: Vec<InstanceType>,
+    /// The target types and the fallback types.
+    requested_types: BTreeSet<InstanceType>,
+    low_priority_canary: Option<Fact>,
+    awaited_node: Option<NodeName>,
+    /// Whether the text calls a plan with warnings not ready.
+    #[doc(hidden)]
+    pub is_strict: bool,
+}
+
+impl OperationPlan {
+    /// Builds the plan from an assessment at `now`. `refused` lists additional reasons to refuse the request.
+    pub fn new(
+        (request, spec): (&UpdateRequested, ResolvedSpec),
+        found: &Assessment,
+        mut refused: Vec<Reason>,
+        hooks: HookNames,
+        freeze: Option<PlannedFreeze>,
+        now: Timestamp,
+    ) -> Self {
+        // A change freeze does not block a rollback.
+        if spec.spec().rolls_back.is_none()
+            && let Some(freeze) = &freeze
+            && let Some(refusal) = freeze.blocks(request, now)
+        {
+            refused.push(refusal);
+        }
+
+        let mut assessment = found.clone();
+        if let Some(warning) = schedule::past_start(request, now) {
+            assessment.checks.push(warning);
+        }
+
+        let plan = found.plan.as_ref();
+        let has_canary = spec.spec().canary.is_some();
+        Self {
+            view: PlanView::of(request, &assessment, refused),
+            schedule: schedule::line(request, now),
+            fallback_types: request.fallback_types.clone().unwrap_or_default(),
+            requested_types: request.types_to_try(),
+            low_priority_canary: if has_canary { plan.and_then(canary::low_priority) } else { None },
+            server_versions: ServerVersions::of(plan, |_| None),
+            erases: planned_erasure(spec.operation(), request, plan, now),
+            spec,
+            hooks,
+            freeze,
+            awaited_node: None,
+            is_strict: false,
+        }
+    }
+
+    /// Reports a node that is down and that keeps the superseded update `old` from ending. A resize needs no repair,
+    /// because it returns such a node to its previous type.
+    #[doc(hidden)]
+    pub fn note_superseded(&mut self, id: UpdateId, old: &Update) {
+        let Some(node) = old.node_out_of_service() else { return };
+        if old.spec().operation.is_reversible() {
+            return;
+        }
+
+        for check in &mut self.view.checks {
+            if check.code == Code::MEMBER_DOWN.as_str() && check.node.as_ref() == Some(node) {
+                check.remedy = Some(format!(
+                    "unless it is only restarting, repair {node} first, by hand: update {id} ends only once that node \
+                     is back, and this one runs nothing until then"
+                ));
+                self.awaited_node = Some(node.clone());
+            }
+        }
+    }
+
+    /// The verdict, the nodes and the checks.
+    pub fn view(&self) -> &PlanView {
+        &self.view
+    }
+
+    /// Formats the plan as text. With `verbose`, shows every check.
+    pub fn text(&self, verbose: bool) -> String {
+        self.screen(verbose).to_string()
+    }
+
+    #[doc(hidden)]
+    pub fn screen(&self, verbose: bool) -> Screen {
+        let mut screen = self.shown_view().render(&self.wording(verbose), verbose);
+        screen.append(self.afterword());
+        screen
+    }
+
+    /// The plan for a terminal.
+    #[doc(hidden)]
+    pub fn short_screen(&self, usage: &Usage) -> Screen {
+        self.short_screen_under(self.view.headline(&self.wording(false)).into(), usage)
+    }
+
+    /// The same with another headline than the verdict.
+    #[doc(hidden)]
+    pub fn short_screen_under(&self, headline: Text, usage: &Usage) -> Screen {
+        let mut screen = self.shown_view().render_short(headline, &self.wording(false), usage);
+        screen.append(self.afterword());
+        screen
+    }
+
+    /// Whether the short screen ends with a labelled line, so that further ones need no blank line before them.
+    #[doc(hidden)]
+    pub fn ends_with_a_label(&self) -> bool {
+        self.view.finding_lines(false, Form::Short).is_empty() && self.afterword().blocks().is_empty()
+    }
+
+    /// The view with the remedies that are only displayed. JSON has the ones that a worker would store.
+    fn shown_view(&self) -> PlanView {
+        let mut view = self.view.clone();
+        for refusal in &self.view.reasons {
+            let shown = with_nearest_size(refusal, self.requested_types.iter().cloned());
+            if shown == *refusal {
+                continue;
+            }
+            for check in view.checks.iter_mut().filter(|check| check.code == refusal.code) {
+                check.remedy = Some(shown.remedy.clone());
+            }
+        }
+        view
+    }
+
+    fn wording(&self, verbose: bool) -> Wording {
+        Wording {
+            keeps_serving: self.spec.disruption() == Disruption::None,
+            is_strict: self.is_strict,
+            has_canary: self.spec.spec().canary.is_some(),
+            awaited_node: self.awaited_node.clone(),
+            details: self.details(verbose),
+            notes: self.notes(),
+            ..Wording::new(&self.view, self.spec.operation())
+        }
+    }
+
+    /// What reserving capacity costs, and what a scavenge erases.
+    fn afterword(&self) -> Screen {
+        let mut screen = Screen::default();
+        if self.spec.spec().hold_capacity {
+            screen.push_all(RESERVED_CAPACITY.lines());
+        }
+
+        let has_valid_steps = !self.view.is_refused() || self.view.only_lacks_a_worker();
+        if has_valid_steps && let Some(cut_off) = &self.erases {
+            screen.push_all(format!("\nThe scavenge erases {cut_off}.\n").lines());
+        }
+        screen
+    }
+
+    /// What the cluster's applications will notice. Neither the verdict nor the digest depends on it.
+    fn notes(&self) -> Vec<Fact> {
+        let mut notes = Vec::new();
+        if !self.view.has_work() {
+            return notes;
+        }
+
+        if self.spec.disruption() != Disruption::None {
+            notes.push(Fact::new("Subscribers", ALL_SUBSCRIBERS, &format!("Subscribers {ALL_SUBSCRIBERS}.")));
+        } else if self.view.elections > 0 {
+            notes.push(Fact::new("Consumers", PERSISTENT_SUBSCRIBERS, &format!("Consumers {PERSISTENT_SUBSCRIBERS}.")));
+        }
+
+        let spec = self.spec.spec();
+        if spec.canary.is_some() || spec.probe.is_some() {
+            let writer = if spec.canary.is_some() { "canary" } else { "probe" };
+            let manual = "(docs/how-to/prepare-applications.md)";
+            notes.push(Fact::new(
+                "Readers",
+                &format!("of $all receive the {writer}'s writes, even with a separate event store {manual}"),
+                &format!(
+                    "The {writer} writes to the cluster, even with a separate event store. Readers of $all receive \
+                     those events {manual}."
+                ),
+            ));
+        }
+
+        if let Some(note) = &self.low_priority_canary {
+            notes.push(note.clone());
+        }
+        notes
+    }
+
+    /// The lines below the steps. What is off, or the same in most plans, needs `verbose`.
+    fn details(&self, verbose: bool) -> Vec<Fact> {
+        let spec = self.spec.spec();
+        let mut facts = Vec::new();
+
+        let fallbacks = Vec::from_iter(self.fallback_types.iter().map(InstanceType::as_str)).join(", ");
+        if !fallbacks.is_empty() {
+            facts.push(Fact::new("Fallbacks", &fallbacks, &format!("fallback types: {fallbacks}")));
+        }
+        if let Some(schedule) = &self.schedule {
+            facts.push(Fact::option("Schedule", schedule));
+        }
+        if (verbose || self.server_versions.differ())
+            && let Some(versions) = self.versions()
+        {
+            facts.push(versions);
+        }
+
+        let hooks = self.describe_hooks();
+        let has_custom_steps = hooks.is_some() || spec.hold_capacity || matches!(spec.operation, Operation::Run(_));
+        if verbose || has_custom_steps {
+            facts.push(Fact::option("Each node", &self.node_steps().join(", ")));
+        }
+        if verbose || hooks.is_some() {
+            facts.push(Fact::option("Hooks", hooks.as_deref().unwrap_or("none in this configuration")));
+        }
+
+        let probe = self.describe_probe();
+        if verbose || probe.is_some() {
+            facts.push(Fact::option("Probe", probe.as_deref().unwrap_or("off")));
+        }
+
+        let freeze = self.freeze.as_ref().map(|freeze| freeze.message.as_str());
+        let is_freeze_a_finding = self.view.reasons.iter().any(|reason| reason.code == FROZEN);
+        if !is_freeze_a_finding && (verbose || freeze.is_some()) {
+            facts.push(Fact::option("Freeze", freeze.unwrap_or("none")));
+        }
+
+        if let Some(canary) = spec.canary {
+            facts.push(canary::planned(canary));
+        }
+        facts
+    }
+
+    fn describe_hooks(&self) -> Option<String> {
+        let mut configured = Vec::new();
+        for hook in [Hook::BeforeNode, Hook::WhileOut, Hook::AfterNode] {
+            if let Some(name) = self.hooks.get(hook) {
+                configured.push(format!("{} = {name}", hook.key()));
+            }
+        }
+        if configured.is_empty() {
+            return None;
+        }
+
+        let hooks = configured.join(", ");
+        Some(format!("{hooks} (they run only if the worker was started with them; the digest does not cover them)"))
+    }
+
+    fn describe_probe(&self) -> Option<String> {
+        let probe = self.spec.spec().probe?;
+        Some(match probe.max_write_gap_seconds {
+            None => "measures write availability".into(),
+            Some(limit) => format!("a write that waits longer than {limit} s blocks the next node"),
+        })
+    }
+
+    fn versions(&self) -> Option<Fact> {
+        let list = self.server_versions.list()?;
+        let line = self.server_versions.line()?;
+        Some(Fact::new("Versions", &list, &line))
+    }
+
+    /// The steps performed on each node, in order.
+    fn node_steps(&self) -> Vec<String> {
+        let operation = self.spec.operation();
+        let hook_step = |hook: Hook| self.hooks.get(hook).map(|name| format!("run hook `{name}`"));
+
+        let mut steps: Vec<String> = Vec::new();
+        if self.spec.spec().hold_capacity {
+            steps.push("reserve capacity".into());
+        }
+        if let Some(step) = hook_step(Hook::BeforeNode) {
+            steps.push(step);
+        }
+
+        match operation {
+            Operation::Resize => steps.extend(["stop", "change the type", "start"].map(String::from)),
+            Operation::Restart => steps.extend(["stop", "start"].map(String::from)),
+            Operation::Run(_) => steps.push(format!("run {}", with_arguments(operation))),
+            _ => steps.push(with_arguments(operation)),
+        }
+
+        if let Some(step) = self.restart_step() {
+            steps.push(step.into());
+        }
+        if self.spec.disruption() != Disruption::None {
+            steps.push("catch up".into());
+        }
+        if let Some(step) = hook_step(Hook::AfterNode) {
+            steps.push(step);
+        }
+        steps
+    }
+
+    /// The wait for the restart that follows a command.
+    fn restart_step(&self) -> Option<&'static str> {
+        if self.spec.is_unchecked() {
+            return Some("wait for any restart that the command declares");
+        }
+        match (self.spec.operation(), self.spec.disruption()) {
+            (Operation::Run(_), Disruption::Process) => Some("wait for the process to restart"),
+            (Operation::Run(_), Disruption::Machine) => Some("wait for the machine to restart"),
+            _ => None,
+        }
+    }
+}
+
+/// The fields of [`PlanView`], with the operation's own `strategy`, and a `message` in each check.
+impl Serialize for OperationPlan {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut json = serde_json::to_value(&self.view).map_err(serde::ser::Error::custom)?;
+        json["strategy"] = self.spec.operation().strategy_name().into();
+        for (index, check) in self.view.checks.iter().enumerate() {
+            let message = match node_label(check) {
+                Some(node) => format!("{node}: {}", check.found),
+                None => check.found.clone(),
+            };
+            json["checks"][index]["message"] = message.into();
+        }
+
+        json["spec"] = json!(self.spec.spec());
+        json["nodeSteps"] = json!(self.node_steps());
+        json["serverVersions"] = json!(self.server_versions);
+        json["notes"] = json!(Vec::from_iter(self.notes().into_iter().map(|fact| fact.sentence)));
+        json["hooks"] = json!(self.hooks);
+        json["freeze"] = json!(self.freeze);
+        if let Some(cut_off) = &self.erases {
+            json["erases"] = json!(cut_off);
+        }
+        json.serialize(serializer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::aggregate::Spec;
+    use crate::test_history::request;
+    use crate::text::operation::erasure_cut_off;
+    use crate::update::event::Window;
+
+    #[test]
+    fn a_scavenge_states_its_cut_off_and_limits() {
+        let at = "2026-01-01T12:00:00Z".parse().unwrap();
+        let (all, scavenge) = (request(), Operation::Scavenge(Default::default()));
+        let some = UpdateRequested { nodes: Some(vec!["esdb-1".into()]), ..request() };
+        let [of_all, of_some] = [&all, &some].map(|request| erasure_cut_off(&scavenge, request, at).unwrap());
+        assert!(of_all.contains("before 2026-01-01 12:00:00 UTC; an erasure needs a hard delete"), "{of_all}");
+        assert!(of_some.contains("on the selected nodes only"), "{of_some}");
+        assert_eq!(erasure_cut_off(&Operation::Resize, &all, at), None);
+    }
+
+    #[test]
+    fn a_freeze_blocks_only_an_update_that_is_due_before_it_ends() {
+        let at = |text: &str| text.parse::<Timestamp>().unwrap();
+        let found = Assessment {
+            checks: vec![],
+            reasons: vec![],
+            missing: vec![],
+            plan: None,
+            steps: vec![],
+            cluster_id: String::new(),
+        };
+        let window = |cron: &str| Some(Window { cron: cron.into(), minutes: 60, time_zone: "UTC".into() });
+        for (not_before, window, verdict) in [
+            (None, None, "refused"),
+            (Some(at("2026-12-22T23:59:59Z")), None, "refused"),
+            (Some(at("2026-12-23T00:00:00Z")), None, "ready"),
+            (None, window("0 2 * * TUE"), "refused"),
+            (None, window("0 2 * * SAT"), "ready"),
+        ] {
+            let request = UpdateRequested { not_before, window, ..request() };
+            let freeze = Some(PlannedFreeze::new(at("2026-12-23T00:00:00Z"), "frozen by ada".into()));
+            let requested = (&request, Spec::default().into());
+            let plan =
+                OperationPlan::new(requested, &found, vec![], HookNames::default(), freeze, at("2026-12-21T12:00:00Z"));
+            assert_eq!(plan.view().verdict, verdict, "{request:?}");
+            assert_eq!(
+                plan.text(false).starts_with("NOT READY: a resize of prod to m6i.xlarge would wait"),
+                verdict == "refused"
+            );
+        }
+    }
+}

@@ -1,0 +1,488 @@
+//! The progress of an update, per node and overall. This is the object that `--output json` prints.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+#[doc(hidden)]
+pub use super::node_progress::CHANGED_EXTERNALLY;
+pub use super::node_progress::NodeProgress;
+#[doc(hidden)]
+pub use super::overview::{Overview, Rollback};
+use crate::aggregate::History;
+use crate::domain::ids::{ClusterName, InstanceType, NodeName, UpdateId, WorkerName};
+use crate::domain::words::without_code;
+use crate::observed::absence;
+use crate::observed::heard::Heard;
+use crate::recorded::start_error::StartError;
+use crate::recorded::why::{Why, why_in};
+use crate::recorded::{Span, members, spans};
+use crate::summary::node_progress::node;
+use crate::summary::verdict::Verdict;
+use crate::text::seconds_between;
+use crate::update::event::{NodeResult, Reason};
+use crate::update::react::verdict_word;
+use crate::update::state::{End, State};
+use crate::update::strategy::Strategy;
+
+/// A waiver of a preflight check that is currently in effect.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LiveWaiver {
+    /// The code of the check.
+    pub check: String,
+    /// The node for which the check is waived, or `None` for all nodes.
+    pub node: Option<NodeName>,
+    /// The operator who waived the check.
+    pub by: Option<String>,
+    /// The operator's reason.
+    pub why: Option<String>,
+    /// When the waiver expires.
+    pub until: Option<jiff::Timestamp>,
+}
+
+/// The waivers in effect at `now`: those that the plan used or, before planning, all that were submitted.
+fn waivers(state: &State, now: jiff::Timestamp) -> Vec<LiveWaiver> {
+    if state.end.is_some() {
+        return Vec::new();
+    }
+
+    let mut waivers: Vec<LiveWaiver> = match &state.plan {
+        Some(plan) => plan
+            .checks
+            .iter()
+            .filter(|check| check.waived_by.is_some())
+            .map(|check| LiveWaiver {
+                check: check.code.clone(),
+                node: check.node.clone(),
+                by: check.waived_by.clone(),
+                why: check.why.clone(),
+                until: check.until,
+            })
+            .collect(),
+        None => state
+            .waivers
+            .iter()
+            .map(|waiver| LiveWaiver {
+                check: waiver.check.clone(),
+                node: waiver.node.clone(),
+                by: waiver.by.clone(),
+                why: waiver.why.clone(),
+                until: waiver.until,
+            })
+            .collect(),
+    };
+
+    waivers.retain(|waiver| waiver.until.is_none_or(|until| until > now));
+    waivers
+}
+
+/// The progress of an update.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Progress {
+    /// `completed`, `failed`, `cancelled`, `rejected`, `parked` or `running`.
+    pub verdict: &'static str,
+    /// The update's id.
+    pub update: UpdateId,
+    /// The cluster, or `None` if the request is unreadable.
+    pub cluster: Option<ClusterName>,
+    /// The requested strategy.
+    pub strategy: Option<Strategy>,
+    /// The requested instance type.
+    pub target_instance_type: Option<InstanceType>,
+    /// The requester.
+    pub by: Option<String>,
+    /// The requester's reason.
+    pub why: Option<String>,
+    /// When the update was requested.
+    pub requested_at: Option<jiff::Timestamp>,
+    /// Seconds from acceptance to the end of the update, or to now.
+    pub seconds: f64,
+    /// The lease holder.
+    pub worker: Option<WorkerName>,
+    /// Seconds since the lease holder's last heartbeat, if the caller found it unresponsive. The update is then
+    /// stalled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker_silent_seconds: Option<f64>,
+    /// Whether the update is paused.
+    pub paused: bool,
+    /// Whether the update was cancelled and has not ended yet.
+    pub cancelling: bool,
+    /// The current node.
+    pub in_hand: Option<NodeName>,
+    /// The selected nodes in selection order, followed by the remaining nodes in planned order.
+    pub nodes: Vec<NodeProgress>,
+    /// The number of leader elections that the update has caused.
+    pub elections: u32,
+    /// The nodes that are not running. After the update has ended, they are those listed in its final event. While it
+    /// runs, the current node is listed from its stop until it responds again.
+    pub not_running: Vec<NodeName>,
+    /// The waivers in effect. Empty once the update has ended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waivers: Vec<LiveWaiver>,
+    /// What the update is waiting for, or `None` once it has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<Why>,
+    /// The failure code.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
+    /// What the operator should do about the failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
+    /// The reasons why the request was rejected.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reasons: Vec<Reason>,
+    /// Whether the update is blocked: its history is invalid, it is parked, or its current step is delayed.
+    #[serde(skip)]
+    pub stuck: bool,
+}
+
+impl Progress {
+    /// Computes the progress at `now` from an update's history and the `state` that the history folds to.
+    pub(crate) fn in_history(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Self {
+        Self::build(update, state, history, &spans(history.recorded()), now)
+    }
+
+    pub(crate) fn build(
+        update: UpdateId,
+        state: &State,
+        history: &History,
+        spans: &BTreeMap<NodeName, Span>,
+        now: jiff::Timestamp,
+    ) -> Self {
+        let request = state.request.as_ref();
+        let failure = match &state.end {
+            Some(End::Failed(e)) => Some((&e.code, &e.remedy)),
+            Some(End::Completed(_) | End::Cancelled(_) | End::Superseded(_) | End::Rejected(_)) => None,
+            None => state.failure.as_ref().map(|f| (&f.code, &f.remedy)),
+        };
+        let reasons = if let Some(End::Rejected(e)) = &state.end { e.reasons.clone() } else { Vec::new() };
+
+        Self {
+            verdict: verdict_word(state),
+            update,
+            cluster: request.map(|r| r.cluster.clone()),
+            strategy: request.map(|r| r.strategy),
+            target_instance_type: request.and_then(|r| r.target_instance_type.clone()),
+            by: request.and_then(|r| r.by.clone()),
+            why: request.and_then(|r| r.why.clone()),
+            requested_at: state.requested_at,
+            seconds: elapsed_seconds(state, now),
+            worker: state.holder.as_ref().map(|h| h.worker.clone()),
+            worker_silent_seconds: None,
+            paused: state.paused.is_some(),
+            cancelling: state.cancelled.is_some() && state.end.is_none(),
+            in_hand: state.in_hand.as_ref().map(|h| h.node.clone()),
+            nodes: members(state).map(|member| node(state, history, member, spans, now)).collect(),
+            elections: state.elections,
+            not_running: absence::not_running(&absence::of_update(state, history, &Heard::default(), now)),
+            waivers: waivers(state, now),
+            waiting: why_in(update, state, history, now),
+            code: failure.map(|(code, _)| code.clone()),
+            remedy: failure.map(|(code, remedy)| failure_remedy(code, remedy, state, history)),
+            reasons,
+            stuck: state.broken.is_some() || state.parked.is_some() || state.delayed.is_some(),
+        }
+    }
+
+    pub(crate) fn is_unfinished(&self) -> bool {
+        matches!(self.verdict(), Verdict::Running | Verdict::Parked)
+    }
+
+    pub(super) fn has_started(&self) -> bool {
+        self.verdict() != Verdict::Running || self.worker.is_some()
+    }
+
+    /// Counts the updated nodes by instance type, for types other than the planned one.
+    #[doc(hidden)]
+    pub fn other_types(&self) -> BTreeMap<&InstanceType, usize> {
+        let mut counted = BTreeMap::new();
+        for node in self.nodes.iter().filter(|n| n.result == NodeResult::Updated && n.instance_type != n.to_type) {
+            *counted.entry(&node.instance_type).or_default() += 1;
+        }
+        counted
+    }
+
+    /// Whether to warn about nodes that are not running. The current node is expected to be down during normal
+    /// progress.
+    pub(crate) fn warns_of_down_nodes(&self) -> bool {
+        !self.not_running.is_empty() && (self.waiting.is_none() || self.verdict() == Verdict::Parked || self.stuck)
+    }
+}
+
+/// The seconds from acceptance to the end of the update, or to `now`.
+fn elapsed_seconds(state: &State, now: jiff::Timestamp) -> f64 {
+    match &state.end {
+        Some(End::Completed(e)) => e.seconds,
+        Some(End::Failed(e)) => e.seconds,
+        Some(End::Cancelled(e)) => e.seconds,
+        Some(End::Superseded(e)) => e.seconds,
+        Some(End::Rejected(_)) => 0.0,
+        None => state.accepted_at.map_or(0.0, |at| seconds_between(at, now)),
+    }
+}
+
+/// What the operator should do about the update's failure, after EC2's message if a failed start caused it.
+fn failure_remedy(code: &str, remedy: &str, state: &State, history: &History) -> String {
+    let failure = state.failure.as_ref().filter(|failure| failure.code == code);
+    match failure.and_then(|failure| StartError::causing(failure, history)) {
+        Some(error) => format!("EC2 error: \"{}\"; {remedy}", without_code(error.message)),
+        None => remedy.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_history::{self, HistoryBuilder, phases};
+    use crate::update::event::*;
+    use crate::update::state::{FirstFailure, NODE_NOT_REACHED, fold};
+
+    fn of(builder: &HistoryBuilder) -> Progress {
+        Progress::of(test_history::UPDATE, &fold(&builder.history), &builder.history, builder.now())
+    }
+
+    #[test]
+    fn a_completed_update() {
+        let progress = of(&HistoryBuilder::completed());
+        assert_eq!(progress.verdict, "completed");
+        assert_eq!((progress.seconds, progress.elections), (190.0, 1));
+        assert_eq!(
+            progress.to_string(),
+            "\
+update 00000000-0000-0000-0000-000000000abc
+Resize of prod to m6i.xlarge: completed after 3m10s, 2 of 4 nodes updated, 2 skipped
+by: ada
+why: more memory
+worker: w1
+NODE    ROLE BEFORE      TYPE                    LEFT AS     PHASE    TIME
+esdb-4  ReadOnlyReplica  m6i.large → m6i.xlarge  m6i.large   skipped
+esdb-3  Follower         m6i.large → m6i.xlarge  m6i.large   skipped
+esdb-2  Follower         m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
+esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
+"
+        );
+    }
+
+    #[test]
+    fn a_node_with_an_externally_changed_type_is_not_counted_as_rolled_back() {
+        for (instance_type, expected) in [("m6i.large", ", 1 rolled back"), ("m6i.2xlarge", ", 1 changed externally")] {
+            let mut progress = of(&HistoryBuilder::completed());
+            (progress.nodes[3].result, progress.nodes[3].instance_type) =
+                (NodeResult::RolledBack, instance_type.into());
+            assert_eq!(progress.node_counts(true), format!("1 of 4 nodes updated{expected}, 2 skipped"));
+        }
+    }
+
+    #[test]
+    fn a_node_on_a_fallback_type_is_reported() {
+        let builder = HistoryBuilder::completed();
+        let mut state = fold(&builder.history);
+        state.types.insert("esdb-1".into(), "m6a.xlarge".into());
+        let progress = Progress::of(test_history::UPDATE, &state, &builder.history, builder.now());
+        assert!(progress.headline().ends_with(", 2 of 4 nodes updated, 2 skipped, 1 left as m6a.xlarge"), "{progress}");
+        assert!(
+            progress.nodes.iter().any(|node| node.left_in.as_ref().is_some_and(|left| left.contains("m6a.xlarge")))
+        );
+    }
+
+    #[test]
+    fn the_current_node_shows_its_step_and_phase() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).rejoin("esdb-2").advance(4);
+        let progress = of(&builder);
+        assert_eq!(progress.in_hand, Some("esdb-2".into()));
+        assert!(progress.not_running.is_empty(), "its process answers");
+        let mut stopped = HistoryBuilder::planned();
+        stopped.select("esdb-2", Role::Follower).stop("esdb-2");
+        assert_eq!(of(&stopped).not_running, [NodeName::from("esdb-2")]);
+        let node = &progress.nodes[0];
+        assert_eq!(
+            (node.name.as_str(), node.phase.as_str(), node.result),
+            ("esdb-2", "catching up", NodeResult::Pending)
+        );
+        assert_eq!(node.seconds, PhaseSeconds { catch_up: 4.0, total: 79.0, ..phases(84.0) });
+        assert_eq!(node.instance_type, "m6i.xlarge".into());
+        let others: Vec<&str> = progress.nodes[1..].iter().map(|n| n.name.as_str()).collect();
+        assert_eq!(others, ["esdb-4", "esdb-3", "esdb-1"]);
+        assert_eq!(node.line(), "Follower         m6i.large → m6i.xlarge  catching up  1m19s");
+        assert!(progress.nodes[1].line().ends_with("  not started"), "{}", progress.nodes[1].line());
+    }
+
+    #[test]
+    fn an_unresponsive_worker_is_reported_with_the_node_it_left_down() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(40);
+        let mut progress = of(&builder);
+        assert_eq!((progress.silence(), progress.trouble()), (None, None), "it is about to be started");
+        progress.worker_silent_seconds = Some(31.0);
+        let shown = progress.to_string();
+        let expected =
+            "NO HEARTBEAT: worker w1 has sent no heartbeat for 31s; NOT RUNNING as last recorded: esdb-2; restart it";
+        assert!(shown.contains(expected) && !shown.contains("worker: w1"), "{shown}");
+        assert!(shown.contains("waiting: stopping esdb-2 (") && shown.contains("s) [stopAwaited]\n"), "{shown}");
+        assert_eq!(progress.trouble(), progress.silence());
+    }
+
+    #[test]
+    fn the_headline_shows_not_started_and_cancelling() {
+        let mut builder = HistoryBuilder::requested();
+        builder.advance(12);
+        assert_eq!(of(&builder).headline(), "Resize of prod to m6i.xlarge: not started");
+        let mut builder = HistoryBuilder::planned();
+        builder.advance(5).push(CancelRequested::default());
+        let progress = of(&builder);
+        assert!(progress.cancelling);
+        assert!(progress.headline().ends_with(", 0 of 4 nodes updated, cancelling"), "{}", progress.headline());
+        assert!(!of(&HistoryBuilder::completed()).cancelling);
+    }
+
+    #[test]
+    fn a_running_step_counts_towards_its_own_phase() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(7);
+        let node = of(&builder).nodes[0].clone();
+        assert_eq!(node.seconds, PhaseSeconds { prepare: 1.0, stop: 7.0, total: 8.0, ..PhaseSeconds::default() });
+    }
+
+    #[test]
+    fn a_failed_node_shows_its_condition_and_duration() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).advance(30).push(NodeFailed {
+            node: "esdb-2".into(),
+            attempt: 1,
+            code: "nodeTimeout".into(),
+            remedy: "look at the node".into(),
+            left_in: "running as m6i.large".into(),
+            observed: vec![],
+        });
+        builder.advance(10).push(UpdateFailed {
+            code: "nodeTimeout".into(),
+            remedy: "look at the node".into(),
+            seconds: 41.0,
+            nodes: vec![],
+            elections: 0,
+            not_running: vec!["esdb-2".into()],
+        });
+        let progress = of(&builder);
+        assert_eq!((progress.verdict, progress.nodes[0].seconds.total), ("failed", 30.0));
+        let shown = progress.to_string();
+        for line in ["failed: running as m6i.large", "failed: nodeTimeout: look at the node", "NOT RUNNING: esdb-2"] {
+            assert!(shown.contains(line), "{line} in {shown}");
+        }
+    }
+
+    #[test]
+    fn a_failure_quotes_the_start_error_that_caused_it() {
+        let code = "InsufficientInstanceCapacity";
+        let start_failed = |node: &str, message: &str| -> InstanceStartFailed {
+            let observed = [serde_json::json!({ "by": "ec2", "what": format!("{code}: {message}"), "ageSeconds": 0 })];
+            let data = serde_json::json!({
+                "node": node, "attempt": 1, "instance": "i-1", "type": "m6i.xlarge", "code": code, "again": true,
+                "ec2": { "state": "stopped" }, "observed": observed
+            });
+            serde_json::from_value(data).unwrap()
+        };
+        let mut builder = HistoryBuilder::planned();
+        builder.push(start_failed("esdb-2", "none in zone a"));
+        let (failed_at, remedy) = (builder.push(PauseRequested::default()).last(), "try later".to_owned());
+        let mut state = fold(&builder.history);
+        state.failure = Some(FirstFailure { code: code.into(), remedy, revision: failed_at });
+        builder.push(start_failed("esdb-3", "none in zone b"));
+        let progress = Progress::of(test_history::UPDATE, &state, &builder.history, builder.now());
+        assert_eq!(progress.remedy.unwrap(), "EC2 error: \"none in zone a\"; try later");
+    }
+
+    #[test]
+    fn a_node_that_is_being_rolled_back_is_not_done() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).change("esdb-2");
+        builder.advance(100).push(RollbackRequested::default());
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(7);
+        let progress = of(&builder);
+        let node = &progress.nodes[0];
+        assert_eq!((node.phase.as_str(), node.result, node.left_in.as_ref()), ("stopping", NodeResult::Pending, None));
+        assert_eq!(node.seconds, PhaseSeconds { prepare: 1.0, stop: 7.0, total: 8.0, ..PhaseSeconds::default() });
+        assert!(progress.headline().ends_with("0 of 4 nodes updated"), "{}", progress.headline());
+        assert!(!progress.to_string().contains("NOT RUNNING"), "{progress}");
+        builder.push(UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() });
+        assert!(of(&builder).to_string().contains("NOT RUNNING: esdb-2, as last recorded\n"), "{}", of(&builder));
+    }
+
+    #[test]
+    fn an_unreachable_node_is_not_reported_as_down() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(300);
+        let parked = |code: &str| UpdateParked { code: code.into(), found: "x".into(), remedy: "y".into() };
+        builder.push(parked(NODE_NOT_REACHED));
+        assert_eq!((of(&builder).verdict, of(&builder).trouble()), ("parked", None));
+        builder.push(parked("nodeSilent"));
+        assert_eq!(of(&builder).trouble(), Some("NOT RUNNING: esdb-2".into()));
+    }
+
+    #[test]
+    fn a_cancellation_stops_the_timer_of_the_current_node() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).advance(7).push(CancelRequested::default());
+        let (by, why) = (None, None);
+        builder
+            .push(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] })
+            .advance(500);
+        assert_eq!(of(&builder).nodes[0].seconds.total, 7.0);
+    }
+
+    #[test]
+    fn only_unexpired_waivers_are_shown() {
+        let mut builder = HistoryBuilder::requested();
+        let waived = |until: Option<&str>| CheckWaived {
+            answers: crate::domain::ids::Revision(0),
+            check: Some("stopProtection".into()),
+            node: Some("esdb-2".into()),
+            until: until.map(|t| t.parse().expect("a time")),
+            by: Some("ada".into()),
+            why: Some("lifted at noon".into()),
+        };
+        builder.push(waived(None)).push(waived(Some("2025-12-31T00:00:00Z")));
+        let shown = of(&builder).to_string();
+        assert_eq!(shown.matches("WAIVED: ").count(), 1, "{shown}");
+        assert!(shown.contains("WAIVED: stopProtection on esdb-2 by ada: lifted at noon\n"), "{shown}");
+    }
+
+    #[test]
+    fn a_rejected_request_shows_its_reasons() {
+        let mut builder = HistoryBuilder::requested();
+        let reason = Reason {
+            code: "typeNotAllowed".into(),
+            found: "m6i.xlarge".into(),
+            wanted: "r6i.*".into(),
+            remedy: "ask".into(),
+        };
+        builder.push(UpdateRejected { reasons: vec![reason] });
+        let progress = of(&builder);
+        assert_eq!(progress.verdict, "rejected");
+        assert!(progress.to_string().contains("rejected: typeNotAllowed: m6i.xlarge; expected r6i.*; ask"));
+    }
+
+    #[test]
+    fn the_json_object_has_the_documented_field_names() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower);
+        let json = serde_json::to_value(of(&builder)).unwrap();
+        for key in ["verdict", "update", "cluster", "nodes", "notRunning", "seconds"] {
+            assert!(json.get(key).is_some(), "{key}");
+        }
+        let node = &json["nodes"][0];
+        assert_eq!(
+            (
+                node["name"].as_str(),
+                node["roleAtSelection"].as_str(),
+                node["fromType"].as_str(),
+                node["toType"].as_str()
+            ),
+            (Some("esdb-2"), Some("Follower"), Some("m6i.large"), Some("m6i.xlarge"))
+        );
+        assert!(node["seconds"]["catchUp"].is_number());
+        assert_eq!(json["nodes"][1]["roleAtSelection"], serde_json::Value::Null);
+    }
+}

@@ -1,0 +1,70 @@
+//! Estimates how long an update still takes.
+
+use crate::aggregate::Operation;
+use crate::summary::node_progress::NodeProgress;
+use crate::summary::progress::Progress;
+use crate::summary::verdict::Verdict;
+use crate::text::codes::{NO_WORKER, WORKER_KEEPS_ENDING};
+use crate::update::event::NodeResult;
+use crate::update::state::State;
+
+/// The minimum estimate of the current node's time left, as a fraction of the average time per node. It applies when
+/// the node takes longer than the average.
+const MIN_REMAINING_SHARE: f64 = 0.1;
+
+/// The unfinished nodes, except those that will be skipped because they need no change.
+pub(super) fn nodes_left<'a>(
+    progress: &'a Progress,
+    state: &State,
+    operation: Option<&Operation>,
+) -> Vec<&'a NodeProgress> {
+    let needs_a_change = |node: &NodeProgress| match operation {
+        Some(Operation::Resize) => node.instance_type != node.to_type,
+        Some(Operation::Scavenge(_)) | None => true,
+        Some(_) => state.request.as_ref().and_then(|request| request.resumed(&node.name)).is_none_or(|run| !run.done),
+    };
+    let is_left = |node: &&NodeProgress| {
+        let is_current = progress.in_hand.as_ref() == Some(&node.name);
+        is_current || (!state.is_finished(&node.name) && needs_a_change(node))
+    };
+    progress.nodes.iter().filter(is_left).collect()
+}
+
+/// Estimates the time left, unless the update is blocked. The time per node is the average of the finished nodes. Until
+/// a node has finished, the plan's `estimate` is used instead.
+pub(super) fn seconds_left(
+    progress: &Progress,
+    state: &State,
+    operation: Option<&Operation>,
+    estimate: Option<f64>,
+) -> Option<f64> {
+    let is_blocked = progress.paused
+        || state.expected_pause().is_some()
+        || progress.cancelling
+        || progress.stuck
+        || state.awaited.is_some();
+    let reason = progress.waiting.as_ref().map(|why| why.code.as_str());
+    let lacks_a_worker = matches!(reason, Some(NO_WORKER | WORKER_KEEPS_ENDING));
+    if progress.verdict() != Verdict::Running || is_blocked || lacks_a_worker || state.goes_back() {
+        return None;
+    }
+
+    let updated = progress.nodes.iter().filter(|node| node.result == NodeResult::Updated && node.seconds.total > 0.0);
+    let durations: Vec<f64> = updated.map(|node| node.seconds.total).collect();
+    let average = (!durations.is_empty()).then(|| durations.iter().sum::<f64>() / durations.len() as f64);
+    let per_node = average.or(estimate)?;
+
+    let dwell = state.request.as_ref().and_then(|request| request.dwell_seconds).unwrap_or(0.0);
+    let seconds_for = |node: &NodeProgress| {
+        if progress.in_hand.as_ref() == Some(&node.name) {
+            (per_node - node.seconds.total).max(per_node * MIN_REMAINING_SHARE)
+        } else {
+            per_node + dwell
+        }
+    };
+    let left: f64 = nodes_left(progress, state, operation).into_iter().map(seconds_for).sum();
+
+    let step = if left < 120.0 { 10.0 } else { 60.0 };
+    let rounded = (left / step).ceil() * step;
+    (rounded > 0.0).then_some(rounded)
+}
