@@ -2,6 +2,7 @@
 //!
 //! The session only publishes a `View`. The live lines are redrawn from it every second, even while a read hangs.
 
+mod queue;
 mod reminder;
 pub(super) mod response;
 
@@ -14,10 +15,10 @@ use tokio::sync::watch;
 use crate::app::admissions::{PredecessorStatus, SupersedeStatus, supersede_status};
 use crate::app::failure::Failure;
 use crate::app::holder_monitor::HolderMonitor;
-use crate::app::queue::QueueMonitor;
 use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::show;
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::follow::queue::QueueWait;
 use crate::cli::follow::reminder::Reminder;
 use crate::cli::follow::response::without_a_worker;
 use crate::cli::output::display::{UpdateDisplay, silence_line};
@@ -29,7 +30,6 @@ use crate::cli::queries::kept_nodes::note_kept_nodes;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Incarnation, UpdateId};
-use crate::domain::reason::NOT_BEGUN;
 use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, Reason, Wait};
@@ -85,8 +85,7 @@ pub(crate) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, ho
     let heartbeats = Heartbeats::new(None, clock.now());
     let interrupted = OnceLock::new();
     let mut session = Session::new((how.update, tracked.history.clone()), (log, clock), &heartbeats, None);
-    let mut follower = Follower::new(how, tracked);
-    follower.queue = Some(QueueMonitor::new(polls.config));
+    let mut follower = Follower::new(how, tracked, polls.config);
     let view = session.view();
 
     let deadline = how.timeout.map(|limit| clock.now().after(limit));
@@ -154,8 +153,7 @@ pub(crate) struct Follower {
     /// Whether an outage of the event store has been reported, and its end has not.
     has_outage: bool,
     supersede: SupersedeWait,
-    /// `None` for `apply`, which reports the queue itself.
-    queue: Option<QueueMonitor>,
+    queue: QueueWait,
     monitor: HolderMonitor,
     problems: HolderProblems,
     live: LiveStatus,
@@ -228,7 +226,7 @@ impl LiveStatus {
 }
 
 impl Follower {
-    pub fn new(how: Follow, tracked: Tracked) -> Self {
+    pub fn new(how: Follow, tracked: Tracked, config: &Config) -> Self {
         let display = UpdateDisplay::new(how.output, how.events_are_data);
         let reminder = matches!(display, UpdateDisplay::Lines { .. }).then(Reminder::default);
         Self {
@@ -239,7 +237,7 @@ impl Follower {
             shown: 0,
             has_outage: false,
             supersede: SupersedeWait::default(),
-            queue: None,
+            queue: QueueWait::new(config),
             monitor: HolderMonitor::default(),
             problems: HolderProblems::default(),
             live: LiveStatus { reminder, ..LiveStatus::default() },
@@ -247,8 +245,9 @@ impl Follower {
     }
 
     /// A follower for `apply`, which shows only the events that come after `tracked`.
-    pub fn standby(how: Follow, tracked: Tracked) -> Self {
-        let mut follower = Self::new(how, tracked);
+    pub fn standby(how: Follow, tracked: Tracked, config: &Config) -> Self {
+        let mut follower = Self::new(how, tracked, config);
+        follower.queue.is_standby = true;
         follower.shown = follower.tracked.history.recorded().len();
         follower.live.is_standby = true;
         follower
@@ -274,7 +273,7 @@ impl Follower {
 
             let Self { tracked, supersede, queue, .. } = &*self;
             let has_worker = tracked.state().holder.is_some() || supersede.waits() || supersede.is_unknown;
-            let is_queued = queue.as_ref().is_some_and(|queue| queue.why.is_some());
+            let is_queued = queue.why().is_some();
             if no_worker.should_report(has_worker || is_queued || latest.outage.is_some(), clock.now()) {
                 note(&format!(
                     "no worker has picked up the update after {} s; check that a worker is configured for this event \
@@ -380,23 +379,16 @@ impl Follower {
 async fn observe(
     tracked: &Tracked,
     supersede: &mut SupersedeWait,
-    queue: &mut Option<QueueMonitor>,
+    queue: &mut QueueWait,
     monitor: &mut HolderMonitor,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Heard {
-    let mut held_back = supersede.held_back(log, clock, tracked).await;
-    if let Some(queue) = queue {
-        if let Some(why) = queue.poll(log, clock, tracked).await
-            && why.code != NOT_BEGUN
-        {
-            note(&plain(&why.line()));
-        }
-        held_back = queue.why.clone().or(held_back);
-    }
+    let superseded = supersede.held_back(log, clock, tracked).await;
+    queue.poll(log, clock, tracked).await;
 
     let mut observed = monitor.poll(log, clock, tracked.state(), HEARTBEAT_EVERY).await;
-    observed.held_back = held_back;
+    observed.held_back = queue.why().cloned().or(superseded);
     observed
 }
 

@@ -51,7 +51,52 @@ pub(super) fn line(account: &Account, outage: Option<&str>) -> Text {
 
 #[cfg(test)]
 mod tests {
+    use esdb_rollout_rig::{Rig, quick_world, request};
+    use tokio::time::sleep;
+    use uuid::Uuid;
+
     use super::*;
+    use crate::app::tracked::Tracked;
+    use crate::cli::follow::{Follow, Follower, observe};
+    use crate::cli::output::format::Output;
+    use crate::codec::encode_admission;
+    use crate::domain::ids::{ClusterName, UpdateId};
+    use crate::ports::Expected;
+    use crate::update::event::{Admission, AdmissionEvent, UpdateRequested};
+
+    /// Requests and admits an update of this cluster, which no worker then picks up.
+    async fn admitted(rig: &Rig, cluster: &str, number: u128) -> UpdateId {
+        let cluster = ClusterName::from(cluster);
+        let rig = Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
+        rig.append(UpdateRequested { cluster: cluster.clone(), ..request("m6i.xlarge") }.into(), number).await;
+
+        let admission = AdmissionEvent::UpdateAdmitted(Admission { update: rig.update });
+        let event = encode_admission(&cluster, &admission, None, &rig.worker(0).writer, rig.clock.wall()).unwrap();
+        rig.log.append(&cluster.admission_stream(), Expected::NoStream, vec![event]).await.unwrap();
+        rig.update
+    }
+
+    #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+    async fn the_reminder_of_a_queued_apply_names_the_update_ahead() {
+        crate::cli::capture_output();
+        let rig = Rig::new(quick_world(1));
+        let ahead = admitted(&rig, "prod", 1).await;
+        let update = admitted(&rig, "staging", 2).await;
+
+        let file = "[store]\nconnection = 'esdb://10.0.1.1:2113'\n[clusters.prod]\nseeds = ['10.0.1.1:2113']\n";
+        let config = crate::config::parse("x.toml".as_ref(), file).unwrap();
+        let how = Follow { update, timeout: None, stay: false, output: Output::Table, events_are_data: false };
+        let tracked = Tracked::read(&*rig.log, &*rig.clock, update).await.unwrap();
+        let mut follower = Follower::standby(how, tracked, &config);
+        let Follower { tracked, supersede, queue, monitor, .. } = &mut follower;
+
+        observe(tracked, supersede, queue, monitor, &*rig.log, &*rig.clock).await;
+        sleep(INTERVAL).await;
+        let heard = observe(tracked, supersede, queue, monitor, &*rig.log, &*rig.clock).await;
+
+        let shown = line(&tracked.account(&heard, &*rig.clock), None).to_string();
+        assert!(shown.starts_with("no new event: ") && shown.contains(&format!("behind update {ahead}")), "{shown}");
+    }
 
     #[test]
     fn it_is_due_after_every_two_minutes_without_an_event() {

@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::sync::watch;
@@ -11,7 +10,6 @@ use super::interrupts::{self, Interrupt};
 use super::waits::WaitReporter;
 use super::{Apply, CHECKING_MEMBERS, members_unknown, note_if_slow, prompt};
 use crate::app::failure::Failure;
-use crate::app::queue::queue_wait;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::recover_command;
 use crate::cli::commands::start::StartArgs;
@@ -21,8 +19,6 @@ use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note};
 use crate::cli::output::status::{at_keyboard, show_next_steps};
-use crate::domain::ids::UpdateId;
-use crate::domain::reason;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal};
 use crate::views::current_node::last_known;
@@ -31,9 +27,6 @@ use crate::views::trouble::{Account, Heard};
 use crate::views::{plain, steps};
 use crate::worker::advance_checkpoint;
 use crate::worker::session::{Options, Runner, Session, View};
-
-/// The interval between checks of whether an update that has not started is queued.
-const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 const NOT_SUSPENDED: &str = "Ctrl-Z does not suspend apply while it runs an update: it pauses the update and exits";
 
@@ -61,7 +54,8 @@ impl<'a> Attendance<'a> {
         let session = Session::new((update, tracked.history.clone()), ports, heartbeats, Some(runner));
 
         let StartArgs { timeout, stay, output, .. } = apply.args.start;
-        let follower = Follower::standby(Follow { update, timeout, stay, output, events_are_data: false }, tracked);
+        let follower =
+            Follower::standby(Follow { update, timeout, stay, output, events_are_data: false }, tracked, apply.config);
         let is_brief = matches!(follower.display, UpdateDisplay::Live) && !apply.args.display.verbose;
         Self { apply, view: session.view(), session, waits: WaitReporter::new(update, is_brief), follower }
     }
@@ -97,7 +91,6 @@ impl<'a> Attendance<'a> {
     async fn attend(&mut self, goal: Goal, supersedes: bool) -> Ending {
         let Self { apply, session, view, follower, waits } = self;
         let foreground = apply.foreground;
-        let update = follower.tracked.update;
         let clock = foreground.clock();
         let options = if goal == Goal::Finish {
             Options { goal, stays: apply.args.start.stay, deadline: apply.deadline() }
@@ -136,7 +129,6 @@ impl<'a> Attendance<'a> {
             () = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Exit) => Ending::Interrupted,
             ending = running => ending,
             never = waits.report(view.clone(), clock) => match never {},
-            never = report_queue(apply, update, view) => match never {},
             never = advancing, if goal != Goal::Guard => match never {},
         };
         self.catch_up();
@@ -276,28 +268,6 @@ impl<'a> Attendance<'a> {
 
         if !lines.is_empty() {
             note(&lines.join("\n"));
-        }
-    }
-}
-
-/// Reports if the update is queued behind others.
-async fn report_queue(apply: &Apply<'_>, update: UpdateId, view: &watch::Receiver<View>) -> Infallible {
-    let log = apply.foreground.log();
-    let clock = apply.foreground.clock();
-    let mut reported = None;
-    loop {
-        tokio::time::sleep(QUEUE_CHECK_INTERVAL).await;
-        let history = view.borrow().history.clone();
-        let wait = queue_wait(log, clock, apply.config, update, history.state()).await;
-        let Ok(Some(why)) = wait else { continue };
-        if why.code != reason::WAITS_FOR_ROOM {
-            continue;
-        }
-
-        let line = plain(&why.line());
-        if reported.as_ref() != Some(&line) {
-            note(&format!("{line}; to see those updates: esdb-rollout list"));
-            reported = Some(line);
         }
     }
 }
