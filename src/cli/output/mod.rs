@@ -9,6 +9,8 @@ pub(super) mod keyboard;
 pub(super) mod log_format;
 #[cfg(feature = "store")]
 pub mod log_lines;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) mod node_check;
 pub(super) mod print;
 pub(super) mod printed_commands;
 pub(super) mod status;

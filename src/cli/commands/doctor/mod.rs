@@ -23,6 +23,7 @@ use crate::cli::args::global::Global;
 use crate::cli::args::output::OutputArgs;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
+use crate::cli::output::node_check::CHECK_THE_NODES;
 use crate::cli::output::print::{form, note, print, print_screen};
 use crate::config::Settings;
 use crate::domain::words::count;
@@ -83,6 +84,9 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
     ignore_broken_pipe(printed)?;
     if let Some(text) = first_write {
         note(&format!("\nnote: {text}"));
+    }
+    if settings.is_some() {
+        note(&format!("\n{CHECK_THE_NODES}"));
     }
 
     let failed = findings.count(FindingStatus::Failed);

@@ -21,6 +21,7 @@ use self::target::GivenCluster;
 use crate::app::failure::Failure;
 use crate::cli::args::global::Global;
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::output::node_check::CHECK_THE_NODES;
 use crate::cli::output::print::{note, print_screen};
 use crate::cli::queries::{first_write, read_all};
 use crate::cli::wire;
@@ -146,7 +147,7 @@ fn note_next_steps(file: &Path, written: &[PathBuf]) {
     };
     note(&format!(
         "\nWrote {}. Next, check your permissions and preview an update:\n  esdb-rollout{config} doctor\n  \
-         esdb-rollout{config} plan --target-type TYPE",
+         esdb-rollout{config} plan --target-type TYPE\n{CHECK_THE_NODES}",
         written.join(" and ")
     ));
 }
