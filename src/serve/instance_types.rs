@@ -1,4 +1,5 @@
-//! Reads the instance types of a cluster's nodes while clients request them, with at most one EC2 call a minute.
+//! Reads the instance types and names of a cluster's nodes while clients request them, with at most one EC2 call a
+//! minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,7 +13,7 @@ use jiff::Timestamp;
 use super::nodes::MAX_WAIT;
 use super::on_demand::{OnDemand, on_demand};
 use crate::domain::availability::{ClusterPoll, PolledNode};
-use crate::domain::ids::{Address, ClusterName, InstanceType};
+use crate::domain::ids::{Address, ClusterName, InstanceType, NodeName};
 use crate::domain::instance::Instance;
 use crate::ports::{Clock, FleetError, Wanted};
 use crate::worker::ClusterHandle;
@@ -26,6 +27,18 @@ const MAX_AGE: Duration = Duration::from_secs(90);
 pub(super) struct InstanceTypes {
     pub read_at: Timestamp,
     pub by_node: BTreeMap<Address, InstanceType>,
+    names: BTreeMap<Address, NodeName>,
+}
+
+impl InstanceTypes {
+    /// The poll, in which the nodes without a configured address have the names that a plan would give them.
+    pub fn named(&self, poll: &ClusterPoll) -> ClusterPoll {
+        let mut poll = poll.clone();
+        for node in poll.nodes.iter_mut().filter(|node| node.name.is_none()) {
+            node.name = self.names.get(&node.address).cloned();
+        }
+        poll
+    }
 }
 
 /// Starts the task that reads the types of the nodes that `nodes` finds.
@@ -43,11 +56,13 @@ pub(super) fn watch(
 
             let started = clock.now();
             let read_at = clock.wall();
-            let by_node = read(&cluster, &poll).await.unwrap_or_else(|error| {
+            let instances = read(&cluster, &poll).await.unwrap_or_else(|error| {
                 tracing::warn!(cluster = %name, %error, "cannot read the instance types for the page");
                 BTreeMap::new()
             });
-            publisher.publish(started, InstanceTypes { read_at, by_node });
+            let types = instances.iter().map(|(address, instance)| (address.clone(), instance.instance_type.clone()));
+            let names = names(&cluster, &instances);
+            publisher.publish(started, InstanceTypes { read_at, by_node: types.collect(), names });
             // This result also serves the requests that arrived during the read.
             publisher.requested().now_or_never();
         }
@@ -56,7 +71,7 @@ pub(super) fn watch(
 }
 
 /// Makes one call: by ID if the configuration maps every node, and otherwise by private address.
-async fn read(cluster: &ClusterHandle, poll: &ClusterPoll) -> Result<BTreeMap<Address, InstanceType>, FleetError> {
+async fn read(cluster: &ClusterHandle, poll: &ClusterPoll) -> Result<BTreeMap<Address, Instance>, FleetError> {
     let resolve = |node: &PolledNode| {
         let host = node.address.host.clone();
         async move {
@@ -79,15 +94,36 @@ async fn read(cluster: &ClusterHandle, poll: &ClusterPoll) -> Result<BTreeMap<Ad
         cluster.fleet.find(&Wanted::PrivateIps(all_ips.into_iter().collect())).await?
     };
 
-    let mut types = BTreeMap::new();
+    let mut by_node = BTreeMap::new();
     for (node, ips) in poll.nodes.iter().zip(&addresses) {
         let candidates = Vec::from_iter(instances.iter().filter(|instance| is_instance_of(instance, node, ips)));
         // Several networks can have the same address.
         if let [only] = candidates[..] {
-            types.insert(node.address.clone(), only.instance_type.clone());
+            by_node.insert(node.address.clone(), only.clone());
         }
     }
-    Ok(types)
+    Ok(by_node)
+}
+
+/// Names each node by the configuration, or else by a `Name` tag that no other node has.
+fn names(cluster: &ClusterHandle, instances: &BTreeMap<Address, Instance>) -> BTreeMap<Address, NodeName> {
+    let is_unique = |tag: &str| {
+        let tags = instances.values().filter_map(|instance| instance.name_tag.as_deref());
+        tags.chain(cluster.nodes.keys().map(NodeName::as_str)).filter(|name| *name == tag).count() == 1
+    };
+
+    let mut names = BTreeMap::new();
+    for (address, instance) in instances {
+        if let Some((name, _)) = cluster.nodes.iter().find(|(_, node)| node.instance == instance.id) {
+            names.insert(address.clone(), name.clone());
+        } else if let Some(tag) = instance.name_tag.as_deref()
+            && !tag.is_empty()
+            && is_unique(tag)
+        {
+            names.insert(address.clone(), tag.into());
+        }
+    }
+    names
 }
 
 /// Matches by instance ID if the node has one, and otherwise by `ips`, to which its host name resolves.

@@ -313,6 +313,13 @@ impl ClusterView {
         clock: &dyn Clock,
     ) -> Self {
         let loaded = updates.active_or_latest();
+        let is_planned = loaded.is_some_and(|loaded| loaded.tracked.state().plan.is_some());
+        let named = match (nodes, types) {
+            (Some(poll), Some(types)) if !is_planned => Some(types.named(poll)),
+            _ => None,
+        };
+        let nodes = named.as_ref().or(nodes);
+
         let update = loaded.map(|loaded| UpdateView::of(loaded, account(loaded, nodes, clock), caller));
         let account = update.as_ref().map(|update| &update.account);
         let status = match account {

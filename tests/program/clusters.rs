@@ -123,6 +123,7 @@ fn nodes_and_the_page_find_the_instances_of_unmapped_nodes() {
 
     let nodes = || json_lines(&get("/api/clusters").unwrap())[0]["clusters"][0]["nodes"].clone();
     wait_until("every type", 20, || (0..4).all(|n| nodes()[n]["instanceType"] == "m6i.large"));
+    assert_eq!(nodes()[0]["name"], "node-1", "its Name tag, as in `status`");
     assert!(nodes()[0]["version"].as_str().unwrap().starts_with(VERSION));
     assert_eq!(ec2_reads(get("/metrics").unwrap()), 1);
 
