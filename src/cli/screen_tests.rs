@@ -3,6 +3,7 @@
 //! The manual takes its samples from them. In `tests/program/keyboard/`, `screens.rs` counts each screen's lines in a
 //! terminal, and `healthy.rs` checks that a healthy run shows no code, lease or revision.
 
+mod failures;
 mod live;
 
 use std::fs;
@@ -21,6 +22,7 @@ use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::StoredEvent;
+use crate::report::NodeStatus;
 use crate::update::event::{Gate, Role, UpdatePlanned};
 use crate::update::plan::{Assessment, ForetoldStep};
 use crate::views::plan::OperationPlan;
@@ -38,7 +40,11 @@ fn read(path: &str) -> String {
 }
 
 fn recorded(name: &str) -> Vec<Value> {
-    let lines = read(&format!("tests/fixtures/projections/{name}.jsonl"));
+    events_in(&format!("tests/fixtures/projections/{name}.jsonl"))
+}
+
+fn events_in(path: &str) -> Vec<Value> {
+    let lines = read(path);
     let mut events: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     events[0]["data"]["by"] = "ada".into();
     events
@@ -107,13 +113,17 @@ fn sold_out() -> Account {
 }
 
 fn status(account: &Account) -> String {
+    everyday(&status_screen(account))
+}
+
+fn status_screen(account: &Account) -> Screen {
     let mut screen = account.short_screen();
     let steps = account.next_steps(true);
     if !steps.blocks().is_empty() {
         screen.push("");
         screen.append(steps);
     }
-    everyday(&screen)
+    screen
 }
 
 /// A screen that must fit 15 lines.
@@ -206,6 +216,47 @@ fn the_status() {
     let killed = account(&resize_until("InstanceStopped"), Heard::default().after_exit(), "esdb-2", &["esdb-4"]);
     insta::assert_snapshot!("killed", status(&killed));
     insta::assert_snapshot!("voter_down", status(&account(&recorded(RESIZE), Heard::default(), "esdb-3", &["esdb-1"])));
+}
+
+#[test]
+fn a_pipe_gets_the_present_roles_after_the_end_too() {
+    let text = account(&recorded(RESIZE), Heard::default(), "esdb-3", &["esdb-1"]).to_string();
+    let second_cell = |node: &str| text.lines().rfind(|line| line.starts_with(node)).unwrap().split_whitespace().nth(1);
+    let cells = ["NODE ", "esdb-1 ", "esdb-2 ", "esdb-3 "].map(|node| second_cell(node).unwrap());
+    assert_eq!(cells, ["NOW", "DOWN", "Follower", "Leader"], "{text}");
+}
+
+#[test]
+fn a_takeover_is_mentioned_only_if_a_node_was_out_of_service() {
+    for (killed_after, is_mentioned) in
+        [("Tagged", false), ("InstanceStopped", true), ("InstanceStarted", true), ("NodeRejoined", false)]
+    {
+        let mut events = events_in("tests/fixtures/streams/041cec58/resize.jsonl");
+        let next = events.iter().position(|event| event["type"] == killed_after).unwrap() + 1;
+        let last_at: Timestamp = serde_json::from_value(events[next - 1]["metadata"]["at"].clone()).unwrap();
+        let mut takeover = events[1].clone();
+        takeover["data"]["reason"] = "silent".into();
+        takeover["metadata"]["at"] = json!(last_at + SignedDuration::from_secs(40));
+        events.insert(next, takeover);
+
+        let account = account(&events, Heard::default(), "esdb-1", &[]);
+        for text in [status(&account), account.to_string()] {
+            let line = text.lines().find(|line| line.contains("without a worker"));
+            let expected = is_mentioned.then_some("esdb-1 was out of service without a worker for up to 40s");
+            assert_eq!(line, expected, "{killed_after}:\n{text}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_awaits_its_rollback_is_not_shown_as_done() {
+    let mut events = resize_until("NodeUpdated");
+    let at = events.last().unwrap()["metadata"]["at"].clone();
+    events.push(json!({ "type": "RollbackRequested", "data": {}, "metadata": { "at": at } }));
+
+    let progress = account(&events, Heard::default(), "esdb-2", &[]).progress;
+    let card = NodeStatus::of(&progress.nodes[0], &progress, &history(&events));
+    assert_eq!((card.label.as_str(), card.state.word()), ("to roll back", "queued"));
 }
 
 #[test]

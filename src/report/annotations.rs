@@ -10,7 +10,6 @@ use super::node_updates::NodeUpdate;
 use super::operator_actions::operator_action;
 use super::steps::event_of;
 use super::text::{capitalize, list, quotation, who};
-use super::worker_gaps::WorkerGap;
 use crate::aggregate::{Activity, Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::reason;
@@ -23,10 +22,12 @@ use crate::views::operator_actions::gate_position;
 use crate::views::overview::Overview;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
+use crate::views::trouble::Account;
 use crate::views::trouble::STORE_AWAY;
 use crate::views::update_notices::outage_in_words;
 use crate::views::why::PAUSED_BY_APPLY;
 use crate::views::why::blocker;
+use crate::views::worker_gaps::WorkerGap;
 
 /// The reason why the update was waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -218,7 +219,7 @@ pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
 
 /// Adds the time without a worker, except where the update was waiting anyway.
 pub fn with_worker_gaps(mut waits: Vec<Wait>, gaps: &[WorkerGap]) -> Vec<Wait> {
-    for &WorkerGap { from, to, is_over } in gaps {
+    for &WorkerGap { from, to, is_over, .. } in gaps {
         let earlier = waits.iter().take_while(|wait| wait.from < to).count();
         let from = waits[..earlier].last().map_or(from, |wait| wait.to.max(from));
         if from < to {
@@ -339,13 +340,21 @@ pub(super) fn events(history: &[Recorded]) -> impl Iterator<Item = (&Recorded, &
 }
 
 /// The notes in chronological order: requests, waits, deviations from the plan, and the outcome.
-pub fn notes(progress: &Overview, history: &History, waits: &[Wait]) -> Vec<Note> {
+pub fn notes(account: &Account, history: &History, waits: &[Wait]) -> Vec<Note> {
     let mut notes = notes_of_waits(waits);
     for LeaderTransfer { from, to, seen, .. } in leader_transfers(history) {
         notes.push(Note::new(seen, html! { "Leadership moved from " bdi { (from) } " to " bdi { (to) } }));
     }
-    notes.extend(notes_of_events(progress, history));
-    notes.extend(history.recorded().iter().filter_map(|recorded| note_of_added(recorded, history)));
+    notes.extend(notes_of_events(&account.progress, history));
+
+    let in_summary = account.failure.as_ref().and_then(|failure| failure.quoted_event);
+    for recorded in history.recorded() {
+        if in_summary == Some(recorded.revision) {
+            notes.extend(note_without_cause(recorded, history));
+        } else {
+            notes.extend(note_of_added(recorded, history));
+        }
+    }
     for outage in history.update().outages() {
         notes.push(Note::trouble(outage.since, html! { bdi { (outage_in_words(outage, history)) } }));
     }
@@ -445,6 +454,16 @@ fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
 
     let Line { at, node, essence, .. } = Line::in_history(recorded, history);
     Some(Note { at, description: html! { @if let Some(node) = node { bdi { (node) } ": " } (essence) }, is_trouble })
+}
+
+/// The note for the end of a task or a canary, if the summary of the failure has its cause.
+fn note_without_cause(recorded: &Recorded, history: &History) -> Option<Note> {
+    let description = match (event_of(recorded), history.extension(recorded.revision)) {
+        (Some(Event::TaskEnded(e)), _) => html! { "The task on " bdi { (e.node) } " did not succeed" },
+        (_, Some(Extension::CanaryFailed(e))) => html! { "The canary " bdi { (e.node) } " failed" },
+        _ => return None,
+    };
+    Some(Note::trouble(recorded.at, description))
 }
 
 fn request_summary(progress: &Overview, request: &UpdateRequested) -> String {

@@ -17,7 +17,6 @@ pub(crate) mod summary;
 mod text;
 mod time_axis;
 mod timeline;
-mod worker_gaps;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -44,7 +43,7 @@ pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, z
     let began = state.accepted_at.or(state.requested_at).unwrap_or(at);
     let title = summary::title(account, &state, at);
     let last_revision = state.last_revision().map(|revision| revision.0).unwrap_or_default();
-    let chart = timeline::chart(progress, &state, &node_updates, full_history, at, &TimeZone::UTC, false);
+    let chart = timeline::chart(account, &state, &node_updates, full_history, at, &TimeZone::UTC, false);
 
     let page = html! {
         (DOCTYPE)
@@ -105,6 +104,6 @@ fn content_security_policy() -> String {
 /// Renders only the timeline, for the web page, which has the same style sheet. Stream content is escaped.
 pub(crate) fn timeline(account: &Account, history: &History, at: Timestamp, zone: &TimeZone) -> String {
     let NodeUpdates { state, node_updates } = NodeUpdates::of(history.recorded(), at);
-    let chart = timeline::chart(&account.progress, &state, &node_updates, history, at, zone, true);
+    let chart = timeline::chart(account, &state, &node_updates, history, at, zone, true);
     text::sanitize(&chart.into_string())
 }

@@ -42,6 +42,10 @@ impl NodeStatus {
             return Self::new(label, UpdateState::Failed);
         }
 
+        if progress.awaits_rollback(node) {
+            return Self::new("to roll back", UpdateState::Queued);
+        }
+
         let outcome = result(node, false, history);
         let is_unfinished = Unfinished::of(history.update(), &node.name, node.result).is_some();
         match node.result {

@@ -7,7 +7,6 @@ use super::annotations::later;
 use super::node_status::NodeStatus;
 use super::node_updates::{NodeUpdate, Outage, Phase};
 use super::text::{list, remedy, since};
-use super::worker_gaps::{WorkerGap, split, worker_gaps};
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::update::event::{NodeResult, Role};
@@ -18,6 +17,7 @@ use crate::views::progress::{CHANGED_EXTERNALLY, NodeProgress, Progress};
 use crate::views::short_seconds;
 use crate::views::unfinished::Unfinished;
 use crate::views::update_notices::outage_in_words;
+use crate::views::worker_gaps::{WorkerGap, split, worker_gaps};
 
 pub fn role(role: Role) -> &'static str {
     match role {
@@ -151,8 +151,7 @@ pub fn nodes(
     }
 
     let out: f64 = node_updates.iter().filter_map(|node_update| node_update.out.as_ref()).map(Outage::seconds).sum();
-    let context =
-        NodesContext { progress, state, history, began, gaps: worker_gaps(progress, history.recorded(), now) };
+    let context = NodesContext { progress, state, history, began, gaps: worker_gaps(progress, history, now) };
     let updates_of =
         |name: &NodeName| node_updates.iter().filter(|node_update| node_update.node == *name).collect::<Vec<_>>();
     html! {

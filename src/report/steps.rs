@@ -6,7 +6,6 @@ use serde_json::Value;
 
 use super::node_updates::NodeUpdate;
 use super::text::{utc_time, words};
-use super::worker_gaps::{WorkerGap, split};
 use crate::aggregate::{Extension, History, Operation};
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
@@ -15,6 +14,7 @@ use crate::update::limits::{CALL_TRIES_MAX, CATCH_UP_STALL, RESIGNATIONS_MAX, ST
 use crate::update::state::{Body, Recorded, State};
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
+use crate::views::worker_gaps::{WorkerGap, split};
 
 /// A step as shown to operators. It can cover several events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

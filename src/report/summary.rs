@@ -10,7 +10,6 @@ use super::nodes::result;
 use super::text::{capitalize, list, moment, quotation, remedy, span, who};
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
-use crate::domain::reason;
 use crate::domain::words::count;
 use crate::update::event::{Event, NodeResult};
 use crate::update::state::{Body, End, Recorded, State};
@@ -152,9 +151,11 @@ fn follow_up_actions(account: &Account, state: &State, history: &History) -> Vec
             bdi { (absence.node) } " was left down" @if let Some(what) = &absence.remedy { ". " (remedy(what)) }
         });
     }
-    if let Some(text) = &progress.remedy {
+    let failure_steps = account.failure.as_ref().map_or(&[][..], |failure| &failure.steps);
+    if let Some(text) = account.failure.as_ref().and_then(|failure| failure.remedy.as_ref()) {
         actions.push(remedy(text));
     }
+    actions.extend(marked_lines(failure_steps).iter().map(|step| remedy(step)));
     for reason in &progress.reasons {
         actions.push(html! { "Rejected: " (reason.found) ". " (remedy(&reason.remedy)) });
     }
@@ -166,7 +167,9 @@ fn follow_up_actions(account: &Account, state: &State, history: &History) -> Vec
             code { "aws ec2 delete-tags" (state.region_option()) " --resources " (instance) " --tags Key=esdb-rollout:update" }
         });
     }
-    actions.extend(next_commands(end, progress, state));
+    if failure_steps.is_empty() {
+        actions.extend(next_commands(end, progress, state));
+    }
     actions
 }
 
@@ -215,11 +218,6 @@ fn next_commands(end: &End, progress: &Overview, state: &State) -> Vec<Markup> {
         End::Superseded(e) => {
             vec![html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } }]
         }
-        // A retry would try the same type again.
-        End::Failed(e) if e.code == reason::CANARY_FAILED && changed > 0 => vec![html! {
-            "The update left the new instance type on " (count(changed, "node")) ". To roll back" (state.rollback_target()) ": "
-            code { "esdb-rollout rollback " (update) }
-        }],
         End::Cancelled(_) | End::Failed(_) if is_half_done => vec![
             html! {
                 "The update left the new instance type on " (changed) " of " (count(progress.nodes.len(), "node")) ". To update the rest: "
@@ -233,6 +231,21 @@ fn next_commands(end: &End, progress: &Overview, state: &State) -> Vec<Markup> {
             ]
         }
         End::Completed(_) | End::Failed(_) | End::Cancelled(_) | End::Rejected(_) => Vec::new(),
+    }
+}
+
+/// The failure of an update that has ended, or else that of its last task. The row "Result" has the code.
+fn failure(account: &Account) -> Markup {
+    let output = |lines: &[String]| html! { @if !lines.is_empty() { pre.output { (lines.join("\n")) } } };
+    match (&account.failure, &account.progress.task_failure) {
+        (Some(failure), _) => html! {
+            @if let Some(cause) = &failure.cause { strong { (capitalize(cause)) } }
+            @if let Some(message) = &failure.ec2_message { p { "EC2 error: " (quotation(message)) } }
+            @for detail in &failure.details { p { (detail) } }
+            (output(&failure.output))
+        },
+        (None, Some(task)) => html! { strong { (capitalize(&task.message)) } (output(&task.output)) },
+        (None, None) => html! {},
     }
 }
 
@@ -280,6 +293,7 @@ pub fn summary(
     let progress = &account.progress;
     let began = state.accepted_at.or(state.requested_at);
     let requested_earlier = began.and_then(|began| early_request(progress, began));
+    let failure = failure(account);
     let actions = follow_up_actions(account, state, history);
     let notices = notice_lines(account, state, at);
 
@@ -291,12 +305,9 @@ pub fn summary(
         section.summary.asks[awaits_approval].alarm[is_alarm] data-state=(progress.state().word()) {
             h1 { (title) }
             dl {
-                @if let Some(failure) = &progress.task_failure {
+                @if !failure.0.is_empty() {
                     dt { "Failure" }
-                    dd {
-                        strong { (capitalize(&failure.message)) }
-                        @if !failure.output.is_empty() { pre.output { (failure.output.join("\n")) } }
-                    }
+                    dd { (failure) }
                 }
                 dt { "Request" }
                 dd { (request_summary(progress, state)) }

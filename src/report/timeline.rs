@@ -18,7 +18,6 @@ use super::nodes::role;
 use super::steps::step_list;
 use super::summary::ended_at;
 use super::time_axis::TimeAxis;
-use super::worker_gaps::{WorkerGap, worker_gaps};
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::writes::at_most;
@@ -27,7 +26,9 @@ use crate::update::state::State;
 use crate::views::overview::Overview;
 use crate::views::progress::NodeProgress;
 use crate::views::short_seconds;
+use crate::views::trouble::Account;
 use crate::views::update_notices::{began_unwatched, ended_unwatched};
+use crate::views::worker_gaps::{WorkerGap, worker_gaps};
 
 /// The minimum width of a bar, in percent, so that short periods stay visible.
 const MIN_BAR_WIDTH: f64 = 0.35;
@@ -392,7 +393,7 @@ fn writes(context: &ChartContext<'_>) -> Markup {
 
 /// Renders the timeline as of `at`, with times in `zone`. If `expandable`, each node's row expands to show its steps.
 pub fn chart(
-    progress: &Overview,
+    account: &Account,
     state: &State,
     node_updates: &[NodeUpdate],
     full_history: &History,
@@ -400,6 +401,7 @@ pub fn chart(
     zone: &TimeZone,
     expandable: bool,
 ) -> Markup {
+    let progress = &account.progress;
     let Some(from) = state.accepted_at else { return html! {} };
     if progress.nodes.is_empty() {
         return html! {};
@@ -407,9 +409,9 @@ pub fn chart(
 
     let history = full_history.recorded();
     let to = if state.end.is_some() { ended_at(history).unwrap_or(at) } else { at };
-    let worker_gaps = worker_gaps(progress, history, to);
+    let worker_gaps = worker_gaps(progress, full_history, to);
     let waits = with_worker_gaps(waits(progress.update, full_history, to), &worker_gaps);
-    let notes = notes(progress, full_history, &waits);
+    let notes = notes(account, full_history, &waits);
     let axis = TimeAxis::new(from, to, waits.iter().map(|wait| (wait.from, wait.to)));
 
     let context = ChartContext {

@@ -72,6 +72,9 @@ export async function assertRecordAndPresent(page, cluster) {
   replaced = { firstNode: { result: 'pending' }, update: { verdict: 'running', rollback: {} } };
   await page.locator('#nodes').getByText('m6i.xlarge → m6i.large').waitFor();
 
+  replaced = { update: { verdict: 'running', state: 'scheduled' } };
+  await page.locator('#timeline-section').waitFor({ state: 'hidden' });
+
   // Once the cluster has another update, this one has only its record.
   replaced = { cluster: { update: null } };
   await page.goto(`${cluster.url}#sim/${id}`);

@@ -1,4 +1,5 @@
-// Checks what the page shows while a node returns with another type, because its target type is sold out.
+// Checks what the page shows while a node returns with another type, because its target type is sold out, and
+// after the update has failed.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -55,5 +56,13 @@ test('a sold-out type is shown at once, with what follows', { timeout: 300_000 }
   assert.match(await fallback.locator('#lead').innerText(), /returns as m6i.2xlarge; .* the update continues/);
   assert.equal(await fallback.locator('#nodes .change').first().innerText(), 'm6i.large → m6i.2xlarge');
   assert.match(await fallback.locator('#next').innerText(), /^Next node/);
+
+  const failed = await newPage(browser, errors);
+  await failed.goto(`${failing.url}#token=${failing.token}`);
+  await failed.locator('#failure', { hasText: 'EC2 had no capacity for m6i.xlarge' }).waitFor();
+  const text = await failed.locator('#update').innerText();
+  for (const once of ['InsufficientInstanceCapacity', 'EC2 error', '--fallback-types', 'esdb-rollout retry']) {
+    assert.equal(text.split(once).length - 1, 1, `${once} in:\n${text}`);
+  }
   assert.deepEqual(errors, []);
 });

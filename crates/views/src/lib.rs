@@ -37,7 +37,7 @@ mod text;
 pub use self::advice::notices::{canary, notice, update_notices};
 pub use self::advice::trouble;
 #[doc(hidden)]
-pub use self::advice::{final_alerts, final_incident, steps};
+pub use self::advice::{failure, final_alerts, final_incident, steps};
 pub use self::compat::projected;
 pub use self::observed::hearing;
 #[doc(hidden)]
@@ -49,7 +49,7 @@ pub use self::recorded::{operator_actions, update_state};
 pub use self::render::inventory;
 pub use self::render::{article, plan, timeline};
 #[doc(hidden)]
-pub use self::summary::node_condition;
+pub use self::summary::{node_condition, worker_gaps};
 pub use self::summary::{overview, progress};
 #[doc(hidden)]
 pub use self::text::screen;

@@ -253,7 +253,7 @@ function lead(update, waiting) {
     parts.push(sentence(update.waitingNumbers ? `${waiting.detail} (${update.waitingNumbers})` : waiting.detail));
   }
   if (update?.upcomingApproval && !isFailing(update)) parts.push(update.upcomingApproval);
-  if (update?.code) parts.push(`Failure code: ${update.code}.`);
+  if (update?.code && !update.failure?.cause) parts.push(`Failure code: ${update.code}.`);
   return parts.join(' ');
 }
 
@@ -277,11 +277,12 @@ function remedyOf({ code, remedy: fix, inSteps }, offered, you) {
  * @param {{ action: string, text?: string, command?: string, alternative?: boolean }[]} steps
  * @param {Record<string, string>} buttons The label of each command that has a button.
  * @param {string} [you] The signed-in user.
+ * @param {boolean} [followsOthers] Whether other steps come first.
  * @returns {HTMLElement[]}
  */
-function renderSteps(steps, buttons, you) {
+function renderSteps(steps, buttons, you, followsOthers) {
   return steps.flatMap(({ action, text, command, alternative }, index) => {
-    const label = el('b', {}, alternative ? 'Or: ' : index === 0 ? 'Next: ' : 'Then: ');
+    const label = el('b', {}, alternative ? 'Or: ' : index === 0 && !followsOthers ? 'Next: ' : 'Then: ');
     const line = clause => el('p', {}, label, withCode(splitCode(capitalize(clause))));
     const quotes = other => other?.includes(`\`${command}\``);
     if (buttons[action]) return [line(`${text ? `${text}: ` : ''}choose “${buttons[action]}”.`)];
@@ -311,14 +312,25 @@ function remedies(update, ofWait) {
   if (!update) return [];
   return [
     { fix: ofWait },
-    { fix: update.notices.every(notice => notice.remedy !== update.remedy) && update.remedy },
+    { fix: (update.failure ?? update).remedy },
     ...update.reasons?.map(reason => ({ text: `${sentence(reason.found)} Expected: ${reason.wanted}`, fix: reason.remedy })) ?? [],
     ...waiverLines(update.waivers ?? []).map(text => ({ text })),
   ].filter(({ text, fix }) => text || fix);
 }
 
-/** The failure of a task, with the last lines of its output. */
-const failure = failed => failed ? [el('p', {}, el('strong', {}, sentence(failed.message))), ...failed.output.length > 0 ? [el('pre', { class: 'output' }, failed.output.join('\n'))] : []] : [];
+/**
+ * Renders what happened: the failure of an update that has ended, or else that of its last task.
+ * @param {{ code?: string, cause?: string, ec2Message?: string, details?: string[], output?: string[] }} failure
+ * @returns {HTMLElement[]}
+ */
+function renderFailure({ code, cause, ec2Message, details = [], output = [] }) {
+  return [
+    cause && el('p', {}, el('strong', {}, withCode(splitCode(capitalize(cause)))), code && ` [${code}]`),
+    ec2Message && el('p', {}, `EC2 error: “${ec2Message}”`),
+    ...details.map(detail => el('p', {}, capitalize(detail))),
+    output.length > 0 && el('pre', { class: 'output' }, output.join('\n')),
+  ].filter(Boolean);
+}
 
 /** What the update continued in spite of, and what a rollback did not undo. */
 function warnings(update) {
@@ -367,10 +379,10 @@ const startUpdate = starter({ ask, post, el, keepNamesWhole, remedy, sentence, s
 /**
  * A node's recorded or planned change of type. It is empty if the update does not resize the node.
  * @param {RecordedNode} node
- * @param {{ verdict: string, rollback?: object, cancelling: boolean }} update
+ * @param {{ verdict: string, rollback?: object, cancelling: boolean, nodeStatus: Record<string, { state: string }> }} update
  * @returns {string}
  */
-function typeChange({ type, fromType, toType, result }, update) {
+function typeChange({ name, type, fromType, toType, result }, update) {
   if (type === fromType && type === toType) return '';
 
   if (result === 'pending' && !ended.includes(update.verdict)) {
@@ -379,6 +391,7 @@ function typeChange({ type, fromType, toType, result }, update) {
   }
 
   if (type === fromType) return type;
+  if (result === 'updated' && update.nodeStatus[name].state === 'queued') return `${type} → ${fromType}`;
   return result === 'updated' && type !== toType ? `${fromType} → ${type}, not ${toType}` : `${fromType} → ${type}`;
 }
 
@@ -472,7 +485,7 @@ function showNodes(cluster, update, isPast) {
 let drawn;
 
 async function showTimeline(update) {
-  const isThere = Boolean(update?.nodes.length);
+  const isThere = Boolean(update?.nodes.length) && update.state !== 'scheduled';
   $('timeline-section').hidden = !isThere;
   const last = isThere && ended.includes(update.verdict) ? `${update.update} ${update.verdict}` : undefined;
   if (!isThere || (last && drawn === last)) return;
@@ -801,13 +814,16 @@ function requestedGate(cluster, update, status) {
 function showAdvice(cluster, update, status, offered, you) {
   // What the update waits for is said once: by its alert if it has one, and otherwise in the lead.
   const isWait = notice => notice.code === update?.waiting?.code;
-  const notices = status.notices.filter(notice => notice.severity !== 'info' || !isWait(notice));
+  // The failure has a canary's verdict, and the remedy for a node that it left down.
+  const isOfFailure = notice => notice.code === update?.failure?.code;
+  const isVerdict = notice => isOfFailure(notice) && notice.code === 'canaryFailed' && !notice.title;
+  const notices = status.notices.filter(notice => (notice.severity !== 'info' || !isWait(notice)) && !isVerdict(notice));
   const waiting = notices.some(notice => notice.severity === 'alert' && isWait(notice)) ? undefined : update?.waiting;
   const buttons = Object.fromEntries(offered.map(command => [command, labelOf(command, update, cluster)]));
   const gate = requestedGate(cluster, update, status);
   const stepsIn = notices.some(notice => notice.severity === 'alert') ? 'alerts' : 'notices';
   for (const [id, isInfo] of [['alerts', false], ['notices', true]]) {
-    const items = notices.filter(notice => (notice.severity === 'info') === isInfo && notice !== gate).map(notice => ({ ...worded(notice), fix: remedyOf(notice, offered, you) }));
+    const items = notices.filter(notice => (notice.severity === 'info') === isInfo && notice !== gate).map(notice => ({ ...worded(notice), fix: !isOfFailure(notice) && remedyOf(notice, offered, you) }));
     const approval = !isInfo && gate && { text: sentence(gate.message), action: offered.includes('approve') && actionOf('approve', update, cluster) };
     const steps = (id === stepsIn && status.steps || []).filter(step => !(approval?.action && step.action === 'approve'));
     show(id, [items, steps, buttons, approval, approval && [update.update, update.awaits]], () => [
@@ -819,6 +835,7 @@ function showAdvice(cluster, update, status, offered, you) {
   show('lead', lead(update, waiting), text => [text].filter(Boolean));
   const ofWait = waiting && remedyOf({ ...waiting, inSteps: status.notices.some(notice => isWait(notice) && notice.inSteps) }, offered, you);
   show('remedy', remedies(update, ofWait), items => items.flatMap(({ text, fix }) => [...text ? [el('p', {}, sentence(text))] : [], ...fix ? remedy(fix) : []]));
+  show('failure-steps', [update?.failure?.steps ?? [], buttons, Boolean(status.steps)], ([steps, , followsOthers]) => renderSteps(steps, buttons, you, followsOthers));
 }
 
 function render(seen, cluster, update, isPast) {
@@ -843,7 +860,7 @@ function render(seen, cluster, update, isPast) {
     el('a', { href: `#${encodeURIComponent(name)}`, 'aria-current': name === cluster.name && 'true', class: alarm && 'alarm' }, name, el('span', {}, short))));
   $('alerts').dataset.state = alertState;
   showHeading(cluster, update);
-  show('failure', update?.taskFailure ?? null, failure);
+  show('failure', update?.failure ?? { cause: update?.taskFailure?.message, output: update?.taskFailure?.output }, renderFailure);
   show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), withCode(splitCode(`${text}.`)))));
   showAdvice(cluster, update, isPast ? update : isLive ? cluster : { notices: [] }, offered, seen.you);
   show('about', [update?.update, update?.verdict, update?.worker], () => about(update));

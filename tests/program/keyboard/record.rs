@@ -23,14 +23,16 @@ impl Terminal {
         self.applies(&format!("--update {update}"), 6)
     }
 
-    /// An update's status at a terminal and in a pipe, and its report, without the ages and the lines that say "now".
+    /// An update's status at a terminal and in a pipe, and its report, without the ages and what is true "now".
     fn record_of(&mut self, update: &str) -> String {
         let short = of_command(&self.runs(&format!("status {update}")).exits(0));
         let [full, report] = ["status", "report"].map(|command| self.fixture.run_ok(&[command, update]));
         let (_style, report) = report.split_once("</style>").unwrap();
 
         let present = Regex::new(r"(?m)^prod now: .*$|just now|\w+ ago|Generated on .*? UTC").unwrap();
-        present.replace_all(&[&short, &full, report].join("\n"), "").into_owned()
+        let present_role = Regex::new(r"(?m)^(NODE|esdb-\d) +(NOW|Leader|Follower|ReadOnlyReplica) +").unwrap();
+        let full = present_role.replace_all(&full, "$1 ");
+        present.replace_all(&[&short, &*full, report].join("\n"), "").into_owned()
     }
 
     fn leader(&self) -> Option<usize> {

@@ -43,7 +43,7 @@ fn an_overloaded_canary_is_rolled_back_after_a_freeze() {
     assert!(shown.contains("a change freeze blocks the next node"), "{shown}");
     assert_suggests_nothing(&shown);
     let result = of_command(&shown);
-    for (text, times) in [("FAILED: its median write", 1), ("  rolled back", 1), ("  · esdb-", 2)] {
+    for (text, times) in [("the leader: its median write", 1), ("  rolled back", 1), ("  · esdb-", 2)] {
         assert_eq!(result.matches(text).count(), times, "{text}:\n{result}");
     }
 }

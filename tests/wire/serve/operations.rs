@@ -214,7 +214,7 @@ fn command(name: &str) -> Value {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
-async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_first() {
+async fn a_command_that_fails_with_its_node_down_is_named_with_its_failure() {
     let mut running = Running::start(Rig::new(quick_world(501)), command("crash"), None).await;
     let during = running.status_at("nodeSilent").await;
     assert_eq!(during.progress.not_running, [FIRST.0.into()], "{during}");
@@ -227,8 +227,8 @@ async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_
     assert_eq!(json!(alert)["operation"]["arguments"]["version"], "24.10");
 
     let status = running.status_at("nodeSilent").await.to_string();
-    let first = format!("{failure}  | unpacking\n  | stopping the server\n  | the disk is full\nesdb-4 is DOWN (");
-    assert!(status.starts_with(&first), "{status}");
+    let cause = format!("\n{failure}  | unpacking\n  | stopping the server\n  | the disk is full\nupdate ");
+    assert!(status.starts_with("esdb-4 is DOWN (") && status.contains(&cause), "{status}");
     assert_contains(&status, &["Command `crash version=24.10` on prod: parked"]);
     assert_lacks(&status, &["another restart", "booting", "restart of", "Restart of"]);
 

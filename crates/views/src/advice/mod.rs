@@ -11,11 +11,14 @@
 //! | Is the cluster healthy? | `cluster` |
 //! | What should an operator know? | `notices`, and `trouble` for the released form of the update's problem |
 //! | What should they do? | `steps` |
+//! | Why did an update that has ended fail? | `failure` |
 //! | Does the update's end raise an alert? | `final_alerts` and `final_incident` |
 
 pub(crate) mod account;
 #[doc(hidden)]
 pub(crate) mod cluster;
+#[doc(hidden)]
+pub mod failure;
 #[doc(hidden)]
 pub mod final_alerts;
 #[doc(hidden)]

@@ -70,7 +70,7 @@ pub struct Step {
 }
 
 impl Step {
-    fn run(action: Action, command: String) -> Self {
+    pub(super) fn run(action: Action, command: String) -> Self {
         let is_alternative = matches!(action, Action::Retry { .. } | Action::Rollback);
         Self { action, text: None, command: Some(command), is_alternative }
     }
@@ -79,7 +79,7 @@ impl Step {
         Self { action: Action::Remedy, text: Some(text.into()), command: None, is_alternative: false }
     }
 
-    fn with_text(self, text: impl Into<String>) -> Self {
+    pub(super) fn with_text(self, text: impl Into<String>) -> Self {
         Self { text: Some(text.into()), ..self }
     }
 

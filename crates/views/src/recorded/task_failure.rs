@@ -57,9 +57,13 @@ impl TaskFailure {
 
     pub(crate) fn screen(&self) -> Screen {
         let mut screen = Screen::of_lines([self.message.as_str()]);
-        screen.push_all(self.output.iter().map(|line| Text::from("  | ").then(Text::quoted(line))));
+        screen.push_all(output_lines(&self.output));
         screen
     }
+}
+
+pub(crate) fn output_lines(output: &[String]) -> impl Iterator<Item = Text> {
+    output.iter().map(|line| Text::from("  | ").then(Text::quoted(line)))
 }
 
 impl fmt::Display for TaskFailure {

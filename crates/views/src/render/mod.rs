@@ -5,6 +5,7 @@
 mod account;
 pub mod article;
 mod cluster;
+mod failure;
 #[doc(hidden)]
 pub mod inventory;
 mod operator_actions;

@@ -9,3 +9,5 @@ pub mod progress;
 mod time_left;
 #[doc(hidden)]
 pub(crate) mod verdict;
+#[doc(hidden)]
+pub mod worker_gaps;

@@ -283,6 +283,13 @@ impl Overview {
         self.nodes.iter().map(|node| self.shown_node(node)).collect()
     }
 
+    /// Whether the node has been updated, and the rollback has yet to select it.
+    #[doc(hidden)]
+    pub fn awaits_rollback(&self, node: &NodeProgress) -> bool {
+        let is_included = self.rollback.as_ref().is_some_and(|rollback| rollback.nodes.contains(&node.name));
+        is_included && node.result == NodeResult::Updated
+    }
+
     fn shown_node(&self, node: &NodeProgress) -> NodeProgress {
         let present_type = &node.instance_type;
         let (from, to) = match &self.rollback {
@@ -294,9 +301,11 @@ impl Overview {
             Some(_) => (present_type, &node.from_type),
         };
 
-        let awaits_rollback = self.rollback.is_some() && node.result == NodeResult::Updated && from != to;
-        let (result, phase) =
-            if awaits_rollback { (NodeResult::Pending, "to roll back") } else { (node.result, node.standing()) };
+        let (result, phase) = if self.awaits_rollback(node) {
+            (NodeResult::Pending, "to roll back")
+        } else {
+            (node.result, node.standing())
+        };
         NodeProgress {
             from_type: from.clone(),
             to_type: to.clone(),

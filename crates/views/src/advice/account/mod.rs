@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use self::facts::{LiveFacts, ShortFacts};
 use crate::advice::cluster::Status;
+use crate::advice::failure::FailureSummary;
 use crate::advice::notices::notice::{Notice, Severity};
 use crate::advice::notices::{changed_types, problem, update_notices, workloads};
 use crate::advice::steps::{self, Situation};
@@ -24,6 +25,7 @@ use crate::recorded::unattended::{waits_for_an_operator, with_pending_pauses};
 use crate::recorded::why::Why;
 use crate::summary::overview::Overview;
 use crate::summary::progress::Progress;
+use crate::summary::worker_gaps::{WorkerGap, worker_gaps};
 use crate::text::codes::is_of_the_cluster;
 use crate::text::operation::noun;
 use crate::text::seconds_between;
@@ -45,6 +47,10 @@ pub struct Account {
     #[doc(hidden)]
     #[serde(flatten)]
     pub status: Status,
+    /// The cause and the next steps, if the update has ended after a failure.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<FailureSummary>,
     /// The nodes that are down or out of service.
     #[doc(hidden)]
     #[serde(skip)]
@@ -61,6 +67,8 @@ pub struct Account {
     /// Whether it is at a gate that the request asked for, and no external change has paused it.
     #[serde(skip)]
     is_at_a_requested_gate: bool,
+    #[serde(skip)]
+    pub(crate) worker_gaps: Vec<WorkerGap>,
     #[serde(skip)]
     pub(crate) short: ShortFacts,
     #[serde(skip)]
@@ -129,6 +137,8 @@ impl Account {
         let is_paused_externally = state.paused.is_some() && state.foreign.is_some();
         Self {
             trouble: problem.as_ref().map(|problem| Trouble::of(problem, now)),
+            failure: FailureSummary::of(&progress, state, history),
+            worker_gaps: worker_gaps(&progress, history, now),
             operator_actions: operator_actions::latest(history.recorded()),
             only_needs_apply: situation.only_needs_apply(&status.steps),
             if_killed: situation.if_killed(&status.steps),

@@ -13,6 +13,11 @@ impl Account {
         self.status.steps.clear();
         self.if_killed = None;
 
+        if let Some(failure) = &mut self.failure {
+            failure.remedy = None;
+            failure.steps.clear();
+        }
+
         let verdict = canary::notice(update);
         for notice in self.status.notices.iter_mut().chain(&mut self.problem) {
             notice.remedy = None;

@@ -20,16 +20,9 @@ pub fn notice(update: &Update) -> Option<Notice> {
     };
 
     let mut parts = vec![format!("the canary {node} ({}) {verdict}", canary.selected.instance_type)];
-    if let Some(replaced) = &canary.replaced {
-        parts.push(format!("{} led {:.1} s later", replaced.node, replaced.seconds));
-    }
-    for leader in [shown_measurement(canary), canary.baseline.as_ref()].into_iter().flatten() {
-        parts.push(format!("{}: {}", leader.node, measurement(leader)));
-    }
+    parts.extend(measurements(canary));
 
-    let state = update.state();
-    let is_watched = state.end.is_none() && state.paused.is_none();
-    let is_left_leading = !is_watched && unproven_leader(update).is_some();
+    let is_left_leading = is_left_leading(update);
     if is_left_leading {
         let advice = resign_by_hand(&canary.selected.resign_url).0;
         parts.push(format!("it was left as the leader; {advice}"));
@@ -37,6 +30,25 @@ pub fn notice(update: &Update) -> Option<Notice> {
 
     let severity = if is_left_leading || canary.failed.is_some() { Severity::Warning } else { Severity::Info };
     Some(Notice::new(severity, code, Some(node), parts.join("; ")))
+}
+
+/// How soon a failed canary was replaced, and what was measured under each leader.
+pub(crate) fn measurements(canary: &Canary) -> Vec<String> {
+    let mut parts = Vec::new();
+    if let Some(replaced) = &canary.replaced {
+        parts.push(format!("{} led {:.1} s later", replaced.node, replaced.seconds));
+    }
+    for leader in [shown_measurement(canary), canary.baseline.as_ref()].into_iter().flatten() {
+        parts.push(format!("{}: {}", leader.node, measurement(leader)));
+    }
+    parts
+}
+
+/// Whether a canary that has not passed may lead, although no worker watches it.
+pub(crate) fn is_left_leading(update: &Update) -> bool {
+    let state = update.state();
+    let is_watched = state.end.is_none() && state.paused.is_none();
+    !is_watched && unproven_leader(update).is_some()
 }
 
 /// The canary's slowest period once it has a verdict, and its latest one until then.
@@ -47,7 +59,8 @@ fn shown_measurement(canary: &Canary) -> Option<&LeaderMeasured> {
     }
 }
 
-/// [`notice`], and how to roll back the nodes that a failed canary has left resized.
+/// [`notice`], and how to roll back the nodes that a failed canary has left resized. The screens show the failure's
+/// summary instead, but a webhook has only this.
 pub(crate) fn notice_with_rollback(id: UpdateId, update: &Update) -> Option<Notice> {
     let mut notice = notice(update)?;
     let canary = update.canary()?;

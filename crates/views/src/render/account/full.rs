@@ -6,10 +6,12 @@ use crate::advice::account::Account;
 use crate::advice::notices::notice::{Notice, Severity};
 use crate::advice::notices::update_notices::REQUEST_QUEUED;
 use crate::advice::steps;
+use crate::domain::ids::NodeName;
 use crate::render::operator_actions;
 use crate::summary::overview::Overview;
+use crate::summary::worker_gaps::unattended_outages;
 use crate::text::codes::is_of_the_cluster;
-use crate::text::screen::Screen;
+use crate::text::screen::{Form, Screen};
 
 impl Account {
     /// The cluster and the steps, and then every detail of the update.
@@ -18,10 +20,6 @@ impl Account {
         let status = &self.status;
         let mut screen = Screen::default();
 
-        // A task's failure is the root cause, so only the state of the cluster precedes it.
-        if status.headline.is_none() {
-            screen.append(self.task_failure());
-        }
         screen.append(self.present());
         screen.push_all(steps::lines(&status.steps));
         screen.push_all(self.if_killed.clone());
@@ -29,14 +27,14 @@ impl Account {
             screen.push("");
         }
 
-        if status.headline.is_some() {
-            screen.append(self.task_failure());
-        }
+        screen.append(self.cause(Form::Full));
         screen.push_all(self.other_problem());
 
-        // The present roles matter only while the update can still act on them.
-        let members = if self.progress.is_unfinished() { self.polled_members() } else { &[] };
-        screen.append(self.remainder().screen(members, status.at, self.other_notices()));
+        screen.append(self.remainder().screen(self.polled_members(), status.at, self.other_notices()));
+        if let Some(failure) = &self.failure {
+            screen.push_all(failure.remedy_line());
+            screen.push_all(failure.lines_after(&status.steps));
+        }
         screen.push_all(self.remedies_for_nodes_left_down());
         screen.push_all(self.upcoming_approval());
 
@@ -47,8 +45,13 @@ impl Account {
         screen
     }
 
-    pub(super) fn task_failure(&self) -> Screen {
-        self.progress.task_failure.as_ref().map(|failure| failure.screen()).unwrap_or_default()
+    /// The failure of an update that has ended, or else that of its last task.
+    pub(super) fn cause(&self, form: Form) -> Screen {
+        match (&self.failure, &self.progress.task_failure) {
+            (Some(failure), _) => failure.cause_screen(form),
+            (None, Some(task)) => task.screen(),
+            (None, None) => Screen::default(),
+        }
     }
 
     /// The reason for a wait that needs an operator. It precedes the steps to take.
@@ -65,13 +68,20 @@ impl Account {
         Some(problem.headline(self.status.at))
     }
 
-    /// The progress, without what the problems and the steps already say.
+    /// The progress, without what the failure, the problems and the steps already say.
     pub(super) fn remainder(&self) -> Overview {
         let mut progress = self.progress.clone();
         progress.worker_silent_seconds = None;
         let has_newer_source = self.problem.is_some() || self.status.headline.is_some();
         if progress.is_unfinished() && has_newer_source {
             progress.not_running.clear();
+        }
+        if !progress.is_unfinished() {
+            let is_back = |node: &NodeName| self.absences.iter().any(|absence| absence.node == *node && absence.serves);
+            progress.not_running.retain(|node| !is_back(node));
+        }
+        if self.failure.is_some() {
+            progress.code = None;
         }
 
         progress.waiting.take_if(|why| self.leading_problem().is_some() || is_of_the_cluster(&why.code));
@@ -83,17 +93,19 @@ impl Account {
         progress
     }
 
-    /// The notices that no other line shows.
+    /// The notices that no other line shows, and any time for which a node was out without a worker.
     pub(super) fn other_notices(&self) -> Vec<String> {
         let waiting = self.progress.waiting.as_ref().map(|why| why.code.as_str());
         let is_shown = |notice: &&Notice| {
             let code = notice.code.as_str();
             let is_the_wait = notice.severity == Severity::Info && waiting == Some(code);
-            notice.severity == Severity::Alert || is_of_the_cluster(code) || code == REQUEST_QUEUED || is_the_wait
+            let is_in_the_failure = self.failure.as_ref().is_some_and(|failure| failure.replaces(notice));
+            let is_a_problem = notice.severity == Severity::Alert || is_of_the_cluster(code) || code == REQUEST_QUEUED;
+            is_a_problem || is_the_wait || is_in_the_failure
         };
 
         let others = self.status.notices.iter().filter(|notice| !is_shown(notice));
-        others.map(|notice| notice.line(self.status.at)).collect()
+        others.map(|notice| notice.line(self.status.at)).chain(unattended_outages(&self.worker_gaps)).collect()
     }
 }
 

@@ -13,11 +13,10 @@ impl Account {
         if members.iter().any(|member| member.state.is_some()) { members } else { &[] }
     }
 
-    /// The cluster's health, its problems, and those of an ended update's nodes.
+    /// The cluster's health and its problems.
     pub(super) fn present(&self) -> Screen {
         let mut screen = Screen::of_lines(self.status.present_line.clone());
         screen.push_all(self.status.problem_lines(self.leading_problem()));
-        screen.push_all(self.present_conditions());
         screen
     }
 
@@ -32,8 +31,9 @@ impl Account {
         }
     }
 
-    /// The rows of an ended update show only its record, so a node that does not serve gets a line, or has a notice.
-    fn present_conditions(&self) -> Vec<Text> {
+    /// A terminal's rows of an ended update show only its record, so a node that does not serve gets a line, unless
+    /// it has a notice.
+    pub(super) fn present_conditions(&self) -> Vec<Text> {
         if self.progress.is_unfinished() {
             return Vec::new();
         }

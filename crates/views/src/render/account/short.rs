@@ -1,7 +1,7 @@
 //! An update's status as a terminal shows it: what happened, the nodes, and then what to do.
 
 use crate::advice::account::Account;
-use crate::advice::account::facts::SoldOut;
+use crate::advice::failure::FailureSummary;
 use crate::advice::steps::{self, Action, Step};
 use crate::domain::reason;
 use crate::observed::members::Member;
@@ -48,8 +48,12 @@ impl Account {
         let form = if self.progress.is_wait_routine() { Form::Short } else { Form::Full };
 
         let mut screen = self.short_heading();
-        screen.append(self.task_failure());
-        screen.push_all(self.sold_out().map(|sold_out| sold_out.cause.clone()));
+        let cause = self.cause(Form::Short);
+        let ends_the_heading = !progress.is_unfinished() && !cause.blocks().is_empty();
+        screen.append(cause);
+        if ends_the_heading {
+            screen.push("");
+        }
         if progress.is_unfinished() {
             screen.push_all(self.status.problem_lines(problem));
         }
@@ -78,6 +82,7 @@ impl Account {
         }
 
         let mut present = self.present();
+        present.push_all(self.present_conditions());
         present.push_all(self.remedies_for_nodes_left_down());
         if present.blocks().is_empty() {
             return present;
@@ -168,13 +173,8 @@ impl Account {
     pub fn next_steps(&self, offer: bool) -> Screen {
         let progress = self.remainder();
         let mut screen = Screen::of_lines(progress.rejection_lines());
-        match self.sold_out() {
-            Some(sold_out) => screen.push_all([
-                format!("Next: {}", sold_out.command),
-                format!("Or: once there is capacity: esdb-rollout retry {}", progress.update),
-            ]),
-            None => screen.push_all(progress.failure_line()),
-        }
+        screen.push_all(progress.failure_line());
+        screen.push_all(self.failure.as_ref().and_then(FailureSummary::remedy_line));
 
         if self.status.steps.is_empty()
             && let Some(waiting) = &progress.waiting
@@ -183,6 +183,9 @@ impl Account {
             screen.push(format!("Next: {remedy}"));
         }
         screen.push_all(self.step_lines(offer));
+        if let Some(failure) = &self.failure {
+            screen.push_all(failure.lines_after(&self.status.steps));
+        }
         screen
     }
 
@@ -343,11 +346,6 @@ impl Account {
         let by = progress.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
         let why = progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         Some(Text::from(format!("Requested {when}")).then(Text::quoted(&(by + &why))))
-    }
-
-    /// A node that is down has a remedy of its own.
-    fn sold_out(&self) -> Option<&SoldOut> {
-        if self.progress.not_running.is_empty() { self.short.sold_out.as_ref() } else { None }
     }
 
     /// The last command, and each recent one that has skipped a safeguard.

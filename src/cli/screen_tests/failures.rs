@@ -1,0 +1,142 @@
+//! An update that has ended after a failure: in a terminal, in a pipe and in the report.
+
+use serde_json::{Value, json};
+
+use super::{START, TERMINAL, account, events_in, history, recorded, sold_out, status_screen};
+use crate::report;
+use crate::views::trouble::{Account, Heard};
+
+const RELEASES: [&str; 9] =
+    ["725c8da", "bd844a1f", "87b04854", "e44472f4", "4c36f8f3", "f9683269", "4791637c", "041cec58", "ef7d87f9"];
+
+/// The command `fails` on esdb-1, with the output that only the oldest release's recording has.
+fn failed_task(release: &str) -> Vec<Value> {
+    let mut events = events_in(&format!("tests/fixtures/streams/{release}/command-failed.jsonl"));
+    let output = json!([{ "by": "fails", "what": "the disk is full", "ageSeconds": 0 }]);
+    event(&mut events, "TaskEnded")["data"]["observed"] = output;
+    events
+}
+
+/// A resize from m6i.4xlarge, whose canary esdb-1 was too slow. The replica has kept its new type.
+fn failed_canary() -> Vec<Value> {
+    events_in("tests/fixtures/failures/canary.jsonl")
+}
+
+fn event<'a>(events: &'a mut [Value], event_type: &str) -> &'a mut Value {
+    events.iter_mut().rfind(|event| event["type"] == event_type).unwrap()
+}
+
+fn with_node_left_down(mut events: Vec<Value>, node: &str) -> Vec<Value> {
+    event(&mut events, "UpdateFailed")["data"]["notRunning"] = json!([node]);
+    events
+}
+
+fn polled(events: &[Value], down: &[&str]) -> Account {
+    account(events, Heard::default(), "esdb-3", down)
+}
+
+fn terminal_and_pipe(account: &Account) -> String {
+    format!("{}\n\n=== in a pipe ===\n{account}", TERMINAL.screen(&status_screen(account)))
+}
+
+/// The text of a terminal without its line breaks, that of a pipe, and the report up to its table of events.
+fn outputs(events: &[Value], down: &[&str]) -> [String; 3] {
+    let account = polled(events, down);
+    let report = report::render(&account, &history(events), START, None);
+    let (_, body) = report.split_once("<main>").unwrap();
+    let (summaries, _) = body.split_once("id=\"nodes\"").unwrap();
+    [status_screen(&account).to_string(), account.to_string(), summaries.to_owned()]
+}
+
+#[test]
+fn each_kind_of_failure() {
+    insta::assert_snapshot!("task", terminal_and_pipe(&polled(&failed_task("041cec58"), &[])));
+    insta::assert_snapshot!("sold_out", sold_out().to_string());
+    insta::assert_snapshot!("canary", terminal_and_pipe(&polled(&failed_canary(), &[])));
+    insta::assert_snapshot!("other", terminal_and_pipe(&polled(&recorded("data-lost"), &[])));
+
+    let left_down = with_node_left_down(failed_task("041cec58"), "esdb-2");
+    insta::assert_snapshot!("node_left_down", terminal_and_pipe(&polled(&left_down, &["esdb-2"])));
+}
+
+#[test]
+fn a_task_of_every_release_has_its_error_output_and_retry_once() {
+    for release in RELEASES {
+        for output in outputs(&failed_task(release), &[]) {
+            for text in ["exit code 3", "the disk is full", "esdb-rollout retry"] {
+                assert_eq!(output.matches(text).count(), 1, "{release}: {text} in:\n{output}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_canary_has_its_verdict_measurements_and_rollback_once_in_either_form() {
+    let left_down = with_node_left_down(failed_canary(), "esdb-2");
+    for output in outputs(&failed_canary(), &[]).into_iter().chain(outputs(&left_down, &["esdb-2"])) {
+        for text in ["took 235 ms", "esdb-1: median write", "a larger type", "esdb-rollout rollback"] {
+            assert_eq!(output.matches(text).count(), 1, "{text} in:\n{output}");
+        }
+        assert!(!output.contains("esdb-rollout retry"), "{output}");
+    }
+}
+
+#[test]
+fn a_canary_that_was_left_leading_is_first_made_to_resign() {
+    let mut events = failed_canary();
+    events.truncate(events.iter().position(|event| event["type"] == "CanaryFailed").unwrap() + 1);
+    let metadata = events.last().unwrap()["metadata"].clone();
+    let end = json!({ "seconds": 60, "nodes": [], "elections": 2, "notRunning": [] });
+    events.push(json!({ "type": "CancelRequested", "data": {}, "metadata": { "at": metadata["at"] } }));
+    events.push(json!({ "type": "UpdateCancelled", "data": end, "metadata": metadata }));
+
+    let account = account(&events, Heard::default(), "esdb-1", &[]);
+    insta::assert_snapshot!("canary_left_leading", TERMINAL.screen(&status_screen(&account)));
+}
+
+#[test]
+fn the_stored_prose_is_shown_if_the_typed_form_would_omit_something() {
+    // A command that reports success fails if the node lacks the expected version. Only the prose says so.
+    let mut missed_effect = failed_task("041cec58");
+    let ended = event(&mut missed_effect, "TaskEnded")["data"].as_object_mut().unwrap();
+    ended.remove("code");
+    ended.insert("outcome".into(), "succeeded".into());
+
+    let mut failed_rollback = failed_canary();
+    let rolled_back = event(&mut failed_rollback, "NodeRolledBack");
+    rolled_back["type"] = "NodeFailed".into();
+    rolled_back["data"] = json!({
+        "node": "esdb-1", "attempt": 1, "code": "rollBackFailed", "remedy": "try again", "leftIn": "running as m6i.large"
+    });
+
+    let left_down = with_node_left_down(recorded("rolled-back"), "esdb-1");
+    for mut events in [missed_effect, failed_rollback, left_down] {
+        let stored = event(&mut events, "UpdateFailed")["data"]["remedy"].as_str().unwrap().to_owned();
+        let account = polled(&events, &[]);
+        let failure = &json!(account)["failure"];
+        assert!(failure["cause"].is_null() && failure["remedy"] == json!(account.progress.remedy), "{failure}");
+        for output in [status_screen(&account).to_string(), account.to_string()] {
+            assert_eq!(output.matches(&stored).count(), 1, "{output}");
+        }
+    }
+}
+
+#[test]
+fn the_repair_of_the_cluster_precedes_the_steps_of_a_failure() {
+    let text = status_screen(&polled(&failed_task("041cec58"), &["esdb-2"])).to_string();
+    let (_, steps) = text.split_once("Next: check that the instance").unwrap_or_else(|| panic!("{text}"));
+    assert!(text.contains("esdb-2 is DOWN") && steps.contains("\nThen: fix the cause"), "{text}");
+}
+
+#[test]
+fn a_node_that_was_left_down_is_reported_until_a_poll_shows_that_it_serves() {
+    let events = with_node_left_down(recorded("rolled-back"), "esdb-1");
+    let unpolled = Account::in_history(super::UPDATE, &history(&events), &Heard::default(), START);
+    for (account, is_reported) in
+        [(unpolled, true), (polled(&events, &["esdb-1"]), true), (polled(&events, &[]), false)]
+    {
+        for output in [status_screen(&account).to_string(), account.to_string()] {
+            assert_eq!(output.contains("NOT RUNNING: esdb-1"), is_reported, "{output}");
+        }
+    }
+}
