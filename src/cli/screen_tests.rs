@@ -260,6 +260,19 @@ fn a_node_that_awaits_its_rollback_is_not_shown_as_done() {
 }
 
 #[test]
+fn long_words_keep_the_history_a_table() {
+    let mut events = recorded("rolled-back");
+    let addresses = [1, 2, 3].map(|n| format!("esdb-{n}.prod.eu-west-1.example.internal:2113"));
+    events[2]["data"]["clusterId"] = addresses.join(",").into();
+    let command = "`aws ec2 start-instances --region eu-west-1 --instance-ids i-0000000000000000d`";
+    events.last_mut().unwrap()["data"]["remedy"] = format!("start it: {command}").into();
+
+    let text = TERMINAL.screen(&timeline::screen(&history(&events), Form::Short));
+    assert!(text.contains("\nTIME      NODE    EVENT\n") && text.contains(command), "{text}");
+    assert!(text.lines().all(|line| line.chars().count() <= TERMINAL.width), "{text}");
+}
+
+#[test]
 fn the_live_display_has_no_estimate_while_it_is_out_of_date() {
     let running = account(&resize_until("NodeUpdated"), Heard::default(), "esdb-2", &[]);
     for silence in [None, Some("unreadable".to_owned())] {

@@ -16,6 +16,15 @@ struct Columns {
     widths: Vec<usize>,
 }
 
+/// How far a column may be narrowed.
+#[derive(Clone, Copy)]
+struct Narrowing {
+    gap: &'static str,
+    narrowest: usize,
+    /// Whether a word of the last column may be wider than that column, and then gets a line of its own.
+    may_overflow: bool,
+}
+
 /// The widths between which a column can vary.
 struct WidthRange {
     least: usize,
@@ -48,14 +57,21 @@ impl Table {
     }
 
     fn columns(&self, available: usize) -> Columns {
-        // Narrower gaps and cells are preferred to a column below its row.
-        for (gap, narrowest) in [(GAP, SENTENCE_WIDTH), (" ", SENTENCE_WIDTH), (" ", SENTENCE_WIDTH / 2)] {
-            let widths = self.widths(available, gap, narrowest);
+        let roomy = Narrowing { gap: GAP, narrowest: SENTENCE_WIDTH, may_overflow: false };
+
+        // Narrower gaps and cells are preferred to a column below its row, which doubles every row for one long word.
+        for narrowing in [
+            roomy,
+            Narrowing { gap: " ", ..roomy },
+            Narrowing { gap: " ", narrowest: SENTENCE_WIDTH / 2, ..roomy },
+            Narrowing { may_overflow: true, ..roomy },
+        ] {
+            let widths = self.widths(available, narrowing);
             if widths.len() == self.titles().len() {
-                return Columns { gap, widths };
+                return Columns { gap: narrowing.gap, widths };
             }
         }
-        Columns { gap: GAP, widths: self.widths(available, GAP, SENTENCE_WIDTH) }
+        Columns { gap: GAP, widths: self.widths(available, roomy) }
     }
 
     /// The cells of a row after its first `fitting` columns, each with its title.
@@ -72,11 +88,15 @@ impl Table {
     }
 
     /// The widths of the leading columns that fit.
-    fn widths(&self, available: usize, gap: &str, narrowest: usize) -> Vec<usize> {
+    fn widths(&self, available: usize, Narrowing { gap, narrowest, may_overflow }: Narrowing) -> Vec<usize> {
         let mut ranges = Vec::new();
         let mut used = 0;
         for column in 0..self.titles().len() {
-            let range = self.width_range(column, available, narrowest);
+            let mut range = self.width_range(column, available, narrowest);
+            if may_overflow && column + 1 == self.titles().len() {
+                range.least = range.least.min(narrowest);
+            }
+
             let needed = if column == 0 { range.least } else { used + gap.len() + range.least };
             if column > 0 && needed > available {
                 break;
@@ -122,6 +142,14 @@ impl Columns {
             let mut line = String::new();
             for (cell, width) in cells.iter().zip(widths) {
                 let text = cell.get(index).map_or("", String::as_str);
+                // A word that overflows its column starts as far to the right as it can.
+                if display_width(text) > *width {
+                    if !line.trim().is_empty() {
+                        lines.push(line.trim_end().to_owned());
+                    }
+                    line = " ".repeat(layout.width.saturating_sub(display_width(text)).min(display_width(&line)));
+                }
+
                 let padding = " ".repeat(width.saturating_sub(display_width(text)));
                 line.push_str(&format!("{text}{padding}{gap}"));
             }

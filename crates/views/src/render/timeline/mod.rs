@@ -163,7 +163,14 @@ fn full_row(recorded: &Recorded, history: &History) -> Vec<Text> {
 }
 
 fn short_row(recorded: &Recorded, history: &History) -> Vec<Text> {
-    let line = Line::in_history(recorded, history);
+    let mut line = Line::in_history(recorded, history);
+    // A cluster's id lists its members' addresses, and can be wider than a terminal unless it wraps between them.
+    if let Body::Event(event) = &recorded.body
+        && let Event::UpdateAccepted(accepted) = &**event
+    {
+        line.essence = line.essence.replace(&accepted.cluster_id, &accepted.cluster_id.replace(',', ", "));
+    }
+
     let time = Text::from(line.at.strftime("%T").to_string());
     let node = Text::from(line.node.as_ref().map_or("", NodeName::as_str));
     let details = details(&line, recorded);
