@@ -234,7 +234,7 @@ fn next_commands(end: &End, progress: &Overview, state: &State) -> Vec<Markup> {
     }
 }
 
-/// The failure of an update that has ended, or else that of its last task. The row "Result" has the code.
+/// The failure of an update that has ended or is on hold, or else that of its last task. The row "Result" has the code.
 fn failure(account: &Account) -> Markup {
     let output = |lines: &[String]| html! { @if !lines.is_empty() { pre.output { (lines.join("\n")) } } };
     match (&account.failure, &account.progress.task_failure) {

@@ -14,7 +14,7 @@ paused, cancelling, inHand (the current node), nodes, elections and notRunning. 
 probe, canary, rollbackOf, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone,
 unmeasuredSeconds, drift {message, nodes[] {node, instance, tool, autoScalingGroup, fromType, type}},
 serverVersions (by node), workerSilentSeconds (the worker is unresponsive), waiting {code, detail, numbers, remedy},
-waivers[] {check, node, by, why, until}, code, remedy, reasons and, after the end,
+waivers[] {check, node, by, why, until}, code, remedy, reasons and, after the end or on hold,
 failure {code, cause or remedy, ec2Message, details, output, steps}. Each entry of nodes has name, roleAtSelection,
 plannedRole, fromType, toType, type, instance, address, phase, result (pending, skipped, updated, rolledBack, failed),
 leftIn and seconds {prepare, stop, modify, start, rejoin, catchUp, total}. state has the word that the text shows:

@@ -31,6 +31,16 @@ fn with_node_left_down(mut events: Vec<Value>, node: &str) -> Vec<Value> {
     events
 }
 
+fn on_hold_after(mut events: Vec<Value>, event_type: &str) -> Vec<Value> {
+    events[0]["data"]["onFailure"] = "hold".into();
+    events.truncate(events.iter().position(|event| event["type"] == event_type).unwrap() + 1);
+    let metadata = events.last().unwrap()["metadata"].clone();
+    let remedy = "to try again: `esdb-rollout retry`";
+    let parked = json!({ "code": "heldAfterFailure", "found": "the update is on hold", "remedy": remedy });
+    events.push(json!({ "type": "UpdateParked", "data": parked, "metadata": metadata }));
+    events
+}
+
 fn polled(events: &[Value], down: &[&str]) -> Account {
     account(events, Heard::default(), "esdb-3", down)
 }
@@ -78,6 +88,19 @@ fn a_canary_has_its_verdict_measurements_and_rollback_once_in_either_form() {
             assert_eq!(output.matches(text).count(), 1, "{text} in:\n{output}");
         }
         assert!(!output.contains("esdb-rollout retry"), "{output}");
+    }
+}
+
+#[test]
+fn an_update_on_hold_has_its_cause_and_retry_once() {
+    let task = on_hold_after(failed_task("041cec58"), "NodeFailed");
+    let canary = on_hold_after(failed_canary(), "CanaryReplaced");
+    for (events, cause) in [(task, "exit code 3"), (canary, "took 235 ms")] {
+        for output in outputs(&events, &[]) {
+            for text in [cause, "esdb-rollout retry"] {
+                assert_eq!(output.matches(text).count(), 1, "{text} in:\n{output}");
+            }
+        }
     }
 }
 

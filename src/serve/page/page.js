@@ -319,7 +319,7 @@ function remedies(update, ofWait) {
 }
 
 /**
- * Renders what happened: the failure of an update that has ended, or else that of its last task.
+ * Renders what happened: the failure of an update that has ended or is on hold, or else that of its last task.
  * @param {{ code?: string, cause?: string, ec2Message?: string, details?: string[], output?: string[] }} failure
  * @returns {HTMLElement[]}
  */

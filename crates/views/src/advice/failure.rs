@@ -1,4 +1,4 @@
-//! The failure of an update that has ended: its cause and the next steps, once each, for every output.
+//! The failure of an update that has ended or is on hold: its cause and the next steps, once each, for every output.
 //!
 //! A worker stores a failure as one remedy, in prose. For a sold-out type, a task and a canary, the events also have
 //! the facts, from which this summary is built instead. It never has both forms.
@@ -52,18 +52,21 @@ pub struct FailureSummary {
 }
 
 impl FailureSummary {
-    /// `None` unless the update has failed, or was ended by an operator after a failure whose facts are known.
+    /// `None` unless the update has failed, is on hold, or was ended by an operator after a failure whose facts are known.
     pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Option<Self> {
-        let end = state.end.as_ref()?;
-        let facts = Facts { id: overview.update, overview, state, history };
+        let is_on_hold = state.parked.as_ref().is_some_and(|parked| parked.code == reason::HELD_AFTER_FAILURE);
+        if state.end.is_none() && !is_on_hold {
+            return None;
+        }
 
+        let facts = Facts { id: overview.update, overview, state, history };
         let mut summary = match facts.typed() {
             Some(summary) => summary,
             None => facts.stored()?,
         };
 
-        // The superseding update is the next step.
-        if matches!(end, End::Superseded(_)) {
+        // An update on hold has steps of its own, and a superseding update is itself the next step.
+        if matches!(state.end, None | Some(End::Superseded(_))) {
             summary.steps.clear();
         }
         if summary.code == reason::CANARY_FAILED
@@ -149,8 +152,9 @@ impl Facts<'_> {
     }
 
     fn sold_out(&self, failure: &FirstFailure) -> Option<FailureSummary> {
+        // An update on hold gets none of the steps below, so only the prose names the options for another type.
         let spec = self.history.update().spec();
-        if spec.operation != Operation::Resize || spec.rolls_back.is_some() {
+        if self.state.end.is_none() || spec.operation != Operation::Resize || spec.rolls_back.is_some() {
             return None;
         }
 

@@ -11,7 +11,7 @@
 //! | Is the cluster healthy? | `cluster` |
 //! | What should an operator know? | `notices`, and `trouble` for the released form of the update's problem |
 //! | What should they do? | `steps` |
-//! | Why did an update that has ended fail? | `failure` |
+//! | Why did it fail? | `failure` |
 //! | Does the update's end raise an alert? | `final_alerts` and `final_incident` |
 
 pub(crate) mod account;

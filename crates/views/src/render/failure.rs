@@ -1,4 +1,4 @@
-//! The lines of an ended update's failure.
+//! The lines of an update's failure.
 
 use crate::advice::failure::FailureSummary;
 use crate::advice::steps::{self, Step};

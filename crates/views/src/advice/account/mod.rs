@@ -47,7 +47,7 @@ pub struct Account {
     #[doc(hidden)]
     #[serde(flatten)]
     pub status: Status,
-    /// The cause and the next steps, if the update has ended after a failure.
+    /// The cause and the next steps, if the update has ended or is on hold after a failure.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<FailureSummary>,

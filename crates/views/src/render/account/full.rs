@@ -45,7 +45,7 @@ impl Account {
         screen
     }
 
-    /// The failure of an update that has ended, or else that of its last task.
+    /// The failure of an update that has ended or is on hold, or else that of its last task.
     pub(super) fn cause(&self, form: Form) -> Screen {
         match (&self.failure, &self.progress.task_failure) {
             (Some(failure), _) => failure.cause_screen(form),
