@@ -99,7 +99,12 @@ fn pause_effect(state: &State, context: EffectContext<'_>) -> String {
         Some(next) if state.in_hand.is_none() => format!(" {next} would be next."),
         _ => String::new(),
     };
-    format!("{first}No other node will be changed until the update is resumed.{next}")
+    let replaces = if state.expected_pause().is_some() {
+        "This replaces the pause by `apply`, which the next `apply` would lift. "
+    } else {
+        ""
+    };
+    format!("{replaces}{first}No other node will be changed until the update is resumed.{next}")
 }
 
 /// Describes which nodes a rollback resizes, and to which types.

@@ -22,7 +22,7 @@ use esdb_rollout::ports::Expected;
 use esdb_rollout::serve::{Access, beside};
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::update::event::{
-    Admission, AdmissionEvent, Event, Gate, RollbackRequested, UpdateCompleted, UpdateRequested,
+    Admission, AdmissionEvent, Event, Gate, PauseRequested, RollbackRequested, UpdateCompleted, UpdateRequested,
 };
 use esdb_rollout::worker::{StartPoint, Stop, Worker};
 use esdb_rollout_rig::tap::{Away, Kind, Tap, tapped};
@@ -681,6 +681,34 @@ async fn the_list_labels_a_rolled_back_update() {
     let found = served.until("/api/updates", |found| found["complete"] == true).await;
     let first = &found["updates"][1];
     assert_eq!([&first["verdict"], &first["standing"]], ["cancelled", "rolled back"], "{found}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_pause_by_apply_can_be_replaced_once() {
+    let rig = Rig::new(quick_world(75));
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let (worker, served) = Served::start(rig.worker(0), Some(TOKENS));
+    let (_stop, stopped) = watch::channel(Stop::No);
+    let worker = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+
+    rig.until("UpdatePlanned", 1).await;
+    rig.append(PauseRequested { by: Some("apply".into()), why: Some("SIGTERM".into()) }.into(), 2).await;
+    rig.until("UpdatePaused", 1).await;
+    worker.abort();
+    assert!(worker.await.unwrap_err().is_cancelled());
+    tokio::time::resume();
+
+    let path = format!("/api/updates/{}", rig.update);
+    let offers =
+        |update: &Value, command| update["commands"].as_array().is_some_and(|all| all.contains(&json!(command)));
+    let update = served.until(&path, |update| offers(update, "resume")).await;
+    assert!(offers(&update, "pause"), "{update}");
+    assert!(update["does"]["pause"].as_str().unwrap().starts_with("This replaces the pause by `apply`"), "{update}");
+
+    assert_eq!(served.steer(rig.update, "pause", json!({ "why": "incident" })).await.0, 202);
+    let update = served.until(&path, |update| !offers(update, "pause")).await;
+    assert!(offers(&update, "resume"), "{update}");
+    assert_eq!(rig.read().await.state().expected_pause().unwrap().by.as_deref(), Some("ada"));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
