@@ -8,6 +8,7 @@ mod live;
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -25,6 +26,7 @@ use crate::ports::StoredEvent;
 use crate::report::NodeStatus;
 use crate::update::event::{Gate, Role, UpdatePlanned};
 use crate::update::plan::{Assessment, ForetoldStep};
+use crate::views::hearing::Hearing;
 use crate::views::plan::OperationPlan;
 use crate::views::screen::{Form, Screen};
 use crate::views::timeline;
@@ -52,7 +54,10 @@ fn events_in(path: &str) -> Vec<Value> {
 
 /// The resize up to its first event of this type.
 fn resize_until(event_type: &str) -> Vec<Value> {
-    let mut events = recorded(RESIZE);
+    until(recorded(RESIZE), event_type)
+}
+
+fn until(mut events: Vec<Value>, event_type: &str) -> Vec<Value> {
     events.truncate(events.iter().position(|event| event["type"] == event_type).unwrap() + 1);
     events
 }
@@ -82,7 +87,10 @@ fn history(events: &[Value]) -> History {
 
 /// The status just after the last event. The nodes named `down` do not respond, and `leader` leads.
 fn account(events: &[Value], heard: Heard, leader: &str, down: &[&str]) -> Account {
-    let history = history(events);
+    account_at(&history(events), heard, leader, down, Duration::from_secs(2))
+}
+
+fn account_at(history: &History, heard: Heard, leader: &str, down: &[&str], after_last_event: Duration) -> Account {
     let mut poll = ClusterPoll::default();
     for member in &history.state().plan.as_ref().unwrap().members {
         let mut node = PolledNode::silent(member.address.clone());
@@ -95,8 +103,8 @@ fn account(events: &[Value], heard: Heard, leader: &str, down: &[&str]) -> Accou
         });
         poll.nodes.push(node);
     }
-    let now = history.state().last_at.unwrap() + SignedDuration::from_secs(2);
-    Account::in_history(UPDATE, &history, &heard.with_poll(history.state(), Some(&poll)), now)
+    let now = history.state().last_at.unwrap() + after_last_event;
+    Account::in_history(UPDATE, history, &heard.with_poll(history.state(), Some(&poll)), now)
 }
 
 fn completed() -> Account {
@@ -104,8 +112,20 @@ fn completed() -> Account {
 }
 
 fn interrupted() -> Account {
-    let events = with_pause(resize_until("NodeUpdated"), "apply", "interrupted by Ctrl-C");
+    let events = with_pause(resize_until("NodeUpdated"), "apply", "interrupted by Ctrl-C (operator ada)");
     account(&events, Heard::default().after_exit(), "esdb-2", &[])
+}
+
+/// Its `apply` was killed 25 s ago, just after it had asked EC2 to stop esdb-4.
+fn killed() -> Account {
+    let mut events = resize_until("InstanceStopRequested");
+    events[1]["data"]["worker"] = "laptop-apply-8540059f".into();
+    let history = history(&events);
+
+    let silence = Duration::from_secs(25);
+    let mut hearing = Hearing::of(history.state().holder.as_ref().unwrap(), Moment::default());
+    hearing.set_foreground(true, false);
+    account_at(&history, hearing.heard(Moment(silence)), "esdb-2", &["esdb-4"], silence)
 }
 
 fn sold_out() -> Account {
@@ -213,8 +233,7 @@ fn the_status() {
     let pausing = account(&pausing, Heard::default(), "esdb-2", &["esdb-4"]);
     insta::assert_snapshot!("pausing", status(&pausing));
     assert!(pausing.to_string().contains("m6i.xlarge: pausing after"), "a pipe:\n{pausing}");
-    let killed = account(&resize_until("InstanceStopped"), Heard::default().after_exit(), "esdb-2", &["esdb-4"]);
-    insta::assert_snapshot!("killed", status(&killed));
+    insta::assert_snapshot!("killed", status(&killed()));
     insta::assert_snapshot!("voter_down", status(&account(&recorded(RESIZE), Heard::default(), "esdb-3", &["esdb-1"])));
 }
 
@@ -295,8 +314,9 @@ fn the_list_and_the_history() {
     let now = START + SignedDuration::from_hours(3);
     let updates = list::screen(&[interrupted(), sold_out(), completed()], Form::Short, true, now);
     insta::assert_snapshot!("list", TERMINAL.screen(&updates));
-    let events = timeline::screen(&history(&resize_until("NodeUpdated")), Form::Short);
-    insta::assert_snapshot!("history", TERMINAL.screen(&events));
+
+    let first_node = until(events_in("tests/fixtures/streams/ef7d87f9/resize.jsonl"), "NodeUpdated");
+    insta::assert_snapshot!("history", TERMINAL.screen(&timeline::screen(&history(&first_node), Form::Short)));
 }
 
 #[test]

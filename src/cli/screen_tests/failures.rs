@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{START, TERMINAL, account, events_in, history, recorded, sold_out, status_screen};
+use super::{START, TERMINAL, account, events_in, history, recorded, sold_out, status_screen, until};
 use crate::report;
 use crate::views::trouble::{Account, Heard};
 
@@ -31,9 +31,9 @@ fn with_node_left_down(mut events: Vec<Value>, node: &str) -> Vec<Value> {
     events
 }
 
-fn on_hold_after(mut events: Vec<Value>, event_type: &str) -> Vec<Value> {
+fn on_hold_after(events: Vec<Value>, event_type: &str) -> Vec<Value> {
+    let mut events = until(events, event_type);
     events[0]["data"]["onFailure"] = "hold".into();
-    events.truncate(events.iter().position(|event| event["type"] == event_type).unwrap() + 1);
     let metadata = events.last().unwrap()["metadata"].clone();
     let remedy = "to try again: `esdb-rollout retry`";
     let parked = json!({ "code": "heldAfterFailure", "found": "the update is on hold", "remedy": remedy });
@@ -106,8 +106,7 @@ fn an_update_on_hold_has_its_cause_and_retry_once() {
 
 #[test]
 fn a_canary_that_was_left_leading_is_first_made_to_resign() {
-    let mut events = failed_canary();
-    events.truncate(events.iter().position(|event| event["type"] == "CanaryFailed").unwrap() + 1);
+    let mut events = until(failed_canary(), "CanaryFailed");
     let metadata = events.last().unwrap()["metadata"].clone();
     let end = json!({ "seconds": 60, "nodes": [], "elections": 2, "notRunning": [] });
     events.push(json!({ "type": "CancelRequested", "data": {}, "metadata": { "at": metadata["at"] } }));
