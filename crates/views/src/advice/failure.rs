@@ -46,7 +46,7 @@ pub struct FailureSummary {
     /// What to do, after any steps that repair the cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<Step>,
-    /// The revision of the event whose fields the `cause` quotes.
+    /// The revision of the event whose fields the `cause` or the `remedy` quotes.
     #[serde(skip)]
     pub quoted_event: Option<Revision>,
 }
@@ -59,9 +59,12 @@ impl FailureSummary {
             return None;
         }
 
+        // The typed steps assume a cluster that was left in order.
+        let is_left_in_order = overview.not_running.is_empty() && !state.rollback_failed;
         let facts = Facts { id: overview.update, overview, state, history };
         let mut summary = match facts.typed() {
-            Some(summary) => summary,
+            Some(typed) if is_left_in_order => typed,
+            Some(typed) => FailureSummary { quoted_event: typed.quoted_event, ..facts.stored()? },
             None => facts.stored()?,
         };
 
@@ -94,11 +97,6 @@ struct Facts<'a> {
 impl Facts<'_> {
     fn typed(&self) -> Option<FailureSummary> {
         let failure = self.state.failure.as_ref()?;
-
-        // The typed steps assume a cluster that was left in order.
-        if !self.overview.not_running.is_empty() || self.state.rollback_failed {
-            return None;
-        }
         if self.overview.code.as_ref().is_some_and(|code| *code != failure.code) {
             return None;
         }
