@@ -169,10 +169,13 @@ impl Facts<'_> {
         let zone = member.zone.as_ref().map(|zone| format!(" in {zone}")).unwrap_or_default();
 
         let with_other_types = UpdateRequested { fallback_types: Some(vec![ANY_TYPE.into()]), ..request.clone() };
-        let mut steps = vec![
-            Step::run(Action::Remedy, spec.apply_command(&with_other_types)).with_text("allow another type"),
-            Step { is_alternative: true, ..self.retry().with_text("once there is capacity") },
-        ];
+        let resize = Step::run(Action::Remedy, spec.apply_command(&with_other_types));
+        let mut steps = vec![resize.with_text("allow another type")];
+        if !spec.hold_capacity {
+            let reserve = Step::remedy("add `--hold-capacity`, to reserve the type before each stop");
+            steps.push(Step { is_alternative: true, ..reserve });
+        }
+        steps.push(Step { is_alternative: true, ..self.retry().with_text("once there is capacity") });
         steps.extend(self.rollback());
 
         Some(FailureSummary {

@@ -75,7 +75,7 @@ impl Step {
         Self { action, text: None, command: Some(command), is_alternative }
     }
 
-    fn remedy(text: impl Into<String>) -> Self {
+    pub(super) fn remedy(text: impl Into<String>) -> Self {
         Self { action: Action::Remedy, text: Some(text.into()), command: None, is_alternative: false }
     }
 
