@@ -535,7 +535,6 @@ mod tests {
         let message = confirmation(rig.update, tracked.history.update(), &rollback);
         let expected = "to be cancelled instead, once command `upgrade` has finished on esdb-4";
         assert!(message.contains(expected), "{message}");
-        let (_, state) = rig.ended(Duration::from_secs(3600)).await;
-        assert_eq!(crate::update::react::verdict_word(&state), "cancelled");
+        rig.until_end(Duration::from_secs(3600)).await.assert_verdict("cancelled");
     }
 }
