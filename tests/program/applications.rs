@@ -106,8 +106,10 @@ fn every_command_that_can_write_the_first_event_says_so() {
 
 #[test]
 fn a_single_voter_needs_a_separate_store_and_then_gets_no_event() {
-    let (fixture, store) = (unconfigured("--nodes 1 --replicas 0"), unconfigured("--nodes 1 --replicas 0"));
-    let (before, resize) = (streams(&fixture), [&RESIZE[..], &["--accept-downtime", "--yes"]].concat());
+    let fixture = unconfigured("--nodes 1 --replicas 0");
+    let store = unconfigured("--nodes 1 --replicas 0");
+    let before = streams(&fixture);
+    let resize = [&RESIZE[..], &["--accept-downtime", "--yes"]].concat();
     assert_eq!(setup(&fixture, &[]).0, 0);
     for line in [&PLAN[..], &resize] {
         assert_outcome(fixture.outcome(line), 3, &["tooFewVoters", "`--store esdb://"]);

@@ -48,7 +48,9 @@ fn instances(fixture: &Fixture) -> String {
 
 /// The number of instances whose `element` contains `text`.
 fn count(fixture: &Fixture, element: &str, text: &str) -> usize {
-    let (instances, start, end) = (instances(fixture), format!("<{element}>"), format!("</{element}>"));
+    let instances = instances(fixture);
+    let start = format!("<{element}>");
+    let end = format!("</{element}>");
     let contents = instances.split(&start).skip(1).filter_map(|after| after.split(&end).next());
     contents.filter(|content| content.contains(text)).count()
 }
@@ -178,7 +180,8 @@ async fn each_signal_brings_the_node_back_and_pauses() {
                 apply.signal(name);
                 assert_eq!(apply.wait(TIMEOUT_SECONDS), Some(130), "{name}");
                 assert_running(&fixture, 1);
-                let (log, (_, status)) = (apply.log(), fixture.outcome(&["status"]));
+                let log = apply.log();
+                let (_, status) = fixture.outcome(&["status"]);
                 assert!(status.contains("paused: interrupted by"), "{name}: {status}");
                 assert_eq!(log.contains("Ctrl-Z does not suspend"), name == "TSTP", "{log}");
                 if name == "INT" {

@@ -28,10 +28,12 @@ fn configured() -> Fixture {
 
 /// Serves the simulator's EC2 with changed responses, and returns the URL.
 fn altered_ec2(fixture: &Fixture, alter: fn(&mut HeaderMap, String) -> String) -> String {
-    let (ec2, client) = (fixture.ec2(), reqwest::Client::builder().no_proxy().build().unwrap());
+    let ec2 = fixture.ec2();
+    let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let forward = move |headers: HeaderMap, body: String| async move {
         let response = client.post(ec2).headers(headers).body(body).send().await.unwrap();
-        let (status, mut headers) = (response.status(), HeaderMap::new());
+        let status = response.status();
+        let mut headers = HeaderMap::new();
         let body = alter(&mut headers, response.text().await.unwrap());
         (status, headers, body)
     };
@@ -217,10 +219,12 @@ fn a_ca_bundle_is_honoured_as_by_the_aws_cli() {
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
     let acceptor = TlsAcceptor::from(Arc::new(tls.with_single_cert(vec![own.cert.into()], key.into()).unwrap()));
     let listener = fixture.runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-    let (url, ec2) = (format!("https://{}", listener.local_addr().unwrap()), fixture.ec2().replace("http://", ""));
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    let ec2 = fixture.ec2().replace("http://", "");
     fixture.runtime.spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let (client, server) = (acceptor.accept(client), TcpStream::connect(ec2.clone()));
+            let client = acceptor.accept(client);
+            let server = TcpStream::connect(ec2.clone());
             tokio::spawn(async { tokio::io::copy_bidirectional(&mut client.await?, &mut server.await?).await });
         }
     });

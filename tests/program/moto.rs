@@ -23,7 +23,8 @@ const NODES: [&str; 4] = ["esdb-1", "esdb-2", "esdb-3", "esdb-4"];
 fn start_moto() -> Option<Fixture> {
     let python = python()?;
     let mut fixture = Fixture::new();
-    let (script, ip) = (format!("{REPOSITORY}/compose/ec2.py"), format!("{}.100", fixture.net));
+    let script = format!("{REPOSITORY}/compose/ec2.py");
+    let ip = format!("{}.100", fixture.net);
     fixture.servers.push(fixture.program(&python, &[&script, "-H", &ip, "-p", &EC2_PORT.to_string()]).spawn("moto"));
     fixture.set_aws_env();
     fixture.set_env([("AWS_DEFAULT_REGION", "eu-west-1"), ("AWS_ENDPOINT_URL_EC2", &fixture.ec2())]);
@@ -36,7 +37,8 @@ fn start_moto() -> Option<Fixture> {
 
 /// Runs the script that creates the instances for `docker-compose.yml`.
 fn seed(fixture: &Fixture) -> String {
-    let (script, net) = (format!("{REPOSITORY}/compose/seed.py"), &fixture.net);
+    let script = format!("{REPOSITORY}/compose/seed.py");
+    let net = &fixture.net;
     let command = fixture.program(&python().unwrap(), &[&script, &format!("{net}.0/24"), "m6i.large"]);
     NODES.iter().zip(1..).fold(command, |command, (name, n)| command.args(&[&format!("{name}={net}.{n}")])).run_ok()
 }

@@ -72,7 +72,8 @@ fn a_reason_is_shown_as_typed() {
         fixture.program("script", &["-qec", &line, "/dev/null"]).env("TERM", "xterm").input("").outcome().1
     };
     for (command, reasons) in [("status", 3), ("list", 2), ("history", 2)] {
-        let (wide, narrow) = (on_terminal(900, command), on_terminal(80, command));
+        let wide = on_terminal(900, command);
+        let narrow = on_terminal(80, command);
         assert_eq!(wide.matches(WHY).count(), reasons, "{wide}");
         assert!(command == "history" || wide.contains(&format!("--config {FILE} thaw")), "{wide}");
         let is_unbroken = |line: &str| line.contains("aws said") && line.contains("open until");

@@ -35,7 +35,8 @@ fn status_starts_with_the_cluster_as_it_is_now() {
     assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--nodes", "node-4", "--yes"]), 0, &[]);
 
     let leader = fixture.world().with(|w| w.leader()).unwrap();
-    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let instance = stop(&fixture, follower);
     let (code, output) = fixture.outcome(&["status"]);
     let lines: Vec<&str> = output.lines().collect();

@@ -78,7 +78,8 @@ fn the_packaged_patch_works_with_a_default_profile_behind_a_proxy() {
         let ended = "esdb-rollout history --output json | tr -d ' \\n' | grep -o '\"restarted\":[a-z]*'";
         format!("[ $({ended} | grep -c true) = {count} ]")
     };
-    let (first, second) = (restarts(4), restarts(0));
+    let first = restarts(4);
+    let second = restarts(0);
     let commands = format!(
         "{set_up}mkdir .aws
 sed 's/profile simulated/default/; s/:{EC2_PORT}/:4578/' aws.conf > .aws/config

@@ -112,7 +112,8 @@ impl File {
     /// Returns the explanation if the simulator does not reproduce a recording.
     pub fn excuse(&self, recording: &Recording) -> Option<&'static str> {
         let text = |key: &str| recording.get(key).and_then(Value::as_str).unwrap_or_default();
-        let (case, caller) = (text("case"), text("as"));
+        let case = text("case");
+        let caller = text("as");
         let found = self.excused.iter().find(|(c, who, _)| *c == case && (who.is_empty() || who.contains(&caller)));
         found.map(|(_, _, why)| *why)
     }

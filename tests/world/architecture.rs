@@ -161,8 +161,14 @@ fn code_only(source: &str) -> String {
             let mut depth = 0;
             while i < bytes.len() {
                 match (at(i), at(i + 1)) {
-                    ('/', '*') => (depth, i) = (depth + 1, i + 2),
-                    ('*', '/') => (depth, i) = (depth - 1, i + 2),
+                    ('/', '*') => {
+                        depth += 1;
+                        i += 2;
+                    }
+                    ('*', '/') => {
+                        depth -= 1;
+                        i += 2;
+                    }
                     (other, _) => {
                         if other == '\n' {
                             code.push('\n');
@@ -262,11 +268,13 @@ fn check(file: &str, source: &str) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut violation =
         |at: usize, rule: String| violations.push(Violation { file: file.to_owned(), line: line_of(&code, at), rule });
+
     let name = layer_of(file);
     let Some(layer) = LAYERS.iter().find(|r| r.name == name) else {
         violation(0, format!("`{name}` has no dependency rule; add it to LAYERS"));
         return violations;
     };
+
     for root in ["crate::", "esdb_rollout::", "esdb_rollout_core::"] {
         for at in occurrences(&code, root) {
             for path in paths(&code[at + root.len()..]) {
@@ -284,16 +292,23 @@ fn check(file: &str, source: &str) -> Vec<Violation> {
             }
         }
     }
-    for word in IMPURE.iter().filter(|_| layer.pure) {
-        for at in occurrences(&code, word) {
-            violation(at, format!("`{name}` is pure and must not use `{word}`"));
+
+    if layer.pure {
+        for word in IMPURE.iter() {
+            for at in occurrences(&code, word) {
+                violation(at, format!("`{name}` is pure and must not use `{word}`"));
+            }
         }
     }
-    for word in FRONT_END.iter().filter(|_| name == "app") {
-        for at in occurrences(&code, word) {
-            violation(at, format!("`app` must not use `{word}`, which belongs to a front end"));
+
+    if name == "app" {
+        for word in FRONT_END.iter() {
+            for at in occurrences(&code, word) {
+                violation(at, format!("`app` must not use `{word}`, which belongs to a front end"));
+            }
         }
     }
+
     for (word, owner) in OWNED.iter().filter(|(_, owner)| *owner != name) {
         for at in occurrences(&code, word) {
             // After `::`, the word is one of our modules or variants, not an external crate.
@@ -381,11 +396,13 @@ fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<V
     if is_compat(file) {
         return Vec::new();
     }
+
     let code = product_code(source);
     let exports = compat_exports(&code);
     let is_export = |at: usize| exports.iter().any(|(from, text)| (*from..from + text.len()).contains(&at));
     let direct = occurrences(&code, "compat").filter(|at| !code[..*at].ends_with("mod "));
     let mut uses: Vec<(usize, String)> = direct.map(|at| (at, "compat".to_owned())).collect();
+
     for (module, name) in released {
         let prefix = format!("{module}::");
         let names_it = |at: &usize| {
@@ -393,16 +410,18 @@ fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<V
         };
         uses.extend(occurrences(&code, &prefix).filter(names_it).map(|at| (at, format!("{prefix}{name}"))));
     }
+
     // In the file that re-exports it, a name needs no path.
     for (_, name) in released_names(file, source) {
         let is_bare = |at: &usize| !code[..*at].ends_with(['.', ':']) && !code[..*at].ends_with("fn ");
         let is_also_a_module = code.contains(&format!("mod {name};"));
         let is_used = |at: &usize| {
             let rest = &code[at + name.len()..];
-            rest.starts_with('(') || rest.starts_with("::") && !is_also_a_module
+            rest.starts_with('(') || (rest.starts_with("::") && !is_also_a_module)
         };
         uses.extend(occurrences(&code, &name).filter(is_bare).filter(is_used).map(|at| (at, name.clone())));
     }
+
     let violation = |(at, name): (usize, String)| Violation {
         file: file.to_owned(),
         line: line_of(&code, at),
@@ -430,6 +449,7 @@ fn nothing_imports_a_compat_module() {
     ] {
         assert!(released.contains(&(module.into(), name.into())), "{module}::{name} is not found in {released:?}");
     }
+
     let violations = own.iter().flat_map(|(file, source)| compat_uses(file, source, &released));
     let shown: Vec<String> = violations.map(|violation| violation.to_string()).collect();
     assert!(shown.is_empty(), "\n{}\n", shown.join("\n"));
@@ -449,7 +469,7 @@ fn nothing_imports_a_compat_module() {
 fn is_decision(file: &str) -> bool {
     let is_other =
         ["/mod.rs", "/events.rs", "/fold.rs", "/watch.rs", "/audit.rs"].iter().any(|end| file.ends_with(end));
-    file.starts_with("aggregate/decide/") || file.starts_with("aggregate/features/") && !is_other
+    file.starts_with("aggregate/decide/") || (file.starts_with("aggregate/features/") && !is_other)
 }
 
 /// The names of the functions, constants and types that a file shares with other modules of its crate.
@@ -501,7 +521,8 @@ fn no_verdict_is_compared_with_a_string() {
 fn the_docker_context_has_every_included_file() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |name: &str| fs::read_to_string(top.join(name)).unwrap_or_else(|e| panic!("{name}: {e}"));
-    let (dockerfile, ignore) = (read("Dockerfile"), read(".dockerignore"));
+    let dockerfile = read("Dockerfile");
+    let ignore = read(".dockerignore");
     let seen = |dir: &str| {
         dockerfile.lines().any(|l| l == format!("COPY {dir} {dir}")) && ignore.lines().any(|l| l == format!("!{dir}"))
     };
@@ -564,7 +585,8 @@ fn collect_modules(file: &Path, owns_directory: bool, found: &mut BTreeSet<PathB
 /// Returns the Rust files in the `tests/` directories of a workspace that no test binary includes.
 fn orphaned_test_files(workspace: &Path) -> Vec<PathBuf> {
     let crates = fs::read_dir(workspace.join("crates")).unwrap().map(|entry| entry.unwrap().path());
-    let (mut all, mut included) = (Vec::new(), BTreeSet::new());
+    let mut all = Vec::new();
+    let mut included = BTreeSet::new();
     for package in crates.chain([workspace.to_owned()]).filter(|package| package.join("tests").is_dir()) {
         files(&package.join("tests"), &mut all);
         test_roots(&package).iter().for_each(|root| collect_modules(root, true, &mut included));

@@ -290,7 +290,8 @@ async fn calls_that_change_something_are_sent_once() {
         _ => (503, error("RequestLimitExceeded")),
     })
     .await;
-    let (instance, to) = (id("i-1"), InstanceType::from("m6i.xlarge"));
+    let instance = id("i-1");
+    let to = InstanceType::from("m6i.xlarge");
     let errors = [
         fleet.stop(&instance).await.unwrap_err(),
         fleet.modify_type(&instance, &to).await.unwrap_err(),
@@ -333,7 +334,8 @@ async fn accepted_calls_return_the_request_id() {
 async fn incorrect_state_is_success_if_already_in_the_wanted_state() {
     async fn with(answer: Answer) -> [Result<(), CallClass>; 3] {
         let (fleet, _) = serve(answer).await;
-        let (i, t) = (id("i-1"), InstanceType::from("m6i.large"));
+        let i = id("i-1");
+        let t = InstanceType::from("m6i.large");
         let all = [fleet.stop(&i).await, fleet.modify_type(&i, &t).await, fleet.start(&i).await];
         all.map(|r| r.map(drop).map_err(|e| e.class))
     }
@@ -538,7 +540,8 @@ async fn another_account_is_noticed_although_it_has_none_of_the_instances() {
         (200, reservations(any.as_slice(), None).replace("<instancesSet>", "<ownerId>2</ownerId><instancesSet>"))
     })
     .await;
-    let (wrong, right) = (fleet.clone().in_account(Some("1".into())), fleet.in_account(Some("2".into())));
+    let wrong = fleet.clone().in_account(Some("1".into()));
+    let right = fleet.in_account(Some("2".into()));
     assert_eq!(wrong.describe_group("asg").await.unwrap_err().code, "WrongAccount");
     assert_eq!(wrong.describe(&[id("i-1")]).await.unwrap_err().code, "WrongAccount");
     assert_eq!(wrong.find(&Wanted::PrivateDns(vec!["a".into()])).await.unwrap_err().code, "WrongAccount");
@@ -617,7 +620,8 @@ async fn a_session_of_aws_login_signs_calls_until_it_has_expired() {
 /// Runs a test again in a child process, which has only these variables, this configuration file and the keys of `prod`.
 async fn run_in_child(test: &str, endpoint: &str, settings: &str, variables: &[(&str, &str)]) {
     let directory = tempfile::tempdir().unwrap();
-    let (file, keys) = (directory.path().join("config"), directory.path().join("credentials"));
+    let file = directory.path().join("config");
+    let keys = directory.path().join("credentials");
     std::fs::write(&file, settings).unwrap();
     std::fs::write(&keys, "[prod]\naws_access_key_id = AKIDPROD\naws_secret_access_key = s\n").unwrap();
     let mut child = std::process::Command::new(std::env::current_exe().unwrap());

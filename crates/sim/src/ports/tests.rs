@@ -61,7 +61,8 @@ async fn writer_and_subscriber_survive_a_resignation_and_a_kill() {
     let read = log.read(&stream, Revision(10), 1000).await.expect("readable");
     assert_eq!(read.iter().map(|e| e.revision.0).collect::<Vec<_>>(), (10..100).collect::<Vec<_>>());
     assert_eq!(log.read_last(&stream).await.expect("readable").expect("an event").data, json!({ "n": 99 }));
-    let (mut next, mut caught_up) = (0, false);
+    let mut next = 0;
+    let mut caught_up = false;
     while next < 100 {
         match timeout(Duration::from_secs(60), feed.recv())
             .await
@@ -93,7 +94,8 @@ async fn writer_and_subscriber_survive_a_resignation_and_a_kill() {
 /// Polls every node, appends periodically and resigns the leader once. Returns a timestamped trace of all responses.
 async fn run(seed: u64, polls: u32) -> String {
     let ports = ports(WorldConfig { load_bytes_per_second: 8_000_000, ..config(seed) });
-    let (log, admin) = (ports.event_log(), ports.cluster_admin());
+    let log = ports.event_log();
+    let admin = ports.cluster_admin();
     let stream = StreamName::from("s-1");
     let mut feed = log.subscribe(StartFrom::Beginning, &["s-"]).await;
     let started = Instant::now();

@@ -227,7 +227,9 @@ fn a_favoured_voter_wins_about_three_elections_in_four() {
 
 #[test]
 fn resigning_takes_as_long_as_recorded_and_views_contradict_each_other_meanwhile() {
-    let (mut leader, mut agreed, mut contradicting) = (Vec::new(), Vec::new(), 0);
+    let mut leader = Vec::new();
+    let mut agreed = Vec::new();
+    let mut contradicting = 0;
     for seed in 0..200 {
         let mut w = World::new(config(seed));
         w.pass(7.0 + seed as f64 * 0.013);
@@ -558,7 +560,8 @@ fn a_pre_leader_that_wins_again_starts_a_new_epoch() {
     for seed in 0..10 {
         let mut w = World::new(WorldConfig { load_bytes_per_second: 50_000, ..config(seed) });
         let first = w.leader().unwrap();
-        let (second, hanging) = ((first + 1) % 3, (first + 2) % 3);
+        let second = (first + 1) % 3;
+        let hanging = (first + 2) % 3;
         w.hang_volume(hanging);
         w.pass(5.0);
         for (frozen, thawed) in [(first, second), (second, first), (first, second)] {
@@ -648,8 +651,10 @@ fn gossip_about_other_nodes_lags_behind_their_own_state() {
         w.pass(2.5);
         w.resign(old);
         w.pass_until(60.0, |w| w.leader().is_some_and(|l| l != old)).unwrap();
-        let (new, led) = (w.leader().unwrap(), w.now);
-        let (mut own_words, mut views) = (led, [led; 4]);
+        let new = w.leader().unwrap();
+        let led = w.now;
+        let mut own_words = led;
+        let mut views = [led; 4];
         while w.now - led < Duration::from_secs(15) {
             let follow = |w: &World| (0..3).all(|n| n == new || w.own_state(n) == NodeState::Follower);
             if !follow(&w) {

@@ -15,7 +15,8 @@ fn a_command_stays_on_one_line() {
 
 #[test]
 fn a_quoted_command_ends_at_its_backtick() {
-    let (first, second) = (format!("`esdb-rollout resume {ID}`"), format!("`esdb-rollout apply --update {ID}`"));
+    let first = format!("`esdb-rollout resume {ID}`");
+    let second = format!("`esdb-rollout apply --update {ID}`");
     assert_eq!(PLAIN.text(&format!("run: {first}, then {second}")), format!("run: {first}, then\n  {second}"));
 }
 

@@ -40,7 +40,8 @@ fn write_and_delete(w: &mut World, secret: &str, delete: &str) {
 fn scavenges_create_points_and_erase_data_as_recorded() {
     let mut w = World::new(WorldConfig { version: "24.10.14.0".into(), ..config(1) });
     let leader = w.leader().unwrap();
-    let (mut secrets, mut runs) = (Vec::new(), 0);
+    let mut secrets = Vec::new();
+    let mut runs = 0;
     for line in RECORDING.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()) {
         if let Some(secret) = line["secret"].as_str() {
             write_and_delete(&mut w, secret, line["delete"].as_str().unwrap());
@@ -55,7 +56,8 @@ fn scavenges_create_points_and_erase_data_as_recorded() {
         };
         let threshold = request.split_once("threshold=").map(|(_, value)| value);
         let mut options = Scavenge::default();
-        (options.all_chunks, options.threshold) = (threshold == Some("-1"), threshold.and_then(|t| t.parse().ok()));
+        options.all_chunks = threshold == Some("-1");
+        options.threshold = threshold.and_then(|t| t.parse().ok());
         let id = w.start_scavenge_with(n, &options, request.contains("syncOnly")).unwrap();
         if request.ends_with("stopped") {
             advance(&mut w, 1);
@@ -64,7 +66,8 @@ fn scavenges_create_points_and_erase_data_as_recorded() {
         advance(&mut w, 15);
         let on_disk: Vec<&String> =
             secrets.iter().filter(|secret| w.is_on_disk(n, secret, secret.as_bytes())).collect();
-        let (result, last) = (w.scavenged(n, &id).unwrap().result, w.last_scavenge(n).unwrap().result_of(&id));
+        let result = w.scavenged(n, &id).unwrap().result;
+        let last = w.last_scavenge(n).unwrap().result_of(&id);
         let expected = json!([line["result"], line["result"], line["points"], line["stillOnDisk"]]);
         assert_eq!(json!([result, last, w.scavenge_points(), on_disk]), expected, "{line}");
         runs += 1;

@@ -73,7 +73,7 @@ impl Checker {
     fn store_needs(&self, w: &World, n: usize) -> bool {
         let is_lost = |m: usize| {
             let hangs = self.lasting.contains(&LastingFault::Node(m, Damage::VolumeHangs));
-            hangs || self.is_broken(m) && !super::responds(w, m)
+            hangs || (self.is_broken(m) && !super::responds(w, m))
         };
         let working = (0..self.voters).filter(|m| *m != n && !is_lost(*m)).count();
         self.is_own_store && n < self.voters && 2 * working <= self.voters
