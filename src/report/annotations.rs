@@ -17,7 +17,7 @@ use crate::update::event::{AssignedBecause, Event, Role, StepDelayed, UpdateRequ
 use crate::update::measurement::Measurement;
 use crate::update::state::{CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
 use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
-use crate::views::operation::with_arguments;
+use crate::views::operation::{on_node, with_arguments};
 use crate::views::operator_actions::gate_position;
 use crate::views::overview::Overview;
 use crate::views::short_seconds;
@@ -459,7 +459,10 @@ fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
 /// The note for the end of a task or a canary, if the summary of the failure has its cause.
 fn note_without_cause(recorded: &Recorded, history: &History) -> Option<Note> {
     let description = match (event_of(recorded), history.extension(recorded.revision)) {
-        (Some(Event::TaskEnded(e)), _) => html! { "The task on " bdi { (e.node) } " did not succeed" },
+        (Some(Event::TaskEnded(e)), _) => {
+            let task = on_node(&history.update().spec().operation, &e.node);
+            html! { bdi { (capitalize(&task)) } " did not succeed" }
+        }
         (_, Some(Extension::CanaryFailed(e))) => html! { "The canary " bdi { (e.node) } " failed" },
         _ => return None,
     };

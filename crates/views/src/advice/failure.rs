@@ -17,6 +17,7 @@ use crate::recorded::start_error::StartError;
 use crate::recorded::task_failure::TaskFailure;
 use crate::summary::overview::Overview;
 use crate::text::names;
+use crate::text::operation::on_node;
 use crate::update::event::{Event, UpdateRequested};
 use crate::update::state::{End, FirstFailure, State};
 
@@ -119,7 +120,8 @@ impl Facts<'_> {
             if summary.code != reason::TASK_FAILED {
                 summary.details.push(message.clone());
             } else if !output.is_empty() {
-                summary.details.push(format!("the output on {node}:"));
+                let task = on_node(&self.history.update().spec().operation, node);
+                summary.details.push(format!("{task} did not succeed; its output:"));
             }
             summary.output.clone_from(output);
         }

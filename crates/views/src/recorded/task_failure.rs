@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::aggregate::{Outcome, Update};
 use crate::domain::ids::NodeName;
-use crate::text::operation::{noun, preposition};
+use crate::text::operation::on_node;
 use crate::text::screen::{Screen, Text};
 use crate::update::event::NodeResult;
 
@@ -49,9 +49,9 @@ impl TaskFailure {
             _ => return None,
         };
 
-        let operation = &update.spec().operation;
+        let task = on_node(&update.spec().operation, node);
         let reason = run.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        let message = format!("{} {} {node} {verb}{reason}", noun(operation), preposition(operation));
+        let message = format!("{task} {verb}{reason}");
         Some(Self { node: node.clone(), message, output: run.output.clone() })
     }
 

@@ -116,6 +116,12 @@ pub fn preposition(operation: &Operation) -> &'static str {
     if matches!(operation, Operation::Run(_)) { "on" } else { "of" }
 }
 
+/// The operation on one node, such as "reboot of esdb-1".
+#[doc(hidden)]
+pub fn on_node(operation: &Operation, node: &NodeName) -> String {
+    format!("{} {} {node}", noun(operation), preposition(operation))
+}
+
 /// Explains that the update's operation cannot be rolled back, and names the nodes that it has or may have changed.
 pub fn cannot_roll_back(update: &Update) -> String {
     let changed: Vec<NodeName> = update.changed_nodes().cloned().collect();
