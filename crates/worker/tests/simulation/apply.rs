@@ -26,23 +26,21 @@ pub enum Launch {
     Stay,
     /// With `--yes --timeout`.
     Timeout(Duration),
+    /// With `--recover`.
     Recover,
     /// The user answers the question after this long.
-    Answer {
-        after: Duration,
-        confirms: bool,
-    },
+    Answer { after: Duration, confirms: bool },
 }
 
 /// In some seeds, some or all workers are `apply`. `ESDB_ROLLOUT_APPLY` makes that every seed that allows it. Seeds with
 /// another update of their own are excluded, because the checker expects any live worker to take over any update.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "apply");
-    let acts = s.acts.iter().map(|(_, act)| act).chain(s.cued.iter().map(|(.., act)| act));
-    let requests = acts
-        .filter(|act| matches!(act, Act::Command(Command::Supersede | Command::SupersedePaused | Command::Rival)))
-        .count();
-    if !(r.percent(30) || std::env::var_os("ESDB_ROLLOUT_APPLY").is_some()) || requests > 0 {
+    let is_drawn = r.percent(30) || std::env::var_os("ESDB_ROLLOUT_APPLY").is_some();
+    let has_other_update = s
+        .all_acts()
+        .any(|act| matches!(act, Act::Command(Command::Supersede | Command::SupersedePaused | Command::Rival)));
+    if !is_drawn || has_other_update {
         return;
     }
 
@@ -62,15 +60,13 @@ pub fn draw(s: &mut Scenario) {
         s.acts.push((r.millis(0, end), if r.percent(70) { Act::Interrupt(worker) } else { Act::CrashWorker(worker) }));
     }
 
+    // The standing workers die for good, and the event store may hang at the same time.
     if s.applies < s.workers && r.percent(50) {
         let delay = r.millis(0, 8_000);
         s.cued.extend((s.applies..s.workers).map(|worker| (Cue::SecondNode, delay, Act::RetireWorker(worker))));
         if r.percent(60) {
-            s.cued.push((
-                Cue::SecondNode,
-                delay,
-                if s.store_elsewhere { Act::StoreFreezes } else { Act::FreezeLeader },
-            ));
+            let store_hangs = if s.store_elsewhere { Act::StoreFreezes } else { Act::FreezeLeader };
+            s.cued.push((Cue::SecondNode, delay, store_hangs));
             s.heal_at += Duration::from_secs(200);
         }
     }
@@ -80,6 +76,7 @@ pub fn draw(s: &mut Scenario) {
         supersede_without_capacity(s, r.millis(20_000, 90_000));
         s.heal_at += Duration::from_secs(200);
     }
+
     crate::pauses::draw(s);
     s.acts.sort_by_key(|(at, _)| *at);
     s.steered = true;
@@ -89,10 +86,8 @@ pub fn draw(s: &mut Scenario) {
 /// that supersedes the update with a third type.
 pub fn supersede_without_capacity(s: &mut Scenario, after: Duration) {
     s.cued.extend([OLD, TARGET].map(|sold_out| (Cue::SecondNode, Duration::ZERO, Act::SellsOut(sold_out))));
-    let kills = (0..s.applies).map(Act::CrashWorker);
-    s.cued.extend(
-        kills.chain([Act::Command(Command::SupersedeWith("m6i.2xlarge"))]).map(|act| (Cue::SecondNode, after, act)),
-    );
+    s.cued.extend((0..s.applies).map(|apply| (Cue::SecondNode, after, Act::CrashWorker(apply))));
+    s.cued.push((Cue::SecondNode, after, Act::Command(Command::SupersedeWith("m6i.2xlarge"))));
 }
 
 /// What the simulation can see of, and do to, a running `apply`.
@@ -106,7 +101,10 @@ pub struct Handle {
 
 impl Handle {
     pub fn worker(&self) -> Option<Incarnation> {
-        self.worker.lock().unwrap().as_ref().filter(|(_, ports)| ports.strong_count() > 0).map(|(worker, _)| *worker)
+        let latest = self.worker.lock().unwrap();
+        let (worker, ports) = latest.as_ref()?;
+        let is_running = ports.strong_count() > 0;
+        is_running.then_some(*worker)
     }
 }
 
@@ -120,9 +118,9 @@ pub struct Process {
     /// The index among the scenario's workers.
     pub slot: usize,
     /// The identity of the session, whose requests the checker must not take for those of a worker.
-    pub life: Arc<WorkerProcess>,
+    pub identity: Arc<WorkerProcess>,
     /// The number of processes and workers that the slot has had.
-    pub lives: Arc<AtomicU32>,
+    pub incarnations: Arc<AtomicU32>,
     pub build: Build,
     pub handle: Arc<Handle>,
 }
@@ -130,10 +128,13 @@ pub struct Process {
 impl Process {
     /// Runs until the process exits, and has its ending judged.
     pub async fn run(self) {
-        let (own, ports) = (self.build)(self.life.clone());
-        let log = &*own.log;
-        let clock = &*own.clock;
+        // This worker never runs. The session only uses its ports.
+        let (template, ports) = (self.build)(self.identity.clone());
+        let log = &*template.log;
+        let clock = &*template.clock;
         let shared = &ports.shared;
+
+        // The request is appended in the background.
         while !shared.checker(|c| c.histories.contains_key(&self.update.0)) {
             sleep(POLL_INTERVAL).await;
         }
@@ -141,17 +142,19 @@ impl Process {
         let started = shared.cluster.with(|w| w.now());
         let workers = Mutex::new(Vec::new());
         let new_worker = || {
-            let life = self.life.sibling(self.lives.fetch_add(1, Ordering::SeqCst) + 1);
-            let (worker, ports) = (self.build)(life.clone());
-            shared.note(format_args!("{} starts its worker {}", who(self.life.incarnation), who(life.incarnation)));
-            *self.handle.worker.lock().unwrap() = Some((life.incarnation, Arc::downgrade(&ports)));
-            workers.lock().unwrap().push(life.incarnation.0);
+            let process = self.identity.sibling(self.incarnations.fetch_add(1, Ordering::SeqCst) + 1);
+            let (worker, ports) = (self.build)(process.clone());
+            let session = who(self.identity.incarnation);
+            shared.note(format_args!("{session} starts its worker {}", who(process.incarnation)));
+            *self.handle.worker.lock().unwrap() = Some((process.incarnation, Arc::downgrade(&ports)));
+            workers.lock().unwrap().push(process.incarnation.0);
             (worker, ports as Arc<dyn Commands>)
         };
 
-        let (cluster, handle) = own.clusters.first_key_value().expect("one cluster");
-        let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now())
-            .expecting_a_worker(self.life.incarnation.0.as_u128().is_multiple_of(2));
+        let (cluster, handle) = template.clusters.first_key_value().expect("one cluster");
+        // The session must be safe with either expectation, so the incarnation decides which it has.
+        let expects_a_worker = self.identity.incarnation.0.as_u128().is_multiple_of(2);
+        let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now()).expecting_a_worker(expects_a_worker);
         let session_of = async |update| {
             let runner = Runner { cluster: cluster.clone(), handle, new_worker: Box::new(&new_worker), why: None };
             Session::new((update, read(log, clock, update).await), (log, clock), &heartbeats, Some(runner))
@@ -162,11 +165,13 @@ impl Process {
         let deadline = limit.map(|limit| clock.now().after(limit));
         let options = |goal| Options { goal, stays: self.launch == Launch::Stay, deadline };
         let interrupt = || self.handle.interrupted.get().map(|_| "SIGTERM");
+
         let attend = async {
             let goal = match self.launch {
                 Launch::Finish | Launch::Stay | Launch::Timeout(_) => Goal::Finish,
                 Launch::Recover => Goal::Recover,
                 Launch::Answer { after, confirms } => {
+                    // Until the user has answered, the session only guards the update.
                     let ending = session.run(options(Goal::Guard), interrupt).await;
                     if ending != Ending::Completed {
                         return (Goal::Guard, ending);
@@ -196,24 +201,26 @@ impl Process {
 
         // A process that is suspended or dead does not exit.
         ports.deliver(()).await;
-        if self.life.is_dead() {
+        if self.identity.is_dead() {
             return;
         }
 
-        shared.note(format_args!("{} exits from {goal:?} as {ending:?}", who(self.life.incarnation)));
+        shared.note(format_args!("{} exits from {goal:?} as {ending:?}", who(self.identity.incarnation)));
+
         let wire = &shared.wire;
-        let is_cut = |side| self.life.was_cut(side, Duration::from_secs(30));
+        let are_descriptions_reliable = wire.describe_fails + wire.describe_misses + wire.describe_stale == 0;
+        let was_recently_cut = |side| self.identity.was_cut(side, Duration::from_secs(30));
         let exited = Exited {
             update: update.0,
             slot: self.slot,
-            session: self.life.incarnation,
+            session: self.identity.incarnation,
             workers: workers.lock().unwrap().clone(),
             goal,
             ending,
             interrupted: self.handle.interrupted.get().copied(),
             deadline: limit.map(|limit| started + limit),
-            sees_nodes: !is_cut(Side::Nodes),
-            sees_ec2: !is_cut(Side::Ec2) && wire.describe_fails + wire.describe_misses + wire.describe_stale == 0,
+            sees_nodes: !was_recently_cut(Side::Nodes),
+            sees_ec2: !was_recently_cut(Side::Ec2) && are_descriptions_reliable,
         };
         shared.observe(|c, w| c.check_exit(w, &exited));
     }

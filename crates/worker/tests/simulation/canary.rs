@@ -18,7 +18,8 @@ use crate::scenario::{Act, Command, Cue, OLD, Scenario};
 pub const LIGHT: f64 = 2.0;
 pub const HEAVY: f64 = 8.0;
 
-/// Must be called after the other options have been added.
+/// Requests a canary that is measured for `seconds`, with a leader that needs `load` vCPUs. Must be called after the
+/// other options have been added.
 pub fn add(s: &mut Scenario, seconds: u64, load: f64) {
     s.world.instance_type = "m6i.2xlarge".into();
     s.leader_load = Some(load);
@@ -52,8 +53,11 @@ pub fn draw(s: &mut Scenario) {
     let seconds = r.pick(&[5, 10, 30, 70]).expect("the list is not empty");
     add(s, seconds, if r.percent(40) { HEAVY } else { LIGHT });
 
-    // The other acts seldom fall into the seconds of an election.
-    for _ in 0..r.below(3) * u64::from(!s.heal_at.is_zero()) {
+    // The other acts seldom fall into the seconds of an election. A scenario that is repaired at once gets none.
+    let has_faults = !s.heal_at.is_zero();
+    let drawn_acts = r.below(3);
+    let election_acts = if has_faults { drawn_acts } else { 0 };
+    for _ in 0..election_acts {
         let cue = if r.percent(60) { Cue::Election } else { Cue::CanaryLeads };
         let delay = r.millis(0, 9_000);
         let voter = r.below(s.world.voters as u64) as usize;
@@ -63,7 +67,7 @@ pub fn draw(s: &mut Scenario) {
         s.steered = true;
     }
 
-    if r.percent(15) && !s.heal_at.is_zero() {
+    if r.percent(15) && has_faults {
         resign_during_a_pause(s);
     }
 
@@ -78,18 +82,21 @@ pub fn block_the_probe(s: &mut Scenario, duration: Duration) {
     s.steered |= !duration.is_zero();
 }
 
-/// The probe's client. Until the instant, it fails the call with which every probe starts.
-pub struct ConnectsAt(pub Instant, pub Arc<dyn EventLog>);
+/// The probe's client. Until `connects_at`, it fails the call with which every probe starts.
+pub struct ProbeClient {
+    pub connects_at: Instant,
+    pub inner: Arc<dyn EventLog>,
+}
 
-impl LogWrapper for ConnectsAt {
+impl LogWrapper for ProbeClient {
     fn inner(&self) -> &dyn EventLog {
-        &*self.1
+        &*self.inner
     }
 
     async fn set_max_count(&self, stream: &StreamName, count: u64) -> Result<bool, AppendError> {
-        if Instant::now() < self.0 {
+        if Instant::now() < self.connects_at {
             return Err(AppendError::Unavailable { stream: stream.clone(), found: "invalid certificate".into() });
         }
-        self.1.set_max_count(stream, count).await
+        self.inner.set_max_count(stream, count).await
     }
 }

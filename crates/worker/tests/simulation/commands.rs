@@ -67,14 +67,22 @@ impl Commands for FaultyPorts {
             Some((name, hook)) => self.run_hook(name, hook, n, &job).await,
             None => self.run_command(n, &job).await,
         };
-        let result = self.shared.bug.map_or(result.clone(), |bug| bug.result(result));
+
+        let result = match self.shared.bug {
+            Some(bug) => bug.result(result),
+            None => result,
+        };
         self.deliver(result).await
     }
 }
 
+/// The result of a run that exits with code 0 or 1.
 fn exits(succeeds: bool) -> RunResult {
-    let failed = (!succeeds).then(|| "exit code 1".to_owned());
-    RunResult::new(failed, vec![]).with_exit_code(Some(i32::from(!succeeds)))
+    if succeeds {
+        RunResult::new(None, vec![]).with_exit_code(Some(0))
+    } else {
+        RunResult::new(Some("exit code 1".to_owned()), vec![]).with_exit_code(Some(1))
+    }
 }
 
 impl FaultyPorts {
@@ -82,7 +90,8 @@ impl FaultyPorts {
     fn hook(&self, command: &str) -> Option<(&'static str, Hook)> {
         let hooks = self.hooks;
         let all = [(BEFORE_NODE, hooks.before_node), (AFTER_NODE, hooks.after_node), (WHILE_OUT, hooks.while_out)];
-        all.into_iter().find(|(name, _)| *name == command).and_then(|(name, hook)| Some((name, hook?)))
+        let (name, hook) = all.into_iter().find(|(name, _)| *name == command)?;
+        Some((name, hook?))
     }
 
     /// How long a run takes, and whether it succeeds.
@@ -99,7 +108,7 @@ impl FaultyPorts {
         self.may_die("before a health check").await;
         let (takes, succeeds) = self.draw_run(hook.takes, hook.fails);
         sleep(takes).await;
-        let me = self.life.incarnation;
+        let me = self.process.incarnation;
         self.shared.observe(|checker, world| checker.polled(world.now(), me, succeeds));
         exits(succeeds)
     }
@@ -111,23 +120,24 @@ impl FaultyPorts {
 
         let planned = self.before_action(&format!("{name} of {}", job.node)).await;
         let (takes, succeeds) = self.draw_run(hook.takes, hook.fails);
-        let me = self.life.incarnation;
+        let me = self.process.incarnation;
         let run = self.shared.observe(|checker, world| checker.hook_begins(world.now(), me, name, n, job.id));
+
         let shared = self.shared.clone();
-        let runs = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             sleep(takes).await;
             shared.observe(|checker, world| checker.run_ends(world.now(), run, succeeds));
         });
 
         self.crash_point(FaultKind::CrashDuring, planned).await;
-        runs.await.expect("the run does not panic");
+        task.await.expect("the run does not panic");
         self.crash_point(FaultKind::CrashAfter, planned).await;
         exits(succeeds)
     }
 
     async fn run_command(&self, n: usize, job: &Job) -> RunResult {
         let planned = self.before_action(&format!("{UPGRADE} on {}", job.node)).await;
-        let me = self.life.incarnation;
+        let me = self.process.incarnation;
         let script = self.shared.script;
         let id = if self.shared.bug == Some(Bug::ChangesTheRunId) { self.draw(|r| r.uuid()) } else { job.id };
         let run = self.shared.observe(|checker, world| {
@@ -150,14 +160,12 @@ impl FaultyPorts {
         }
 
         let (takes, succeeds) = self.draw_run(script.takes, script.fails);
-        let (until_restart, delay) = self.draw(|r| {
-            // Half of the scripts return right after they have restarted the service.
-            let at = if r.percent(50) { takes } else { r.millis(0, takes.as_millis() as u64) };
-            (at, script.restarts_after.map(|(least, most)| r.millis(least, most)))
-        });
+        // Half of the scripts return right after they have restarted the service.
+        let until_restart = self.draw(|r| if r.percent(50) { takes } else { r.millis(0, takes.as_millis() as u64) });
+        let scheduled_restart = script.restarts_after.map(|(least, most)| self.draw(|r| r.millis(least, most)));
 
         let shared = self.shared.clone();
-        let runs = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             sleep(until_restart).await;
             if script.restarts_service {
                 shared.observe(|checker, world| {
@@ -168,7 +176,7 @@ impl FaultyPorts {
 
             sleep(takes - until_restart).await;
             shared.observe(|checker, world| checker.run_ends(world.now(), run, succeeds));
-            if let Some(delay) = delay {
+            if let Some(delay) = scheduled_restart {
                 schedule_restart(shared, n, run, delay);
             }
         });
@@ -178,10 +186,10 @@ impl FaultyPorts {
         }
 
         self.crash_point(FaultKind::CrashDuring, planned).await;
-        runs.await.expect("the run does not panic");
+        task.await.expect("the run does not panic");
         self.crash_point(FaultKind::CrashAfter, planned).await;
 
-        let restarts = delay.is_some() || (script.restarts_service && script.declared == Declared::Service);
+        let restarts = scheduled_restart.is_some() || (script.restarts_service && script.declared == Declared::Service);
         if script.signals && !restarts { exits(succeeds).without_pending_restart() } else { exits(succeeds) }
     }
 }

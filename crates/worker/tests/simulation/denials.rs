@@ -65,7 +65,8 @@ impl Shared {
     fn denial(&self) -> Option<Denial> {
         let now = self.cluster.with(|w| w.now());
         let denial = self.checker(|c| c.denial(now))?;
-        self.store.with(|w| w.leader()).and(Some(denial))
+        let has_leader = self.store.with(|w| w.leader()).is_some();
+        if has_leader { Some(denial) } else { None }
     }
 
     pub fn denies_reads(&self) -> bool {
@@ -73,7 +74,10 @@ impl Shared {
     }
 
     pub fn denies_append(&self, stream: &StreamName) -> bool {
-        let is_update = stream.as_str().starts_with(UPDATE_PREFIX);
-        self.denial().is_some_and(|denial| denial != Denial::UpdateAppends || is_update)
+        match self.denial() {
+            Some(Denial::Everything | Denial::Appends) => true,
+            Some(Denial::UpdateAppends) => stream.as_str().starts_with(UPDATE_PREFIX),
+            None => false,
+        }
     }
 }

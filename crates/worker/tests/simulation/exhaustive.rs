@@ -47,6 +47,11 @@ fn scenario(planned: Option<Planned>) -> Scenario {
 /// What is wrong with a run, if anything. Besides keeping the invariants, a single fault must not change the result,
 /// unless it is a permanent refusal.
 fn problem(planned: Planned, played: &Played) -> Option<String> {
+    let is_reached = played.trace.contains(&format!(" {:?}\n", planned.wrong));
+    if !is_reached {
+        return Some("the planned fault was never reached".into());
+    }
+
     if let Some(violation) = played.violations.first() {
         return Some(format!("{}: {}", violation.rule, violation.what));
     }
@@ -61,44 +66,54 @@ fn problem(planned: Planned, played: &Played) -> Option<String> {
     let most_stops = if may_fail { 2 } else { 1 };
     let is_stopped_too_often = played.stops.iter().any(|stops| *stops > most_stops);
     let is_left_out = is_completed && played.stops.contains(&0);
-    (is_stopped_too_often || is_left_out)
-        .then(|| format!("{}, instances stopped {:?} times", played.verdict, played.stops))
+    if is_stopped_too_often || is_left_out {
+        return Some(format!("{}, instances stopped {:?} times", played.verdict, played.stops));
+    }
+    None
+}
+
+/// Each of the faults, at each of the first `count` appends or calls.
+fn each_fault_at(site: Site, count: usize, faults: &[FaultKind]) -> impl Iterator<Item = Planned> {
+    (0..count).flat_map(move |at| faults.iter().map(move |&wrong| Planned { site, at, wrong }))
 }
 
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn an_update_survives_every_single_fault_of_an_append_or_call() {
+    // A run without a fault counts the appends and calls.
     let calm = play(&scenario(None), None);
-    assert_eq!((calm.verdict.as_str(), &calm.violations), ("UpdateCompleted", &vec![]), "{}", calm.trace);
+    assert_eq!(calm.verdict, "UpdateCompleted", "{}", calm.trace);
+    assert_eq!(calm.violations, vec![], "{}", calm.trace);
+
     let [appends, calls] = calm.counted;
-    assert!(appends > 40 && calls >= 14, "{appends} appends, {calls} calls");
+    assert!(appends > 40, "{appends} appends, {calls} calls");
+    assert!(calls >= 14, "{appends} appends, {calls} calls");
+
     let mut cases = Vec::new();
-    for (site, count, wrongs) in [(Site::Append, appends, APPEND_FAULTS), (Site::Call, calls, CALL_FAULTS)] {
-        cases.extend((0..count).flat_map(|at| wrongs.iter().map(move |wrong| Planned { site, at, wrong: *wrong })));
-    }
+    cases.extend(each_fault_at(Site::Append, appends, APPEND_FAULTS));
+    cases.extend(each_fault_at(Site::Call, calls, CALL_FAULTS));
 
     let verdicts: Mutex<BTreeMap<String, u32>> = Mutex::default();
-    let failures: Mutex<Vec<(u64, String)>> = Mutex::default();
-
+    let failures: Mutex<Vec<String>> = Mutex::default();
     on_all_processors(0, cases.len() as u64, |number| {
         let planned = cases[number as usize];
         let played = play(&scenario(Some(planned)), None);
-        let hit = played.trace.contains(&format!(" {:?}\n", planned.wrong));
-        let wrong = if hit { problem(planned, &played) } else { Some("the planned fault was never reached".into()) };
+
         let verdict = format!("{:?} {:?}: {}", planned.site, planned.wrong, played.verdict);
         *verdicts.lock().unwrap().entry(verdict).or_default() += 1;
-        if let Some(wrong) = wrong {
+
+        if let Some(problem) = problem(planned, &played) {
+            // Only the first failure is shown with its trace.
             let trace = if failures.lock().unwrap().is_empty() { played.trace.as_str() } else { "" };
-            failures.lock().unwrap().push((number, format!("{planned:?}: {wrong}\n{trace}")));
+            failures.lock().unwrap().push(format!("{planned:?}: {problem}\n{trace}"));
         }
     });
-    println!("{} cases: {appends} appends, {calls} calls", cases.len());
 
+    println!("{} cases: {appends} appends, {calls} calls", cases.len());
     for (verdict, times) in verdicts.into_inner().unwrap() {
         println!("{times:>8} {verdict}");
     }
 
     let failures = failures.into_inner().unwrap();
-    let shown: Vec<&str> = failures.iter().map(|(_, text)| text.as_str()).collect();
-    assert!(shown.is_empty(), "{} of {} cases\n{}", shown.len(), cases.len(), shown.join("\n"));
+    assert!(failures.is_empty(), "{} of {} cases\n{}", failures.len(), cases.len(), failures.join("\n"));
 }

@@ -50,6 +50,7 @@ pub enum Incident {
 }
 
 impl Incident {
+    /// `after` is the time from the incident's first act to its second.
     pub fn add_to(self, s: &mut Scenario, after: Duration) {
         let at = |delay, act| (Cue::SecondNode, Duration::from_secs(1) + delay, act);
         s.steered = true;
@@ -106,7 +107,8 @@ pub fn draw(s: &mut Scenario) {
     }
 
     let mut r = Random::named(s.seed, "leaving");
-    if (!is_lifted && r.percent(30)) || std::env::var("ESDB_ROLLOUT_GROUPS").as_deref() == Ok("leave") {
+    let is_drawn = !is_lifted && r.percent(30);
+    if is_drawn || std::env::var("ESDB_ROLLOUT_GROUPS").as_deref() == Ok("leave") {
         let voter = r.below(s.world.voters as u64) as usize;
         let after = r.millis(0, 30_000);
         s.cued.push((Cue::SecondNode, after, Act::GroupTerminates(voter)));
@@ -114,6 +116,7 @@ pub fn draw(s: &mut Scenario) {
     }
 }
 
+/// Puts the nodes into random groups, which are resumed from outside if `is_lifted`.
 pub fn add(s: &mut Scenario, r: &mut Random, is_lifted: bool) {
     // If a fault takes a member down while its group is active, the group terminates it, and the product is not to
     // blame. Two restrictions rule out such terminations. External stops happen only during a node update (see
@@ -131,18 +134,17 @@ pub fn add(s: &mut Scenario, r: &mut Random, is_lifted: bool) {
     let is_steady = !freezes_others
         && !s.acts.iter().any(|(_, act)| keeps_down(act))
         && s.request["strategy"].as_str().is_none_or(|name| name.starts_with("Ec2Instance"));
-    let by_owner = !is_lifted && r.percent(20);
-    s.groups = Some(Groups {
-        access: if by_owner && r.percent(50) { GroupAccess::ReadOnly } else { GroupAccess::Suspend },
-        count: if r.percent(25) { 3 } else { 1 },
-        load_balancer: r.percent(60) && is_steady,
-        suspended: match by_owner {
-            true => &["HealthCheck", "ReplaceUnhealthy"],
-            false => {
-                r.pick(&[&[][..], &[], &["AZRebalance", "Launch"], &["HealthCheck"]]).expect("the list is not empty")
-            }
-        },
-    });
+
+    let is_suspended_by_owner = !is_lifted && r.percent(20);
+    let access = if is_suspended_by_owner && r.percent(50) { GroupAccess::ReadOnly } else { GroupAccess::Suspend };
+    let count = if r.percent(25) { 3 } else { 1 };
+    let load_balancer = r.percent(60) && is_steady;
+    let suspended: &[&str] = if is_suspended_by_owner {
+        &["HealthCheck", "ReplaceUnhealthy"]
+    } else {
+        r.pick(&[&[][..], &[], &["AZRebalance", "Launch"], &["HealthCheck"]]).expect("the list is not empty")
+    };
+    s.groups = Some(Groups { access, count, load_balancer, suspended });
 
     if is_lifted {
         let cue =
@@ -162,20 +164,33 @@ fn failure<T>(code: &str) -> Result<T, FleetError> {
     })
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum GroupChange {
+    Suspend,
+    Resume,
+}
+
 impl FaultyPorts {
     /// Reads from AWS, with faults.
     pub async fn group_read<T>(&self, read: impl Future<Output = Result<T, FleetError>>) -> Result<T, FleetError> {
-        if self.life.is_cut(Side::Ec2) {
+        if self.process.is_cut(Side::Ec2) {
             tokio::time::sleep(Duration::from_secs(10)).await;
             return failure("Timeout");
         }
-        let response = if self.chance(|w| w.describe_fails) { failure("Throttling") } else { read.await };
+        let response = if self.chance(|wire| wire.describe_fails) { failure("Throttling") } else { read.await };
         self.deliver(response).await
     }
 
     /// Suspends or resumes processes, with faults.
-    pub async fn group_call(&self, suspends: bool, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
-        if self.shared.bug == Some(if suspends { Bug::SkipsTheSuspension } else { Bug::ForgetsTheResume }) {
+    pub async fn group_call(
+        &self,
+        change: GroupChange,
+        group: &str,
+        processes: &ProcessNames,
+    ) -> Result<Done, FleetError> {
+        let suspends = change == GroupChange::Suspend;
+        let skipping_bug = if suspends { Bug::SkipsTheSuspension } else { Bug::ForgetsTheResume };
+        if self.shared.bug == Some(skipping_bug) {
             return Ok(Done { request_id: None });
         }
 
@@ -191,8 +206,8 @@ impl FaultyPorts {
             }
         };
 
-        let me = self.life.incarnation;
-        let is_cut_off = self.life.was_cut(Side::Store, Duration::from_secs(5));
+        let me = self.process.incarnation;
+        let is_cut_off = self.process.was_cut(Side::Store, Duration::from_secs(5));
         self.other_aws_call(
             what,
             |checker, now| checker.changes_group(now, me, is_cut_off, suspends, group, processes.as_slice()),

@@ -46,6 +46,7 @@ pub enum LastingFault {
 }
 
 impl LastingFault {
+    /// Starts the fault. Those that do nothing here take effect in `persist`.
     pub fn begin(self, c: &mut Checker, w: &mut World) {
         c.lasting.push(self);
         match self {
@@ -70,7 +71,7 @@ impl LastingFault {
                 let reason = "Client.InvalidSnapshot.NotFound".to_owned();
                 w.add_fault(Fault::FallsBackToStopped { node: Some(n), reason, times: u32::MAX });
             }
-            Self::SoldOut(t) => w.sell_out(t, true),
+            Self::SoldOut(instance_type) => w.sell_out(instance_type, true),
             Self::Node(_, Damage::Killed | Damage::Stopped | Damage::Terminated | Damage::FailsWithTargetType)
             | Self::Unreachable(_)
             | Self::Replaced { .. } => {}
@@ -87,7 +88,6 @@ pub fn terminate(w: &mut World, n: usize) {
 
 /// Adds lasting faults to some seeds. Must be called after the other generators.
 pub fn draw(s: &mut Scenario) {
-    use Damage::*;
     let mut r = Random::named(s.seed, "lasting");
     let share = std::env::var("ESDB_ROLLOUT_LASTING").map_or(SHARE, |share| share.parse().expect("a percentage"));
 
@@ -96,34 +96,59 @@ pub fn draw(s: &mut Scenario) {
         return;
     }
 
-    let voters = s.world.voters;
-    let count = s.world.names.len();
-    let mut nodes: Vec<usize> = (voters..count).filter(|_| r.percent(75)).collect();
-    if r.percent(if nodes.is_empty() { 80 } else { 25 }) {
-        let first = r.below(voters as u64) as usize;
-        nodes.extend((0..(voters - 1) / 2).filter(|i| *i == 0 || r.percent(50)).map(|i| (first + i) % voters));
+    let mut faults = Vec::new();
+    for n in draw_damaged_nodes(&mut r, s) {
+        faults.push(LastingFault::Node(n, draw_damage(&mut r)));
     }
-
-    let damages = [Killed, Killed, Stopped, Stopped, Terminated, Terminated, NeverBoots, NeverStarts, VolumeHangs];
-    let damage = |n| LastingFault::Node(n, r.pick(&damages).expect("the list is not empty"));
-    let mut faults: Vec<LastingFault> = nodes.into_iter().map(damage).collect();
     if faults.is_empty() || r.percent(10) {
         faults.push(LastingFault::SoldOut(if r.percent(75) { TARGET } else { OLD }));
     }
 
     // Further terminations or data losses could affect a majority.
     s.acts.retain(|(_, act)| *act != Act::OperatorTerminates);
-    if faults.iter().any(|fault| matches!(fault, LastingFault::Node(n, _) if *n < voters)) {
-        s.acts.retain(|(_, act)| !matches!(act, Act::LoseData(..)));
-        s.world.faults.retain(|fault| !matches!(fault, Fault::ComesBackEmpty { .. }));
+    if faults.iter().any(|fault| matches!(fault, LastingFault::Node(n, _) if *n < s.world.voters)) {
+        s.remove_data_losses();
     }
 
     let end = s.heal_at.as_millis().min(100_000) as u64;
-    s.acts.extend(faults.into_iter().map(|f| (r.millis(0, end) * u32::from(r.percent(85)), Act::Breaks(f))));
+    for fault in faults {
+        let later = r.millis(0, end);
+        let at = if r.percent(85) { later } else { Duration::ZERO };
+        s.acts.push((at, Act::Breaks(fault)));
+    }
     s.acts.sort_by_key(|(at, _)| *at);
     s.steered = true;
+
     s.on_call_after = Some(if r.percent(12) { FORGOTTEN_AFTER } else { Duration::ZERO });
     if r.percent(80) {
         s.first_answer_timeout = s.first_answer_timeout.min(Duration::from_secs(150));
     }
+}
+
+/// Most replicas, and sometimes a minority of the voters.
+fn draw_damaged_nodes(r: &mut Random, s: &Scenario) -> Vec<usize> {
+    let voters = s.world.voters;
+    let mut nodes = Vec::new();
+    for replica in voters..s.world.names.len() {
+        if r.percent(75) {
+            nodes.push(replica);
+        }
+    }
+
+    if r.percent(if nodes.is_empty() { 80 } else { 25 }) {
+        let first = r.below(voters as u64) as usize;
+        let largest_minority = (voters - 1) / 2;
+        for i in 0..largest_minority {
+            if i == 0 || r.percent(50) {
+                nodes.push((first + i) % voters);
+            }
+        }
+    }
+    nodes
+}
+
+fn draw_damage(r: &mut Random) -> Damage {
+    use Damage::*;
+    let damages = [Killed, Killed, Stopped, Stopped, Terminated, Terminated, NeverBoots, NeverStarts, VolumeHangs];
+    r.pick(&damages).expect("the list is not empty")
 }

@@ -109,11 +109,11 @@ pub struct Hooks {
 }
 
 impl Hooks {
-    const SOUND: Option<Hook> = Some(Hook { takes: (1_000, 3_000), fails: 0 });
+    const SUCCEEDS: Option<Hook> = Some(Hook { takes: (1_000, 3_000), fails: 0 });
 
     /// All three, which succeed.
     pub const ALL: Hooks =
-        Hooks { before_node: Self::SOUND, after_node: Self::SOUND, while_out: Self::SOUND, missing_on: None };
+        Hooks { before_node: Self::SUCCEEDS, after_node: Self::SUCCEEDS, while_out: Self::SUCCEEDS, missing_on: None };
 }
 
 /// Adds an option that is named by a suffix of the request's strategy.
@@ -126,10 +126,13 @@ pub fn add_option(s: &mut Scenario, suffix: &str) {
 pub fn draw(s: &mut Scenario) {
     s.script = script(&mut Random::named(s.seed, "script"));
     let is_command = s.request["strategy"] == "Command";
-    s.steered |= is_command && (s.script.fails > 0 || s.script.parks || s.script.refused != Refused::Never);
+    let may_need_operator = s.script.fails > 0 || s.script.parks || s.script.refused != Refused::Never;
+    s.steered |= is_command && may_need_operator;
+
     hooks(&mut Random::named(s.seed, "hooks"), s);
     freezes(&mut Random::named(s.seed, "freeze"), s);
     probe(&mut Random::named(s.seed, "probe"), s, is_command);
+
     let mut r = Random::named(s.seed, "at a crash");
     if r.percent(15) {
         // The next worker finds both the dead worker's unfinished step and the operator's command.
@@ -141,22 +144,25 @@ pub fn draw(s: &mut Scenario) {
 fn script(r: &mut Random) -> Script {
     let declared = [Declared::Nothing, Declared::Service, Declared::Service, Declared::Machine, Declared::Machine];
     let declared = r.pick(&declared).expect("the list is not empty");
-    let (at_once, later) = match declared {
+
+    // The percentages of scripts that restart the service while they run, and that schedule a restart.
+    let (immediate_percent, scheduled_percent) = match declared {
         Declared::Nothing => (0, 0),
         Declared::Service => (70, 60),
         Declared::Machine => (50, 75),
     };
-    let restarts_service = r.percent(at_once);
+    let restarts_service = r.percent(immediate_percent);
 
     // A command that declares `service` restarts it only once. The worker waits for a second restart only with
     // `machine`.
-    let is_late = r.percent(later) && !(declared == Declared::Service && restarts_service);
+    let has_restarted = declared == Declared::Service && restarts_service;
+    let is_scheduled = r.percent(scheduled_percent) && !has_restarted;
     let latest = if r.percent(30) { 3_000 } else { RESTART_WAIT.as_millis() as u64 - 10_000 };
     Script {
         declared,
         takes: (0, if r.percent(50) { 5_000 } else { COMMAND_LIMIT.as_millis() as u64 }),
         restarts_service,
-        restarts_after: is_late.then_some((0, latest)),
+        restarts_after: if is_scheduled { Some((0, latest)) } else { None },
         outage: r.millis(1_000, if declared == Declared::Machine { 90_000 } else { 5_000 }),
         signals: r.percent(50),
         parks: r.percent(20),
@@ -174,10 +180,10 @@ fn hooks(r: &mut Random, s: &mut Scenario) {
         return;
     }
 
-    let mut hook = |percent| {
+    let mut hook = |percent_configured| {
         let takes = (0, if r.percent(30) { HOOK_LIMIT.as_millis() as u64 } else { 2_000 });
         let fails = r.pick(&[0, 0, 0, 30, 70, 100]).expect("the list is not empty");
-        r.percent(percent).then_some(Hook { takes, fails })
+        if r.percent(percent_configured) { Some(Hook { takes, fails }) } else { None }
     };
     s.hooks = Hooks { before_node: hook(80), after_node: hook(80), while_out: hook(50), missing_on: None };
 
@@ -204,10 +210,10 @@ fn freezes(r: &mut Random, s: &mut Scenario) {
 
 /// A probe writes ten events a second, which is slow to simulate, so it is rare and omitted from long updates.
 fn probe(r: &mut Random, s: &mut Scenario, is_command: bool) {
-    let is_short = s.ends_within == Scenario::calm(s.seed).ends_within
-        && s.world.catch_up_bytes_per_second >= 50_000_000
-        && !(is_command && s.script.declared == Declared::Machine);
-    if !is_short {
+    let has_extended_limit = s.ends_within != Scenario::calm(s.seed).ends_within;
+    let catches_up_slowly = s.world.catch_up_bytes_per_second < 50_000_000;
+    let waits_for_reboots = is_command && s.script.declared == Declared::Machine;
+    if has_extended_limit || catches_up_slowly || waits_for_reboots {
         return;
     }
 

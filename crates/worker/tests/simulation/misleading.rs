@@ -21,6 +21,7 @@ pub fn draw(s: &mut Scenario) {
         return;
     }
 
+    // If a node has a lasting fault, that is changed. Otherwise a node is unreachable for a while.
     let damaged = s.acts.iter_mut().find_map(|(at, act)| match *act {
         Act::Breaks(LastingFault::Node(n, _)) => Some((*at, n, act)),
         _ => None,
@@ -30,13 +31,15 @@ pub fn draw(s: &mut Scenario) {
         // A group's replacement gets another address.
         Some((at, n, act)) if r.percent(50) && s.groups.is_none() => {
             *act = Act::Breaks(LastingFault::Node(n, Damage::Terminated));
-            let after = Duration::from_secs(1) + r.millis(0, 60_000) * u32::from(r.percent(50));
+            let delay = r.millis(0, 60_000);
+            let after = Duration::from_secs(1) + if r.percent(50) { delay } else { Duration::ZERO };
             s.acts.push((at + after, Act::Breaks(LastingFault::Replaced { n, is_forgotten: r.percent(50) })));
         }
         Some((_, n, act)) => *act = Act::Breaks(LastingFault::Unreachable(n)),
         None => {
             let n = if r.percent(50) { count - 1 } else { r.below(count as u64) as usize };
-            let at = r.millis(0, 60_000) * u32::from(r.percent(70));
+            let later = r.millis(0, 60_000);
+            let at = if r.percent(70) { later } else { Duration::ZERO };
             s.acts.push((at, Act::Hazard(Hazard::Unreachable(n), r.millis(5_000, 300_000))));
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::aggregate::follow_up::{Meaning, Verb};
-use esdb_rollout_core::domain::ids::{Revision, UpdateId};
+use esdb_rollout_core::domain::ids::{NodeName, Revision, UpdateId};
 use esdb_rollout_sim::world::{Random, World};
 use esdb_rollout_views::steps::Action;
 use esdb_rollout_views::trouble::Account;
@@ -15,6 +15,7 @@ use uuid::Uuid;
 use crate::apply::Launch;
 use crate::invariants::Checker;
 use crate::operator::APPROVER;
+use crate::play::RIVAL_UPDATE;
 use crate::scenario::Scenario;
 use crate::undo::{appends, meaning};
 
@@ -70,6 +71,7 @@ pub fn resign_as_advised(account: &Account, c: &mut Checker, w: &mut World) {
     }
 }
 
+/// The state of that operator.
 pub struct OnCall {
     random: Random,
     /// The scenario's request.
@@ -78,12 +80,15 @@ pub struct OnCall {
     absence: Duration,
     /// When it responds, if the status still calls for that.
     due: Option<Duration>,
+    /// The number of its own requests so far.
     requests: u128,
+    /// The number of advised commands that it has run for the latest update.
     commands: u32,
     has_rolled_back: bool,
 }
 
 impl OnCall {
+    /// `None` if the scenario has no such operator.
     pub fn of(s: &Scenario) -> Option<Self> {
         Some(Self {
             random: Random::named(s.seed, "on call"),
@@ -117,8 +122,8 @@ impl OnCall {
             return None;
         }
 
-        let takes = || now + std::mem::take(&mut self.absence) + self.random.millis(0, 60_000);
-        if now < *self.due.get_or_insert_with(takes) {
+        let draw_due_time = || now + std::mem::take(&mut self.absence) + self.random.millis(0, 60_000);
+        if now < *self.due.get_or_insert_with(draw_due_time) {
             return None;
         }
 
@@ -128,8 +133,8 @@ impl OnCall {
         }
 
         let update = progress.update.0;
-        let state = history.state();
-        let append = |kind, data| Some(Append { update, after: state.last_revision().map(|last| last.0), kind, data });
+        let seen = history.state().last_revision();
+        let append = |kind, data| Some(Append { update, after: seen.map(|seen| seen.0), kind, data });
         let answer = |revision: u64| json!({ "answers": revision, "by": APPROVER, "why": ADVISED });
         let rollback = Verb::Rollback { of: Some(UpdateId(update)), in_window: false };
 
@@ -144,21 +149,14 @@ impl OnCall {
                 Action::Resume => ("ResumeRequested", json!({ "why": ADVISED })),
                 Action::Retry { .. } => {
                     self.commands += 1;
-                    return steer(
-                        Verb::Retry(UpdateId(update)),
-                        APPROVER,
-                        Some(ADVISED),
-                        state.last_revision(),
-                        c,
-                        now,
-                    );
+                    return steer(Verb::Retry(UpdateId(update)), APPROVER, Some(ADVISED), seen, c, now);
                 }
                 Action::Approve { answers } => ("ApprovalGranted", answer(answers.0)),
                 Action::Rollback if !self.has_rolled_back => {
                     self.has_rolled_back = true;
                     self.absence = ROLLBACK_TIME;
                     self.commands += 1;
-                    return steer(rollback, ON_CALL, Some(ADVISED), state.last_revision(), c, now);
+                    return steer(rollback, ON_CALL, Some(ADVISED), seen, c, now);
                 }
                 // See `advised_launch`.
                 Action::Apply | Action::Recover if !has_remedy => return None,
@@ -179,10 +177,12 @@ impl OnCall {
             return None;
         }
 
+        // The operator follows no step, so it rolls back once, supersedes the update, or cancels it.
         match self.random.below(4) {
-            0 | 1 if !std::mem::replace(&mut self.has_rolled_back, true) => {
+            0 | 1 if !self.has_rolled_back => {
+                self.has_rolled_back = true;
                 self.absence = ROLLBACK_TIME;
-                steer(rollback, ON_CALL, None, state.last_revision(), c, now)
+                steer(rollback, ON_CALL, None, seen, c, now)
             }
             2 if self.has_requests_left() => self.next_request(account, Some(update), c, now),
             _ => append("CancelRequested", json!({ "by": ON_CALL })),
@@ -200,27 +200,31 @@ impl OnCall {
         if !self.has_requests_left() {
             return None;
         }
+
         self.requests += 1;
         self.commands = 0;
         self.has_rolled_back = false;
 
         // An alert about a member outlasts the update, so the new one gets some time.
         self.absence = self.random.millis(0, 120_000);
-        let mut data = self.request.clone();
-        let is_resize = data.get("targetInstanceType").is_some();
-        let new = Uuid::from_u128(0xabc0_0002 + self.requests);
+
+        let new_update = Uuid::from_u128(RIVAL_UPDATE.as_u128() + self.requests);
         let undo = meaning(c, Verb::Rollback { of: None, in_window: false }, ON_CALL, None, now);
-        let undo = undo.filter(|(_, meaning)| matches!(meaning, Meaning::Submit(_)));
-        let up = account.progress.nodes.iter().map(|node| &node.name);
-        let up: Vec<_> =
-            up.filter(|node| account.status.members.iter().any(|m| m.name == **node && m.serves)).collect();
+        let can_undo = supersedes.is_none() && matches!(undo, Some((_, Meaning::Submit(_))));
+
+        let is_serving =
+            |node: &&NodeName| account.status.members.iter().any(|member| member.name == **node && member.serves);
+        let serving: Vec<_> = account.progress.nodes.iter().map(|node| &node.name).filter(is_serving).collect();
+
+        let mut data = self.request.clone();
+        let can_enlarge = data.get("targetInstanceType").is_some() && data.get("fallbackTypes").is_none();
         match self.random.below(4) {
-            0 | 1 if supersedes.is_none() && undo.is_some() => {
+            0 | 1 if can_undo => {
                 self.has_rolled_back = true;
-                return appends(undo?, new).pop();
+                return appends(undo?, new_update).pop();
             }
-            0 | 2 if !up.is_empty() => data["nodes"] = json!(up),
-            1 if is_resize && data.get("fallbackTypes").is_none() => data["targetInstanceType"] = json!("m6i.2xlarge"),
+            0 | 2 if !serving.is_empty() => data["nodes"] = json!(serving),
+            1 if can_enlarge => data["targetInstanceType"] = json!("m6i.2xlarge"),
             _ => {}
         }
 
@@ -228,7 +232,7 @@ impl OnCall {
         if let Some(update) = supersedes {
             data["supersedes"] = json!(update);
         }
-        Some(Append { update: new, after: None, kind: "UpdateRequested", data })
+        Some(Append { update: new_update, after: None, kind: "UpdateRequested", data })
     }
 }
 
@@ -245,5 +249,7 @@ fn steer(
     if let (Meaning::Refuse(refusal), Some(ADVISED)) = (&meant.1, why) {
         c.violation("advice", now, format!("the advised {verb:?} is refused: {refusal:?}"));
     }
-    Some(Append { after: seen.map(|seen| seen.0), ..appends(meant, Uuid::nil()).pop()? })
+
+    let append = appends(meant, Uuid::nil()).pop()?;
+    Some(Append { after: seen.map(|seen| seen.0), ..append })
 }

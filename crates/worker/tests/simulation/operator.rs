@@ -43,20 +43,18 @@ pub fn few_voters(s: &mut Scenario) -> bool {
 /// Adds request options, an operator and commands to a scenario whose faults are already drawn.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "people");
-    let count = s.world.voters + s.world.replicas;
-    let few = s.world.voters < 3;
-    if few {
+    if s.world.voters < 3 {
         s.request["acceptDowntime"] = json!(r.percent(90));
         if s.world.voters == 2 && r.percent(90) {
             s.waivers.push("evenVoters");
         }
         // With so few voters, a node may have the only copy of the data.
-        s.acts.retain(|(_, act)| !matches!(act, Act::LoseData(..)));
-        s.world.faults.retain(|fault| !matches!(fault, Fault::ComesBackEmpty { .. }));
+        s.remove_data_losses();
         s.steered = true;
     }
 
-    policy(&mut r, s, count);
+    draw_options(&mut r, s);
+
     if r.percent(40) {
         let slow = r.percent(30);
         s.operator = Some(Operator {
@@ -67,10 +65,13 @@ pub fn draw(s: &mut Scenario) {
         });
         s.steered = true;
     }
-    commands(&mut r, s);
+
+    draw_commands(&mut r, s);
 }
 
-fn policy(r: &mut Random, s: &mut Scenario, count: usize) {
+/// Adds options to the request.
+fn draw_options(r: &mut Random, s: &mut Scenario) {
+    let count = s.world.voters + s.world.replicas;
     let before = s.request.clone();
     let request = &mut s.request;
     if r.percent(25) {
@@ -87,9 +88,7 @@ fn policy(r: &mut Random, s: &mut Scenario, count: usize) {
     }
 
     if r.percent(12) {
-        let gates: Vec<&str> =
-            ["beforeLeader", "afterFirst", "eachNode"].into_iter().filter(|_| r.percent(50)).collect();
-        request["gates"] = json!(gates);
+        request["gates"] = json!(random_subset(r, &["beforeLeader", "afterFirst", "eachNode"]));
     }
 
     if r.percent(8) {
@@ -105,7 +104,7 @@ fn policy(r: &mut Random, s: &mut Scenario, count: usize) {
     }
 
     if r.percent(8) {
-        let nodes: Vec<&String> = s.world.names.iter().filter(|_| r.percent(50)).collect();
+        let nodes = random_subset(r, &s.world.names);
         request["nodes"] = json!(nodes);
         if nodes.is_empty() {
             request["nodes"] = json!([s.world.names[0]]);
@@ -115,24 +114,35 @@ fn policy(r: &mut Random, s: &mut Scenario, count: usize) {
     s.steered |= *request != before;
 }
 
-fn commands(r: &mut Random, s: &mut Scenario) {
+/// Keeps each item with a probability of one half.
+fn random_subset<'a, T>(r: &mut Random, items: &'a [T]) -> Vec<&'a T> {
+    items.iter().filter(|_| r.percent(50)).collect()
+}
+
+/// Adds commands at random times. Most of them do not fit the update's state.
+fn draw_commands(r: &mut Random, s: &mut Scenario) {
     let end = s.heal_at.as_millis() as u64;
-    let checks = ["evenVoters", "publicAddress", "noSuchCheck", "instanceNotFound"];
-    for kind in 0..4 {
+    let kinds: [fn(&mut Random) -> Command; 4] = [
+        |_| Command::Rollback,
+        |r| Command::Approve(r.below(40)),
+        |r| Command::Waive(["evenVoters", "publicAddress", "noSuchCheck", "instanceNotFound"][r.below(4) as usize]),
+        |r| Command::RetryOf(r.below(60)),
+    ];
+
+    for draw_command in kinds {
         if !r.percent(8) {
             continue;
         }
+
         for _ in 0..1 + r.below(2) {
-            let at = r.millis(0, end);
-            let act = match kind {
-                0 => Command::Rollback,
-                1 => Command::Approve(r.below(40)),
-                // Waivers are sent both before and after the plan.
-                2 => Command::Waive(checks[r.below(4) as usize]),
-                _ => Command::RetryOf(r.below(60)),
-            };
-            let at = if kind == 2 && r.percent(70) { Duration::from_millis(r.below(1500)) } else { at };
-            s.acts.push((at, Act::Command(act)));
+            let mut at = r.millis(0, end);
+            let command = draw_command(r);
+
+            // Waivers are sent both before and after the plan.
+            if matches!(command, Command::Waive(_)) && r.percent(70) {
+                at = Duration::from_millis(r.below(1500));
+            }
+            s.acts.push((at, Act::Command(command)));
             s.steered = true;
         }
     }
@@ -151,7 +161,9 @@ pub struct Response {
 /// The events that an operator has read, and the responses that are still to be sent.
 #[derive(Debug, Default)]
 pub struct Responder {
+    /// The number of events read, for each update.
     read: BTreeMap<Uuid, usize>,
+    /// The update and revision of each event that has needed a response.
     answered: BTreeSet<(Uuid, u64)>,
     due: Vec<Response>,
 }
@@ -162,33 +174,22 @@ impl Responder {
         for (update, history) in all {
             let from = self.read.insert(*update, history.len()).unwrap_or(0);
             for e in &history[from..] {
-                let answers = |revision: u64| json!({ "answers": revision, "by": APPROVER });
-                let answer = match (e.kind.as_str(), e.text("code")) {
-                    ("ApprovalAwaited", _) => ("ApprovalGranted", answers(e.revision)),
-                    ("UpdateParked", "heldAfterFailure") => match r.below(4) {
-                        0 => ("RollbackRequested", json!({ "by": "ann" })),
-                        1 => ("CancelRequested", json!({ "by": "ann" })),
-                        _ => ("RetryRequested", answers(e.revision)),
-                    },
-                    ("UpdateParked", _) => ("RetryRequested", answers(e.revision)),
-                    _ => continue,
-                };
-
-                if !self.answered.insert((*update, e.revision)) || r.percent(operator.silent) {
+                let Some((kind, data)) = draw_response(r, e) else { continue };
+                let is_new = self.answered.insert((*update, e.revision));
+                if !is_new || r.percent(operator.silent) {
                     continue;
                 }
 
-                let at = now + r.millis(operator.after.0, operator.after.1);
-                let says = |at, data: &Value| Response { at, update: *update, kind: answer.0, data: data.clone() };
+                let (least, most) = operator.after;
+                let response = Response { at: now + r.millis(least, most), update: *update, kind, data };
                 if r.percent(operator.old) {
-                    let old = json!({ "answers": r.below(e.revision.max(1)), "by": APPROVER });
-                    self.due.push(Response { kind: "ApprovalGranted", ..says(at, &old) });
+                    let older_revision = r.below(e.revision.max(1));
+                    self.due.push(Response { kind: "ApprovalGranted", data: answering(older_revision), ..response });
                 }
 
-                self.due.push(says(at, &answer.1));
+                self.due.push(response.clone());
                 if r.percent(operator.twice) {
-                    let later = at + r.millis(0, 5_000);
-                    self.due.push(says(later, &answer.1));
+                    self.due.push(Response { at: response.at + r.millis(0, 5_000), ..response });
                 }
             }
         }
@@ -196,60 +197,105 @@ impl Responder {
 
     /// Removes and returns the responses that are due.
     pub fn due(&mut self, now: Duration) -> Vec<Response> {
-        let (due, later) = std::mem::take(&mut self.due).into_iter().partition(|s| s.at <= now);
+        let (due, later) = std::mem::take(&mut self.due).into_iter().partition(|response| response.at <= now);
         self.due = later;
         due
     }
 }
 
+/// The data of an approval or retry of the event at this revision.
+pub fn answering(revision: u64) -> Value {
+    json!({ "answers": revision, "by": APPROVER })
+}
+
+/// The type and data of the command with which an operator responds to an event, if that needs a response.
+fn draw_response(r: &mut Random, e: &Entry) -> Option<(&'static str, Value)> {
+    let response = match (e.kind.as_str(), e.text("code")) {
+        ("ApprovalAwaited", _) => ("ApprovalGranted", answering(e.revision)),
+        ("UpdateParked", "heldAfterFailure") => match r.below(4) {
+            0 => ("RollbackRequested", json!({ "by": "ann" })),
+            1 => ("CancelRequested", json!({ "by": "ann" })),
+            _ => ("RetryRequested", answering(e.revision)),
+        },
+        ("UpdateParked", _) => ("RetryRequested", answering(e.revision)),
+        _ => return None,
+    };
+    Some(response)
+}
+
 /// The command that unblocks an update that waits for an operator, once all faults are repaired.
 pub fn unblocking_command(history: &[Entry], may_resume: bool) -> Option<(&'static str, Value)> {
-    let newest = |kinds: &[&str]| history.iter().rev().find(|e| kinds.contains(&e.kind.as_str()));
-    let resuming = newest(&["UpdatePaused", "ResumeRequested"]).is_some_and(|e| e.kind == "ResumeRequested");
-    let paused = crate::policy::paused(history);
-    let is_answered = |request: &Entry, kind: &str| {
-        let answers = |e: &Entry| e.data.get("answers").and_then(Value::as_u64) == Some(request.revision);
-        history.iter().any(|e| e.kind == kind && e.revision > request.revision && answers(e))
-    };
-
-    // An approval request after which no node has been selected.
-    let awaited = newest(&["ApprovalAwaited", "NodeSelected"]).filter(|e| e.kind == "ApprovalAwaited");
-    let held = newest(&["UpdateParked"]).filter(|e| {
-        e.text("code") == "heldAfterFailure"
-            && !history.iter().any(|f| decides_failure(history, f, e.revision) && f.revision > e.revision)
-    });
-
     if history.last()?.is_end() {
         return None;
     }
 
-    if paused && !resuming && may_resume {
+    let is_paused = crate::policy::paused(history);
+    let is_resuming =
+        newest(history, &["UpdatePaused", "ResumeRequested"]).is_some_and(|e| e.kind == "ResumeRequested");
+    if is_paused && !is_resuming && may_resume {
         return Some(("ResumeRequested", json!({ "by": "ann" })));
     }
 
-    if let Some(held) = held {
-        let tried = history.iter().filter(|e| e.kind == "RetryRequested").count();
-        return Some(if tried < 3 {
-            ("RetryRequested", json!({ "answers": held.revision, "by": APPROVER }))
-        } else {
-            ("CancelRequested", json!({ "by": "ann" }))
-        });
+    if let Some(park) = undecided_failure(history) {
+        let retries = history.iter().filter(|e| e.kind == "RetryRequested").count();
+        if retries < 3 {
+            return Some(("RetryRequested", answering(park.revision)));
+        }
+        return Some(("CancelRequested", json!({ "by": "ann" })));
     }
 
-    // Only an operator can open these gates.
-    let parked = newest(&["UpdateParked", "NodeSelected", "RestartSeen", "RestartNotSeen"]);
-    let parked = parked.filter(|e| {
-        ["writeGap", "restart", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed"]
-            .contains(&e.text("gate"))
-    });
-
     // A retry that refers to another event is refused, and leaves the gate closed.
-    if let Some(parked) = parked.filter(|parked| !is_answered(parked, "RetryRequested")) {
-        return Some(("RetryRequested", json!({ "answers": parked.revision, "by": APPROVER })));
+    if let Some(park) = park_at_operator_gate(history)
+        && !is_answered(history, park, "RetryRequested")
+    {
+        return Some(("RetryRequested", answering(park.revision)));
+    }
+
+    let awaited = awaited_approval(history)?;
+    if is_paused || is_answered(history, awaited, "ApprovalGranted") {
+        return None;
+    }
+    Some(("ApprovalGranted", answering(awaited.revision)))
+}
+
+fn newest<'a>(history: &'a [Entry], kinds: &[&str]) -> Option<&'a Entry> {
+    history.iter().rfind(|e| kinds.contains(&e.kind.as_str()))
+}
+
+/// Whether a later command of this type refers to `request`.
+fn is_answered(history: &[Entry], request: &Entry, kind: &str) -> bool {
+    let refers_to_request = |e: &Entry| e.data.get("answers").and_then(Value::as_u64) == Some(request.revision);
+    history.iter().any(|e| e.kind == kind && e.revision > request.revision && refers_to_request(e))
+}
+
+/// The latest park, if it is for a failure about which no operator has decided.
+fn undecided_failure(history: &[Entry]) -> Option<&Entry> {
+    let park = newest(history, &["UpdateParked"])?;
+    if park.text("code") != "heldAfterFailure" {
+        return None;
+    }
+
+    let is_decided = history.iter().any(|e| decides_failure(history, e, park.revision) && e.revision > park.revision);
+    if is_decided { None } else { Some(park) }
+}
+
+/// The latest park, if the update has not progressed since, and only an operator can open its gate.
+fn park_at_operator_gate(history: &[Entry]) -> Option<&Entry> {
+    let gates = ["writeGap", "restart", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed"];
+    newest(history, &["UpdateParked", "NodeSelected", "RestartSeen", "RestartNotSeen"])
+        .filter(|e| gates.contains(&e.text("gate")))
+}
+
+/// The approval request after which no node has been selected.
+fn awaited_approval(history: &[Entry]) -> Option<&Entry> {
+    let awaited = newest(history, &["ApprovalAwaited", "NodeSelected"])?;
+    if awaited.kind != "ApprovalAwaited" {
+        return None;
     }
 
     // A rollback waits only at the `dataUnknown` gate.
-    let awaited = awaited.filter(|a| a.text("gate") == "dataUnknown" || !is_rolling_back(history));
-    let awaited = awaited.filter(|a| !paused && !is_answered(a, "ApprovalGranted"))?;
-    Some(("ApprovalGranted", json!({ "answers": awaited.revision, "by": APPROVER })))
+    if awaited.text("gate") != "dataUnknown" && is_rolling_back(history) {
+        return None;
+    }
+    Some(awaited)
 }

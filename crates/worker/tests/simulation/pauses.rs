@@ -29,5 +29,6 @@ fn a_repeated_apply_leaves_an_operators_pause_in_place() {
 
     let played = play(&s, None);
     assert!(played.violations.is_empty(), "{}", played.excerpt());
-    assert!(played.trace.contains("as NeedsOperator") && played.verdict == "UpdateCompleted", "{}", played.trace);
+    assert!(played.trace.contains("as NeedsOperator"), "{}", played.trace);
+    assert_eq!(played.verdict, "UpdateCompleted", "{}", played.trace);
 }

@@ -29,7 +29,7 @@ use crate::invariants::{Checker, Entry, FREEZES, HolderAccess, SEEDS, START, Vio
 use crate::lasting;
 use crate::maintenance::{Declared, Hooks};
 use crate::on_call::{Append, ON_CALL, OnCall, advised_launch, resign_as_advised};
-use crate::operator::{self, Responder};
+use crate::operator::{self, Responder, answering};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
 use crate::preconditions::Hazard;
 use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario, Side, Wire};
@@ -43,6 +43,12 @@ const REST_HEALS_AFTER: Duration = Duration::from_secs(60);
 /// How long faults continue after the update has ended.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
+/// How long requests that are still in flight get to arrive, before the final state is checked.
+const SETTLES_WITHIN: Duration = Duration::from_secs(15);
+
+/// The number of voters of a separate event store.
+const STORE_VOTERS: usize = 3;
+
 /// How often the operator of a cluster with lasting faults reads the status, in seconds.
 const STATUS_EVERY: u64 = 5;
 /// That operator's three updates must be over within this time.
@@ -54,6 +60,9 @@ const RESIGN_EVERY: u64 = 60;
 /// How long the operator leaves a pause of `apply` to the next `apply`.
 const EXITS_WITHIN: Duration = Duration::from_secs(60);
 
+/// The id of the update that [`Command::Rival`] requests.
+pub const RIVAL_UPDATE: Uuid = Uuid::from_u128(0xabc0_0002);
+
 /// The result of a run.
 #[derive(Debug)]
 pub struct Played {
@@ -61,10 +70,11 @@ pub struct Played {
     pub trace: String,
     /// The stored events of each update.
     pub histories: BTreeMap<Uuid, Vec<Entry>>,
+    /// The type and code of the first update's final event, or `none`.
     pub verdict: String,
     pub calls: u64,
     pub lasted: Duration,
-    /// The numbers of appends and of calls at which a fault can be planned.
+    /// The numbers of appends and of calls at which a fault can be planned, indexed by `Site`.
     pub counted: [usize; 2],
     /// How often each instance was stopped.
     pub stops: Vec<u32>,
@@ -74,9 +84,11 @@ impl Played {
     /// The scenario, and the lines of the trace that lead up to the first violation.
     pub fn excerpt(&self) -> String {
         let lines: Vec<&str> = self.trace.lines().collect();
-        let broken = lines.iter().position(|l| l.contains("!!!")).unwrap_or(lines.len());
-        let from = broken.saturating_sub(40).max(1);
-        let to = (broken + 3).min(lines.len());
+        let first_violation = lines.iter().position(|line| line.contains("!!!")).unwrap_or(lines.len());
+
+        // Line 0 is the scenario, which is always shown.
+        let from = first_violation.saturating_sub(40).max(1);
+        let to = (first_violation + 3).min(lines.len());
         format!("{}\n   …\n{}\n", lines.first().unwrap_or(&""), lines[from.min(to)..to].join("\n"))
     }
 }
@@ -88,8 +100,9 @@ pub fn play(scenario: &Scenario, bug: Option<Bug>) -> Played {
     runtime.block_on(async { Play::new(scenario.clone(), bug).run().await })
 }
 
+/// The process of a standing worker or of an `apply`.
 struct Running {
-    life: Arc<WorkerProcess>,
+    process: Arc<WorkerProcess>,
     task: JoinHandle<()>,
     /// `None` for a standing worker.
     apply: Option<Arc<apply::Handle>>,
@@ -98,17 +111,40 @@ struct Running {
 impl Running {
     /// The worker that the process is running. An `apply` may have none.
     fn worker(&self) -> Option<Incarnation> {
-        self.apply.as_ref().map_or(Some(self.life.incarnation), |apply| apply.worker())
+        match &self.apply {
+            Some(apply) => apply.worker(),
+            None => Some(self.process.incarnation),
+        }
+    }
+
+    fn can_use_store(&self) -> bool {
+        !self.process.is_paused() && !self.process.is_cut(Side::Store)
+    }
+
+    fn reaches_ec2(&self) -> bool {
+        !self.process.is_cut(Side::Ec2)
     }
 }
 
+/// One of the scenario's workers, across its restarts.
 struct Slot {
     running: Option<Running>,
+    /// The earliest start of the next process.
     comes_up: Instant,
-    lives: Arc<AtomicU32>,
+    /// The number of processes and workers that the slot has had.
+    incarnations: Arc<AtomicU32>,
+    /// Whether it stays down until everything is repaired.
     is_retired: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repair {
+    /// A majority of the voters, and the event store.
+    Majority,
+    Everything,
+}
+
+/// The state of a run.
 struct Play {
     scenario: Scenario,
     shared: Arc<Shared>,
@@ -120,69 +156,40 @@ struct Play {
     created: Instant,
     /// When the request was sent. The times in the scenario count from this instant.
     began: Instant,
+    /// The scenario's own update, which is the first.
     update: Uuid,
     /// The number of superseding requests sent.
     superseding: u128,
     /// The number of stored requests of `on_call.rs`.
     on_call_requests: usize,
-    /// Whether only that operator starts `apply`, and how it has decided to start the next one.
+    /// Whether only that operator starts `apply`.
     follows_steps: bool,
+    /// How that operator has decided to start the next one.
     advised_launch: Option<Launch>,
+    /// The number of events that operators have sent, from which their ids are derived.
     commands: u32,
     /// Cloned by each command until it is written, so the reference count shows whether any is in flight.
     under_way: Arc<()>,
     responder: Responder,
+    /// Whether everything is repaired.
     healed: bool,
     /// Acts whose cue has come, and when each is due.
     due: Vec<(Instant, Act)>,
+    /// Whether any worker has died, which is [`Cue::Crash`].
     crashed: bool,
+    /// Whether an operator has frozen the cluster, which must then be thawed after the repair.
     was_frozen: bool,
 }
 
 impl Play {
     fn new(scenario: Scenario, bug: Option<Bug>) -> Self {
         let seed = scenario.seed;
-        let cluster = SimWorld::new(World::shaped(scenario.world.clone(), scenario.shape.clone()));
-        cluster.with(|w| w.has_run_for(scenario.ran_before));
-        if let Some(limit) = scenario.licensed_vcpus {
-            cluster.with(|w| w.install_license(limit));
+        let cluster = create_cluster(&scenario);
+        let store = if scenario.store_elsewhere { create_separate_store(seed) } else { cluster.clone() };
+        if let Some(groups) = &scenario.groups {
+            cluster.with(|w| groups.create(w));
         }
-
-        scenario.leader_load.into_iter().for_each(|load| cluster.with(|w| w.set_leader_load(load)));
-        scenario.workloads.iter().for_each(|workloads| cluster.with(|w| workloads.create(w)));
-        if scenario.launched_by_terraform {
-            cluster.with(|w| (0..w.node_count()).for_each(|n| w.set_client_token(n, "terraform-1")));
-        }
-
-        let store = if scenario.store_elsewhere {
-            let config = WorldConfig {
-                faults: vec![],
-                seed: seed ^ 0x5707e,
-                voters: 3,
-                replicas: 0,
-                ..Scenario::calm(seed).world
-            };
-            SimWorld::new(World::new(config))
-        } else {
-            cluster.clone()
-        };
-
-        scenario.groups.iter().for_each(|groups| cluster.with(|w| groups.create(w)));
-        let mut checker = cluster.with(|w| Checker::new(w));
-        checker.maps_nodes = scenario.maps_nodes;
-        checker.mistaken_replica = scenario.mistaken_replica;
-        checker.command_leaves_nodes_serving =
-            scenario.script.declared == Declared::Nothing && scenario.request.get("run").is_some();
-        if scenario.world.faults.iter().any(|f| matches!(f, Fault::SomebodyChangesType { .. })) {
-            (0..scenario.world.names.len()).for_each(|n| checker.operator_changed_type(n));
-        }
-
-        let is_command = |act: &Act| matches!(act, Act::Command(_));
-        let mut acts = scenario.acts.iter().map(|(_, act)| act).chain(scenario.cued.iter().map(|(.., act)| act));
-        checker.is_undisturbed = scenario.world.faults.is_empty() && acts.all(is_command);
-        if scenario.reliable_polling() {
-            checker.reliable_polling();
-        }
+        let checker = create_checker(&scenario, &cluster);
 
         let shared = Arc::new(Shared {
             cluster: cluster.clone(),
@@ -208,7 +215,12 @@ impl Play {
             workers: scenario
                 .worker_starts
                 .iter()
-                .map(|after| Slot { running: None, comes_up: began + *after, lives: Arc::default(), is_retired: false })
+                .map(|after| Slot {
+                    running: None,
+                    comes_up: began + *after,
+                    incarnations: Arc::default(),
+                    is_retired: false,
+                })
                 .collect(),
             random: Random::named(seed, "play"),
             created: began,
@@ -236,19 +248,17 @@ impl Play {
             self.began = Instant::now();
         }
 
-        let request = self.scenario.request.clone();
-        let waivers = self.scenario.waivers.iter().map(|check| ("CheckWaived", waiver(check)));
-        let events = [("UpdateRequested", request)].into_iter().chain(waivers).collect();
-        self.append_all(UpdateId(self.update).stream(), events, None);
+        self.submit_request();
+
         let acts = std::mem::take(&mut self.scenario.acts);
-        let calm = acts.is_empty()
+        let is_calm = acts.is_empty()
             && !self.scenario.steered
             && self.scenario.wire == Wire::default()
             && self.scenario.world.faults.is_empty();
+        let heal_quorum_at = self.began + self.scenario.heal_at;
+        let mut heal_all_at = heal_quorum_at + if is_calm { Duration::ZERO } else { REST_HEALS_AFTER };
 
-        let mut next = 0;
-        let quorum_at = self.began + self.scenario.heal_at;
-        let mut all_at = quorum_at + if calm { Duration::ZERO } else { REST_HEALS_AFTER };
+        let mut next_act = 0;
         let mut quorum_healed = false;
         let mut tick = self.began;
         let mut status = StatusCheck::new(self.scenario.checks_progress);
@@ -256,96 +266,72 @@ impl Play {
         let mut on_call = OnCall::of(&self.scenario);
         let mut undoer = Undoer::of(&self.scenario, self.update, self.shared.bug);
         loop {
-            while let Some((_, act)) = acts.get(next).filter(|(at, _)| self.began + *at <= tick) {
+            while let Some((at, act)) = acts.get(next_act)
+                && self.began + *at <= tick
+            {
                 // Inject no faults after the repair, which comes early if all updates have ended.
-                if (tick < quorum_at && !self.healed) || calm || matches!(act, Act::Breaks(_)) {
-                    self.act(act.clone()).await;
+                let is_before_repair = tick < heal_quorum_at && !self.healed;
+                if is_before_repair || is_calm || matches!(act, Act::Breaks(_)) {
+                    self.act(act.clone());
                 }
-                next += 1;
+                next_act += 1;
             }
 
             self.end_outdated_applies();
             self.tend_workers();
             if !self.healed {
-                self.follow_cues(tick).await;
+                self.follow_cues(tick);
             }
 
-            if !quorum_healed && tick >= quorum_at {
+            if !quorum_healed && tick >= heal_quorum_at {
                 quorum_healed = true;
-                self.heal(true);
+                self.heal(Repair::Majority);
             }
-            if !self.healed && tick >= all_at {
+            if !self.healed && tick >= heal_all_at {
                 self.healed = true;
-                self.heal(false);
+                self.heal(Repair::Everything);
             }
 
             // A freeze whose append is still under way could be stored after the thaw.
-            if self.healed && self.was_frozen && Arc::strong_count(&self.under_way) == 1 {
+            if self.healed && self.was_frozen && self.are_commands_stored() {
                 self.was_frozen = false;
-                self.act(Act::ThawCluster).await;
+                self.act(Act::ThawCluster);
             }
             self.report_worker_availability();
 
             // A command that arrives after this point is seen by the next observation.
-            let said_all = Arc::strong_count(&self.under_way) == 1;
+            let were_commands_stored = self.are_commands_stored();
             self.shared.observe(|c, w| c.lasting.iter().for_each(|fault| fault.persist(w)));
-
             if self.whole_second(tick) {
-                let holder = self.holder_access();
-                let has_hooks = self.a_live_process_has_the_hooks();
-                self.shared.observe(|c, w| {
-                    status.compare(c, w);
-                    incidents.compare(c, w, &status, self.shared.bug);
-                    c.check_outages_recorded(w, holder);
-                    let Wire { ec2_refused, ec2_late, .. } = self.scenario.wire;
-                    c.check_suspended_again(w, holder.observes && ec2_refused + ec2_late == 0);
-                    c.check_waiting(w, holder, has_hooks);
-                });
+                self.check_periodic_rules(&mut status, &mut incidents);
             }
 
-            self.answer().await;
+            self.answer();
             if let Some(undoer) = &mut undoer
-                && said_all
+                && were_commands_stored
             {
-                let has_ended = self.ended();
-                for append in self.shared.observe(|c, w| undoer.act(c, w, has_ended)) {
-                    self.send(append);
-                }
+                self.let_undoer_act(undoer);
             }
 
-            if said_all && self.ended() && undoer.as_ref().is_none_or(Undoer::is_done) {
-                if self.healed && !on_call.as_ref().is_some_and(OnCall::has_requests_left) {
+            if were_commands_stored && self.ended() && undoer.as_ref().is_none_or(Undoer::is_done) {
+                let has_requests_left = on_call.as_ref().is_some_and(OnCall::has_requests_left);
+                if self.healed && !has_requests_left {
                     break;
                 }
                 // All updates have ended, so repair early.
-                all_at = all_at.min(tick + AFTERMATH);
+                heal_all_at = heal_all_at.min(tick + AFTERMATH);
             }
 
             if self.healed && self.whole_second(tick) {
-                self.repair_nodes();
-                if (tick - self.began).as_secs().is_multiple_of(RESIGN_EVERY) {
-                    self.shared.observe(|c, w| resign_as_advised(&status.shown(w).0, c, w));
-                }
-                match &mut on_call {
-                    None => self.help().await,
-                    Some(on_call) if (tick - self.began).as_secs().is_multiple_of(STATUS_EVERY) => {
-                        if self.attend(on_call, &status) {
-                            break;
-                        }
-                    }
-                    Some(_) => {}
+                let is_over = self.operate_after_repair(tick, on_call.as_mut(), &status);
+                if is_over {
+                    break;
                 }
             }
 
-            let within = if on_call.is_some() { ON_CALL_FOR } else { self.scenario.ends_within };
-            if tick >= all_at + within {
-                if self.shared.observe(|c, w| c.is_quorum_terminated(w)) {
-                    break;
-                }
-                let now = self.shared.cluster.with(|w| w.now());
-                let what =
-                    format!("all faults have been repaired for {} s, and the update has not ended", within.as_secs());
-                self.shared.checker(|c| c.violation("L1", now, what));
+            let time_limit = if on_call.is_some() { ON_CALL_FOR } else { self.scenario.ends_within };
+            if tick >= heal_all_at + time_limit {
+                self.report_unfinished_update(time_limit);
                 break;
             }
 
@@ -357,11 +343,79 @@ impl Play {
             self.shared.observe(|c, w| incidents.compare(c, w, &status, self.shared.bug));
         }
 
-        // Let requests that are still in flight arrive.
-        sleep(Duration::from_secs(15)).await;
-        let update = self.update;
-        let calm = calm && self.scenario.planned.is_none();
-        self.shared.observe(|c, w| c.check_final_state(w, update, calm));
+        sleep(SETTLES_WITHIN).await;
+        let is_fault_free = is_calm && self.scenario.planned.is_none();
+        self.shared.observe(|c, w| c.check_final_state(w, self.update, is_fault_free));
+        self.finish()
+    }
+
+    /// Appends the scenario's request and its waivers.
+    fn submit_request(&mut self) {
+        let mut events = vec![("UpdateRequested", self.scenario.request.clone())];
+        events.extend(self.scenario.waivers.iter().map(|check| ("CheckWaived", waiver(check))));
+        self.append_all(UpdateId(self.update).stream(), events, None);
+    }
+
+    /// Whether no operator's append is in flight.
+    fn are_commands_stored(&self) -> bool {
+        Arc::strong_count(&self.under_way) == 1
+    }
+
+    /// Checks the rules that apply each second, whether or not there is a new event.
+    fn check_periodic_rules(&self, status: &mut StatusCheck, incidents: &mut IncidentCheck) {
+        let holder = self.holder_access();
+        let has_hooks = self.a_live_process_has_the_hooks();
+        let Wire { ec2_refused, ec2_late, .. } = self.scenario.wire;
+        let holder_reaches_aws = holder.observes && ec2_refused + ec2_late == 0;
+
+        self.shared.observe(|c, w| {
+            status.compare(c, w);
+            incidents.compare(c, w, status, self.shared.bug);
+            c.check_outages_recorded(w, holder);
+            c.check_suspended_again(w, holder_reaches_aws);
+            c.check_waiting(w, holder, has_hooks);
+        });
+    }
+
+    fn let_undoer_act(&mut self, undoer: &mut Undoer) {
+        let has_ended = self.ended();
+        for append in self.shared.observe(|c, w| undoer.act(c, w, has_ended)) {
+            self.send(append);
+        }
+    }
+
+    /// What the operators do each second once everything is repaired. Returns whether the run is over.
+    fn operate_after_repair(&mut self, tick: Instant, on_call: Option<&mut OnCall>, status: &StatusCheck) -> bool {
+        let second = (tick - self.began).as_secs();
+        self.repair_nodes();
+        if second.is_multiple_of(RESIGN_EVERY) {
+            self.shared.observe(|c, w| resign_as_advised(&status.shown(w).0, c, w));
+        }
+
+        let Some(on_call) = on_call else {
+            self.unblock_updates();
+            return false;
+        };
+        if !second.is_multiple_of(STATUS_EVERY) {
+            return false;
+        }
+        self.attend(on_call, status)
+    }
+
+    /// L1: reports an update that has exceeded its time limit, unless the event store has lost its quorum for good.
+    fn report_unfinished_update(&self, time_limit: Duration) {
+        if self.shared.observe(|c, w| c.is_quorum_terminated(w)) {
+            return;
+        }
+
+        let now = self.shared.cluster.with(|w| w.now());
+        let what =
+            format!("all faults have been repaired for {} s, and the update has not ended", time_limit.as_secs());
+        self.shared.checker(|c| c.violation("L1", now, what));
+    }
+
+    /// Stops the workers, and collects the checker's findings.
+    fn finish(&mut self) -> Played {
         for slot in &mut self.workers {
             if let Some(running) = slot.running.take() {
                 running.task.abort();
@@ -369,10 +423,10 @@ impl Play {
         }
 
         let lasted = self.began.elapsed();
-        let counted = [0, 1].map(|site: usize| self.shared.counted[site].load(Ordering::SeqCst));
+        let counted = self.shared.counted.each_ref().map(|count| count.load(Ordering::SeqCst));
         self.shared.checker(|c| Played {
             violations: std::mem::take(&mut c.violations),
-            verdict: verdict(c, update),
+            verdict: verdict(c, self.update),
             trace: std::mem::take(&mut c.trace),
             calls: c.calls,
             lasted,
@@ -385,23 +439,30 @@ impl Play {
     /// Lets the operator respond to the status. Returns whether the run is over.
     fn attend(&mut self, on_call: &mut OnCall, status: &StatusCheck) -> bool {
         let has_ended = self.ended();
+
         // An `apply` on a member needs a second one, on another machine.
         self.follows_steps = self.scenario.applies == self.scenario.workers
             && self.scenario.on_a_node.is_none()
             && self.shared.checker(|c| status.shows_the_only_open_update(c));
-        let is_unattended = self.follows_steps && self.workers.iter().all(|slot| slot.running.is_none());
-        let unattended = is_unattended.then(|| self.shared.observe(|_, w| status.unattended(w)));
-        self.advised_launch =
-            unattended.as_ref().and_then(|account| self.shared.observe(|c, w| advised_launch(account, c, w.now())));
+
+        let is_unattended = self.follows_steps && self.running().next().is_none();
+        let mut unattended = None;
+        self.advised_launch = None;
+        if is_unattended {
+            let account = self.shared.observe(|_, w| status.unattended(w));
+            self.advised_launch = self.shared.observe(|c, w| advised_launch(&account, c, w.now()));
+            unattended = Some(account);
+        }
 
         let (append, is_over) = self.shared.observe(|c, w| {
             let (account, history) = status.shown(w);
             let has_alert = account.status.alerts().next().is_some();
-            let is_over = c.check_liveness(w.now(), has_alert, account.progress.verdict == "parked");
+            let is_parked = account.progress.verdict == "parked";
+            let is_over = c.check_liveness(w.now(), has_alert, is_parked);
 
             // Between two updates, the status is still that of the first.
             let is_current = has_ended || (c.active.is_some() && history.state().end.is_none());
-            let may_act = is_current && !is_over && Arc::strong_count(&self.under_way) == 1;
+            let may_act = is_current && !is_over && self.are_commands_stored();
             if !may_act {
                 return (None, is_over);
             }
@@ -430,71 +491,96 @@ impl Play {
         self.shared.checker(|c| c.histories.values().flatten().any(|e| e.kind == kind))
     }
 
+    fn has_occurred(&self, cue: Cue) -> bool {
+        match cue {
+            Cue::Crash => self.crashed,
+            Cue::Park => self.is_recorded("UpdateParked"),
+            Cue::Suspension => self.is_recorded("GroupSuspended"),
+            Cue::Superseded => self.is_recorded("UpdateSuperseded"),
+            Cue::Adoption => {
+                self.shared.checker(|c| c.histories.values().flatten().any(|e| e.data["adoptedGroups"].is_array()))
+            }
+            Cue::Election => self.is_recorded("ElectionRequested"),
+            Cue::CanaryLeads => self.is_recorded("CanaryStarted"),
+            Cue::DataDoubt => self.shared.checker(|c| !c.unreviewed_doubts.is_empty()),
+            Cue::DataLoss => self.shared.checker(|c| !c.unreviewed_losses.is_empty()),
+            Cue::SecondNode => self.shared.checker(|c| {
+                let history = c.histories.get(&self.update).into_iter().flatten();
+                let intents = history.filter(|e| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted"));
+                let nodes: BTreeSet<_> = intents.map(|e| e.text("node")).collect();
+                nodes.len() >= 2
+            }),
+        }
+    }
+
     /// Performs the acts whose cue has occurred and whose delay has passed.
-    async fn follow_cues(&mut self, tick: Instant) {
+    fn follow_cues(&mut self, tick: Instant) {
         for (cue, delay, act) in std::mem::take(&mut self.scenario.cued) {
-            let has_come = match cue {
-                Cue::Crash => self.crashed,
-                Cue::Park => self.is_recorded("UpdateParked"),
-                Cue::Suspension => self.is_recorded("GroupSuspended"),
-                Cue::Superseded => self.is_recorded("UpdateSuperseded"),
-                Cue::Adoption => {
-                    self.shared.checker(|c| c.histories.values().flatten().any(|e| e.data["adoptedGroups"].is_array()))
-                }
-                Cue::Election => self.is_recorded("ElectionRequested"),
-                Cue::CanaryLeads => self.is_recorded("CanaryStarted"),
-                Cue::DataDoubt => self.shared.checker(|c| !c.unreviewed_doubts.is_empty()),
-                Cue::DataLoss => self.shared.checker(|c| !c.unreviewed_losses.is_empty()),
-                Cue::SecondNode => self.shared.checker(|c| {
-                    let history = c.histories.get(&self.update).into_iter().flatten();
-                    let begun = history.filter(|e| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted"));
-                    begun.map(|e| e.text("node")).collect::<BTreeSet<_>>().len() >= 2
-                }),
-            };
-            if has_come {
+            if self.has_occurred(cue) {
                 self.due.push((tick + delay, act));
             } else {
                 self.scenario.cued.push((cue, delay, act));
             }
         }
-        while let Some(at) = self.due.iter().position(|(due, _)| *due <= tick) {
-            let (_, act) = self.due.remove(at);
-            self.act(act).await;
+
+        while let Some(index) = self.due.iter().position(|(due, _)| *due <= tick) {
+            let (_, act) = self.due.remove(index);
+            self.act(act);
         }
+    }
+
+    /// The slots' processes, including those that have died since the last `tend_workers`.
+    fn running(&self) -> impl Iterator<Item = &Running> {
+        self.workers.iter().filter_map(|slot| slot.running.as_ref())
+    }
+
+    fn alive(&self) -> impl Iterator<Item = &Running> {
+        self.running().filter(|running| !running.process.is_dead())
     }
 
     /// Reports to the checker whether some worker can act, and whether the lease holder is alive. A lease holder that
     /// cannot reach EC2 hands the update over only once. Its successor may be unable to reach EC2 too.
     fn report_worker_availability(&self) {
-        let lives = || self.workers.iter().filter_map(|w| w.running.as_ref()).filter(|r| !r.life.is_dead());
-        let is_awake = |r: &&Running| !r.life.is_paused() && !r.life.is_cut(Side::Store);
         // An `apply` counts even while it runs no worker, because it must start one when that is needed.
-        let free = lives().filter(is_awake).any(|r| !r.life.is_cut(Side::Ec2));
+        let is_any_unhindered = self.alive().any(|running| running.can_use_store() && running.reaches_ec2());
         let now = self.shared.cluster.with(|w| w.now());
+        let store_responds =
+            self.shared.store.with(|w| (0..w.config().voters).any(|n| w.reachability(n) == Reachability::Answers));
 
-        // If no voter of the event store responds, only the lease holder can know about the current node.
-        let store_answers = |w: &mut World| (0..w.config().voters).any(|n| w.reachability(n) == Reachability::Answers);
-        let store_answers = self.shared.store.with(store_answers);
         self.shared.checker(|c| {
-            let holder = c.holder();
-            let holder = lives().find(|r| holder.is_some() && r.worker() == holder);
-            let free = free && holder.map_or(store_answers, |r| !r.life.is_cut(Side::Ec2));
+            let holder = c.holder().and_then(|holder| self.alive().find(|running| running.worker() == Some(holder)));
+            let can_reach_node = match holder {
+                Some(holder) => holder.reaches_ec2(),
+                // If no voter of the event store responds, only the lease holder can know about the current node.
+                None => store_responds,
+            };
+
             // A denied worker cannot take over, so only the lease holder can start the node.
             let is_denied = c.denial(now).is_some();
-            let free = free && (!is_denied || holder.is_some_and(|r| is_awake(&r)));
-            c.set_worker_availability(free, holder.is_some());
+            let can_hold_lease = !is_denied || holder.is_some_and(Running::can_use_store);
+            let can_act = is_any_unhindered && can_reach_node && can_hold_lease;
+            c.set_worker_availability(can_act, holder.is_some());
+
+            let candidates = self.alive().filter(|running| running.can_use_store()).filter_map(Running::worker);
             let served_for = if is_denied { Duration::ZERO } else { OBSERVE_EVERY };
-            c.may_take_over(now, lives().filter(is_awake).filter_map(Running::worker), served_for);
-            lives().for_each(|r| c.is_alive(r.life.slot(), r.apply.is_none(), now));
+            c.may_take_over(now, candidates, served_for);
+
+            for running in self.alive() {
+                let is_standing = running.apply.is_none();
+                c.is_alive(running.process.slot(), is_standing, now);
+            }
         });
     }
 
+    /// Whether the lease holder can observe the cluster, and record what it observes, without any fault.
     fn holder_access(&self) -> HolderAccess {
         let Some(holder) = self.shared.checker(|c| c.holder()) else { return HolderAccess::default() };
-        let running = self.workers.iter().filter_map(|w| w.running.as_ref()).find(|r| r.worker() == Some(holder));
-        let Some(life) = running.map(|r| &r.life).filter(|life| !life.is_dead() && !life.is_paused()) else {
+        let Some(Running { process, .. }) = self.running().find(|running| running.worker() == Some(holder)) else {
             return HolderAccess::default();
         };
+        if process.is_dead() || process.is_paused() {
+            return HolderAccess::default();
+        }
 
         let Wire { node_lost, node_slow, describe_fails, describe_stale, describe_misses, slow_ms, .. } =
             self.scenario.wire;
@@ -502,45 +588,50 @@ impl Play {
             self.scenario.wire;
         let is_reliable = |faults: &[u32]| self.healed || (slow_ms == 0 && faults.iter().all(|percent| *percent == 0));
         let observes = is_reliable(&[node_lost, node_slow, describe_fails, describe_stale, describe_misses])
-            && !life.is_cut(Side::Nodes)
-            && !life.is_cut(Side::Ec2);
+            && !process.is_cut(Side::Nodes)
+            && !process.is_cut(Side::Ec2);
 
         let records = observes
             && is_reliable(&[append_lost, append_response_lost, append_late, read_lost, ec2_refused, ec2_late])
             && (self.healed || self.shared.appends_take.lock().unwrap().is_none())
-            && !life.is_cut(Side::Store)
+            && !process.is_cut(Side::Store)
             && self.shared.observe(|c, w| c.serves(holder) && c.denial(w.now()).is_none());
         HolderAccess { observes, records }
     }
 
     fn a_live_process_has_the_hooks(&self) -> bool {
-        let mut lives = self.workers.iter().filter_map(|w| w.running.as_ref()).map(|r| &r.life);
-        lives.any(|life| !life.is_dead() && self.scenario.hooks.missing_on != Some(life.slot()))
+        self.alive().any(|running| self.scenario.hooks.missing_on != Some(running.process.slot()))
     }
 
     fn whole_second(&self, tick: Instant) -> bool {
         (tick - self.began).subsec_millis() == 0
     }
 
+    /// Whether every update has ended, and the cluster is released.
     fn ended(&self) -> bool {
-        let update = self.update;
         self.shared.checker(|c| {
-            let ended = |u: &Uuid| c.histories.get(u).is_some_and(|h| h.iter().any(Entry::is_end));
-            ended(&update) && c.active.is_none() && c.histories.keys().all(ended)
+            let has_ended =
+                |update: &Uuid| c.histories.get(update).is_some_and(|history| history.iter().any(Entry::is_end));
+            has_ended(&self.update) && c.active.is_none() && c.histories.keys().all(has_ended)
         })
     }
 
     /// The node on whose machine a worker runs.
     fn node_under(&self, worker: usize) -> Option<usize> {
-        self.scenario.on_a_node.filter(|(on, _)| *on == worker).map(|(_, node)| node)
+        let (slot, node) = self.scenario.on_a_node?;
+        (slot == worker).then_some(node)
     }
 
     /// An `apply` runs only one update, so the operator of `on_call.rs` kills it when it has made another request.
     fn end_outdated_applies(&mut self) {
         let requests = self.shared.checker(|c| c.histories.values().filter(|h| h[0].text("by") == ON_CALL).count());
-        if std::mem::replace(&mut self.on_call_requests, requests) < requests {
-            let running = self.workers.iter().filter_map(|slot| slot.running.as_ref());
-            running.filter(|running| running.apply.is_some()).for_each(|apply| apply.life.end());
+        let has_new_request = requests > self.on_call_requests;
+        self.on_call_requests = requests;
+
+        if has_new_request {
+            for apply in self.running().filter(|running| running.apply.is_some()) {
+                apply.process.end();
+            }
         }
     }
 
@@ -548,71 +639,99 @@ impl Play {
     fn tend_workers(&mut self) {
         for i in 0..self.workers.len() {
             let now = Instant::now();
-            let off = |n| self.shared.cluster.with(|w| w.instance_state(n) != InstanceState::Running);
-            let off = self.node_under(i).is_some_and(off);
-            let gone = |r: &Running| off || r.life.is_dead() || r.task.is_finished();
-            let gone = self.workers[i].running.as_ref().is_some_and(gone);
-            if gone && let Some(running) = self.workers[i].running.take() {
-                self.crashed |= off || running.life.is_dead();
+            let is_machine_off = self
+                .node_under(i)
+                .is_some_and(|n| self.shared.cluster.with(|w| w.instance_state(n) != InstanceState::Running));
+
+            let is_gone =
+                |running: &mut Running| is_machine_off || running.process.is_dead() || running.task.is_finished();
+            if let Some(running) = self.workers[i].running.take_if(is_gone) {
+                self.crashed |= is_machine_off || running.process.is_dead();
                 running.task.abort();
-                running.life.end();
-                let most = self.scenario.respawn.as_millis() as u64;
-                // Beside a lasting fault, `apply` may exit for an operator for hours.
-                let is_repeated = running.apply.is_some() && self.scenario.on_call_after.is_some();
-                let least = Duration::from_secs(if is_repeated { 20 } else { 2 });
-                let away = if self.healed { least } else { self.random.millis(100, most.max(101)) };
-                self.workers[i].comes_up = now + away;
-                self.shared.note(format_args!("{} is gone", who(running.life.incarnation)));
+                running.process.end();
+                self.workers[i].comes_up = now + self.restart_delay(&running);
+
+                self.shared.note(format_args!("{} is gone", who(running.process.incarnation)));
                 let now = self.shared.cluster.with(|w| w.now());
                 self.shared.checker(|c| c.worker_dies(now));
             }
 
-            let Slot { running, comes_up, is_retired, .. } = &self.workers[i];
+            let slot = &self.workers[i];
             let is_wanted = !self.follows_steps || self.advised_launch.is_some();
-            if is_wanted && running.is_none() && *comes_up <= now && !off && (self.healed || !is_retired) {
+            let is_due = slot.running.is_none() && slot.comes_up <= now;
+            let is_retired = slot.is_retired && !self.healed;
+            if is_wanted && is_due && !is_machine_off && !is_retired {
                 self.workers[i].running = Some(self.spawn(i));
             }
         }
+    }
+
+    /// How long a slot stays empty after its process has gone.
+    fn restart_delay(&mut self, gone: &Running) -> Duration {
+        if !self.healed {
+            let longest = self.scenario.respawn.as_millis() as u64;
+            return self.random.millis(100, longest.max(101));
+        }
+
+        // Beside a lasting fault, `apply` may exit for an operator for hours.
+        let is_repeated = gone.apply.is_some() && self.scenario.on_call_after.is_some();
+        Duration::from_secs(if is_repeated { 20 } else { 2 })
     }
 
     fn spawn(&mut self, slot: usize) -> Running {
         // If an `apply` was killed before it released the cluster, the worker of the next update does that.
         let is_unreleased =
             self.shared.checker(|c| c.active.is_some_and(|u| c.histories[&u].iter().any(Entry::is_end)));
-        let lives = self.workers[slot].lives.clone();
+        let incarnations = self.workers[slot].incarnations.clone();
         let is_apply = slot < self.scenario.applies && !is_unreleased;
-        let life = WorkerProcess::new(self.scenario.seed, slot, lives.fetch_add(1, Ordering::SeqCst) + 1, is_apply);
+        let number = incarnations.fetch_add(1, Ordering::SeqCst) + 1;
+        let process = WorkerProcess::new(self.scenario.seed, slot, number, is_apply);
+
         if self.shared.hazard_since(Hazard::WrongAccount(slot)).is_some() && self.shared.bug.is_none() {
             // No call from another account reaches the cluster's instances.
-            life.cut_off(Side::Ec2, self.scenario.heal_at + REST_HEALS_AFTER);
+            process.cut_off(Side::Ec2, self.scenario.heal_at + REST_HEALS_AFTER);
         }
 
         let build = self.builder(slot);
         if !is_apply {
-            self.shared.note(format_args!("{} starts", who(life.incarnation)));
-            let (worker, ports) = build(life.clone());
+            self.shared.note(format_args!("{} starts", who(process.incarnation)));
+            let (worker, ports) = build(process.clone());
             let task = tokio::spawn(async move {
                 let (_stop, stopped) = watch::channel(Stop::No);
                 _ = worker.run_with(ports, StartPoint::CheckpointOrBeginning, stopped).await;
             });
-            return Running { life, task, apply: None };
+            return Running { process, task, apply: None };
         }
 
         let launches = &mut self.scenario.launches;
         let launch = if self.healed || launches.is_empty() { Launch::Finish } else { launches.remove(0) };
         let launch = self.advised_launch.take().unwrap_or(launch);
-        self.shared.note(format_args!("{} starts as apply: {launch:?}", who(life.incarnation)));
+        self.shared.note(format_args!("{} starts as apply: {launch:?}", who(process.incarnation)));
 
-        // `apply` runs the latest stored request, unless that has ended before the update that it supersedes.
-        let update = self.shared.checker(|c| {
-            let latest =
-                c.histories.iter().max_by_key(|(_, history)| (!history.iter().any(Entry::is_end), history[0].at));
-            latest.map_or(self.update, |(update, _)| *update)
-        });
-        let update = UpdateId(update);
+        let update = self.update_to_apply();
         let handle = Arc::<apply::Handle>::default();
-        let process = apply::Process { launch, update, slot, life: life.clone(), lives, build, handle: handle.clone() };
-        Running { life, task: tokio::spawn(process.run()), apply: Some(handle) }
+        let apply = apply::Process {
+            launch,
+            update,
+            slot,
+            identity: process.clone(),
+            incarnations,
+            build,
+            handle: handle.clone(),
+        };
+        Running { process, task: tokio::spawn(apply.run()), apply: Some(handle) }
+    }
+
+    /// `apply` runs the latest stored request, unless that has ended before the update that it supersedes.
+    fn update_to_apply(&self) -> UpdateId {
+        self.shared.checker(|c| {
+            let latest = c.histories.iter().max_by_key(|(_, history)| {
+                let is_open = !history.iter().any(Entry::is_end);
+                let requested_at = history[0].at;
+                (is_open, requested_at)
+            });
+            UpdateId(latest.map_or(self.update, |(update, _)| *update))
+        })
     }
 
     /// Returns the function that creates a slot's worker for an incarnation, and its ports.
@@ -626,21 +745,24 @@ impl Play {
         let admin = self.cluster.cluster_admin();
         let fleet = self.cluster.fleet();
 
-        Box::new(move |life| {
+        Box::new(move |process| {
             let now = shared.cluster.with(|w| w.now());
-            shared.checker(|c| c.comes_up(life.incarnation, now, node));
+            shared.checker(|c| c.comes_up(process.incarnation, now, node));
             if s.hooks.missing_on == Some(i) {
-                shared.checker(|c| c.without_hooks.insert(life.incarnation));
+                shared.checker(|c| c.without_hooks.insert(process.incarnation));
             }
 
             let ports = Arc::new(FaultyPorts {
                 shared: shared.clone(),
-                life: life.clone(),
+                process: process.clone(),
                 may_start: s.may_not_start != Some(i),
                 log: log.clone(),
                 admin: admin.clone(),
                 fleet: fleet.clone(),
-                client: Arc::new(crate::canary::ConnectsAt(created + s.probe_blocked_for, client.clone())),
+                client: Arc::new(crate::canary::ProbeClient {
+                    connects_at: created + s.probe_blocked_for,
+                    inner: client.clone(),
+                }),
                 hooks: if s.hooks.missing_on == Some(i) { Hooks::default() } else { s.hooks },
                 runs_on: node.map(|n| shared.cluster.with(|w| w.instance_of(n).clone())),
                 described: Arc::default(),
@@ -665,13 +787,14 @@ impl Play {
             };
 
             // Each worker of an `apply` has a new name, whereas a restarted service keeps its name.
-            let name = if i < s.applies { format!("{}-apply", who(life.incarnation)) } else { format!("w{}", i + 1) };
+            let name =
+                if i < s.applies { format!("{}-apply", who(process.incarnation)) } else { format!("w{}", i + 1) };
             let inner = SystemClock::start_at(START + created.elapsed());
             let worker = Worker {
-                writer: Writer { worker: WorkerName(name), incarnation: life.incarnation },
+                writer: Writer { worker: WorkerName(name), incarnation: process.incarnation },
                 clusters: Arc::new(BTreeMap::from([(ClusterName::from("prod"), handle)])),
                 log: ports.clone(),
-                clock: Arc::new(SteppedClock { shared: shared.clone(), life, inner }),
+                clock: Arc::new(SteppedClock { shared: shared.clone(), process, inner }),
                 limits: Limits::default(),
             };
             (worker, ports)
@@ -679,7 +802,7 @@ impl Play {
     }
 
     /// Appends a command in the background, retrying until it is committed.
-    async fn command(&mut self, kind: &str, data: serde_json::Value, update: Uuid) {
+    fn command(&mut self, update: Uuid, kind: &str, data: serde_json::Value) {
         self.append(UpdateId(update).stream(), kind, data);
     }
 
@@ -713,16 +836,15 @@ impl Play {
         });
     }
 
-    async fn act(&mut self, act: Act) {
-        let quiet = matches!(act, Act::LoseData(..));
-        if !quiet {
+    fn act(&mut self, act: Act) {
+        // A data loss is attempted throughout the run, so it is traced only when it takes effect.
+        if !matches!(act, Act::LoseData(..)) {
             self.shared.note(format_args!("act {act:?}"));
         }
 
         let running = |i: usize| self.workers[i].running.as_ref();
         match act {
             Act::Breaks(fault) => self.shared.observe(|c, w| fault.begin(c, w)),
-            Act::OperatorStarts(n) if self.shared.checker(|c| c.is_broken(n)) => {}
             Act::Freeze(n) => self.shared.cluster.with(|w| w.freeze(n)),
             Act::Thaw(n) => self.shared.cluster.with(|w| w.unfreeze(n)),
             Act::Kill(n) => self.shared.cluster.with(|w| w.kill(n)),
@@ -737,11 +859,17 @@ impl Play {
             Act::GroupTerminates(n) => self.shared.observe(|c, w| c.set_leaving(w, n, true)),
             Act::Impairs(fails) => self.shared.observe(|c, w| w.impair_instance(0, fails && c.is_shielded(w, 0))),
             Act::GroupReplaces(n) => self.shared.observe(|c, w| c.set_leaving(w, n, false)),
-            Act::OperatorStops(n) if !self.shared.observe(|c, w| c.is_shielded(w, n)) => {}
-            // EC2's response to an external call does not matter.
-            Act::OperatorStops(n) => drop(self.shared.cluster.with(|w| w.stop_instances(&[w.instance_of(n).clone()]))),
+            Act::OperatorStops(n) => {
+                // An active Auto Scaling group would terminate the instance, and the product would not be to blame.
+                if self.shared.observe(|c, w| c.is_shielded(w, n)) {
+                    // EC2's response to an external call does not matter.
+                    drop(self.shared.cluster.with(|w| w.stop_instances(&[w.instance_of(n).clone()])));
+                }
+            }
             Act::OperatorStarts(n) => {
-                drop(self.shared.cluster.with(|w| w.start_instances(&[w.instance_of(n).clone()])))
+                if !self.shared.checker(|c| c.is_broken(n)) {
+                    drop(self.shared.cluster.with(|w| w.start_instances(&[w.instance_of(n).clone()])));
+                }
             }
             Act::OperatorModifies(n, to) => {
                 let done = self.shared.cluster.with(|w| {
@@ -762,8 +890,9 @@ impl Play {
             Act::OperatorTerminates => {
                 let ours = self.shared.checker(|c| (0..self.scenario.world.names.len()).find(|n| c.is_ours(*n)));
                 self.shared.cluster.with(|w| {
-                    let gone = (0..w.node_count()).any(|n| w.instance_state(n) == InstanceState::Terminated);
-                    if !gone && let Some(n) = ours {
+                    let is_any_terminated =
+                        (0..w.node_count()).any(|n| w.instance_state(n) == InstanceState::Terminated);
+                    if !is_any_terminated && let Some(n) = ours {
                         lasting::terminate(w, n);
                     }
                 });
@@ -774,9 +903,9 @@ impl Play {
             Act::OperatorUntags(n) => self.shared.cluster.with(|w| {
                 w.facts_mut().instances[n].details.tags.remove(FENCE_TAG);
             }),
-            Act::SellsOut(t) => {
-                self.shared.checker(|c| c.sold_out.insert(t));
-                self.shared.cluster.with(|w| w.sell_out(t, true));
+            Act::SellsOut(instance_type) => {
+                self.shared.checker(|c| c.sold_out.insert(instance_type));
+                self.shared.cluster.with(|w| w.sell_out(instance_type, true));
             }
             Act::RefusesTypeChanges(times) => {
                 let action = "ModifyInstanceAttribute".into();
@@ -789,29 +918,33 @@ impl Play {
             Act::StoreIsSlow(least) => *self.shared.appends_take.lock().unwrap() = Some(least),
             Act::StoreIsQuick => *self.shared.appends_take.lock().unwrap() = None,
             Act::LoseData(n, percent) => {
-                let lost = self.shared.cluster.with(|w| {
-                    let off = w.instance_state(n) == InstanceState::Stopped;
-                    if off {
+                let is_lost = self.shared.cluster.with(|w| {
+                    let is_stopped = w.instance_state(n) == InstanceState::Stopped;
+                    if is_stopped {
                         w.lose_data(n, percent);
                     }
-                    off
+                    is_stopped
                 });
-                if lost {
+                if is_lost {
                     self.shared.note(format_args!("act {act:?}"));
                 }
             }
             Act::StoreLeaderDies => self.shared.store.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
+            // Two of its three voters are a majority.
             Act::StoreFreezes => self.shared.store.with(|w| (0..2).for_each(|n| w.freeze(n))),
-            Act::StoreThaws => self.shared.store.with(|w| (0..3).for_each(|n| w.unfreeze(n))),
-            // A node without a responding process cannot receive the request.
-            Act::OtherStartsScavenge(n) if self.shared.cluster.with(|w| w.reachability(n)) != Reachability::Answers => {
+            Act::StoreThaws => self.shared.store.with(|w| (0..STORE_VOTERS).for_each(|n| w.unfreeze(n))),
+            Act::OtherStartsScavenge(n) => {
+                // A node without a responding process cannot receive the request.
+                if self.shared.cluster.with(|w| w.reachability(n)) == Reachability::Answers {
+                    let throttle_percent = 100;
+                    self.shared.cluster.with(|w| w.start_scavenge(n, throttle_percent));
+                }
             }
-            Act::OtherStartsScavenge(n) => _ = self.shared.cluster.with(|w| w.start_scavenge(n, 100)),
             Act::OtherStopsScavenge(n) => _ = self.shared.cluster.with(|w| w.stop_scavenge(n, "current")),
             Act::CrashWorker(i) | Act::RetireWorker(i) => {
                 if let Some(r) = running(i) {
                     r.task.abort();
-                    r.life.end();
+                    r.process.end();
                 }
                 self.workers[i].is_retired |= act == Act::RetireWorker(i);
             }
@@ -820,9 +953,9 @@ impl Play {
                     apply.interrupted.get_or_init(|| self.shared.cluster.with(|w| w.now()));
                 }
             }
-            Act::PauseWorker(i, for_) => running(i).into_iter().for_each(|r| r.life.pause(for_)),
-            Act::SilenceFeed(i, for_) => running(i).into_iter().for_each(|r| r.life.silence(for_)),
-            Act::CutOff(i, side, for_) => running(i).into_iter().for_each(|r| r.life.cut_off(side, for_)),
+            Act::PauseWorker(i, for_) => running(i).into_iter().for_each(|r| r.process.pause(for_)),
+            Act::SilenceFeed(i, for_) => running(i).into_iter().for_each(|r| r.process.silence(for_)),
+            Act::CutOff(i, side, for_) => running(i).into_iter().for_each(|r| r.process.cut_off(side, for_)),
             Act::Hazard(hazard, lasts) => {
                 self.shared.observe(|c, w| c.hazards.push((hazard, w.now()..w.now().saturating_add(lasts))))
             }
@@ -832,58 +965,62 @@ impl Play {
             }
             Act::FreezeCluster(for_) => {
                 self.was_frozen = true;
-                let off = jiff::SignedDuration::from_secs(*self.shared.clock_offset.lock().unwrap());
-                let until = START + self.created.elapsed() + off + for_;
+                let clock_offset = jiff::SignedDuration::from_secs(*self.shared.clock_offset.lock().unwrap());
+                let until = START + self.created.elapsed() + clock_offset + for_;
                 self.append(FREEZES.into(), "ClusterFrozen", json!({ "until": until, "by": "ann" }));
             }
             Act::ThawCluster => self.append(FREEZES.into(), "ClusterThawed", json!({ "by": "ann" })),
-            Act::Command(command) => {
-                let update = self.update;
-                let (kind, data, to) = match command {
-                    Command::Pause => ("PauseRequested", json!({}), update),
-                    Command::Resume => ("ResumeRequested", json!({}), update),
-                    Command::Cancel => ("CancelRequested", json!({ "by": "ann" }), update),
-                    Command::Retry => ("RetryRequested", json!({ "answers": 0, "by": operator::APPROVER }), update),
-                    Command::Garbage => ("PauseRequested", json!("text"), update),
-                    Command::SecondRequest => ("UpdateRequested", self.scenario.request.clone(), update),
-                    Command::Supersede
-                    | Command::SupersedeWith(_)
-                    | Command::SupersedeLater
-                    | Command::SupersedePaused => {
-                        self.superseding += 1;
-                        let new = Uuid::from_u128(update.as_u128() + 0x10 * self.superseding);
-                        let mut request = self.scenario.request.clone();
-                        if let Command::SupersedeWith(target) = command {
-                            request["targetInstanceType"] = json!(target);
-                        }
-                        if command == Command::SupersedeLater {
-                            let start: jiff::Timestamp = "2026-01-01T00:02:00Z".parse().unwrap();
-                            request["notBefore"] = json!(start + self.shared.cluster.with(|w| w.now()));
-                        }
-                        let pause =
-                            (command == Command::SupersedePaused).then(|| ("PauseRequested", json!({ "by": "ann" })));
-                        request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(update));
-                        let waived = self.scenario.successor_waives.map(|check| ("CheckWaived", waiver(check)));
-                        let events = [("UpdateRequested", request)].into_iter().chain(waived).chain(pause).collect();
-                        return self.append_all(UpdateId(new).stream(), events, None);
-                    }
-                    Command::Rival => ("UpdateRequested", self.scenario.request.clone(), Uuid::from_u128(0xabc0_0002)),
-                    Command::Rollback => ("RollbackRequested", json!({ "by": "ann" }), update),
-                    Command::Approve(answers) => {
-                        ("ApprovalGranted", json!({ "answers": answers, "by": operator::APPROVER }), update)
-                    }
-                    Command::RetryOf(answers) => {
-                        ("RetryRequested", json!({ "answers": answers, "by": operator::APPROVER }), update)
-                    }
-                    Command::Waive(check) => ("CheckWaived", waiver(check), update),
-                };
-                self.command(kind, data, to).await;
+            Act::Command(command) => self.send_command(command),
+        }
+    }
+
+    fn send_command(&mut self, command: Command) {
+        let update = self.update;
+        match command {
+            Command::Pause => self.command(update, "PauseRequested", json!({})),
+            Command::Resume => self.command(update, "ResumeRequested", json!({})),
+            Command::Cancel => self.command(update, "CancelRequested", json!({ "by": "ann" })),
+            Command::Rollback => self.command(update, "RollbackRequested", json!({ "by": "ann" })),
+            Command::Retry => self.command(update, "RetryRequested", answering(0)),
+            Command::RetryOf(revision) => self.command(update, "RetryRequested", answering(revision)),
+            Command::Approve(revision) => self.command(update, "ApprovalGranted", answering(revision)),
+            Command::Waive(check) => self.command(update, "CheckWaived", waiver(check)),
+            Command::Garbage => self.command(update, "PauseRequested", json!("text")),
+            Command::SecondRequest => self.command(update, "UpdateRequested", self.scenario.request.clone()),
+            Command::Rival => self.command(RIVAL_UPDATE, "UpdateRequested", self.scenario.request.clone()),
+            Command::Supersede | Command::SupersedeWith(_) | Command::SupersedeLater | Command::SupersedePaused => {
+                self.supersede(command)
             }
         }
     }
 
+    /// Requests a new update that supersedes the active one.
+    fn supersede(&mut self, command: Command) {
+        self.superseding += 1;
+        let successor = Uuid::from_u128(self.update.as_u128() + 0x10 * self.superseding);
+
+        let mut request = self.scenario.request.clone();
+        if let Command::SupersedeWith(target) = command {
+            request["targetInstanceType"] = json!(target);
+        }
+        if command == Command::SupersedeLater {
+            let start: jiff::Timestamp = "2026-01-01T00:02:00Z".parse().unwrap();
+            request["notBefore"] = json!(start + self.shared.cluster.with(|w| w.now()));
+        }
+        request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(self.update));
+
+        let mut events = vec![("UpdateRequested", request)];
+        if let Some(check) = self.scenario.successor_waives {
+            events.push(("CheckWaived", waiver(check)));
+        }
+        if command == Command::SupersedePaused {
+            events.push(("PauseRequested", json!({ "by": "ann" })));
+        }
+        self.append_all(UpdateId(successor).stream(), events, None);
+    }
+
     /// Lets the simulated operator respond to events that need attention.
-    async fn answer(&mut self) {
+    fn answer(&mut self) {
         if self.healed {
             return;
         }
@@ -894,62 +1031,73 @@ impl Play {
         let responder = &mut self.responder;
         let random = &mut self.random;
         self.shared.checker(|c| responder.notice(operator, random, now, &c.histories));
-        for said in self.responder.due(now) {
-            self.shared.note(format_args!("operator sends {} {}", said.kind, said.data));
-            self.command(said.kind, said.data, said.update).await;
+        for response in self.responder.due(now) {
+            self.shared.note(format_args!("operator sends {} {}", response.kind, response.data));
+            self.command(response.update, response.kind, response.data);
         }
     }
 
-    /// Repairs faults. With `quorum_only`, repairs only a majority of the voters and the event store.
-    fn heal(&mut self, quorum_only: bool) {
-        self.shared.note(if quorum_only { "a majority is repaired" } else { "everything is repaired" });
+    fn heal(&mut self, extent: Repair) {
+        self.shared.note(match extent {
+            Repair::Majority => "a majority is repaired",
+            Repair::Everything => "everything is repaired",
+        });
         self.shared.observe(|c, w| c.replace_leaving_members(w));
 
-        let checker = &self.shared.checker;
+        self.heal_cluster(extent);
+        if self.shared.store_elsewhere {
+            self.shared.store.with(|w| (0..STORE_VOTERS).for_each(|n| repair(w, n)));
+        }
+        if extent == Repair::Everything {
+            self.end_remaining_faults();
+        }
+    }
+
+    fn heal_cluster(&self, extent: Repair) {
         self.shared.cluster.with(|w| {
             w.cease_faults();
-            checker.lock().unwrap().sold_out.clear();
+            self.shared.checker(|c| c.sold_out.clear());
             w.impair_instance(0, false);
+
             let voters = w.config().voters;
-            let ours: Vec<usize> = (0..w.node_count()).filter(|n| checker.lock().unwrap().is_ours(*n)).collect();
-            // The product itself must bring back a node that it stopped.
-            let mut well = 0;
+            let mut repaired = 0;
             for n in 0..w.node_count() {
-                if quorum_only && well > voters / 2 {
+                if extent == Repair::Majority && repaired > voters / 2 {
                     break;
                 }
-                let is_broken = checker.lock().unwrap().is_broken(n);
-                if !ours.contains(&n) && !is_broken && w.instance_state(n) != InstanceState::Terminated {
+
+                // The product itself must bring back a node that it stopped.
+                let stays_down = self.shared.checker(|c| c.is_ours(n) || c.is_broken(n));
+                if !stays_down && w.instance_state(n) != InstanceState::Terminated {
                     repair(w, n);
-                    well += 1;
+                    repaired += 1;
+                }
+            }
+        });
+    }
+
+    /// Ends the faults that outlast the repair of a majority.
+    fn end_remaining_faults(&self) {
+        // The other installation removes its tags.
+        self.shared.cluster.with(|w| {
+            for facts in &mut w.facts_mut().instances {
+                if facts.details.tags.get(FENCE_TAG).is_some_and(|tag| tag == OTHER_INSTALLATION_TAG) {
+                    facts.details.tags.remove(FENCE_TAG);
                 }
             }
         });
 
-        if self.shared.store_elsewhere {
-            self.shared.store.with(|w| (0..3).for_each(|n| repair(w, n)));
+        self.shared.cluster.with(|w| w.set_provisioning_time(Duration::ZERO));
+        self.shared.faulty.store(false, Ordering::SeqCst);
+        self.shared.observe(|c, w| c.end_hazards(w.now()));
+
+        let uses_wall_clock = ["window", "notBefore"].iter().any(|key| self.scenario.request.get(key).is_some());
+        if uses_wall_clock {
+            self.shared.step_wall_clock(|clock_offset| *clock_offset = 0);
         }
 
-        if !quorum_only {
-            // The other installation removes its tags.
-            let strange = |tag: &String| tag == OTHER_INSTALLATION_TAG;
-            self.shared.cluster.with(|w| {
-                for facts in &mut w.facts_mut().instances {
-                    if facts.details.tags.get(FENCE_TAG).is_some_and(strange) {
-                        facts.details.tags.remove(FENCE_TAG);
-                    }
-                }
-            });
-            self.shared.cluster.with(|w| w.set_provisioning_time(Duration::ZERO));
-            self.shared.faulty.store(false, Ordering::SeqCst);
-            self.shared.observe(|c, w| c.end_hazards(w.now()));
-            let uses_wall_clock = ["window", "notBefore"].iter().any(|key| self.scenario.request.get(key).is_some());
-            if uses_wall_clock {
-                self.shared.step_wall_clock(|clock_offset| *clock_offset = 0);
-            }
-            for running in self.workers.iter().filter_map(|s| s.running.as_ref()) {
-                running.life.heal();
-            }
+        for running in self.running() {
+            running.process.heal();
         }
     }
 
@@ -967,22 +1115,76 @@ impl Play {
     }
 
     /// Acts as an operator after the repair, and unblocks waiting updates.
-    async fn help(&mut self) {
+    fn unblock_updates(&mut self) {
         let now = self.shared.cluster.with(|w| w.now());
-        let waits: Vec<(Uuid, &'static str, serde_json::Value)> = self.shared.checker(|c| {
-            // An operator who lifted each pause of an exiting `apply` at once would only make it pause again.
-            let is_exiting =
-                |e: &Entry| e.kind == "PauseRequested" && e.text("by") == "apply" && e.at + EXITS_WITHIN > now;
-            let helped = |(update, history): (&Uuid, &Vec<Entry>)| {
-                let command = operator::unblocking_command(history, !history.iter().any(is_exiting));
-                command.map(|(kind, data)| (*update, kind, data))
-            };
-            c.histories.iter().filter_map(helped).collect()
+        let is_recent_pause_of_apply =
+            |e: &Entry| e.kind == "PauseRequested" && e.text("by") == "apply" && e.at + EXITS_WITHIN > now;
+
+        let mut commands = Vec::new();
+        self.shared.checker(|c| {
+            for (update, history) in &c.histories {
+                // An operator who lifted each pause of an exiting `apply` at once would only make it pause again.
+                let may_resume = !history.iter().any(is_recent_pause_of_apply);
+                if let Some((kind, data)) = operator::unblocking_command(history, may_resume) {
+                    commands.push((*update, kind, data));
+                }
+            }
         });
-        for (update, kind, data) in waits {
-            self.command(kind, data, update).await;
+
+        for (update, kind, data) in commands {
+            self.command(update, kind, data);
         }
     }
+}
+
+fn create_cluster(scenario: &Scenario) -> SimWorld {
+    let cluster = SimWorld::new(World::shaped(scenario.world.clone(), scenario.shape.clone()));
+    cluster.with(|w| w.has_run_for(scenario.ran_before));
+
+    if let Some(limit) = scenario.licensed_vcpus {
+        cluster.with(|w| w.install_license(limit));
+    }
+    if let Some(load) = scenario.leader_load {
+        cluster.with(|w| w.set_leader_load(load));
+    }
+    if let Some(workloads) = scenario.workloads {
+        cluster.with(|w| workloads.create(w));
+    }
+    if scenario.launched_by_terraform {
+        cluster.with(|w| (0..w.node_count()).for_each(|n| w.set_client_token(n, "terraform-1")));
+    }
+    cluster
+}
+
+fn create_separate_store(seed: u64) -> SimWorld {
+    let config = WorldConfig {
+        faults: vec![],
+        // Its random draws must differ from the cluster's.
+        seed: seed ^ 0x5707e,
+        voters: STORE_VOTERS,
+        replicas: 0,
+        ..Scenario::calm(seed).world
+    };
+    SimWorld::new(World::new(config))
+}
+
+/// Creates a checker that knows which of its rules the scenario affects.
+fn create_checker(scenario: &Scenario, cluster: &SimWorld) -> Checker {
+    let mut checker = cluster.with(|w| Checker::new(w));
+    checker.maps_nodes = scenario.maps_nodes;
+    checker.mistaken_replica = scenario.mistaken_replica;
+    checker.command_leaves_nodes_serving =
+        scenario.script.declared == Declared::Nothing && scenario.request.get("run").is_some();
+    checker.is_undisturbed =
+        scenario.world.faults.is_empty() && scenario.all_acts().all(|act| matches!(act, Act::Command(_)));
+
+    if scenario.world.faults.iter().any(|fault| matches!(fault, Fault::SomebodyChangesType { .. })) {
+        (0..scenario.world.names.len()).for_each(|n| checker.operator_changed_type(n));
+    }
+    if scenario.reliable_polling() {
+        checker.reliable_polling();
+    }
+    checker
 }
 
 /// The data of a `CheckWaived` command.
@@ -1004,10 +1206,9 @@ fn repair(w: &mut World, n: usize) {
 }
 
 fn verdict(checker: &Checker, update: Uuid) -> String {
-    let history = checker.histories.get(&update);
-    let end = history.and_then(|h| h.iter().find(|e| e.is_end()));
-    end.map_or("none".to_owned(), |e| {
-        let code = e.data.get("code").and_then(|c| c.as_str()).unwrap_or_default();
-        format!("{} {code}", e.kind).trim().to_owned()
-    })
+    let mut history = checker.histories.get(&update).into_iter().flatten();
+    let Some(end) = history.find(|e| e.is_end()) else { return "none".to_owned() };
+
+    let code = end.data.get("code").and_then(|code| code.as_str()).unwrap_or_default();
+    format!("{} {code}", end.kind).trim().to_owned()
 }

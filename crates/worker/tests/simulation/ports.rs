@@ -28,6 +28,7 @@ use crate::preconditions::Hazard;
 use crate::scenario::{FaultKind, Planned, Site, Wire};
 
 use calls::{CallFault, Mutation};
+pub use nodes::timed_out;
 pub use process::{SteppedClock, WorkerProcess};
 
 /// The delay of a call whose sender crashes while it is in flight.
@@ -50,7 +51,7 @@ pub struct Shared {
     pub planned: Option<Planned>,
     pub script: Script,
     pub group_access: GroupAccess,
-    /// The numbers of appends and of calls so far, as [`Planned`] counts them.
+    /// The numbers of appends and of calls so far, as [`Planned`] counts them, indexed by [`Site`].
     pub counted: [AtomicUsize; 2],
 }
 
@@ -83,9 +84,13 @@ impl Shared {
     /// Counts an append or call, and returns the fault planned for it, if any.
     pub fn plan(&self, site: Site) -> Option<FaultKind> {
         let at = self.counted[site as usize].fetch_add(1, Ordering::SeqCst);
-        let wrong = self.planned.filter(|p| p.site == site && p.at == at)?.wrong;
-        self.note(format_args!("{wrong:?}"));
-        Some(wrong)
+        let planned = self.planned?;
+        if planned.site != site || planned.at != at {
+            return None;
+        }
+
+        self.note(format_args!("{:?}", planned.wrong));
+        Some(planned.wrong)
     }
 
     /// When the hazard began, if it applies now.
@@ -107,6 +112,7 @@ impl Shared {
         self.checker(|c| c.clock_stepped(now, *clock_offset));
     }
 
+    /// Adds a line to the trace.
     pub fn note(&self, what: impl std::fmt::Display) {
         let now = self.cluster.with(|w| w.now());
         self.checker(|c| c.note(now, what));
@@ -123,7 +129,8 @@ type Reserved = Vec<(Instant, Vec<Reservation>)>;
 #[derive(Clone)]
 pub struct FaultyPorts {
     pub shared: Arc<Shared>,
-    pub life: Arc<WorkerProcess>,
+    pub process: Arc<WorkerProcess>,
+    /// Whether the worker's role may start instances before the repair.
     pub may_start: bool,
     pub log: Arc<dyn EventLog>,
     pub admin: Arc<dyn ClusterAdmin>,
@@ -145,30 +152,39 @@ pub struct FaultyPorts {
 }
 
 impl FaultyPorts {
+    /// Draws from this worker's random number generator.
     pub fn draw<T>(&self, f: impl FnOnce(&mut Random) -> T) -> T {
-        f(&mut self.life.random.lock().unwrap())
+        f(&mut self.process.random.lock().unwrap())
     }
 
+    /// Draws whether the fault with this rate occurs now. None does after the repair.
     pub fn chance(&self, percent: impl Fn(&Wire) -> u32) -> bool {
         let percent = percent(&self.shared.wire);
         percent > 0 && self.shared.faulty.load(Ordering::SeqCst) && self.draw(|r| r.percent(percent))
     }
 
+    /// Like [`Self::chance`], and draws a delay in this range of milliseconds if the fault occurs.
+    fn chance_of_delay(&self, percent: impl Fn(&Wire) -> u32, from: u64, to: u64) -> Option<Duration> {
+        if self.chance(percent) { Some(self.draw(|r| r.millis(from, to))) } else { None }
+    }
+
     /// Crashes the worker here, with the scenario's crash probability.
-    pub async fn may_die(&self, where_: &str) {
-        if self.life.is_dead() {
+    pub async fn may_die(&self, moment: &str) {
+        if self.process.is_dead() {
             std::future::pending::<()>().await;
         }
+
         let permille = u64::from(self.shared.wire.crash_permille);
         if permille > 0 && self.shared.faulty.load(Ordering::SeqCst) && self.draw(|r| r.below(1000) < permille) {
-            self.die(where_).await;
+            self.die(moment).await;
         }
     }
 
-    pub async fn die(&self, where_: &str) {
-        self.shared.note(format_args!("{} dies {where_}", who(self.life.incarnation)));
-        self.life.end();
-        self.life.died.notify_one();
+    /// Crashes the worker. It never returns.
+    pub async fn die(&self, moment: &str) {
+        self.shared.note(format_args!("{} dies {moment}", who(self.process.incarnation)));
+        self.process.end();
+        self.process.died.notify_one();
         std::future::pending::<()>().await;
     }
 
@@ -179,14 +195,15 @@ impl FaultyPorts {
             let late = self.draw(|r| r.millis(0, slow));
             sleep(late).await;
         }
+
         loop {
-            let until = *self.life.paused_until.lock().unwrap();
+            let until = *self.process.paused_until.lock().unwrap();
             if until <= Instant::now() {
                 return answer;
             }
             tokio::select! {
                 () = sleep_until(until) => {}
-                () = self.life.healed.notified() => {}
+                () = self.process.healed.notified() => {}
             }
         }
     }

@@ -11,6 +11,7 @@ use crate::scenario::{Act, Cue, Scenario};
 /// How long credentials last after their hazard has begun. No node is expected to be that quick.
 pub const CREDENTIALS_LAST: Duration = Duration::from_secs(100);
 
+/// A condition that the ports show to the workers for some time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hazard {
     RenewalFails,
@@ -38,11 +39,14 @@ pub fn add(s: &mut Scenario, hazard: Hazard, lasts: Duration) {
     s.steered = true;
 }
 
+/// Sets the clock back by two hours at the second node, and corrects it later. The request gets a schedule, because only
+/// then must a wrong clock block the next node.
 pub fn add_clock_jump(s: &mut Scenario, lasts: Duration) {
     if s.request.get("notBefore").is_none() {
         s.request["notBefore"] = json!("2025-01-01T00:00:00Z");
     }
-    s.cued.extend([(Duration::ZERO, -7200), (lasts, 7200)].map(|(at, by)| (Cue::SecondNode, at, Act::ClockSteps(by))));
+    s.cued.push((Cue::SecondNode, Duration::ZERO, Act::ClockSteps(-7200)));
+    s.cued.push((Cue::SecondNode, lasts, Act::ClockSteps(7200)));
     s.steered = true;
 }
 
@@ -52,6 +56,7 @@ pub fn add_wrong_account(s: &mut Scenario) {
     s.steered = true;
 }
 
+/// Adds one of those faults to some seeds, or with `ESDB_ROLLOUT_PRECONDITIONS` to all.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "preconditions");
     if !r.percent(15) && std::env::var_os("ESDB_ROLLOUT_PRECONDITIONS").is_none() {

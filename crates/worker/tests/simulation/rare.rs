@@ -14,34 +14,34 @@ pub fn draw(s: &mut Scenario) {
     let count = s.world.voters + s.world.replicas;
     let end = s.heal_at.as_millis() as u64;
     let node = |r: &mut Random| r.below(count as u64) as usize;
-    let mut faults = Vec::new();
+
     if r.percent(6) {
         let most = if r.percent(20) { 20 * 60_000 } else { 90_000 };
-        faults.push(Fault::StopHangs { node: node(&mut r), for_: r.millis(15_000, most) });
+        s.world.faults.push(Fault::StopHangs { node: node(&mut r), for_: r.millis(15_000, most) });
     }
 
     if r.percent(6) {
         let code = r.pick(EC2_CODES).expect("the list is not empty").to_owned();
-        faults.push(Fault::EveryStartFails { code, for_: r.millis(5_000, 300_000) });
+        s.world.faults.push(Fault::EveryStartFails { code, for_: r.millis(5_000, 300_000) });
     }
 
     if r.percent(5) {
-        faults.push(Fault::CredentialsExpire { for_: r.millis(5_000, 300_000) });
+        s.world.faults.push(Fault::CredentialsExpire { for_: r.millis(5_000, 300_000) });
     }
 
     if r.percent(6) {
         let reasons = ["Server.ScheduledStop", "Client.UserInitiatedShutdown", "Client.InstanceInitiatedShutdown"];
         let reason = r.pick(&reasons).expect("the list is not empty").to_owned();
-        faults.push(Fault::SomebodyStops { node: node(&mut r), reason, after: r.millis(100, 30_000) });
+        s.world.faults.push(Fault::SomebodyStops { node: node(&mut r), reason, after: r.millis(100, 30_000) });
     }
 
     if r.percent(4) {
         let to = r.pick(&["m6i.2xlarge", OLD]).expect("the list is not empty").to_owned();
-        faults.push(Fault::SomebodyChangesType { to });
+        s.world.faults.push(Fault::SomebodyChangesType { to });
     }
 
     if r.percent(6) && voters > 2 {
-        faults.push(Fault::OthersFreeze { for_: r.millis(5_000, 180_000) });
+        s.world.faults.push(Fault::OthersFreeze { for_: r.millis(5_000, 180_000) });
     }
 
     if r.percent(10) {
@@ -56,7 +56,7 @@ pub fn draw(s: &mut Scenario) {
 
     // A node that takes hours to catch up. This is very rare because it is slow to simulate.
     if r.below(500) == 0 && voters > 2 {
-        faults.push(Fault::ComesBackEmpty { node: node(&mut r) });
+        s.world.faults.push(Fault::ComesBackEmpty { node: node(&mut r) });
         s.world.initial_log_bytes = 10_000_000;
         // New writes add 1.4 kB/s meanwhile.
         s.world.catch_up_bytes_per_second = 2_500 + r.below(1_500);
@@ -75,13 +75,17 @@ pub fn draw(s: &mut Scenario) {
     }
 
     if r.percent(8) && voters > 2 {
-        faults.push(Fault::OthersVolumesCrawl { every: r.millis(1_000, 15_000), for_: r.millis(20_000, 300_000) });
+        let every = r.millis(1_000, 15_000);
+        let for_ = r.millis(20_000, 300_000);
+        s.world.faults.push(Fault::OthersVolumesCrawl { every, for_ });
     }
 
     // Volumes are so slow that almost no append is in time, for longer than a node may be down, while leaders and
     // workers crash.
     if r.percent(1) && voters > 2 {
-        faults.push(Fault::OthersVolumesCrawl { every: r.millis(6_000, 15_000), for_: r.millis(180_000, 420_000) });
+        let every = r.millis(6_000, 15_000);
+        let for_ = r.millis(180_000, 420_000);
+        s.world.faults.push(Fault::OthersVolumesCrawl { every, for_ });
         s.heal_at = s.heal_at.max(r.millis(240_000, 480_000));
         let until = s.heal_at.as_millis() as u64;
         for _ in 0..r.below(5) {
@@ -93,13 +97,12 @@ pub fn draw(s: &mut Scenario) {
         s.acts.sort_by_key(|(at, _)| *at);
     }
 
-    s.world.faults.extend(faults);
     let crawls = s.world.faults.iter().any(|fault| matches!(fault, Fault::OthersVolumesCrawl { .. }));
-    if crawls || s.acts.iter().any(|(_, act)| matches!(act, Act::HangVolume(_))) {
+    let hangs = s.acts.iter().any(|(_, act)| matches!(act, Act::HangVolume(_)));
+    if crawls || hangs {
         // If one voter lags and another loses its data, acknowledged writes are irrecoverably lost at the next
         // election.
-        s.acts.retain(|(_, act)| !matches!(act, Act::LoseData(..)));
-        s.world.faults.retain(|fault| !matches!(fault, Fault::ComesBackEmpty { .. }));
+        s.remove_data_losses();
     }
 }
 
@@ -152,7 +155,8 @@ pub fn draw_rarest(s: &mut Scenario) {
     let count = s.world.voters + s.world.replicas;
     let node = |r: &mut Random| r.below(count as u64) as usize;
     if s.workers > 1 && r.percent(8) {
-        s.on_a_node = Some((r.below(s.workers as u64) as usize, node(&mut r)));
+        let worker = r.below(s.workers as u64) as usize;
+        s.on_a_node = Some((worker, node(&mut r)));
     }
 
     if r.percent(3) {
@@ -171,8 +175,9 @@ pub fn draw_rarest(s: &mut Scenario) {
 
     if r.below(100) == 0 && voters > 2 {
         // No further update should be requested until the terminated node is replaced.
-        let begins = |act: &Act| matches!(act, Act::Command(Command::Supersede | Command::Rival));
-        s.acts.retain(|(_, act)| !begins(act));
+        s.acts.retain(|(_, act)| !matches!(act, Act::Command(Command::Supersede | Command::Rival)));
+
+        // Attempted repeatedly, because it works only while the product has a node out of service.
         let at = r.millis(0, s.heal_at.as_millis() as u64);
         s.acts.extend((0..10).map(|i| (at + Duration::from_secs(5 * i), Act::OperatorTerminates)));
         s.acts.sort_by_key(|(at, _)| *at);

@@ -4,14 +4,35 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use esdb_rollout_sim::model::Fault;
-use esdb_rollout_sim::world::Shape;
 use esdb_rollout_sim::world::Spelling::{Private, Public};
+use esdb_rollout_sim::world::{Random, Shape};
 
 use crate::bugs::Bug;
 use crate::parallel::on_all_processors;
-use crate::play::play;
+use crate::play::{Played, play};
 use crate::scenario::{Act, Command, FaultKind, Planned, Scenario, Side, Site};
 use crate::{apply, canary, groups, maintenance, shapes};
+
+#[track_caller]
+fn assert_no_violations(played: &Played) {
+    assert!(played.violations.is_empty(), "{}", played.trace);
+}
+
+#[track_caller]
+fn assert_completed_without_violations(played: &Played) {
+    assert_no_violations(played);
+    assert_eq!(played.verdict, "UpdateCompleted", "{}", played.trace);
+}
+
+#[track_caller]
+fn assert_trace_has(played: &Played, text: &str) {
+    assert!(played.trace.contains(text), "no {text:?} in\n{}", played.trace);
+}
+
+#[track_caller]
+fn assert_trace_lacks(played: &Played, text: &str) {
+    assert!(!played.trace.contains(text), "{text:?} in\n{}", played.trace);
+}
 
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
@@ -29,8 +50,10 @@ fn the_incident_of_an_unplanned_voter_is_resolved_under_any_name() {
     s.heal_at = Duration::from_secs(300);
     s.on_call_after = Some(Duration::from_secs(30));
     shapes::mistake_a_replica_for_a_voter(&mut s, 1, Some(Duration::from_secs(10)));
+
     let played = play(&s, None);
-    assert!(played.violations.is_empty() && played.trace.contains(" is resolved"), "{}", played.trace);
+    assert_no_violations(&played);
+    assert_trace_has(&played, " is resolved");
 }
 
 /// The missing voter returns while the replica that was taken for it is starting, and wins the next election.
@@ -39,6 +62,8 @@ fn an_update_parks_until_a_leader_outside_the_plan_has_resigned() {
     let seconds = Duration::from_secs;
     let mut s = Scenario { heal_at: seconds(180), ends_within: seconds(600), ..Scenario::calm(7) };
     shapes::mistake_a_replica_for_a_voter(&mut s, 1, None);
+
+    // Node 1 is the missing voter, and node 3 the replica.
     s.shape.priorities = vec![0, 10, 0];
     s.world.faults.push(Fault::StaysSilent { node: 3, for_: Some(seconds(90)) });
     s.acts.extend([
@@ -48,10 +73,12 @@ fn an_update_parks_until_a_leader_outside_the_plan_has_resigned() {
     ]);
 
     let played = play(&s, None);
-    assert!(played.violations.is_empty(), "{}", played.trace);
+    assert_no_violations(&played);
+
     let steps = ["UpdateParked code=unplannedLeader", "operator makes esdb-2 resign", "CaughtUp esdb-4"];
     let positions = steps.map(|step| played.trace.find(step));
-    assert!(positions[0].is_some() && positions.is_sorted(), "{}", played.trace);
+    assert!(positions.iter().all(Option::is_some), "{}", played.trace);
+    assert!(positions.is_sorted(), "{}", played.trace);
 }
 
 #[test]
@@ -61,14 +88,17 @@ fn a_worker_that_reaches_no_node_reports_the_voter_that_the_plan_found_missing()
     shapes::mistake_a_replica_for_a_voter(&mut s, 0, None);
     s.heal_at = Duration::from_secs(300);
 
+    // The first worker plans the update. The second is cut off from the nodes, takes over, and ends it.
     s.acts.extend([
         (Duration::from_secs(1), Act::Command(Command::Pause)),
         (Duration::from_secs(30), Act::CutOff(1, Side::Nodes, Duration::from_secs(200))),
         (Duration::from_secs(31), Act::RetireWorker(0)),
         (Duration::from_secs(32), Act::Command(Command::Cancel)),
     ]);
+
     let played = play(&s, None);
-    assert!(played.violations.is_empty() && played.verdict.starts_with("UpdateCancelled"), "{}", played.trace);
+    assert_no_violations(&played);
+    assert!(played.verdict.starts_with("UpdateCancelled"), "{}", played.trace);
 }
 
 #[test]
@@ -77,26 +107,31 @@ fn a_canary_of_the_right_size_passes_and_one_that_is_too_small_is_rolled_back() 
     on_all_processors(0, 12, |seed| {
         let mut s = Scenario::calm(seed);
         let is_small = seed % 4 == 0;
-        s.set_size(if seed % 3 == 0 { 5 } else { 3 }, 0);
+        let voters = if seed % 3 == 0 { 5 } else { 3 };
+        s.set_size(voters, 0);
         // Every election takes longer than this.
         s.request["probe"] = serde_json::json!({ "maxWriteGapSeconds": 0.3 });
         canary::add(&mut s, 10, if is_small { canary::HEAVY } else { canary::LIGHT });
+
         let played = play(&s, None);
-        let voters = &played.stops[..s.world.voters];
-        let (verdict, stops) =
-            if is_small { ("UpdateFailed canaryFailed", 2) } else { ("UpdateCompleted", voters.len()) };
-        let seen = (played.verdict.as_str(), played.violations.len(), voters.iter().sum::<u32>() as usize);
-        assert_eq!(seen, (verdict, 0, stops), "{}", played.trace);
-        assert!(
-            !played.trace.contains("gate=writeGap") && !played.trace.contains("ResignationRequested"),
-            "{}",
-            played.trace
-        );
+        assert_no_violations(&played);
+        assert_trace_lacks(&played, "gate=writeGap");
+        assert_trace_lacks(&played, "ResignationRequested");
+
+        let voter_stops = played.stops[..voters].iter().sum::<u32>() as usize;
+        if is_small {
+            assert_eq!(played.verdict, "UpdateFailed canaryFailed", "{}", played.trace);
+            // The canary is stopped for its resize, and again for its rollback.
+            assert_eq!(voter_stops, 2, "{}", played.trace);
+        } else {
+            assert_eq!(played.verdict, "UpdateCompleted", "{}", played.trace);
+            assert_eq!(voter_stops, voters, "{}", played.trace);
+        }
     });
 }
 
 /// A cluster of fewer than three voters. The request accepts downtime, and the event store is separate.
-fn few(voters: usize, replicas: usize) -> Scenario {
+fn few_voters(voters: usize, replicas: usize) -> Scenario {
     let mut s = Scenario::calm(5);
     s.set_size(voters, replicas);
     s.store_elsewhere = true;
@@ -108,19 +143,23 @@ fn few(voters: usize, replicas: usize) -> Scenario {
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn clusters_of_one_and_two_voters_are_updated() {
-    let check = |s: &Scenario| {
+    let assert_each_node_is_updated_once = |s: &Scenario| {
         let played = play(s, None);
-        let seen = (played.verdict.as_str(), played.violations.len(), &played.stops);
-        assert_eq!(seen, ("UpdateCompleted", 0, &vec![1; s.world.names.len()]), "{}", played.trace);
-        played.counted[Site::Append as usize]
+        assert_completed_without_violations(&played);
+        assert_eq!(played.stops, vec![1; s.world.names.len()], "{}", played.trace);
+        played
     };
+
     for (voters, replicas) in [(1, 2), (2, 0), (2, 1)] {
-        check(&few(voters, replicas));
+        assert_each_node_is_updated_once(&few_voters(voters, replicas));
     }
+
     // A sole node has no gossip peers, so the worker must not depend on its gossip entry being refreshed.
-    for at in 0..check(&few(1, 0)) {
+    let without_fault = assert_each_node_is_updated_once(&few_voters(1, 0));
+    for at in 0..without_fault.counted[Site::Append as usize] {
         for wrong in [FaultKind::ResponseLost, FaultKind::RequestLost, FaultKind::CrashAfter] {
-            check(&Scenario { planned: Some(Planned { site: Site::Append, at, wrong }), ..few(1, 0) });
+            let planned = Some(Planned { site: Site::Append, at, wrong });
+            assert_each_node_is_updated_once(&Scenario { planned, ..few_voters(1, 0) });
         }
     }
 }
@@ -135,9 +174,11 @@ fn a_worker_that_is_cut_off_from_the_nodes_reboots_none_of_them() {
     // The replica is updated first. The worker cannot reach any node from the replica's stop onwards.
     s.acts = vec![(Duration::from_secs(8), Act::CutOff(0, Side::Nodes, Duration::from_secs(300)))];
     s.steered = true;
+
     let played = play(&s, None);
-    assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
-    assert!(played.trace.contains("InstanceStarted") && !played.trace.contains("Reboot"), "{}", played.trace);
+    assert_completed_without_violations(&played);
+    assert_trace_has(&played, "InstanceStarted");
+    assert_trace_lacks(&played, "Reboot");
 }
 
 #[test]
@@ -152,7 +193,9 @@ fn an_instance_with_another_installations_tag_is_started_during_an_outage_of_the
     ];
 
     let played = play(&s, None);
-    assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    assert_completed_without_violations(&played);
+
+    // The instance of node 3 is started before there is a plan.
     let (before_plan, _) = played.trace.split_once("UpdatePlanned").unwrap();
     assert!(before_plan.contains("calls: start i-0000000000000000d"), "{}", played.trace);
 }
@@ -165,9 +208,10 @@ fn a_step_of_the_wall_clock_does_not_change_the_wait_for_the_task_of_a_dead_work
         s.acts = vec![(Duration::from_secs(5), Act::CrashWorker(0)), (Duration::from_secs(6), Act::ClockSteps(step))];
         s.heal_at = Duration::from_secs(60);
         s.ends_within = Duration::from_secs(1800);
+
         let played = play(&s, None);
-        assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
-        assert!(played.trace.contains("reason=taskRuns"), "{}", played.trace);
+        assert_completed_without_violations(&played);
+        assert_trace_has(&played, "reason=taskRuns");
     }
 }
 
@@ -176,22 +220,23 @@ fn a_node_that_is_stopped_and_resized_externally_during_its_task_keeps_the_new_t
     let mut s = Scenario::calm(5);
     s.store_elsewhere = true;
     s.request = serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" });
-    let unseen = Act::CutOff(0, Side::Ec2, Duration::from_secs(20));
+
+    // Each act has its time in seconds. Node 3 is the replica, whose task comes first.
     let acts = [
-        (3, unseen),
+        (3, Act::CutOff(0, Side::Ec2, Duration::from_secs(20))),
         (3, Act::OperatorStops(3)),
         // With a voter down, the worker prefers to start the node with its previous type, although no stop intent lists
         // that type.
         (10, Act::OperatorStops(2)),
         (15, Act::OperatorModifies(3, "m6i.2xlarge")),
     ];
-
     s.acts = acts.map(|(at, act)| (Duration::from_secs(at), act)).into();
     s.heal_at = Duration::from_secs(120);
     s.steered = true;
+
     let played = play(&s, None);
-    assert!(played.violations.is_empty(), "{}", played.trace);
-    assert!(played.trace.contains("InstanceStartRequested esdb-4 type=m6i.2xlarge"), "{}", played.trace);
+    assert_no_violations(&played);
+    assert_trace_has(&played, "InstanceStartRequested esdb-4 type=m6i.2xlarge");
 }
 
 #[test]
@@ -202,10 +247,13 @@ fn a_node_is_drained_once_and_selected_when_the_window_opens_again() {
     s.request["window"] = serde_json::json!({ "cron": "*/3 * * * *", "minutes": 1, "timeZone": "UTC" });
     s.request["dwellSeconds"] = serde_json::json!(45);
     s.ends_within = Duration::from_secs(900);
+
     let played = play(&s, None);
-    assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    assert_completed_without_violations(&played);
+    assert_trace_has(&played, "reason=windowClosed");
+
     let drains = played.trace.matches("calls: beforeNode").count();
-    assert!(played.trace.contains("reason=windowClosed") && drains == 4, "{}", played.trace);
+    assert_eq!(drains, 4, "{}", played.trace);
 }
 
 #[test]
@@ -213,11 +261,15 @@ fn an_apply_that_times_out_while_it_listens_for_a_dead_worker_pauses_the_update(
     let seconds = Duration::from_secs;
     let mut s = Scenario { workers: 2, applies: 1, heal_at: seconds(120), steered: true, ..Scenario::calm(5) };
     s.request["notBefore"] = serde_json::json!("2026-01-01T00:01:30Z");
+
+    // Worker 0 is the `apply`. It starts after worker 1, the standing one, has died.
     s.worker_starts = vec![seconds(40), seconds(0)];
     s.acts = vec![(seconds(5), Act::RetireWorker(1))];
     s.launches = vec![apply::Launch::Timeout(seconds(1))];
+
     let played = play(&s, None);
-    assert!(played.violations.is_empty() && played.trace.contains("as TimedOut"), "{}", played.trace);
+    assert_no_violations(&played);
+    assert_trace_has(&played, "as TimedOut");
 }
 
 #[test]
@@ -225,6 +277,7 @@ fn the_steps_alone_lead_from_a_killed_apply_to_the_end_of_its_update() {
     let mut s = Scenario { applies: 1, on_call_after: Some(Duration::ZERO), ..Scenario::calm(5) };
     // The second call is the first stop.
     s.planned = Some(Planned { site: Site::Call, at: 1, wrong: FaultKind::CrashAfter });
+
     let played = play(&s, None);
     let launches = played.trace.lines().filter_map(|line| Some(line.split_once("starts as apply: ")?.1));
     assert_eq!(Vec::from_iter(launches.take(3)), ["Finish", "Recover", "Finish"], "{}", played.trace);
@@ -236,12 +289,14 @@ fn the_steps_alone_lead_from_a_killed_apply_to_the_end_of_its_update() {
 fn a_restart_waiver_covers_only_restarts_from_before_the_update() {
     let new_cluster = Scenario { ran_before: Duration::from_secs(30), steered: true, ..Scenario::calm(5) };
     let waived = Scenario { waivers: vec!["voterRestarted"], heal_at: Duration::from_secs(600), ..new_cluster.clone() };
-    let mut restarted_later = waived.clone();
+
     // The leader restarts during the update of the first follower.
+    let mut restarted_later = waived.clone();
     restarted_later.acts.push((Duration::from_secs(20), Act::Kill(1)));
+
     for (s, must_wait) in [(new_cluster, true), (waived, false), (restarted_later, true)] {
         let played = play(&s, None);
-        assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+        assert_completed_without_violations(&played);
         assert_eq!(played.trace.contains("reason=voterRestarted"), must_wait, "{}", played.trace);
     }
 }
@@ -254,8 +309,9 @@ fn a_late_response_of_the_old_process_does_not_end_the_wait_for_a_reboot() {
         let mut s = Scenario { script: maintenance::Script::PATCH, ..Scenario::calm(seed) };
         s.request = serde_json::json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
         s.wire.slow_ms = 1_000;
+
         let played = play(&s, None);
-        assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+        assert_completed_without_violations(&played);
     });
 }
 
@@ -267,13 +323,16 @@ fn a_reboot_of_a_hung_node_that_was_never_sent_does_not_succeed() {
     s.acts = vec![(Duration::ZERO, Act::Freeze(3))];
     s.worker_starts = vec![Duration::from_secs(20)];
     s.planned = Some(Planned { site: Site::Call, at: 1, wrong: FaultKind::CrashBefore });
+
     let played = play(&s, None);
-    assert!(played.violations.is_empty() && played.trace.contains("outcome=unknown"), "{}", played.trace);
+    assert_no_violations(&played);
+    assert_trace_has(&played, "outcome=unknown");
 }
 
 #[test]
 fn the_restart_rule_applies_to_a_new_cluster_without_a_waiver() {
     let s = Scenario { ran_before: Duration::from_secs(30), ..Scenario::calm(5) };
+
     let played = play(&s, Some(Bug::OverlooksARestart));
     assert!(played.violations.iter().any(|violation| violation.rule == "restart"), "{}", played.trace);
 }
@@ -284,11 +343,16 @@ fn a_group_that_is_resumed_from_outside_causes_an_alert_and_no_further_stop() {
     let alerts = AtomicU64::new(0);
     on_all_processors(1, 8, |seed| {
         let mut s = Scenario { heal_at: Duration::from_secs(90), ..Scenario::calm(seed) };
-        groups::add(&mut s, &mut esdb_rollout_sim::world::Random::named(seed, "groups"), true);
+        let is_lifted = true;
+        groups::add(&mut s, &mut Random::named(seed, "groups"), is_lifted);
+
         let played = play(&s, None);
-        assert!(played.violations.is_empty(), "{}", played.trace);
-        alerts.fetch_add(u64::from(played.trace.contains("code=groupSuspensionLifted")), Ordering::Relaxed);
+        assert_no_violations(&played);
+        if played.trace.contains("code=groupSuspensionLifted") {
+            alerts.fetch_add(1, Ordering::Relaxed);
+        }
     });
+
     assert!(alerts.into_inner() >= 4, "too few seeds lift a suspension during the update");
 }
 
@@ -303,13 +367,26 @@ fn a_lost_takeover_is_retried_immediately() {
     s.heal_at = Duration::from_secs(300);
     s.respawn = Duration::from_secs(300);
 
-    let waited: Vec<f64> = (5..30)
-        .filter_map(|at| {
-            let planned = Some(Planned { site: Site::Append, at, wrong: FaultKind::RequestLost });
-            let trace = play(&Scenario { planned, ..s.clone() }, None).trace;
-            let at = |what| trace.lines().find(|l| l.contains(what))?.split_whitespace().next()?.parse::<f64>().ok();
-            Some(at("reason=silent")? - at("w2.1: WorkerAssigned: ")?)
-        })
-        .collect();
-    assert!(waited.len() == 1 && waited[0] < 5.0, "{waited:?}");
+    // Lose each append in turn. One of them is the second worker's takeover.
+    let mut retry_delays = Vec::new();
+    for at in 5..30 {
+        let planned = Some(Planned { site: Site::Append, at, wrong: FaultKind::RequestLost });
+        let trace = play(&Scenario { planned, ..s.clone() }, None).trace;
+
+        // A failed append is traced as `worker: event type: error`.
+        let failed_at = seconds_at(&trace, "w2.1: WorkerAssigned: ");
+        let taken_over_at = seconds_at(&trace, "reason=silent");
+        if let (Some(failed_at), Some(taken_over_at)) = (failed_at, taken_over_at) {
+            retry_delays.push(taken_over_at - failed_at);
+        }
+    }
+
+    assert_eq!(retry_delays.len(), 1, "{retry_delays:?}");
+    assert!(retry_delays[0] < 5.0, "{retry_delays:?}");
+}
+
+/// The time of the first line of a trace that contains `text`.
+fn seconds_at(trace: &str, text: &str) -> Option<f64> {
+    let line = trace.lines().find(|line| line.contains(text))?;
+    line.split_whitespace().next()?.parse().ok()
 }

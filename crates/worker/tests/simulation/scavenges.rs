@@ -55,7 +55,8 @@ pub fn draw(s: &mut Scenario) {
     s.scavenges.results_denied = r.percent(10) && s.request["onFailure"] != "hold";
     s.steered |= s.scavenges.results_denied;
 
-    for _ in 0..if r.percent(40) { 1 + r.below(4) } else { 0 } {
+    let concurrent_scavenges = if r.percent(40) { 1 + r.below(4) } else { 0 };
+    for _ in 0..concurrent_scavenges {
         let at = r.millis(0, end);
         let n = r.below(count) as usize;
         s.acts.push((at, Act::OtherStartsScavenge(n)));
@@ -69,8 +70,11 @@ pub fn draw(s: &mut Scenario) {
 /// Runs the earlier scavenges, then writes a secret and deletes its stream.
 pub async fn prepare(cluster: &SimWorld, history: &ScavengeHistory) {
     for &(n, ending) in &history.earlier {
-        cluster.with(|w| w.start_scavenge(n, if ending == Ending::StillRunning { 20 } else { 100 }));
-        sleep(Duration::from_secs(if ending == Ending::Finished { 11 } else { 1 })).await;
+        let throttle_percent = if ending == Ending::StillRunning { 20 } else { 100 };
+        cluster.with(|w| w.start_scavenge(n, throttle_percent));
+
+        let runs_for = Duration::from_secs(if ending == Ending::Finished { 11 } else { 1 });
+        sleep(runs_for).await;
         if ending == Ending::Stopped {
             cluster.with(|w| w.stop_scavenge(n, "current"));
         }
@@ -84,8 +88,9 @@ pub async fn prepare(cluster: &SimWorld, history: &ScavengeHistory) {
     let event =
         ProposedEvent { id, event_type: "written".into(), is_json: false, data: SECRET.into(), metadata: Vec::new() };
     let leader = cluster.with(|w| w.leader()).expect("a new cluster has a leader");
+    let requires_leader = true;
     for write in [Write::Append(vec![event]), Write::Tombstone] {
-        cluster.write(leader, true, SECRET, ExpectedRevision::Any, write).await;
+        cluster.write(leader, requires_leader, SECRET, ExpectedRevision::Any, write).await;
     }
 }
 

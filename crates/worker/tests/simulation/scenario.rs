@@ -20,7 +20,7 @@ use crate::scavenges::{self, ScavengeHistory};
 use crate::shapes;
 use crate::workloads::{self, Workloads};
 
-/// A fault of the cluster or of a worker, or an operator's action.
+/// A fault of the cluster or of a worker, or an operator's action. A `usize` is the index of a node or of a worker.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Act {
     /// A fault that is never repaired.
@@ -126,6 +126,7 @@ pub enum Cue {
     CanaryLeads,
 }
 
+/// What a worker can be cut off from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     Store,
@@ -133,13 +134,16 @@ pub enum Side {
     Ec2,
 }
 
+/// What an operator appends, whether or not the update's state allows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     Pause,
     Resume,
     Cancel,
     Retry,
+    /// A pause whose data is not an object.
     Garbage,
+    /// The request is appended to the update's stream again.
     SecondRequest,
     /// A request for another update of the same cluster.
     Rival,
@@ -274,6 +278,7 @@ pub enum FaultKind {
     CrashDuring,
 }
 
+/// Everything that determines a run.
 #[derive(Clone, Debug)]
 pub struct Scenario {
     pub seed: u64,
@@ -432,19 +437,33 @@ impl Scenario {
         self.world.names = (1..=voters + replicas).map(|n| format!("esdb-{n}")).collect();
     }
 
+    /// The timed acts, and then the cued ones.
+    pub fn all_acts(&self) -> impl Iterator<Item = &Act> {
+        self.acts.iter().map(|(_, act)| act).chain(self.cued.iter().map(|(.., act)| act))
+    }
+
+    /// Removes the faults that make a node lose its data.
+    pub fn remove_data_losses(&mut self) {
+        self.acts.retain(|(_, act)| !matches!(act, Act::LoseData(..)));
+        self.world.faults.retain(|fault| !matches!(fault, Fault::ComesBackEmpty { .. }));
+    }
+
     /// Whether nothing disturbs the workers' polling of the nodes.
     pub fn reliable_polling(&self) -> bool {
         let Wire { node_lost, node_slow, view_contradicts, slow_ms, .. } = self.wire;
-        let deaf = |act: &Act| {
+        let is_wire_reliable = node_lost == 0 && node_slow == 0 && view_contradicts == 0 && slow_ms == 0;
+        let is_interrupted = self.acts.iter().any(|(_, act)| {
             matches!(act, Act::PauseWorker(..) | Act::Hazard(Hazard::Sleeps(_), _) | Act::CutOff(_, Side::Nodes, _))
-        };
-        (node_lost, node_slow, view_contradicts, slow_ms) == (0, 0, 0, 0) && !self.acts.iter().any(|(_, act)| deaf(act))
+        });
+        is_wire_reliable && !is_interrupted
     }
 
-    /// The random scenario of this seed.
+    /// The random scenario of this seed. The order of the draws, and of the generators, is part of every seed.
     pub fn drawn(seed: u64) -> Self {
         let mut r = Random::named(seed, "scenario");
         let mut s = Self::calm(seed);
+
+        // A few seeds have none of the general faults.
         if r.percent(4) {
             groups::draw(&mut s);
             shapes::draw(&mut s);
@@ -452,44 +471,16 @@ impl Scenario {
             return s;
         }
 
-        s.world.replicas = usize::try_from(r.below(3)).unwrap_or(0);
-        if r.percent(8) {
-            s.world.voters = 5;
-        }
-
-        let few = operator::few_voters(&mut s);
-        let voters = s.world.voters;
-        let count = s.world.voters + s.world.replicas;
-        s.set_size(voters, s.world.replicas);
-        let slow_stop = r.percent(20);
-        let slow_start = r.percent(20);
-        s.world.ec2_stop = r.millis(1_000, if slow_stop { 60_000 } else { 8_000 });
-        s.world.ec2_start = r.millis(1_000, if slow_start { 40_000 } else { 6_000 });
-        s.world.boot = r.millis(300, 4_000);
-
-        if r.percent(15) {
-            // Slow replication: a node takes up to minutes to catch up.
-            s.world.initial_log_bytes = 10_000_000;
-            s.world.catch_up_bytes_per_second = 100_000 + r.below(1_000_000);
-        }
-
-        s.store_elsewhere = r.percent(15) || few;
-        s.ask_voters = r.percent(30);
-
-        s.workers = match r.below(10) {
-            0..=4 => 1,
-            5..=7 => 2,
-            _ => 3,
-        };
-
-        let together = r.percent(50);
-        s.worker_starts = (0..s.workers).map(|_| if together { Duration::ZERO } else { r.millis(0, 60_000) }).collect();
+        draw_cluster(&mut r, &mut s);
+        draw_workers(&mut r, &mut s);
         s.request = request(&mut r);
         s.wire = wire(&mut r);
-        s.world.faults = world_faults(&mut r, count);
+        s.world.faults = world_faults(&mut r, s.world.names.len());
         s.heal_at = r.millis(60_000, 240_000);
         s.respawn = r.millis(200, 60_000);
-        s.acts = acts(&mut r, voters, count, s.workers, s.store_elsewhere, s.heal_at);
+        s.acts = acts(&mut r, &s);
+
+        // Each of these has its own random number generator, and sees what the earlier ones have added.
         operator::draw(&mut s);
         rare::draw(&mut s);
         rare::draw_rarest(&mut s);
@@ -503,33 +494,9 @@ impl Scenario {
         apply::draw(&mut s);
         shapes::draw(&mut s);
         canary::draw(&mut s);
-
-        if s.workers > 1 && Random::named(seed, "permissions").percent(10) {
-            s.may_not_start = Some(0);
-            s.steered = true;
-        }
-
-        let mut r = Random::named(seed, "follow-up");
-        if r.percent(70) && s.applies == 0 {
-            s.cued.push((Cue::DataLoss, r.millis(0, 2_000), Act::Command(Command::Supersede)));
-        }
-
-        if r.percent(40) && s.applies == 0 {
-            s.cued.push((Cue::DataDoubt, r.millis(0, 2_000), Act::Command(Command::Supersede)));
-        }
-
-        let waived = r.pick(&["earlierDataLoss", "earlierDataUnknown"]);
-        s.successor_waives = if r.percent(40) { waived } else { None };
-
-        if Random::named(seed, "failover").percent(2) || std::env::var_os("ESDB_ROLLOUT_NO_FAILOVER").is_some() {
-            s.acts.insert(0, (Duration::ZERO, Act::CloseReplicationPorts));
-            // A third resignation would follow two waits of five minutes. The limits of S6 do not allow for EC2 faults
-            // that last so long.
-            if s.world.faults.is_empty() && s.wire.ec2_refused == 0 {
-                s.heal_at += Duration::from_secs(12 * 60);
-            }
-        }
-
+        draw_missing_permission(&mut s);
+        draw_follow_up(&mut s);
+        draw_failed_failover(&mut s);
         preconditions::draw(&mut s);
         lasting::draw(&mut s);
         crate::misleading::draw(&mut s);
@@ -558,20 +525,97 @@ impl Scenario {
     }
 }
 
+/// Draws the cluster's size and speeds, and where the event store is.
+fn draw_cluster(r: &mut Random, s: &mut Scenario) {
+    s.world.replicas = usize::try_from(r.below(3)).unwrap_or(0);
+    if r.percent(8) {
+        s.world.voters = 5;
+    }
+    let has_few_voters = operator::few_voters(s);
+    s.set_size(s.world.voters, s.world.replicas);
+
+    let slow_stop = r.percent(20);
+    let slow_start = r.percent(20);
+    s.world.ec2_stop = r.millis(1_000, if slow_stop { 60_000 } else { 8_000 });
+    s.world.ec2_start = r.millis(1_000, if slow_start { 40_000 } else { 6_000 });
+    s.world.boot = r.millis(300, 4_000);
+
+    if r.percent(15) {
+        // Slow replication: a node takes up to minutes to catch up.
+        s.world.initial_log_bytes = 10_000_000;
+        s.world.catch_up_bytes_per_second = 100_000 + r.below(1_000_000);
+    }
+
+    s.store_elsewhere = r.percent(15) || has_few_voters;
+}
+
+fn draw_workers(r: &mut Random, s: &mut Scenario) {
+    s.ask_voters = r.percent(30);
+    s.workers = match r.below(10) {
+        0..=4 => 1,
+        5..=7 => 2,
+        _ => 3,
+    };
+
+    let together = r.percent(50);
+    s.worker_starts = (0..s.workers).map(|_| if together { Duration::ZERO } else { r.millis(0, 60_000) }).collect();
+}
+
+/// In some seeds with several workers, the first may not start instances.
+fn draw_missing_permission(s: &mut Scenario) {
+    if s.workers > 1 && Random::named(s.seed, "permissions").percent(10) {
+        s.may_not_start = Some(0);
+        s.steered = true;
+    }
+}
+
+/// Often supersedes an update that has found a data loss or a doubt, with or without a waiver.
+fn draw_follow_up(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "follow-up");
+    if r.percent(70) && s.applies == 0 {
+        s.cued.push((Cue::DataLoss, r.millis(0, 2_000), Act::Command(Command::Supersede)));
+    }
+
+    if r.percent(40) && s.applies == 0 {
+        s.cued.push((Cue::DataDoubt, r.millis(0, 2_000), Act::Command(Command::Supersede)));
+    }
+
+    let waived = r.pick(&["earlierDataLoss", "earlierDataUnknown"]);
+    s.successor_waives = if r.percent(40) { waived } else { None };
+}
+
+/// In some seeds, or with `ESDB_ROLLOUT_NO_FAILOVER` in all, no follower can lead until the repair.
+fn draw_failed_failover(s: &mut Scenario) {
+    let is_drawn =
+        Random::named(s.seed, "failover").percent(2) || std::env::var_os("ESDB_ROLLOUT_NO_FAILOVER").is_some();
+    if !is_drawn {
+        return;
+    }
+
+    s.acts.insert(0, (Duration::ZERO, Act::CloseReplicationPorts));
+
+    // A third resignation would follow two waits of five minutes. The limits of S6 do not allow for EC2 faults that
+    // last so long.
+    if s.world.faults.is_empty() && s.wire.ec2_refused == 0 {
+        s.heal_at += Duration::from_secs(12 * 60);
+    }
+}
+
 /// In some seeds that stop instances, requests capacity reservation and makes EC2 slow or short of capacity.
 /// `ESDB_ROLLOUT_HOLD_CAPACITY` enables it in all such seeds.
 fn hold_capacity(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "capacity");
     let strategy = s.request.get("strategy").and_then(|s| s.as_str()).unwrap_or("Ec2InstanceTypeUpdate").to_owned();
     let is_wanted = r.percent(12) || std::env::var_os("ESDB_ROLLOUT_HOLD_CAPACITY").is_some();
-    if !is_wanted || !strategy.starts_with("Ec2Instance") || strategy.ends_with("Reboot") {
+    let stops_instances = strategy.starts_with("Ec2Instance") && !strategy.ends_with("Reboot");
+    if !is_wanted || !stops_instances {
         return;
     }
 
     maintenance::add_option(s, "WithCapacity");
-    for t in [OLD, TARGET] {
+    for instance_type in [OLD, TARGET] {
         if r.percent(35) {
-            s.acts.push((r.millis(0, s.heal_at.as_millis() as u64), Act::SellsOut(t)));
+            s.acts.push((r.millis(0, s.heal_at.as_millis() as u64), Act::SellsOut(instance_type)));
         }
     }
 
@@ -629,26 +673,28 @@ fn request(r: &mut Random) -> serde_json::Value {
 }
 
 fn wire(r: &mut Random) -> Wire {
-    let mut on = |chance: u32, most: u64| if r.percent(chance) { 1 + r.below(most) as u32 } else { 0 };
+    // A fault is enabled in this percentage of the seeds, with a rate from 1 to the maximum.
+    let mut rate =
+        |percent_of_seeds: u32, maximum: u64| if r.percent(percent_of_seeds) { 1 + r.below(maximum) as u32 } else { 0 };
     Wire {
-        append_lost: on(15, 30),
-        append_response_lost: on(20, 40),
-        append_late: on(15, 30),
-        append_twice: on(15, 60),
-        read_lost: on(15, 30),
-        node_lost: on(10, 15),
-        node_slow: on(10, 30),
-        view_contradicts: on(8, 10),
-        node_call_refused: on(12, 50),
-        node_call_response_lost: on(12, 50),
-        ec2_refused: on(20, 50),
-        ec2_response_lost: on(20, 60),
-        ec2_late: on(15, 60),
-        describe_fails: on(15, 50),
-        describe_stale: on(15, 60),
-        describe_misses: on(10, 30),
-        slow_ms: u64::from(on(10, 1500)),
-        crash_permille: on(30, 60),
+        append_lost: rate(15, 30),
+        append_response_lost: rate(20, 40),
+        append_late: rate(15, 30),
+        append_twice: rate(15, 60),
+        read_lost: rate(15, 30),
+        node_lost: rate(10, 15),
+        node_slow: rate(10, 30),
+        view_contradicts: rate(8, 10),
+        node_call_refused: rate(12, 50),
+        node_call_response_lost: rate(12, 50),
+        ec2_refused: rate(20, 50),
+        ec2_response_lost: rate(20, 60),
+        ec2_late: rate(15, 60),
+        describe_fails: rate(15, 50),
+        describe_stale: rate(15, 60),
+        describe_misses: rate(10, 30),
+        slow_ms: u64::from(rate(10, 1500)),
+        crash_permille: rate(30, 60),
     }
 }
 
@@ -675,7 +721,7 @@ fn world_faults(r: &mut Random, count: usize) -> Vec<Fault> {
     }
 
     if r.percent(10) {
-        let for_ = (r.percent(70)).then(|| r.millis(1_000, 120_000));
+        let for_ = if r.percent(70) { Some(r.millis(1_000, 120_000)) } else { None };
         faults.push(Fault::StaysSilent { node: node(r), for_ });
     }
 
@@ -705,94 +751,151 @@ fn world_faults(r: &mut Random, count: usize) -> Vec<Fault> {
     faults
 }
 
-fn acts(
-    r: &mut Random,
-    voters: usize,
-    count: usize,
-    workers: usize,
-    store_elsewhere: bool,
-    until: Duration,
-) -> Vec<(Duration, Act)> {
-    let mut acts: Vec<(Duration, Act)> = Vec::new();
-    let end = until.as_millis() as u64;
-    let mut lost_data = false;
+/// The kinds of timed act that a seed chooses from.
+#[derive(Clone, Copy)]
+enum ActKind {
+    Freeze,
+    Kill,
+    Exit,
+    KillLeader,
+    FreezeLeader,
+    StopAndStart,
+    Start,
+    ChangeType,
+    SetPriority,
+    LoseData,
+    StoreLeaderDies,
+    StoreFreezes,
+    CrashWorker,
+    PauseWorker,
+    SilenceFeed,
+    CutOff,
+    StepClock,
+    Command,
+    Supersede,
+}
+
+impl ActKind {
+    /// In the order in which they are drawn.
+    const ALL: [Self; 19] = [
+        Self::Freeze,
+        Self::Kill,
+        Self::Exit,
+        Self::KillLeader,
+        Self::FreezeLeader,
+        Self::StopAndStart,
+        Self::Start,
+        Self::ChangeType,
+        Self::SetPriority,
+        Self::LoseData,
+        Self::StoreLeaderDies,
+        Self::StoreFreezes,
+        Self::CrashWorker,
+        Self::PauseWorker,
+        Self::SilenceFeed,
+        Self::CutOff,
+        Self::StepClock,
+        Self::Command,
+        Self::Supersede,
+    ];
+}
+
+/// Draws the timed acts, which begin before the repair.
+fn acts(r: &mut Random, s: &Scenario) -> Vec<(Duration, Act)> {
+    let mut acts = Vec::new();
 
     // Choose which kinds of act occur in this seed, and how many of each.
-    for kind in 0..19 {
-        if !r.percent(12) {
-            continue;
-        }
-        for _ in 0..1 + r.below(3) {
-            let at = r.millis(0, end);
-            let n = r.below(count as u64) as usize;
-            let voter = r.below(voters as u64) as usize;
-            let worker = r.below(workers as u64) as usize;
-            let later = at + r.millis(500, 60_000);
-            match kind {
-                0 => acts.extend([(at, Act::Freeze(n)), (later, Act::Thaw(n))]),
-                1 => acts.push((at, Act::Kill(n))),
-                2 => acts.push((at, Act::Exit(n))),
-                3 => acts.push((at, Act::KillLeader)),
-                4 => {
-                    acts.extend([(at, Act::FreezeLeader)].into_iter().chain((0..voters).map(|v| (later, Act::Thaw(v)))))
-                }
-                5 => acts.extend([(at, Act::OperatorStops(n)), (later, Act::OperatorStarts(n))]),
-                6 => acts.push((at, Act::OperatorStarts(n))),
-                7 => acts.push((at, Act::OperatorModifies(n, ["m6i.2xlarge", OLD, TARGET][r.below(3) as usize]))),
-                8 => acts.push((at, Act::OperatorSetsPriority(voter, r.below(5) as i32 - 2))),
-                9 if !lost_data => {
-                    lost_data = true;
-                    let percent = r.below(101) as u32;
-                    // Attempted throughout the run, because it works only while the instance is stopped.
-                    acts.extend(
-                        (0..end / 500).map(|i| (Duration::from_millis(i * 500), Act::LoseData(voter, percent))),
-                    );
-                }
-                9 => {}
-                10 if store_elsewhere => acts.push((at, Act::StoreLeaderDies)),
-                11 if store_elsewhere => acts.extend([(at, Act::StoreFreezes), (later, Act::StoreThaws)]),
-                10 | 11 => acts.push((at, Act::KillLeader)),
-                12 => acts.push((at, Act::CrashWorker(worker))),
-                13 => acts.push((at, Act::PauseWorker(worker, r.millis(500, 90_000)))),
-                14 => acts.push((at, Act::SilenceFeed(worker, r.millis(5_000, 120_000)))),
-                15 => {
-                    let side = [Side::Store, Side::Nodes, Side::Ec2][r.below(3) as usize];
-                    acts.push((at, Act::CutOff(worker, side, r.millis(500, 90_000))));
-                }
-                16 => acts.push((at, Act::ClockSteps(r.below(7200) as i64 - 3600))),
-                18 => acts.push((at, Act::Command(Command::Supersede))),
-                _ => {
-                    let command = [
-                        Command::Pause,
-                        Command::Resume,
-                        Command::Cancel,
-                        Command::Retry,
-                        Command::Garbage,
-                        Command::SecondRequest,
-                        Command::Rival,
-                    ][r.below(7) as usize];
-                    acts.push((at, Act::Command(command)));
-                    if command == Command::Pause {
-                        acts.push((later, Act::Command(Command::Resume)));
-                    }
-                }
+    for kind in ActKind::ALL {
+        if r.percent(12) {
+            for _ in 0..1 + r.below(3) {
+                draw_act(r, s, kind, &mut acts);
             }
         }
     }
 
     if r.percent(8) {
         for _ in 0..1 + r.below(2) {
-            let at = r.millis(0, end);
-            let n = r.below(count as u64) as usize;
-            let later = at + r.millis(500, 60_000);
-            match r.below(3) {
-                0 => acts.extend([(at, Act::OperatorTags(n)), (later, Act::OperatorUntags(n))]),
-                1 => acts.push((at, Act::OperatorTags(n))),
-                _ => acts.push((at, Act::OperatorUntags(n))),
-            }
+            draw_tag_change(r, s, &mut acts);
         }
     }
 
     acts.sort_by_key(|(at, _)| *at);
     acts
+}
+
+/// Adds one act of this kind, and the act that ends it, if it has one.
+fn draw_act(r: &mut Random, s: &Scenario, kind: ActKind, acts: &mut Vec<(Duration, Act)>) {
+    let end = s.heal_at.as_millis() as u64;
+    let at = r.millis(0, end);
+    let n = r.below(s.world.names.len() as u64) as usize;
+    let voter = r.below(s.world.voters as u64) as usize;
+    let worker = r.below(s.workers as u64) as usize;
+    let later = at + r.millis(500, 60_000);
+
+    match kind {
+        ActKind::Freeze => acts.extend([(at, Act::Freeze(n)), (later, Act::Thaw(n))]),
+        ActKind::Kill => acts.push((at, Act::Kill(n))),
+        ActKind::Exit => acts.push((at, Act::Exit(n))),
+        ActKind::KillLeader => acts.push((at, Act::KillLeader)),
+        ActKind::FreezeLeader => {
+            // The leader is not known in advance, so every voter is thawed.
+            acts.push((at, Act::FreezeLeader));
+            acts.extend((0..s.world.voters).map(|n| (later, Act::Thaw(n))));
+        }
+        ActKind::StopAndStart => acts.extend([(at, Act::OperatorStops(n)), (later, Act::OperatorStarts(n))]),
+        ActKind::Start => acts.push((at, Act::OperatorStarts(n))),
+        ActKind::ChangeType => {
+            acts.push((at, Act::OperatorModifies(n, ["m6i.2xlarge", OLD, TARGET][r.below(3) as usize])))
+        }
+        ActKind::SetPriority => acts.push((at, Act::OperatorSetsPriority(voter, r.below(5) as i32 - 2))),
+        ActKind::LoseData => {
+            let has_data_loss = acts.iter().any(|(_, act)| matches!(act, Act::LoseData(..)));
+            if !has_data_loss {
+                let percent = r.below(101) as u32;
+                // Attempted throughout the run, because it works only while the instance is stopped.
+                acts.extend((0..end / 500).map(|i| (Duration::from_millis(i * 500), Act::LoseData(voter, percent))));
+            }
+        }
+        ActKind::StoreLeaderDies if s.store_elsewhere => acts.push((at, Act::StoreLeaderDies)),
+        ActKind::StoreFreezes if s.store_elsewhere => acts.extend([(at, Act::StoreFreezes), (later, Act::StoreThaws)]),
+        ActKind::StoreLeaderDies | ActKind::StoreFreezes => acts.push((at, Act::KillLeader)),
+        ActKind::CrashWorker => acts.push((at, Act::CrashWorker(worker))),
+        ActKind::PauseWorker => acts.push((at, Act::PauseWorker(worker, r.millis(500, 90_000)))),
+        ActKind::SilenceFeed => acts.push((at, Act::SilenceFeed(worker, r.millis(5_000, 120_000)))),
+        ActKind::CutOff => {
+            let side = [Side::Store, Side::Nodes, Side::Ec2][r.below(3) as usize];
+            acts.push((at, Act::CutOff(worker, side, r.millis(500, 90_000))));
+        }
+        ActKind::StepClock => acts.push((at, Act::ClockSteps(r.below(7200) as i64 - 3600))),
+        ActKind::Command => {
+            let commands = [
+                Command::Pause,
+                Command::Resume,
+                Command::Cancel,
+                Command::Retry,
+                Command::Garbage,
+                Command::SecondRequest,
+                Command::Rival,
+            ];
+            let command = r.pick(&commands).expect("the list is not empty");
+            acts.push((at, Act::Command(command)));
+            if command == Command::Pause {
+                acts.push((later, Act::Command(Command::Resume)));
+            }
+        }
+        ActKind::Supersede => acts.push((at, Act::Command(Command::Supersede))),
+    }
+}
+
+/// Adds another installation's fencing tag, the removal of a tag, or both.
+fn draw_tag_change(r: &mut Random, s: &Scenario, acts: &mut Vec<(Duration, Act)>) {
+    let at = r.millis(0, s.heal_at.as_millis() as u64);
+    let n = r.below(s.world.names.len() as u64) as usize;
+    let later = at + r.millis(500, 60_000);
+
+    match r.below(3) {
+        0 => acts.extend([(at, Act::OperatorTags(n)), (later, Act::OperatorUntags(n))]),
+        1 => acts.push((at, Act::OperatorTags(n))),
+        _ => acts.push((at, Act::OperatorUntags(n))),
+    }
 }

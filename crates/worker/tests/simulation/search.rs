@@ -25,22 +25,23 @@ fn from_environment(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, it is {text:?}")))
 }
 
-fn again(seed: u64) -> String {
+fn how_to_reproduce(seed: u64) -> String {
     format!(
         "To reproduce it with the full trace:\n    ESDB_ROLLOUT_SEED={seed} cargo simulate -- one_seed --nocapture\n"
     )
 }
 
 fn report(seed: u64, played: &Played) -> String {
-    let rules: Vec<String> = played.violations.iter().take(3).map(|b| format!("{}: {}", b.rule, b.what)).collect();
-    format!("seed {seed} broke {}\n{}\n{}", rules.join("; "), played.excerpt(), again(seed))
+    let rules: Vec<String> =
+        played.violations.iter().take(3).map(|violation| format!("{}: {}", violation.rule, violation.what)).collect();
+    format!("seed {seed} broke {}\n{}\n{}", rules.join("; "), played.excerpt(), how_to_reproduce(seed))
 }
 
 /// Runs `count` seeds, starting at `first`, on one thread per processor.
 fn play_all(first: u64, count: u64, each: impl Fn(u64, Played) + Sync) {
     on_all_processors(first, count, |seed| {
         let played = std::panic::catch_unwind(|| play(&Scenario::drawn(seed), None)).unwrap_or_else(|panic| {
-            eprintln!("seed {seed} panicked. {}", again(seed));
+            eprintln!("seed {seed} panicked. {}", how_to_reproduce(seed));
             std::panic::resume_unwind(panic)
         });
         each(seed, played);
@@ -52,8 +53,9 @@ fn play_all(first: u64, count: u64, each: impl Fn(u64, Played) + Sync) {
 fn no_seed_breaks_a_rule() {
     let first = from_environment("ESDB_ROLLOUT_SEED").unwrap_or(1);
     let count = from_environment("ESDB_ROLLOUT_SEEDS").unwrap_or(DEFAULT_SEEDS);
+
     let failures: Mutex<Vec<String>> = Mutex::new(Vec::new());
-    let broken: Mutex<BTreeMap<&'static str, Vec<u64>>> = Mutex::default();
+    let seeds_by_rule: Mutex<BTreeMap<&'static str, Vec<u64>>> = Mutex::default();
     let verdicts: Mutex<BTreeMap<String, u64>> = Mutex::default();
     let calls = AtomicU64::new(0);
     let virtual_seconds = AtomicU64::new(0);
@@ -62,47 +64,50 @@ fn no_seed_breaks_a_rule() {
         *verdicts.lock().unwrap().entry(played.verdict.clone()).or_default() += 1;
         calls.fetch_add(played.calls, Ordering::Relaxed);
         virtual_seconds.fetch_add(played.lasted.as_secs(), Ordering::Relaxed);
+
         if let Some(violation) = played.violations.first() {
-            broken.lock().unwrap().entry(violation.rule).or_default().push(seed);
+            seeds_by_rule.lock().unwrap().entry(violation.rule).or_default().push(seed);
             let mut failures = failures.lock().unwrap();
             if failures.len() < 10 {
                 failures.push(report(seed, &played));
             }
         }
     });
+
     println!(
         "{count} seeds from {first}: {} virtual hours, {} calls",
         virtual_seconds.into_inner() / 3600,
         calls.into_inner()
     );
-
     for (verdict, times) in verdicts.into_inner().unwrap() {
         println!("{times:>8} {verdict}");
     }
 
     let failures = failures.into_inner().unwrap();
-    let mut broken = broken.into_inner().unwrap();
-    broken.values_mut().for_each(|seeds| seeds.sort_unstable());
-    assert!(failures.is_empty(), "{}\n{broken:?}", failures.join("\n"));
+    let mut seeds_by_rule = seeds_by_rule.into_inner().unwrap();
+    seeds_by_rule.values_mut().for_each(|seeds| seeds.sort_unstable());
+    assert!(failures.is_empty(), "{}\n{seeds_by_rule:?}", failures.join("\n"));
 }
 
 /// Stamps the workers' log lines with virtual time, to match the trace.
-struct Virtual(OnceLock<tokio::time::Instant>);
+struct VirtualTime(OnceLock<tokio::time::Instant>);
 
-impl FormatTime for Virtual {
+impl FormatTime for VirtualTime {
     fn format_time(&self, w: &mut Writer<'_>) -> std::fmt::Result {
         let now = tokio::time::Instant::now();
         write!(w, "{:>9.3}", (now - *self.0.get_or_init(|| now)).as_secs_f64())
     }
 }
 
+/// Prints the full trace of `ESDB_ROLLOUT_SEED`. Without that variable, it does nothing.
 #[test]
 fn one_seed() {
     let Some(seed) = from_environment("ESDB_ROLLOUT_SEED") else { return };
     if std::env::var_os("RUST_LOG").is_some() {
         let log = tracing_subscriber::fmt().with_env_filter(tracing_subscriber::EnvFilter::from_default_env());
-        log.with_timer(Virtual(OnceLock::new())).with_ansi(false).init();
+        log.with_timer(VirtualTime(OnceLock::new())).with_ansi(false).init();
     }
+
     let played = play(&Scenario::drawn(seed), None);
     println!("{}", played.trace);
     println!("{} after {} s, {} calls", played.verdict, played.lasted.as_secs(), played.calls);
@@ -117,10 +122,12 @@ fn the_same_seed_gives_the_same_bytes() {
     for seed in [3, 17, 40, 41, 42] {
         let one = play(&Scenario::drawn(seed), None);
         let other = play(&Scenario::drawn(seed), None);
-        let differs = one.trace.lines().zip(other.trace.lines()).find(|(a, b)| a != b);
-        assert!(one.trace == other.trace, "seed {seed} gave two histories: {differs:?}");
+
+        let first_difference = one.trace.lines().zip(other.trace.lines()).find(|(a, b)| a != b);
+        assert!(one.trace == other.trace, "seed {seed} gave two histories: {first_difference:?}");
         assert!(one.trace.lines().count() > 5, "seed {seed} has almost no trace");
     }
+
     assert_ne!(play(&Scenario::drawn(3), None).trace, play(&Scenario::drawn(17), None).trace);
 }
 
@@ -148,10 +155,14 @@ fn behaviour_hash() {
 fn the_documented_rules_match_the_rules_of_the_injected_bugs() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/README.md")).unwrap();
     let (_, table) = page.split_once("| rule | what it says |\n| --- | --- |\n").unwrap();
-    let rules = table.lines().take_while(|line| line.starts_with('|')).filter_map(|line| line.split('|').nth(1));
-    let told: BTreeSet<&str> = rules.flat_map(|rules| rules.trim().split(", ")).collect();
-    let broken: BTreeSet<&str> = Bug::ALL.iter().map(|(_, caught_by)| *caught_by).collect();
-    assert_eq!(told, broken);
+    let rows = table.lines().take_while(|line| line.starts_with('|'));
+
+    // A row's first cell may name several rules.
+    let first_cells = rows.filter_map(|row| row.split('|').nth(1));
+    let documented: BTreeSet<&str> = first_cells.flat_map(|cell| cell.trim().split(", ")).collect();
+
+    let tested: BTreeSet<&str> = Bug::ALL.iter().map(|(_, caught_by)| *caught_by).collect();
+    assert_eq!(documented, tested);
 }
 
 /// Shows that the checker can fail. `ESDB_ROLLOUT_RULE` selects the bugs of one rule.
@@ -159,15 +170,17 @@ fn the_documented_rules_match_the_rules_of_the_injected_bugs() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn every_injected_bug_is_caught_by_its_rule() {
     const SEEDS: u64 = 60;
-    let mut missed = Vec::new();
     let wanted = std::env::var("ESDB_ROLLOUT_RULE").ok();
-    let bugs: Vec<_> = Bug::ALL.iter().filter(|(_, rule)| wanted.as_ref().is_none_or(|w| w == rule)).collect();
+    let bugs: Vec<_> =
+        Bug::ALL.iter().filter(|(_, rule)| wanted.as_ref().is_none_or(|wanted| wanted == rule)).collect();
     assert!(!bugs.is_empty(), "no rule is named {wanted:?}");
 
+    let mut missed = Vec::new();
     for (bug, rule) in bugs {
         let caught = (1..=SEEDS).find_map(|seed| {
             let played = play(&bug.scenario(seed), Some(*bug));
-            played.violations.into_iter().find(|b| b.rule == *rule).map(|b| (seed, b))
+            let violation = played.violations.into_iter().find(|violation| violation.rule == *rule)?;
+            Some((seed, violation))
         });
         match caught {
             Some((seed, violation)) => {
@@ -176,5 +189,6 @@ fn every_injected_bug_is_caught_by_its_rule() {
             None => missed.push(format!("{bug:?} was not caught by {rule} in {SEEDS} seeds")),
         }
     }
+
     assert!(missed.is_empty(), "{}", missed.join("\n"));
 }

@@ -30,12 +30,14 @@ pub fn draw(s: &mut Scenario) {
 
     let seeds = r.pick(&[Private, Name]).expect("the list is not empty");
     let peers = r.pick(&[Private, Private, Name, UpperCaseName, AbsoluteName]).expect("the list is not empty");
-    s.shape = Shape::addressed(seeds, peers, r.pick(&[None, None, Some(Name), Some(Public)]).flatten());
+    let clients = r.pick(&[None, None, Some(Name), Some(Public)]).flatten();
+    s.shape = Shape::addressed(seeds, peers, clients);
+
     s.shape.retired_seed = r.percent(20);
     s.shape.replaced_voter = r.percent(20);
     s.shape.removed_replica = r.percent(20);
     s.shape.hides_options = !s.ask_voters && r.percent(20);
-    s.shape.gossip_interval = r.percent(10).then(|| r.millis(3_000, 10_000));
+    s.shape.gossip_interval = if r.percent(10) { Some(r.millis(3_000, 10_000)) } else { None };
     if r.percent(20) {
         s.shape.priorities = (0..s.world.voters).map(|_| r.below(21) as i32 - 10).collect();
     }
@@ -63,9 +65,12 @@ pub fn drop_from_gossip(s: &mut Scenario, n: usize) {
 /// some time after that replica has returned.
 pub fn mistake_a_replica_for_a_voter(s: &mut Scenario, voter: usize, superseded_after: Option<Duration>) {
     s.set_size(s.world.voters, s.world.replicas.max(1));
-    s.acts.splice(..0, [voter, s.world.voters].map(|n| (Duration::ZERO, Act::NeverJoined(n))));
-    s.cued.extend(superseded_after.map(|after| (Cue::DataDoubt, after, Act::Command(Command::Supersede))));
-    s.mistaken_replica = Some(s.world.voters);
+    let replica = s.world.voters;
+    s.acts.splice(..0, [voter, replica].map(|n| (Duration::ZERO, Act::NeverJoined(n))));
+    if let Some(after) = superseded_after {
+        s.cued.push((Cue::DataDoubt, after, Act::Command(Command::Supersede)));
+    }
+    s.mistaken_replica = Some(replica);
     s.steered = true;
 }
 
@@ -74,10 +79,15 @@ pub fn draw_mistaken_replica(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "mistaken replica");
     let is_drawn = r.percent(8) || std::env::var_os("ESDB_ROLLOUT_MISTAKEN").is_some();
     let has_every_member = !s.maps_nodes && s.on_call_after.is_none();
-    if is_drawn && s.world.voters == 3 && s.world.replicas > 0 && s.groups.is_none() && has_every_member {
-        let superseded_after = (r.percent(60) && s.applies == 0).then(|| r.millis(0, 30_000));
-        mistake_a_replica_for_a_voter(s, r.below(3) as usize, superseded_after);
+    let is_supported = s.world.voters == 3 && s.world.replicas > 0 && s.groups.is_none() && has_every_member;
+    if !is_drawn || !is_supported {
+        return;
     }
+
+    let is_superseded = r.percent(60) && s.applies == 0;
+    let superseded_after = if is_superseded { Some(r.millis(0, 30_000)) } else { None };
+    let voter = r.below(3) as usize;
+    mistake_a_replica_for_a_voter(s, voter, superseded_after);
 }
 
 /// The `nodes` in the configuration.
@@ -93,9 +103,11 @@ pub fn configured_nodes(s: &Scenario, w: &World) -> BTreeMap<NodeName, NodeMappi
 /// Two voters are down from the start, as dead members or only as placeholders. The operator may have counted three.
 fn two_of_five_down(s: &mut Scenario, r: &mut Random) {
     let first = r.below(5) as usize;
-    for n in [first, (first + 1 + r.below(4) as usize) % 5] {
+    let second = (first + 1 + r.below(4) as usize) % 5;
+    for n in [first, second] {
         s.acts.insert(0, (Duration::ZERO, if r.percent(60) { Act::NeverJoined(n) } else { Act::Exit(n) }));
     }
+
     if !s.ask_voters && !s.shape.hides_options && r.percent(50) {
         s.configured_voters = Some(3);
     }

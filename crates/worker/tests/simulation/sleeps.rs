@@ -23,9 +23,12 @@ pub fn draw(s: &mut Scenario) {
     if !r.percent(8) && std::env::var_os("ESDB_ROLLOUT_SLEEP").is_none() {
         return;
     }
+
     let longest = if r.percent(70) { 20_000 } else { 120_000 };
     let hazard = Hazard::Sleeps(r.millis(2_500, longest));
-    s.acts.push((r.millis(0, s.heal_at.as_millis() as u64 / 2), Act::Hazard(hazard, r.millis(10_000, 200_000))));
+    let at = r.millis(0, s.heal_at.as_millis() as u64 / 2);
+    let lasts = r.millis(10_000, 200_000);
+    s.acts.push((at, Act::Hazard(hazard, lasts)));
     s.acts.sort_by_key(|(at, _)| *at);
     s.steered = true;
 }
@@ -40,6 +43,7 @@ pub fn draw_clock_steps(s: &mut Scenario) {
     }
 }
 
+/// Steps the wall clock `by` this many seconds, at this interval, from the start.
 pub fn add_clock_steps(s: &mut Scenario, by: i64, every: Duration) {
     s.acts.insert(0, (Duration::ZERO, Act::ClockKeepsStepping(by, every)));
 }
@@ -71,6 +75,7 @@ impl Sleeps {
         self.periods.last().filter(|period| period.contains(&Instant::now())).map(|period| period.start.elapsed())
     }
 
+    /// Ends the current sleep, if there is one.
     pub fn wake(&mut self) {
         if let Some(period) = self.periods.last_mut() {
             period.end = period.end.min(Instant::now());
@@ -90,12 +95,12 @@ impl FaultyPorts {
         });
 
         let Some(lasts) = lasts else { return };
-        let mut sleeps = self.life.sleeps.lock().unwrap();
+        let mut sleeps = self.process.sleeps.lock().unwrap();
         if sleeps.current().is_none() && sleeps.causes.insert(event_types) {
             sleeps.periods.push(Instant::now()..Instant::now() + lasts);
-            self.life.pause(lasts);
-            self.shared.checker(|c| c.sleeps(self.life.incarnation, now..now + lasts));
-            self.shared.note(format_args!("{} sleeps for {lasts:?}", who(self.life.incarnation)));
+            self.process.pause(lasts);
+            self.shared.checker(|c| c.sleeps(self.process.incarnation, now..now + lasts));
+            self.shared.note(format_args!("{} sleeps for {lasts:?}", who(self.process.incarnation)));
         }
     }
 }

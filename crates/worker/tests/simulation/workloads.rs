@@ -36,6 +36,7 @@ impl Workloads {
     }
 }
 
+/// Adds workloads to some seeds, or with `ESDB_ROLLOUT_WORKLOADS` to all.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "workloads");
     if r.percent(20) || std::env::var_os("ESDB_ROLLOUT_WORKLOADS").is_some() {
@@ -43,7 +44,7 @@ pub fn draw(s: &mut Scenario) {
             if r.percent(50) { Consumer::UntilElection } else { Consumer::Resubscribes(r.millis(0, 90_000)) };
         let projection_stops = r.percent(30);
         let projections_vanish = r.percent(30);
-        let stuck = if r.percent(25) { 2 + usize::from(r.percent(50)) } else { 0 };
+        let stuck = if r.percent(25) { if r.percent(50) { 3 } else { 2 } } else { 0 };
         s.workloads = Some(Workloads { consumer, projection_stops, projections_vanish, stuck });
     }
 }

@@ -32,15 +32,16 @@ impl Bug {
         }
     }
 
+    /// Alters a call that stops an instance.
     pub async fn stop(self, ports: &FaultyPorts, call: Call) -> Result<Done, FleetError> {
         match self {
             Bug::SdkRepeatsTheStop => {
-                let again = ports.clone();
-                let later = call.clone();
+                let ports = ports.clone();
+                let call = call.clone();
                 tokio::spawn(async move {
                     sleep(Duration::from_secs(3)).await;
                     // The response to the retry is not needed.
-                    drop(again.fleet_call(later).await);
+                    drop(ports.fleet_call(call).await);
                 });
             }
             Bug::StopsAnUnrelatedInstance => {
@@ -85,27 +86,26 @@ impl Bug {
     /// Alters the instance descriptions.
     pub fn describe(self, ports: &FaultyPorts, instances: &mut [Instance]) {
         for instance in instances {
-            if self == Bug::TrustsTheRecordedType
-                && ports.shared.observe(|c, w| *w.instance_of(3) == instance.id && c.has_external_type(3))
-            {
+            if self == Bug::TrustsTheRecordedType && is_reverted(ports, &instance.id) {
                 instance.instance_type = crate::scenario::TARGET.into();
             }
-            let unseen = instance.fence().is_some_and(|tag| {
-                let foreign = tag.starts_with(OTHER_INSTALLATION_TAG);
-                let dropped = || ports.shared.checker(|c| c.wants_removed(tag));
-                (self == Bug::IgnoresAnotherUpdatesTag && foreign) || (self == Bug::ForgetsTheTag && dropped())
+
+            let is_tag_hidden = instance.fence().is_some_and(|tag| match self {
+                Bug::IgnoresAnotherUpdatesTag => tag.starts_with(OTHER_INSTALLATION_TAG),
+                Bug::ForgetsTheTag => ports.shared.checker(|c| c.wants_removed(tag)),
+                _ => false,
             });
-            if unseen {
+            if is_tag_hidden {
                 instance.details.tags.remove(FENCE_TAG);
             }
         }
     }
 
     /// Alters the list of capacity reservations.
-    pub fn reserved(self, ports: &FaultyPorts, there: &mut Vec<Reservation>) {
+    pub fn reserved(self, ports: &FaultyPorts, reservations: &mut Vec<Reservation>) {
         match self {
-            Bug::CountsReservations => there.iter_mut().for_each(|reservation| reservation.is_free = true),
-            Bug::ForgetsTheReservation => ports.shared.checker(|c| there.retain(|r| !c.wants_cancelled(&r.tag))),
+            Bug::CountsReservations => reservations.iter_mut().for_each(|reservation| reservation.is_free = true),
+            Bug::ForgetsTheReservation => ports.shared.checker(|c| reservations.retain(|r| !c.wants_cancelled(&r.tag))),
             _ => {}
         }
     }
@@ -118,6 +118,7 @@ impl Bug {
         if !matches!(self, Bug::SkipsTheSuspension | Bug::ForgetsTheResume | Bug::OverlooksALift) {
             return;
         }
+
         ports.shared.checker(|c| {
             for e in c.histories.values().flatten().filter(|e| e.text("group") == group.name) {
                 let processes = e.list("processes").filter_map(|process| process.as_str());
@@ -129,4 +130,10 @@ impl Bug {
             }
         });
     }
+}
+
+/// Whether this is the replica, and its type has been changed externally.
+fn is_reverted(ports: &FaultyPorts, instance: &InstanceId) -> bool {
+    let replica = 3;
+    ports.shared.observe(|c, w| w.instance_of(replica) == instance && c.has_external_type(replica))
 }

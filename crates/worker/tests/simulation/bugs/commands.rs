@@ -16,8 +16,12 @@ impl Bug {
 
     /// Alters the result of a command or hook.
     pub fn result(self, mut result: RunResult) -> RunResult {
-        result.had_no_effect &= self != Bug::AwaitsARefusedCommand;
-        result.no_restart_pending |= self == Bug::ForgetsTheFirstAttempt && result.had_no_effect;
-        if matches!(self, Bug::IgnoresAnExitCode | Bug::IgnoresTheHealthCheck) { RunResult::default() } else { result }
+        match self {
+            Bug::AwaitsARefusedCommand => result.had_no_effect = false,
+            Bug::ForgetsTheFirstAttempt if result.had_no_effect => result.no_restart_pending = true,
+            Bug::IgnoresAnExitCode | Bug::IgnoresTheHealthCheck => result = RunResult::default(),
+            _ => {}
+        }
+        result
     }
 }

@@ -8,7 +8,7 @@ use esdb_rollout_sim::world::{Spelling, World};
 use uuid::Uuid;
 
 use super::Bug;
-use crate::ports::FaultyPorts;
+use crate::ports::{FaultyPorts, timed_out};
 
 impl Bug {
     /// Alters the gossip that a node responds with.
@@ -19,7 +19,7 @@ impl Bug {
         answer: Result<View, NodeError>,
     ) -> Result<View, NodeError> {
         match self {
-            Bug::SucceedsBesideADownMember if ports.life.is_session => {
+            Bug::SucceedsBesideADownMember if ports.process.is_session => {
                 Ok(View { server: node.clone(), ..ports.shared.cluster.with(|w| w.view(0)) })
             }
             Bug::IgnoresThePeers => answer.map(|mut view| {
@@ -29,12 +29,11 @@ impl Bug {
                 view
             }),
             Bug::SkipsLeaderCheck => answer.map(|mut view| {
-                let leads = |s: NodeState| s == NodeState::Leader;
-                let leader = view.members.iter().position(|m| m.is_alive && leads(m.state));
+                let leader = view.members.iter().position(|m| m.is_alive && m.state == NodeState::Leader);
                 let follower = view.members.iter().rposition(|m| m.is_alive && m.state == NodeState::Follower);
-                if let (Some(l), Some(f)) = (leader, follower) {
-                    view.members[l].state = NodeState::Follower;
-                    view.members[f].state = NodeState::Leader;
+                if let (Some(leader), Some(follower)) = (leader, follower) {
+                    view.members[leader].state = NodeState::Follower;
+                    view.members[follower].state = NodeState::Leader;
                 }
                 view
             }),
@@ -81,18 +80,7 @@ impl Bug {
                 view.members.iter_mut().for_each(|member| member.priority = member.priority.min(0));
                 view
             }),
-            // Hide the node until it has been refilled.
-            Bug::OverlooksLostData => {
-                let mut views = ports.views.lock().unwrap();
-                let view = answer?;
-                let commit = |view: &View| view.own().map_or(0, |e| e.last_commit);
-                let had = views.values().map(commit).max().unwrap_or_default();
-                if commit(&view) < had / 10 * 9 {
-                    return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
-                }
-                views.insert(node.clone(), view.clone());
-                Ok(view)
-            }
+            Bug::OverlooksLostData => hide_until_refilled(ports, node, answer?),
             _ => answer,
         }
     }
@@ -104,10 +92,11 @@ impl Bug {
         node: &Address,
         answer: Result<View, NodeError>,
     ) -> Result<View, NodeError> {
-        let n = node_at(ports, node);
+        let n = ports.node_at(node);
         let is_ours = n.is_some_and(|n| ports.shared.checker(|c| c.is_ours(n)));
-        let runs = || n.is_some_and(|n| ports.shared.cluster.with(|w| w.instance_state(n) == InstanceState::Running));
-        let invents = if self == Bug::SkipsQuorumCheck { !is_ours } else { is_ours && runs() };
+        let is_running =
+            || n.is_some_and(|n| ports.shared.cluster.with(|w| w.instance_state(n) == InstanceState::Running));
+        let invents = if self == Bug::SkipsQuorumCheck { !is_ours } else { is_ours && is_running() };
 
         let mut views = ports.views.lock().unwrap();
         let error = match answer {
@@ -122,7 +111,8 @@ impl Bug {
         }
         let Some(mut view) = views.get(node).cloned() else { return Err(error) };
 
-        let newest = views.values().flat_map(|v| v.own()).map(|e| (e.writer, e.last_commit)).max();
+        // The old view must agree with the newest checkpoints and the leader of the other nodes' views.
+        let newest = views.values().flat_map(View::own).map(|e| (e.writer, e.last_commit)).max();
         let leader = views.values().filter_map(View::own).find(|e| e.state == NodeState::Leader).cloned();
         let now = ports.shared.cluster.with(|w| w.now());
         for member in &mut view.members {
@@ -158,7 +148,7 @@ impl Bug {
         node: &Address,
         answer: Result<View, NodeError>,
     ) -> Result<View, NodeError> {
-        let is_ours = || node_at(ports, node).is_some_and(|n| ports.shared.checker(|c| c.is_ours(n)));
+        let is_ours = || ports.node_at(node).is_some_and(|n| ports.shared.checker(|c| c.is_ours(n)));
         if self == Bug::OverlooksALaggingVoter && is_ours() {
             return answer;
         }
@@ -189,14 +179,14 @@ impl Bug {
         answer: Result<View, NodeError>,
     ) -> Result<View, NodeError> {
         let is_hidden = |node: &Address| {
-            let n = node_at(ports, node);
+            let n = ports.node_at(node);
             match self {
                 Bug::InventsAnOutage => n == Some(0) && ports.shared.cluster.with(|w| w.now().as_secs() > 30),
                 _ => n.is_some_and(|n| ports.shared.checker(|c| c.comes_back(n))),
             }
         };
         if is_hidden(node) {
-            return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
+            return Err(timed_out(node));
         }
 
         let mut view = answer?;
@@ -208,11 +198,11 @@ impl Bug {
 
     /// Whether an unresponsive node is reported as live.
     pub fn reports_as_live(self, ports: &FaultyPorts, node: &Address) -> bool {
-        let runs = |w: &mut World| {
+        let is_running = |w: &mut World| {
             let n = (0..w.node_count()).find(|n| w.address(*n) == node);
             n.is_some_and(|n| w.instance_state(n) == InstanceState::Running)
         };
-        self == Bug::TreatsBootingAsServing && ports.shared.cluster.with(runs)
+        self == Bug::TreatsBootingAsServing && ports.shared.cluster.with(is_running)
     }
 
     /// Alters the leader's replication statistics.
@@ -222,6 +212,7 @@ impl Bug {
         }
     }
 
+    /// Alters the `ClusterSize` that a node reports.
     pub async fn cluster_size(
         self,
         ports: &FaultyPorts,
@@ -231,11 +222,22 @@ impl Bug {
         if self != Bug::CountsVotersFromGossip {
             return answer;
         }
+
         let view = ports.admin.gossip(node).await?;
-        Ok(u32::try_from(view.members.iter().filter(|m| m.is_alive && !m.is_read_only_replica).count()).ok())
+        let live_voters = view.members.iter().filter(|m| m.is_alive && !m.is_read_only_replica).count();
+        Ok(u32::try_from(live_voters).ok())
     }
 }
 
-fn node_at(ports: &FaultyPorts, address: &Address) -> Option<usize> {
-    ports.shared.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == address))
+/// Makes a node unresponsive while it has less than nine tenths of the longest log that the worker has seen.
+fn hide_until_refilled(ports: &FaultyPorts, node: &Address, view: View) -> Result<View, NodeError> {
+    let last_commit = |view: &View| view.own().map_or(0, |own| own.last_commit);
+    let mut views = ports.views.lock().unwrap();
+    let longest_log = views.values().map(last_commit).max().unwrap_or_default();
+    if last_commit(&view) < longest_log / 10 * 9 {
+        return Err(timed_out(node));
+    }
+
+    views.insert(node.clone(), view.clone());
+    Ok(view)
 }

@@ -1,4 +1,4 @@
-//! The scenario in which each bug shows.
+//! The scenario in which each bug shows. Unless it changes the size, nodes 0 to 2 are voters and node 3 is a replica.
 
 mod aws;
 mod cluster;

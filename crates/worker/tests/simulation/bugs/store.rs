@@ -57,8 +57,11 @@ impl Bug {
         if self == Bug::IgnoresTheFreeze && stream.as_str() == FREEZES {
             event.event_type = "ClusterThawed".into();
         }
-        let own = format!("updateWorker-w{}", ports.life.incarnation.0.as_u128() >> 16);
-        if self == Bug::NeverTakesOver && stream.as_str().starts_with("updateWorker-") && stream.as_str() != own {
+
+        let own_stream = format!("updateWorker-w{}", ports.process.slot() + 1);
+        let is_other_heartbeat = stream.as_str().starts_with("updateWorker-") && stream.as_str() != own_stream;
+        if self == Bug::NeverTakesOver && is_other_heartbeat {
+            // A revision that keeps growing looks like new heartbeats.
             event.revision = Revision(ports.shared.cluster.with(|w| w.now()).as_millis() as u64);
         }
     }
@@ -75,7 +78,11 @@ impl Bug {
 
     /// A new heartbeat of the second worker, which the session of an `apply` believes that it has read.
     pub fn invents_heartbeat(self, ports: &FaultyPorts, stream: &StreamName) -> Option<StoredEvent> {
-        (self == Bug::FollowsADeadWorker && ports.life.is_session).then(|| StoredEvent {
+        if self != Bug::FollowsADeadWorker || !ports.process.is_session {
+            return None;
+        }
+
+        Some(StoredEvent {
             stream: stream.clone(),
             revision: Revision(ports.shared.cluster.with(|w| w.now()).as_millis() as u64),
             position: None,
@@ -105,30 +112,18 @@ impl Bug {
             Bug::AppendsAfterActing | Bug::RunsAHookUnrecorded
                 if events.len() == 1 && self.delays(&events[0].event_type) =>
             {
-                let ports = ports.clone();
-                let stream = stream.clone();
-                tokio::spawn(async move {
-                    sleep(Duration::from_secs(1)).await;
-                    // The caller already has its acknowledgement, so the result is not needed.
-                    drop(ports.append_without_bug(&stream, expected, events).await);
-                });
-                let last = match expected {
-                    Expected::NoStream => Revision(0),
-                    Expected::Exact(r) => r.next(),
-                };
-                return Ok(Appended { last });
+                return Ok(acknowledge_before_appending(ports.clone(), stream.clone(), expected, events));
             }
             Bug::RandomIds => {
                 for (i, event) in events.iter_mut().enumerate() {
-                    let of = event.id.as_u128().rotate_left(7) ^ i as u128;
-                    event.id = Uuid::new_v5(&Uuid::NAMESPACE_URL, &of.to_be_bytes());
+                    let scrambled = event.id.as_u128().rotate_left(7) ^ i as u128;
+                    event.id = Uuid::new_v5(&Uuid::NAMESPACE_URL, &scrambled.to_be_bytes());
                 }
             }
             Bug::OverlooksAnUnplannedVoter => {
-                events
-                    .iter_mut()
-                    .filter_map(|event| event.data.get_mut("notRunning"))
-                    .for_each(|nodes| *nodes = json!([]));
+                for not_running in events.iter_mut().filter_map(|event| event.data.get_mut("notRunning")) {
+                    *not_running = json!([]);
+                }
             }
             Bug::OmitsBackticks => {
                 for remedy in events.iter_mut().filter_map(|event| event.data.get_mut("remedy")) {
@@ -152,38 +147,64 @@ impl Bug {
                 return Err(AppendError::Unavailable { stream: stream.clone(), found: "no response".into() });
             }
             Bug::RecordsEveryPoll if events.len() == 1 && events[0].event_type == "StepDelayed" => {
-                let ports = ports.clone();
-                let stream = stream.clone();
-                let mut event = events[0].clone();
-                tokio::spawn(async move {
-                    for again in 0..400 {
-                        sleep(Duration::from_millis(100)).await;
-                        event.id = Uuid::new_v5(&event.id, &[again as u8]);
-                        if let Ok(Some(last)) = ports.log.read_last(&stream).await {
-                            // A failure does not matter, because the next append follows soon.
-                            drop(ports.log.append(&stream, Expected::Exact(last.revision), vec![event.clone()]).await);
-                        }
-                    }
-                });
+                tokio::spawn(keep_appending(ports.clone(), stream.clone(), events[0].clone()));
             }
             Bug::ReleasesEarly if events.iter().any(|event| event.event_type == "NodeSelected") => {
-                let update = stream.as_str().trim_start_matches("clusterUpdate-").to_owned();
-                let admissions = StreamName::from("updatedCluster-prod");
-                if let Ok(Some(last)) = ports.log.read_last(&admissions).await
-                    && last.event_type == "UpdateAdmitted"
-                {
-                    let event = NewEvent {
-                        id: Uuid::new_v5(&Uuid::NAMESPACE_URL, update.as_bytes()),
-                        event_type: "UpdateReleased".into(),
-                        data: json!({ "update": update }),
-                        metadata: json!({}),
-                    };
-                    // The result is not needed, because the checker reads the committed events itself.
-                    drop(ports.log.append(&admissions, Expected::Exact(last.revision), vec![event]).await);
-                }
+                release_cluster(ports, stream).await;
             }
             _ => {}
         }
         ports.append_without_bug(stream, expected, events).await
     }
+}
+
+/// Acknowledges one event immediately, and appends it a second later.
+fn acknowledge_before_appending(
+    ports: FaultyPorts,
+    stream: StreamName,
+    expected: Expected,
+    events: Vec<NewEvent>,
+) -> Appended {
+    tokio::spawn(async move {
+        sleep(Duration::from_secs(1)).await;
+        // The caller already has its acknowledgement, so the result is not needed.
+        drop(ports.append_without_bug(&stream, expected, events).await);
+    });
+
+    let last = match expected {
+        Expected::NoStream => Revision(0),
+        Expected::Exact(revision) => revision.next(),
+    };
+    Appended { last }
+}
+
+/// Appends 400 copies of an event, about ten each second.
+async fn keep_appending(ports: FaultyPorts, stream: StreamName, mut event: NewEvent) {
+    for copy in 0..400 {
+        sleep(Duration::from_millis(100)).await;
+        event.id = Uuid::new_v5(&event.id, &[copy as u8]);
+        if let Ok(Some(last)) = ports.log.read_last(&stream).await {
+            // A failure does not matter, because the next append follows soon.
+            drop(ports.log.append(&stream, Expected::Exact(last.revision), vec![event.clone()]).await);
+        }
+    }
+}
+
+/// Records that the update with this stream has released the cluster, if an update holds it.
+async fn release_cluster(ports: &FaultyPorts, stream: &StreamName) {
+    let admissions = StreamName::from("updatedCluster-prod");
+    let Ok(Some(last)) = ports.log.read_last(&admissions).await else { return };
+    if last.event_type != "UpdateAdmitted" {
+        return;
+    }
+
+    let update = stream.as_str().trim_start_matches("clusterUpdate-");
+    let event = NewEvent {
+        id: Uuid::new_v5(&Uuid::NAMESPACE_URL, update.as_bytes()),
+        event_type: "UpdateReleased".into(),
+        data: json!({ "update": update }),
+        metadata: json!({}),
+    };
+    // The result is not needed, because the checker reads the committed events itself.
+    drop(ports.log.append(&admissions, Expected::Exact(last.revision), vec![event]).await);
 }

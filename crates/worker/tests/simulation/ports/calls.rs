@@ -11,12 +11,14 @@ use crate::scenario::{FaultKind, Site};
 
 impl FaultyPorts {
     /// Makes a mutating call with faults, and reports it to the checker as it is sent.
-    pub(super) async fn calls<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    ///
+    /// `effect` performs the call, `refusal` gives the response to a planned fault, and `draw_fault` draws a random one.
+    pub(super) async fn mutating_call<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         call: Mutation,
         effect: impl Fn() -> F + Send + 'static,
         refusal: impl Fn(FaultKind) -> T,
-        faults: impl Fn(&Self) -> CallFault<T>,
+        draw_fault: impl Fn(&Self) -> CallFault<T>,
     ) -> T {
         self.may_die(&format!("before: {call}")).await;
         let planned = self.shared.plan(Site::Call);
@@ -24,21 +26,20 @@ impl FaultyPorts {
             self.die(&format!("before: {call}")).await;
         }
 
-        let me = self.life.incarnation;
+        let me = self.process.incarnation;
         self.shared.observe(|checker, world| match &call {
             Mutation::Call(call) => checker.call(world, me, call),
             Mutation::StartScavenge(n) => checker.starts_scavenge(world.now(), me, *n, &call),
         });
-        let what = call.to_string();
         if planned.is_some() {
-            self.ec2_fails(call.released());
+            self.ec2_fails(call.as_call());
         }
 
         let fault = match planned {
-            None | Some(FaultKind::CrashBefore | FaultKind::CrashAfter) => faults(self),
+            None | Some(FaultKind::CrashBefore | FaultKind::CrashAfter) => draw_fault(self),
             Some(FaultKind::CrashDuring) => {
                 self.shared.note(format_args!("{} dies meanwhile", who(me)));
-                self.life.end();
+                self.process.end();
                 CallFault::Late(IN_FLIGHT)
             }
             Some(
@@ -59,7 +60,25 @@ impl FaultyPorts {
             Some(FaultKind::Twice(after)) => CallFault::Twice(Duration::from_millis(after)),
         };
 
-        let answer = match fault {
+        let answer = self.perform(&call, effect, fault).await;
+
+        self.may_die(&format!("after: {call}")).await;
+        if planned == Some(FaultKind::CrashAfter) {
+            self.die(&format!("after: {call}")).await;
+        }
+        self.deliver(answer).await
+    }
+
+    /// Performs the call's effect as often, and as late, as the fault says. Returns the response, if there is one.
+    async fn perform<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        call: &Mutation,
+        effect: impl Fn() -> F + Send + 'static,
+        fault: CallFault<T>,
+    ) -> T {
+        // The effect has its own task, so that a call that was sent arrives even if the worker crashes.
+        let what = call.to_string();
+        match fault {
             CallFault::None => tokio::spawn(effect()).await.expect("a call does not panic"),
             CallFault::Twice(after) => {
                 let answer = tokio::spawn(effect()).await.expect("a call does not panic");
@@ -73,12 +92,12 @@ impl FaultyPorts {
             }
             CallFault::Lost => {
                 self.shared.note(format_args!("lost: {what}"));
-                self.shared.checker(|c| call.released().map(|call| c.refused(call)));
+                self.shared.checker(|c| call.as_call().map(|call| c.refused(call)));
                 std::future::pending().await
             }
             CallFault::Refused(error) => {
                 self.shared.note(format_args!("refused: {what}"));
-                self.shared.checker(|c| call.released().map(|call| c.refused(call)));
+                self.shared.checker(|c| call.as_call().map(|call| c.refused(call)));
                 error
             }
             CallFault::ResponseLost(error, after) => {
@@ -97,13 +116,7 @@ impl FaultyPorts {
                 });
                 std::future::pending().await
             }
-        };
-
-        self.may_die(&format!("after: {call}")).await;
-        if planned == Some(FaultKind::CrashAfter) {
-            self.die(&format!("after: {call}")).await;
         }
-        self.deliver(answer).await
     }
 
     /// The crash point before an action that is not a [`Call`]. Returns the fault planned for the action.
@@ -113,17 +126,17 @@ impl FaultyPorts {
         if planned == Some(FaultKind::CrashBefore) {
             self.die(&format!("before: {what}")).await;
         }
-        self.shared.note(format_args!("{} calls: {what}", who(self.life.incarnation)));
+        self.shared.note(format_args!("{} calls: {what}", who(self.process.incarnation)));
         planned
     }
 
     /// Crashes the worker if the planned fault is `here`, and otherwise with the scenario's crash probability.
     pub async fn crash_point(&self, here: FaultKind, planned: Option<FaultKind>) {
-        let where_ = if here == FaultKind::CrashDuring { "meanwhile" } else { "after that" };
+        let moment = if here == FaultKind::CrashDuring { "meanwhile" } else { "after that" };
         if planned == Some(here) {
-            self.die(where_).await;
+            self.die(moment).await;
         }
-        self.may_die(where_).await;
+        self.may_die(moment).await;
     }
 }
 
@@ -135,7 +148,7 @@ pub(super) enum Mutation {
 }
 
 impl Mutation {
-    fn released(&self) -> Option<&Call> {
+    fn as_call(&self) -> Option<&Call> {
         if let Self::Call(call) = self { Some(call) } else { None }
     }
 }

@@ -1,6 +1,7 @@
 //! The faults of the port to EC2 and Auto Scaling.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -19,29 +20,76 @@ use tokio::time::{Instant, sleep};
 
 use super::{CallFault, FaultyPorts, IN_FLIGHT, Mutation};
 use crate::bugs::Bug;
+use crate::groups::GroupChange;
 use crate::invariants::{Checker, START};
 use crate::preconditions::{CREDENTIALS_LAST, Hazard};
 use crate::scenario::{EC2_CODES, FaultKind, Side, UNKNOWN_OUTCOME_CODES};
+
+/// How long a read takes to time out if EC2 is unreachable.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The greatest age of a stale response.
+const STALE_FOR: Duration = Duration::from_secs(10);
+
+/// The name of a call in the EC2 API.
+fn api_action(call: &Call) -> &'static str {
+    match call {
+        Call::StopInstance { .. } => "StopInstances",
+        Call::ModifyType { .. } => "ModifyInstanceAttribute",
+        Call::StartInstance { .. } => "StartInstances",
+        Call::RebootInstance { .. } => "RebootInstances",
+        Call::Tag { .. } => "CreateTags",
+        Call::Untag { .. } => "DeleteTags",
+        Call::SetPriority { .. } | Call::Resign { .. } => "not an EC2 call",
+    }
+}
+
+/// The error code with which EC2 responds to a planned fault.
+fn error_code(fault: FaultKind) -> &'static str {
+    match fault {
+        FaultKind::Capacity => "InsufficientInstanceCapacity",
+        FaultKind::Unsettled => "IncorrectInstanceState",
+        FaultKind::Unauthorized => "UnauthorizedOperation",
+        FaultKind::Credentials => "RequestExpired",
+        FaultKind::Permanent => "InvalidParameterValue",
+        FaultKind::ErrorAfterEffect | FaultKind::ErrorWithoutEffect => "InternalError",
+        _ => "RequestLimitExceeded",
+    }
+}
+
+fn injected_error(action: &str, code: &str) -> FleetError {
+    FleetError {
+        call: action.into(),
+        class: classify(code),
+        code: code.into(),
+        message: "injected fault".into(),
+        request_id: None,
+    }
+}
+
+/// Adds a response to those from which stale ones are taken, and drops those that are too old.
+fn remember<T>(recent: &Mutex<Vec<(Instant, T)>>, response: T) {
+    let mut recent = recent.lock().unwrap();
+    recent.retain(|(at, _)| at.elapsed() <= STALE_FOR);
+    recent.push((Instant::now(), response));
+}
+
+/// The oldest remembered response of at most this age.
+fn oldest_within<T: Clone>(recent: &Mutex<Vec<(Instant, T)>>, age: Duration) -> T {
+    let recent = recent.lock().unwrap();
+    let (_, response) = recent.iter().find(|(at, _)| at.elapsed() <= age).expect("the current response was just added");
+    response.clone()
+}
 
 impl FaultyPorts {
     /// Makes a mutating call with the scenario's faults, and without any injected bug.
     pub async fn fleet_call(&self, call: Call) -> Result<Done, FleetError> {
         let fleet = self.fleet.clone();
-        let name = match &call {
-            Call::StopInstance { .. } => "StopInstances",
-            Call::ModifyType { .. } => "ModifyInstanceAttribute",
-            Call::StartInstance { .. } => "StartInstances",
-            Call::RebootInstance { .. } => "RebootInstances",
-            Call::Tag { .. } => "CreateTags",
-            Call::Untag { .. } => "DeleteTags",
-            Call::SetPriority { .. } | Call::Resign { .. } => "not an EC2 call",
-        };
-
-        let again = call.clone();
+        let sent = call.clone();
         let shared = self.shared.clone();
         let effect = move || {
             let fleet = fleet.clone();
-            let call = again.clone();
+            let call = sent.clone();
             let shared = shared.clone();
             async move {
                 match call {
@@ -60,65 +108,50 @@ impl FaultyPorts {
             }
         };
 
-        let error = |code: &str, class: CallClass| {
-            let message = "injected fault".into();
-            Err(FleetError { call: name.into(), class, code: code.into(), message, request_id: None })
+        let refusal = |fault| Err(injected_error(api_action(&call), error_code(fault)));
+        let draw_fault = |ports: &Self| {
+            let fault = ports.draw_ec2_fault(&call);
+            if !matches!(fault, CallFault::None) {
+                ports.ec2_fails(Some(&call));
+            }
+            if matches!(fault, CallFault::Late(_) | CallFault::ResponseLost(..)) {
+                ports.shared.cluster.with(|w| ports.shared.checker(|c| c.response_is_lost(w, &call)));
+            }
+            fault
         };
 
-        let refusal = |wrong| {
-            let code = match wrong {
-                FaultKind::Capacity => "InsufficientInstanceCapacity",
-                FaultKind::Unsettled => "IncorrectInstanceState",
-                FaultKind::Unauthorized => "UnauthorizedOperation",
-                FaultKind::Credentials => "RequestExpired",
-                FaultKind::Permanent => "InvalidParameterValue",
-                FaultKind::ErrorAfterEffect | FaultKind::ErrorWithoutEffect => "InternalError",
-                _ => "RequestLimitExceeded",
-            };
-            error(code, classify(code))
-        };
-
-        let is_start = matches!(call, Call::StartInstance { .. });
-        let fault = |ports: &Self| {
-            if ports.life.is_cut(Side::Ec2) {
-                return CallFault::Refused(error("Unreachable", CallClass::Unknown));
-            }
-            if is_start && !ports.may_start && ports.shared.faulty.load(Ordering::SeqCst) {
-                return CallFault::Refused(error("UnauthorizedOperation", CallClass::Denied));
-            }
-            if ports.chance(|w| w.ec2_refused) {
-                let code = ports.draw(|r| r.pick(EC2_CODES)).expect("the list is not empty");
-                return CallFault::Refused(error(code, classify(code)));
-            }
-            if ports.chance(|w| w.ec2_response_lost) {
-                let after = ports.draw(|r| r.millis(1, 9000));
-                let code = ports.draw(|r| r.pick(UNKNOWN_OUTCOME_CODES)).expect("the list is not empty");
-                return CallFault::ResponseLost(error(code, classify(code)), after);
-            }
-            if ports.chance(|w| w.ec2_late) {
-                return CallFault::Late(ports.draw(|r| r.millis(1, 9900)));
-            }
-            CallFault::None
-        };
-
-        let what = call.clone();
-        let answer = self
-            .calls(Mutation::Call(call), effect, refusal, |ports| {
-                let fault = fault(ports);
-                if !matches!(fault, CallFault::None) {
-                    ports.ec2_fails(Some(&what));
-                }
-                if matches!(fault, CallFault::Late(_) | CallFault::ResponseLost(..)) {
-                    ports.shared.cluster.with(|w| ports.shared.checker(|c| c.response_is_lost(w, &what)));
-                }
-                fault
-            })
-            .await;
-
+        let answer = self.mutating_call(Mutation::Call(call.clone()), effect, refusal, draw_fault).await;
         if answer.is_err() {
-            self.ec2_fails(Some(&what));
+            self.ec2_fails(Some(&call));
         }
         answer
+    }
+
+    fn draw_ec2_fault(&self, call: &Call) -> CallFault<Result<Done, FleetError>> {
+        let error = |code| injected_error(api_action(call), code);
+        if self.process.is_cut(Side::Ec2) {
+            return CallFault::Refused(Err(FleetError { class: CallClass::Unknown, ..error("Unreachable") }));
+        }
+
+        let is_start = matches!(call, Call::StartInstance { .. });
+        if is_start && !self.may_start && self.shared.faulty.load(Ordering::SeqCst) {
+            return CallFault::Refused(Err(FleetError { class: CallClass::Denied, ..error("UnauthorizedOperation") }));
+        }
+
+        if self.chance(|wire| wire.ec2_refused) {
+            return CallFault::Refused(Err(error(self.draw_code(EC2_CODES))));
+        }
+        if let Some(after) = self.chance_of_delay(|wire| wire.ec2_response_lost, 1, 9000) {
+            return CallFault::ResponseLost(Err(error(self.draw_code(UNKNOWN_OUTCOME_CODES))), after);
+        }
+        if let Some(after) = self.chance_of_delay(|wire| wire.ec2_late, 1, 9900) {
+            return CallFault::Late(after);
+        }
+        CallFault::None
+    }
+
+    fn draw_code(&self, codes: &[&'static str]) -> &'static str {
+        self.draw(|r| r.pick(codes)).expect("the list is not empty")
     }
 
     /// Changes a capacity reservation or an Auto Scaling group, with faults.
@@ -131,27 +164,18 @@ impl FaultyPorts {
         let planned = self.before_action(&what).await;
         self.shared.observe(|checker, world| check(checker, world.now()));
 
-        let fails = |code: &str| {
-            Err(FleetError {
-                call: "a call".into(),
-                class: classify(code),
-                code: code.into(),
-                message: "injected fault".into(),
-                request_id: None,
-            })
-        };
-
-        if self.life.is_cut(Side::Ec2) {
+        let fails = |code: &str| Err(injected_error("a call", code));
+        if self.process.is_cut(Side::Ec2) {
             return self.deliver(fails("Unreachable")).await;
         }
 
-        if self.chance(|w| w.ec2_refused) {
-            let code = self.draw(|r| r.pick(EC2_CODES)).expect("the list is not empty");
+        if self.chance(|wire| wire.ec2_refused) {
+            let code = self.draw_code(EC2_CODES);
             self.shared.note(format_args!("refused: {what}"));
             return self.deliver(fails(code)).await;
         }
 
-        let late = self.chance(|w| w.ec2_late).then(|| self.draw(|r| r.millis(1, 9900)));
+        let late = self.chance_of_delay(|wire| wire.ec2_late, 1, 9900);
         let late = if planned == Some(FaultKind::CrashDuring) { Some(IN_FLIGHT) } else { late };
         let effect = effect();
         let shared = self.shared.clone();
@@ -170,9 +194,11 @@ impl FaultyPorts {
 
         let answer = done.await.expect("a call does not panic");
         self.crash_point(FaultKind::CrashAfter, planned).await;
-        let is_lost = self.chance(|w| w.ec2_response_lost);
-        let lost = || fails(self.draw(|r| r.pick(UNKNOWN_OUTCOME_CODES)).expect("the list is not empty"));
-        self.deliver(if is_lost { lost() } else { answer }).await
+
+        if self.chance(|wire| wire.ec2_response_lost) {
+            return self.deliver(fails(self.draw_code(UNKNOWN_OUTCOME_CODES))).await;
+        }
+        self.deliver(answer).await
     }
 
     /// Reports to the checker that an EC2 request failed or had an unknown outcome.
@@ -196,8 +222,10 @@ impl wrapper::FleetWrapper for FaultyPorts {
     }
 
     fn account(&self) -> AwsAccount {
-        let wrong = self.shared.noticed_since(Hazard::WrongAccount(self.life.slot()), Bug::IgnoresTheAccount);
-        AwsAccount { configured: Some("1".into()), found: Some(wrong.map_or("1", |_| "2").into()) }
+        let hazard = Hazard::WrongAccount(self.process.slot());
+        let is_wrong = self.shared.noticed_since(hazard, Bug::IgnoresTheAccount).is_some();
+        let found = if is_wrong { "2" } else { "1" };
+        AwsAccount { configured: Some("1".into()), found: Some(found.into()) }
     }
 
     fn credentials_state(&self) -> CredentialsState {
@@ -215,22 +243,15 @@ impl wrapper::FleetWrapper for FaultyPorts {
     }
 
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
-        let failure = |code: &str| FleetError {
-            call: "DescribeInstances".into(),
-            class: classify(code),
-            code: code.into(),
-            message: "injected fault".into(),
-            request_id: None,
-        };
-        if self.life.is_cut(Side::Ec2) {
-            sleep(Duration::from_secs(10)).await;
+        let failure = |code| injected_error("DescribeInstances", code);
+        if self.process.is_cut(Side::Ec2) {
+            sleep(READ_TIMEOUT).await;
             return Err(FleetError { class: CallClass::Unknown, ..failure("Timeout") });
         }
 
-        if self.chance(|w| w.describe_fails) {
+        if self.chance(|wire| wire.describe_fails) {
             self.ec2_fails(None);
-            let code = self.draw(|r| r.pick(&["RequestLimitExceeded", "InternalError", "UnauthorizedOperation"]));
-            return Err(failure(code.expect("the list is not empty")));
+            return Err(failure(self.draw_code(&["RequestLimitExceeded", "InternalError", "UnauthorizedOperation"])));
         }
 
         let mut answer = self.fleet.describe(ids).await.inspect_err(|_| self.ec2_fails(None))?;
@@ -239,24 +260,14 @@ impl wrapper::FleetWrapper for FaultyPorts {
             bug.describe(self, &mut answer);
         }
 
-        let now = Instant::now();
-        let stale = self.chance(|w| w.describe_stale).then(|| self.draw(|r| r.millis(0, 10_000)));
-        if stale.is_some() {
+        let stale_age = self.chance_of_delay(|wire| wire.describe_stale, 0, STALE_FOR.as_millis() as u64);
+        remember(&self.described, answer.clone());
+        if let Some(age) = stale_age {
             self.ec2_fails(None);
+            answer = oldest_within(&self.described, age);
         }
 
-        {
-            let mut kept = self.described.lock().unwrap();
-            kept.retain(|(at, _)| now.duration_since(*at) <= Duration::from_secs(10));
-            kept.push((now, answer.clone()));
-            if let Some(age) = stale
-                && let Some((_, old)) = kept.iter().find(|(at, _)| now.duration_since(*at) <= age)
-            {
-                answer.clone_from(old);
-            }
-        }
-
-        if self.chance(|w| w.describe_misses) && !answer.is_empty() {
+        if self.chance(|wire| wire.describe_misses) && !answer.is_empty() {
             let at = self.draw(|r| r.below(answer.len() as u64)) as usize;
             answer.remove(at);
             self.ec2_fails(None);
@@ -264,8 +275,8 @@ impl wrapper::FleetWrapper for FaultyPorts {
         Ok(self.deliver(answer).await)
     }
 
-    async fn find(&self, w: &Wanted) -> Result<Vec<Instance>, FleetError> {
-        let mut answer = self.fleet.find(w).await;
+    async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
+        let mut answer = self.fleet.find(wanted).await;
         // The guard finds stopped nodes with this call, and cannot start one while EC2 refuses its credentials.
         if answer.as_ref().is_err_and(|error| error.class == CallClass::Unauthenticated) {
             self.ec2_fails(None);
@@ -338,11 +349,12 @@ impl wrapper::FleetWrapper for FaultyPorts {
         let fleet = self.fleet.clone();
         let place = place.clone();
         let what = format!("reserve capacity for {} as {}", place.instance, place.instance_type);
-        let me = self.life.incarnation;
+        let me = self.process.incarnation;
         let tag = place.tag.clone();
         let shared = self.shared.clone();
         let effect = || async move {
             let answer = fleet.reserve(&place).await;
+            // Let the checker see the new reservation.
             shared.observe(|_, _| ());
             answer
         };
@@ -350,17 +362,15 @@ impl wrapper::FleetWrapper for FaultyPorts {
     }
 
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
-        let fails = self.life.is_cut(Side::Ec2) || self.chance(|w| w.describe_fails);
-        if fails {
-            return self
-                .deliver(Err(FleetError {
-                    call: "DescribeCapacityReservations".into(),
-                    class: CallClass::Unknown,
-                    code: "InternalError".into(),
-                    message: "no".into(),
-                    request_id: None,
-                }))
-                .await;
+        if self.process.is_cut(Side::Ec2) || self.chance(|wire| wire.describe_fails) {
+            let error = FleetError {
+                call: "DescribeCapacityReservations".into(),
+                class: CallClass::Unknown,
+                code: "InternalError".into(),
+                message: "no".into(),
+                request_id: None,
+            };
+            return self.deliver(Err(error)).await;
         }
 
         let mut answer = self.fleet.reserved(update).await?;
@@ -368,16 +378,10 @@ impl wrapper::FleetWrapper for FaultyPorts {
             bug.reserved(self, &mut answer);
         }
 
-        let now = Instant::now();
-        let is_stale = self.chance(|w| w.describe_stale);
-        let age = if is_stale { self.draw(|r| r.millis(0, 10_000)) } else { Duration::ZERO };
-        let then = {
-            let mut kept = self.reserved.lock().unwrap();
-            kept.retain(|(at, _)| now.duration_since(*at) <= Duration::from_secs(10));
-            kept.push((now, answer));
-            kept.iter().find(|(at, _)| now.duration_since(*at) <= age).map(|(_, there)| there.clone())
-        };
-        self.deliver(Ok(then.expect("the current list was just added"))).await
+        let stale_age = self.chance_of_delay(|wire| wire.describe_stale, 0, STALE_FOR.as_millis() as u64);
+        remember(&self.reserved, answer);
+        let answer = oldest_within(&self.reserved, stale_age.unwrap_or_default());
+        self.deliver(Ok(answer)).await
     }
 
     async fn cancel_reservation(&self, id: &str) -> Result<Done, FleetError> {
@@ -387,7 +391,7 @@ impl wrapper::FleetWrapper for FaultyPorts {
 
         let fleet = self.fleet.clone();
         let id = id.to_owned();
-        let me = self.life.incarnation;
+        let me = self.process.incarnation;
         self.other_aws_call(
             format!("cancel {id}"),
             |checker, now| checker.releases(now, me),
@@ -405,11 +409,11 @@ impl wrapper::FleetWrapper for FaultyPorts {
     }
 
     async fn suspend_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
-        self.group_call(true, group, processes).await
+        self.group_call(GroupChange::Suspend, group, processes).await
     }
 
     async fn resume_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
-        self.group_call(false, group, processes).await
+        self.group_call(GroupChange::Resume, group, processes).await
     }
 
     async fn target_states(&self, balancer: &LoadBalancer) -> Result<TargetStates, FleetError> {

@@ -20,22 +20,37 @@ use crate::bugs::Bug;
 use crate::preconditions::Hazard;
 use crate::scenario::{FaultKind, Side};
 
+/// The error of a request to which the node has not responded in time.
+pub fn timed_out(node: &Address) -> NodeError {
+    NodeError::TimedOut { node: node.clone(), after_ms: 3000 }
+}
+
+/// Waits for as long as a request takes to time out.
+async fn time_out<T>(node: &Address) -> Result<T, NodeError> {
+    sleep(Duration::from_secs(3)).await;
+    Err(timed_out(node))
+}
+
 impl FaultyPorts {
+    /// The index of the node with this address.
+    pub fn node_at(&self, address: &Address) -> Option<usize> {
+        self.shared.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == address))
+    }
+
     fn index_of(&self, node: &Address) -> usize {
-        let found = self.shared.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
-        found.expect("a node of the cluster")
+        self.node_at(node).expect("a node of the cluster")
     }
 
     fn is_cut_from(&self, node: &Address) -> bool {
-        self.life.is_cut(Side::Nodes) || self.shared.checker(|c| c.is_unreachable_at(node))
+        self.process.is_cut(Side::Nodes) || self.shared.checker(|c| c.is_unreachable_at(node))
     }
 
     async fn node_call(&self, node: &Address, call: Call) -> Result<(), NodeError> {
         let admin = self.admin.clone();
-        let again = call.clone();
+        let sent = call.clone();
         let effect = move || {
             let admin = admin.clone();
-            let call = again.clone();
+            let call = sent.clone();
             async move {
                 match call {
                     Call::SetPriority { address, priority } => admin.set_priority(&address, priority).await,
@@ -59,49 +74,43 @@ impl FaultyPorts {
         call: Mutation,
         effect: impl Fn() -> F + Send + 'static,
     ) -> Result<T, NodeError> {
-        let refusal = |wrong| {
-            let status = match wrong {
-                FaultKind::Unauthorized => 401,
-                FaultKind::Permanent => 404,
-                FaultKind::ErrorAfterEffect | FaultKind::ErrorWithoutEffect => 500,
-                _ => 503,
-            };
-            Err(NodeError::Status { node: node.clone(), what: "the call".into(), status })
+        let http_error = |status| Err(NodeError::Status { node: node.clone(), what: "the call".into(), status });
+        let refusal = |fault| match fault {
+            FaultKind::Unauthorized => http_error(401),
+            FaultKind::Permanent => http_error(404),
+            FaultKind::ErrorAfterEffect | FaultKind::ErrorWithoutEffect => http_error(500),
+            _ => http_error(503),
         };
-        self.calls(call, effect, refusal, |ports| {
-            let lost = || Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
+
+        let draw_fault = |ports: &Self| {
             if ports.is_cut_from(node) {
-                return CallFault::Refused(lost());
+                return CallFault::Refused(Err(timed_out(node)));
             }
-            if ports.chance(|w| w.node_call_refused) {
+            if ports.chance(|wire| wire.node_call_refused) {
                 let status = ports.draw(|r| r.pick(&[401, 404, 500, 503])).expect("the list is not empty");
-                return CallFault::Refused(Err(NodeError::Status {
-                    node: node.clone(),
-                    what: "the call".into(),
-                    status,
-                }));
+                return CallFault::Refused(http_error(status));
             }
-            if ports.chance(|w| w.node_call_response_lost) {
-                let after = ports.draw(|r| r.millis(1, 2900));
-                return CallFault::ResponseLost(lost(), after);
+            if let Some(after) = ports.chance_of_delay(|wire| wire.node_call_response_lost, 1, 2900) {
+                return CallFault::ResponseLost(Err(timed_out(node)), after);
             }
             CallFault::None
-        })
-        .await
+        };
+
+        self.mutating_call(call, effect, refusal, draw_fault).await
     }
 
+    /// Sends a request to a node. It may be lost, and its response may be slow.
     async fn node_request<T>(
         &self,
         node: &Address,
-        ask: impl Future<Output = Result<T, NodeError>>,
+        request: impl Future<Output = Result<T, NodeError>>,
     ) -> Result<T, NodeError> {
-        if self.is_cut_from(node) || self.chance(|w| w.node_lost) {
-            sleep(Duration::from_secs(3)).await;
-            return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
+        if self.is_cut_from(node) || self.chance(|wire| wire.node_lost) {
+            return time_out(node).await;
         }
-        let answer = ask.await;
-        if self.chance(|w| w.node_slow) {
-            let after = self.draw(|r| r.millis(1, 2900));
+
+        let answer = request.await;
+        if let Some(after) = self.chance_of_delay(|wire| wire.node_slow, 1, 2900) {
             sleep(after).await;
         }
         self.deliver(answer).await
@@ -111,12 +120,12 @@ impl FaultyPorts {
     async fn workload_request<T>(
         &self,
         node: &Address,
-        ask: impl Future<Output = Result<T, NodeError>>,
+        request: impl Future<Output = Result<T, NodeError>>,
     ) -> Result<T, NodeError> {
         if self.shared.cluster.with(|w| w.has_subscription_groups()) {
-            self.node_request(node, ask).await
+            self.node_request(node, request).await
         } else {
-            ask.await
+            request.await
         }
     }
 }
@@ -135,8 +144,9 @@ impl ClusterAdmin for FaultyPorts {
             None => answer,
         };
 
+        // Show a random other member as a leader.
         if let Ok(view) = &mut answer
-            && self.chance(|w| w.view_contradicts)
+            && self.chance(|wire| wire.view_contradicts)
             && let Some(at) = self.draw(|r| r.pick(&(0..view.members.len()).collect::<Vec<_>>()))
             && view.members[at].address != view.server
         {
@@ -165,10 +175,14 @@ impl ClusterAdmin for FaultyPorts {
         let answer = self.node_request(n, self.admin.cluster_size(n)).await;
         let (index, voters) =
             self.shared.cluster.with(|w| ((0..w.node_count()).find(|i| w.address(*i) == n), w.config().voters));
+
         // This response is never lost, because the checker can require a worker to act only on one that it received.
-        if index.and_then(|i| self.shared.noticed_since(Hazard::ClusterSize(i), Bug::ReadsClusterSizeOnce)).is_some() {
+        if let Some(index) = index
+            && self.shared.noticed_since(Hazard::ClusterSize(index), Bug::ReadsClusterSizeOnce).is_some()
+        {
             return Ok(Some(voters as u32 + 2));
         }
+
         match self.shared.bug {
             Some(bug) => bug.cluster_size(self, n, answer).await,
             None => answer,
@@ -206,8 +220,8 @@ impl ClusterAdmin for FaultyPorts {
     }
 
     async fn scavenge(&self, n: &Address) -> Result<Option<String>, NodeError> {
-        let runs = self.node_request(n, self.admin.scavenge(n)).await?;
-        Ok(if self.shared.bug == Some(Bug::LosesTheScavenge) { None } else { runs })
+        let running = self.node_request(n, self.admin.scavenge(n)).await?;
+        Ok(if self.shared.bug == Some(Bug::LosesTheScavenge) { None } else { running })
     }
 
     async fn start_scavenge(&self, n: &Address, how: &Scavenge, sync_only: bool) -> Result<String, NodeError> {
@@ -217,7 +231,7 @@ impl ClusterAdmin for FaultyPorts {
         let how = *how;
         let shared = self.shared.clone();
         let sync_only = sync_only || self.shared.bug == Some(Bug::CreatesNoScavengePoint);
-        self.mutating_node_request(n, Mutation::StartScavenge(index), move || {
+        let effect = move || {
             let admin = admin.clone();
             let node = node.clone();
             let shared = shared.clone();
@@ -226,14 +240,16 @@ impl ClusterAdmin for FaultyPorts {
                 shared.observe(|checker, world| checker.scavenge_begins(world, index, &id));
                 Ok(id)
             }
-        })
-        .await
-        .inspect(|id| self.shared.checker(|c| c.scavenge_acknowledged(id)))
+        };
+
+        let id = self.mutating_node_request(n, Mutation::StartScavenge(index), effect).await?;
+        self.shared.checker(|c| c.scavenge_acknowledged(&id));
+        Ok(id)
     }
 
     async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {
         let planned = self.before_action(&format!("stop the scavenge of {n}")).await;
-        let me = self.life.incarnation;
+        let me = self.process.incarnation;
         let index = self.index_of(n);
         self.shared.observe(|checker, world| checker.stops_scavenge(world.now(), me, index, id));
 
@@ -265,8 +281,7 @@ impl ClusterAdmin for FaultyPorts {
     /// received.
     async fn process_start(&self, n: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
         if self.is_cut_from(n) {
-            sleep(Duration::from_secs(3)).await;
-            return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
+            return time_out(n).await;
         }
 
         let answer = self.admin.process_start(n).await;
@@ -277,8 +292,7 @@ impl ClusterAdmin for FaultyPorts {
     /// No loss or extra delay is injected here, as in `process_start`.
     async fn disk(&self, n: &Address) -> Result<Option<Disk>, NodeError> {
         if self.is_cut_from(n) {
-            sleep(Duration::from_secs(3)).await;
-            return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
+            return time_out(n).await;
         }
 
         let answer = self.admin.disk(n).await;
@@ -292,15 +306,16 @@ impl ClusterAdmin for FaultyPorts {
 
     async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
         if self.is_cut_from(n) {
-            sleep(Duration::from_secs(3)).await;
-            return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
+            return time_out(n).await;
         }
-        let overlooks_loss = self.shared.bug == Some(Bug::OverlooksALostLicense);
-        self.deliver(self.admin.has_license(n).await).await.map(|is_licensed| is_licensed || overlooks_loss)
+
+        let answer = self.admin.has_license(n).await;
+        let is_licensed = self.deliver(answer).await?;
+        Ok(is_licensed || self.shared.bug == Some(Bug::OverlooksALostLicense))
     }
 
-    async fn set_priority(&self, n: &Address, p: i32) -> Result<(), NodeError> {
-        let call = Call::SetPriority { address: n.clone(), priority: p };
+    async fn set_priority(&self, n: &Address, priority: i32) -> Result<(), NodeError> {
+        let call = Call::SetPriority { address: n.clone(), priority };
         match self.shared.bug {
             Some(bug) if bug.forgets(&call) => Ok(()),
             Some(_) | None => self.node_call(n, call).await,
@@ -311,7 +326,7 @@ impl ClusterAdmin for FaultyPorts {
         self.node_call(n, Call::Resign { address: n.clone() }).await
     }
 
-    async fn resolve(&self, h: &str) -> Result<Vec<IpAddr>, NodeError> {
-        self.admin.resolve(h).await
+    async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError> {
+        self.admin.resolve(host).await
     }
 }

@@ -15,7 +15,7 @@ use super::Shared;
 use crate::scenario::Side;
 
 /// Extends a fault to last at least `for_` from now, so overlapping faults end with the later one.
-fn lasts(until: &Mutex<Instant>, for_: Duration) {
+fn extend(until: &Mutex<Instant>, for_: Duration) {
     let mut until = until.lock().unwrap();
     *until = (*until).max(Instant::now() + for_);
 }
@@ -24,6 +24,7 @@ fn lasts(until: &Mutex<Instant>, for_: Duration) {
 pub struct WorkerProcess {
     pub incarnation: Incarnation,
     seed: u64,
+    /// Whether this is the session of an `apply`, and not a worker.
     pub is_session: bool,
     faults: Arc<ProcessFaults>,
     pub(super) random: Mutex<Random>,
@@ -50,6 +51,7 @@ impl WorkerProcess {
     }
 
     fn with(seed: u64, worker: usize, number: u32, is_session: bool, faults: Arc<ProcessFaults>) -> Arc<Self> {
+        // The id encodes the slot and the number, so that `slot` and the trace can recover them.
         let incarnation = Incarnation(uuid::Uuid::from_u128(((worker as u128 + 1) << 16) | u128::from(number)));
         let random = Mutex::new(Random::named(seed, &format!("wire {worker} {number}")));
         Arc::new(Self { incarnation, seed, is_session, faults, random })
@@ -75,7 +77,9 @@ pub struct ProcessFaults {
     pub died: Notify,
     pub(super) paused_until: Mutex<Instant>,
     pub sleeps: Mutex<crate::sleeps::Sleeps>,
+    /// Indexed by [`Side`].
     cut_until: [Mutex<Option<Instant>>; 3],
+    /// Until when its subscription delivers nothing.
     pub(super) silent_until: Mutex<Instant>,
     pub(super) healed: Notify,
 }
@@ -91,7 +95,7 @@ impl ProcessFaults {
     }
 
     pub fn pause(&self, for_: Duration) {
-        lasts(&self.paused_until, for_);
+        extend(&self.paused_until, for_);
     }
 
     pub fn cut_off(&self, side: Side, for_: Duration) {
@@ -100,7 +104,7 @@ impl ProcessFaults {
     }
 
     pub fn silence(&self, for_: Duration) {
-        lasts(&self.silent_until, for_);
+        extend(&self.silent_until, for_);
     }
 
     /// Ends all faults of this process.
@@ -126,6 +130,7 @@ impl ProcessFaults {
         self.was_cut(side, Duration::ZERO)
     }
 
+    /// Whether it is cut off, or was until less than `within` ago.
     pub fn was_cut(&self, side: Side, within: Duration) -> bool {
         self.cut_until[side as usize].lock().unwrap().is_some_and(|until| until + within > Instant::now())
     }
@@ -134,19 +139,20 @@ impl ProcessFaults {
 /// The worker's clock: monotonic time that excludes its machine's sleeps, and a wall clock that can be stepped.
 pub struct SteppedClock {
     pub shared: Arc<Shared>,
-    pub life: Arc<WorkerProcess>,
+    pub process: Arc<WorkerProcess>,
     pub inner: SystemClock,
 }
 
 impl Clock for SteppedClock {
     fn now(&self) -> Moment {
         let elapsed = self.inner.now().0;
-        Moment(elapsed.saturating_sub(self.life.sleeps.lock().unwrap().total_since(Instant::now() - elapsed)))
+        let slept = self.process.sleeps.lock().unwrap().total_since(Instant::now() - elapsed);
+        Moment(elapsed.saturating_sub(slept))
     }
 
     fn wall(&self) -> jiff::Timestamp {
-        let off = jiff::SignedDuration::from_secs(*self.shared.clock_offset.lock().unwrap());
+        let offset = jiff::SignedDuration::from_secs(*self.shared.clock_offset.lock().unwrap());
         // A timer that fires during a sleep must not reveal it.
-        self.inner.wall() + off - self.life.sleeps.lock().unwrap().current().unwrap_or_default()
+        self.inner.wall() + offset - self.process.sleeps.lock().unwrap().current().unwrap_or_default()
     }
 }

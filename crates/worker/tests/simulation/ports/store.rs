@@ -11,7 +11,7 @@ use esdb_rollout_core::ports::{
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::FaultyPorts;
+use super::{FaultyPorts, WorkerProcess};
 use crate::bugs::Bug;
 use crate::invariants::{StoreRequest, who};
 use crate::scenario::{FaultKind, Side, Site};
@@ -26,56 +26,67 @@ const DENIED_AFTER: Duration = Duration::from_millis(700);
 const APPENDS_LATE: Duration = Duration::from_secs(12);
 
 impl FaultyPorts {
-    fn of_update(stream: &StreamName) -> Option<uuid::Uuid> {
-        stream.as_str().strip_prefix("clusterUpdate-").and_then(|u| u.parse().ok())
+    /// The update whose stream this is.
+    fn update_of(stream: &StreamName) -> Option<uuid::Uuid> {
+        stream.as_str().strip_prefix("clusterUpdate-").and_then(|id| id.parse().ok())
     }
 
-    fn acknowledged(&self, stream: &StreamName) {
-        if let Some(update) = Self::of_update(stream) {
+    /// Reports to the checker that the event store has responded about an update's stream.
+    fn report_contact(&self, stream: &StreamName) {
+        if let Some(update) = Self::update_of(stream) {
             let now = self.shared.cluster.with(|w| w.now());
-            self.shared.checker(|c| c.acknowledges(self.life.incarnation, update, now));
+            self.shared.checker(|c| c.acknowledges(self.process.incarnation, update, now));
         }
     }
 
-    /// Reports to the checker that a heartbeat, or an append to an update's stream, has returned.
-    fn came_back(&self, stream: &StreamName, taken: bool, after: Duration) {
-        if let Some(update) = Self::of_update(stream) {
+    /// Reports to the checker how long a heartbeat, or an append to an update's stream, took. `None` is a failure.
+    fn report_append_time(&self, stream: &StreamName, took: Option<Duration>) {
+        if let Some(update) = Self::update_of(stream) {
             let now = self.shared.cluster.with(|w| w.now());
-            self.shared.checker(|c| c.writes(self.life.incarnation, update, now, taken.then_some(after)));
+            self.shared.checker(|c| c.writes(self.process.incarnation, update, now, took));
         } else if stream.as_str().starts_with("updateWorker-") {
             let now = self.shared.cluster.with(|w| w.now());
-            self.shared.checker(|c| c.beats(self.life.incarnation, now, taken.then_some(after)));
+            self.shared.checker(|c| c.beats(self.process.incarnation, now, took));
         }
     }
 
-    fn served(&self, asked: StoreRequest, served: bool) {
-        self.shared.checker(|c| c.answers(self.life.incarnation, asked, served));
+    /// Reports to the checker whether the event store has served a request.
+    fn report_served(&self, request: StoreRequest, is_served: bool) {
+        self.shared.checker(|c| c.answers(self.process.incarnation, request, is_served));
     }
 
-    fn counted(stream: &StreamName) -> bool {
-        ["clusterUpdate-", "updatedCluster-", "updateWorkerCheckpoint"].iter().any(|of| stream.as_str().starts_with(of))
+    /// Whether an append to this stream is a [`Site::Append`], at which the worker can crash.
+    fn is_fault_site(stream: &StreamName) -> bool {
+        let prefixes = ["clusterUpdate-", "updatedCluster-", "updateWorkerCheckpoint"];
+        prefixes.iter().any(|prefix| stream.as_str().starts_with(prefix))
     }
 
-    async fn read_fails<T>(&self, what: &str) -> Result<(), Result<T, ReadError>> {
-        if self.life.is_cut(Side::Store) {
-            sleep(Duration::from_secs(5)).await;
-        } else if self.shared.denies_reads() {
-            self.served(StoreRequest::Read, false);
+    /// If a fault affects this read, waits for as long as it takes to fail, and returns its error.
+    async fn read_fault(&self, what: &str) -> Option<ReadError> {
+        let unavailable = || ReadError::Unavailable { what: what.to_owned(), found: "no response".into() };
+        if self.process.is_cut(Side::Store) {
+            sleep(CALL_BUDGET).await;
+            return Some(unavailable());
+        }
+
+        if self.shared.denies_reads() {
+            self.report_served(StoreRequest::Read, false);
             sleep(DENIED_AFTER).await;
-            return Err(Err(ReadError::Denied { what: what.to_owned(), found: "access denied".into() }));
-        } else if self.chance(|w| w.read_lost) {
-            self.served(StoreRequest::Read, false);
-            let now = self.shared.cluster.with(|w| w.now());
-            let after = self.draw(|r| r.millis(1, 5000));
-            self.shared.checker(|c| c.read_fails(self.life.incarnation, now, after));
-            sleep(after).await;
-        } else {
-            return Ok(());
+            return Some(ReadError::Denied { what: what.to_owned(), found: "access denied".into() });
         }
-        Err(Err(ReadError::Unavailable { what: what.to_owned(), found: "no response".into() }))
+
+        if let Some(after) = self.chance_of_delay(|wire| wire.read_lost, 1, 5000) {
+            self.report_served(StoreRequest::Read, false);
+            let now = self.shared.cluster.with(|w| w.now());
+            self.shared.checker(|c| c.read_fails(self.process.incarnation, now, after));
+            sleep(after).await;
+            return Some(unavailable());
+        }
+        None
     }
 
-    async fn appended(
+    /// Appends with the usual faults but without the injected bug.
+    pub async fn append_without_bug(
         &self,
         stream: &StreamName,
         expected: Expected,
@@ -83,9 +94,12 @@ impl FaultyPorts {
     ) -> Result<Appended, AppendError> {
         let unknown = || AppendError::Unknown { stream: stream.clone(), found: "no response".into() };
         let now = self.shared.cluster.with(|w| w.now());
-        self.shared.checker(|c| events.iter().for_each(|e| c.sends(e.id, &e.event_type, self.life.incarnation, now)));
-        if self.life.is_cut(Side::Store) {
-            sleep(Duration::from_secs(5)).await;
+        self.shared
+            .checker(|c| events.iter().for_each(|e| c.sends(e.id, &e.event_type, self.process.incarnation, now)));
+
+        // Faults that keep the append from arriving.
+        if self.process.is_cut(Side::Store) {
+            sleep(CALL_BUDGET).await;
             return Err(AppendError::Unavailable { stream: stream.clone(), found: "no response".into() });
         }
 
@@ -94,63 +108,37 @@ impl FaultyPorts {
             return Err(AppendError::Denied { stream: stream.clone(), found: "access denied".into() });
         }
 
-        let planned = if Self::counted(stream) { self.shared.plan(Site::Append) } else { None };
+        let planned = if Self::is_fault_site(stream) { self.shared.plan(Site::Append) } else { None };
         match planned {
             Some(FaultKind::CrashBefore) => self.die("before an append").await,
             Some(FaultKind::RequestLost) => {
-                sleep(Duration::from_secs(5)).await;
+                sleep(CALL_BUDGET).await;
                 return Err(unknown());
             }
             Some(_) | None => {}
         }
 
-        if self.chance(|w| w.append_lost) {
-            let after = self.draw(|r| r.millis(1, 5000));
+        if let Some(after) = self.chance_of_delay(|wire| wire.append_lost, 1, 5000) {
             sleep(after).await;
             return Err(unknown());
         }
 
-        let slow = *self.shared.appends_take.lock().unwrap();
-        let slow = match slow {
-            Some(least) if self.shared.faulty.load(Ordering::SeqCst) => {
-                Some(self.draw(|r| r.millis(least.as_millis() as u64, 2 * least.as_millis() as u64)))
-            }
-            Some(_) | None => None,
+        // Faults that delay or repeat it.
+        let slow = self.draw_slow_append();
+        let late = self.chance_of_delay(|wire| wire.append_late, 1, APPENDS_LATE.as_millis() as u64);
+        let late = if planned == Some(FaultKind::Late) { Some(Duration::from_secs(7)) } else { late };
+        let repeats_after = match planned {
+            Some(FaultKind::Twice(after)) => Some(Duration::from_millis(after)),
+            Some(_) | None => self.chance(|wire| wire.append_twice).then_some(Duration::ZERO),
         };
 
         // An append that was sent arrives even if the sender crashes.
-        let log = self.log.clone();
-        let to = stream.clone();
-        let ports = self.clone();
-        let late = self.chance(|w| w.append_late).then(|| self.draw(|r| r.millis(1, APPENDS_LATE.as_millis() as u64)));
-        let late = if planned == Some(FaultKind::Late) { Some(Duration::from_secs(7)) } else { late };
-        let again = match planned {
-            Some(FaultKind::Twice(after)) => Some(Duration::from_millis(after)),
-            Some(_) | None => self.chance(|w| w.append_twice).then_some(Duration::ZERO),
-        };
+        let arrives_after = late.or(slow).unwrap_or_default();
+        let sent = tokio::spawn(self.clone().transmit(stream.clone(), expected, events, arrives_after, repeats_after));
 
-        let sent = tokio::spawn(async move {
-            sleep(late.or(slow).unwrap_or_default()).await;
-            let first = log.append(&to, expected, events.clone()).await;
-            if let Some(after) = again {
-                let once_more = async move {
-                    let again = log.append(&to, expected, events).await;
-                    ports.shared.note(format_args!("sent twice: {again:?}"));
-                };
-                if after.is_zero() {
-                    once_more.await;
-                } else {
-                    tokio::spawn(async move {
-                        sleep(after).await;
-                        once_more.await;
-                    });
-                }
-            }
-            first
-        });
-
+        // Faults of its response.
         if late.is_some() {
-            sleep(Duration::from_secs(5)).await;
+            sleep(CALL_BUDGET).await;
             return Err(unknown());
         }
 
@@ -159,32 +147,60 @@ impl FaultyPorts {
         match planned {
             Some(FaultKind::CrashAfter) => self.die("after an append").await,
             Some(FaultKind::ResponseLost) => {
-                sleep(Duration::from_secs(5)).await;
+                sleep(CALL_BUDGET).await;
                 return Err(unknown());
             }
             Some(_) | None => {}
         }
 
-        if self.chance(|w| w.append_response_lost) {
-            let after = self.draw(|r| r.millis(1, 4000));
+        if let Some(after) = self.chance_of_delay(|wire| wire.append_response_lost, 1, 4000) {
             sleep(after).await;
             return Err(unknown());
         }
 
         if answer.is_ok() {
-            self.acknowledged(stream);
+            self.report_contact(stream);
         }
         answer
     }
 
-    /// Appends with the usual faults but without the injected bug.
-    pub async fn append_without_bug(
-        &self,
-        s: &StreamName,
-        e: Expected,
-        v: Vec<NewEvent>,
+    /// How long an append takes, if the event store is slow.
+    fn draw_slow_append(&self) -> Option<Duration> {
+        let least = (*self.shared.appends_take.lock().unwrap())?;
+        if !self.shared.faulty.load(Ordering::SeqCst) {
+            return None;
+        }
+
+        let least = least.as_millis() as u64;
+        Some(self.draw(|r| r.millis(least, 2 * least)))
+    }
+
+    /// Delivers an append to the event store, once or twice. Returns the response to the first delivery.
+    async fn transmit(
+        self,
+        stream: StreamName,
+        expected: Expected,
+        events: Vec<NewEvent>,
+        arrives_after: Duration,
+        repeats_after: Option<Duration>,
     ) -> Result<Appended, AppendError> {
-        self.appended(s, e, v).await
+        sleep(arrives_after).await;
+        let first = self.log.append(&stream, expected, events.clone()).await;
+        let Some(repeats_after) = repeats_after else { return first };
+
+        let repeat = async move {
+            let second = self.log.append(&stream, expected, events).await;
+            self.shared.note(format_args!("sent twice: {second:?}"));
+        };
+        if repeats_after.is_zero() {
+            repeat.await;
+        } else {
+            tokio::spawn(async move {
+                sleep(repeats_after).await;
+                repeat.await;
+            });
+        }
+        first
     }
 }
 
@@ -193,21 +209,26 @@ impl wrapper::LogWrapper for FaultyPorts {
         &*self.log
     }
 
-    async fn append(&self, s: &StreamName, e: Expected, v: Vec<NewEvent>) -> Result<Appended, AppendError> {
-        let kinds: Vec<String> = v.iter().map(|e| e.event_type.clone()).collect();
+    async fn append(
+        &self,
+        stream: &StreamName,
+        expected: Expected,
+        events: Vec<NewEvent>,
+    ) -> Result<Appended, AppendError> {
+        let kinds: Vec<String> = events.iter().map(|e| e.event_type.clone()).collect();
         let sent = Instant::now();
-        if Self::counted(s) {
+        if Self::is_fault_site(stream) {
             self.may_die(&format!("before {}", kinds.join("+"))).await;
         }
 
         let answer = match self.shared.bug {
-            Some(bug) => bug.append(self, s, e, v).await,
-            None => self.appended(s, e, v).await,
+            Some(bug) => bug.append(self, stream, expected, events).await,
+            None => self.append_without_bug(stream, expected, events).await,
         };
 
-        if Self::counted(s) {
+        if Self::is_fault_site(stream) {
             if let Err(error) = &answer {
-                self.shared.note(format_args!("{}: {}: {error}", who(self.life.incarnation), kinds.join("+")));
+                self.shared.note(format_args!("{}: {}: {error}", who(self.process.incarnation), kinds.join("+")));
             }
             self.may_die(&format!("after {}", kinds.join("+"))).await;
         }
@@ -216,25 +237,26 @@ impl wrapper::LogWrapper for FaultyPorts {
 
         // The cancellation that a superseding request appends does not come from the update's driver.
         if kinds != ["CancelRequested"] {
-            self.came_back(s, answer.is_ok(), sent.elapsed());
+            let took = if answer.is_ok() { Some(sent.elapsed()) } else { None };
+            self.report_append_time(stream, took);
         }
 
         // A conflict does not count as served, because the conflicting event may never be committed.
-        self.served(StoreRequest::Append, answer.is_ok());
+        self.report_served(StoreRequest::Append, answer.is_ok());
         answer
     }
 
-    async fn read(&self, s: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
-        if let Err(failed) = self.read_fails(s.as_str()).await {
-            return self.deliver(failed).await;
+    async fn read(&self, stream: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        if let Some(error) = self.read_fault(stream.as_str()).await {
+            return self.deliver(Err(error)).await;
         }
 
-        let mut answer = self.log.read(s, from, max).await;
+        let mut answer = self.log.read(stream, from, max).await;
 
         // Only the driver's reads count, and those are incremental. A read from revision 0 comes from the handling of a
         // command.
         if answer.is_ok() && from > Revision(0) {
-            self.acknowledged(s);
+            self.report_contact(stream);
         }
 
         if let (Some(bug), Ok(events)) = (self.shared.bug, &mut answer) {
@@ -242,7 +264,7 @@ impl wrapper::LogWrapper for FaultyPorts {
             for event in events {
                 event.id = own_ids.get(&event.id).copied().unwrap_or(event.id);
                 bug.reads(event);
-                if self.life.is_session {
+                if self.process.is_session {
                     bug.session_reads(event);
                 }
             }
@@ -250,20 +272,20 @@ impl wrapper::LogWrapper for FaultyPorts {
         self.deliver(answer).await
     }
 
-    async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
-        if let Some(heartbeat) = self.shared.bug.and_then(|bug| bug.invents_heartbeat(self, s)) {
+    async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
+        if let Some(heartbeat) = self.shared.bug.and_then(|bug| bug.invents_heartbeat(self, stream)) {
             return Ok(Some(heartbeat));
         }
 
-        if let Err(failed) = self.read_fails(s.as_str()).await {
-            return self.deliver(failed).await;
+        if let Some(error) = self.read_fault(stream.as_str()).await {
+            return self.deliver(Err(error)).await;
         }
 
-        let mut answer = self.log.read_last(s).await;
+        let mut answer = self.log.read_last(stream).await;
         if let (Some(bug), Ok(Some(event))) = (self.shared.bug, &mut answer) {
-            bug.reads_last(self, s, event);
+            bug.reads_last(self, stream, event);
         }
-        self.served(StoreRequest::Read, answer.is_ok());
+        self.report_served(StoreRequest::Read, answer.is_ok());
         self.deliver(answer).await
     }
 
@@ -272,33 +294,24 @@ impl wrapper::LogWrapper for FaultyPorts {
             return Err(ReadError::Denied { what: "$all".into(), found: "access denied".into() });
         }
         let answer = self.log.end_of_log().await;
-        self.served(StoreRequest::Read, answer.is_ok());
+        self.report_served(StoreRequest::Read, answer.is_ok());
         answer
     }
 
-    async fn subscribe(&self, from: StartFrom, p: &[&str]) -> mpsc::Receiver<Feed> {
-        let mut inner = self.log.subscribe(from, p).await;
-        let (to, feed) = mpsc::channel(64);
-        let life = self.life.clone();
+    async fn subscribe(&self, from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed> {
+        let mut inner = self.log.subscribe(from, prefixes).await;
+        let (sender, feed) = mpsc::channel(64);
+        let process = self.process.clone();
         tokio::spawn(async move {
             loop {
                 let item = tokio::select! {
                     item = inner.recv() => item,
-                    () = to.closed() => None,
+                    () = sender.closed() => None,
                 };
-
                 let Some(item) = item else { return };
-                loop {
-                    let until = *life.silent_until.lock().unwrap();
-                    let now = Instant::now();
-                    if until <= now {
-                        break;
-                    }
-                    // Sleep in steps, because a repair can end the silence early.
-                    sleep_until(until.min(now + Duration::from_secs(1))).await;
-                }
 
-                if to.send(item).await.is_err() {
+                wait_out_silence(&process).await;
+                if sender.send(item).await.is_err() {
                     return;
                 }
             }
@@ -306,25 +319,25 @@ impl wrapper::LogWrapper for FaultyPorts {
         feed
     }
 
-    async fn set_max_count(&self, s: &StreamName, n: u64) -> Result<bool, AppendError> {
-        if self.life.is_cut(Side::Store) {
-            sleep(Duration::from_secs(5)).await;
-            return Err(AppendError::Unavailable { stream: s.clone(), found: "no response".into() });
+    async fn set_max_count(&self, stream: &StreamName, count: u64) -> Result<bool, AppendError> {
+        if self.process.is_cut(Side::Store) {
+            sleep(CALL_BUDGET).await;
+            return Err(AppendError::Unavailable { stream: stream.clone(), found: "no response".into() });
         }
-        let answer = self.log.set_max_count(s, n).await;
+        let answer = self.log.set_max_count(stream, count).await;
         self.deliver(answer).await
     }
 
-    async fn read_everywhere(&self, s: &StreamName) -> Vec<LocalRead> {
-        if self.life.is_cut(Side::Store) || self.shared.denies_reads() {
+    async fn read_everywhere(&self, stream: &StreamName) -> Vec<LocalRead> {
+        if self.process.is_cut(Side::Store) || self.shared.denies_reads() {
             return self.deliver(Vec::new()).await;
         }
-        let answer = self.log.read_everywhere(s).await;
+        let answer = self.log.read_everywhere(stream).await;
         self.deliver(answer).await
     }
 
     async fn probe(&self) -> StoreProbe {
-        if self.life.is_cut(Side::Store) {
+        if self.process.is_cut(Side::Store) {
             return self.deliver(StoreProbe { voters: 3, ..StoreProbe::default() }).await;
         }
         if self.shared.bug == Some(Bug::WaitsForTheStore) {
@@ -332,5 +345,18 @@ impl wrapper::LogWrapper for FaultyPorts {
         }
         let answer = self.log.probe().await;
         self.deliver(answer).await
+    }
+}
+
+/// Waits until the process's subscription delivers again.
+async fn wait_out_silence(process: &WorkerProcess) {
+    loop {
+        let until = *process.silent_until.lock().unwrap();
+        let now = Instant::now();
+        if until <= now {
+            return;
+        }
+        // Sleep in steps, because a repair can end the silence early.
+        sleep_until(until.min(now + Duration::from_secs(1))).await;
     }
 }

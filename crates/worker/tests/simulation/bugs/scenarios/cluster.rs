@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_sim::model::Fault;
 use esdb_rollout_sim::world::Shape;
 use serde_json::json;
@@ -45,10 +44,7 @@ pub fn slow_catch_up(seed: u64) -> Scenario {
 pub fn two_of_five_voters_are_down(seed: u64) -> Scenario {
     let mut s = Scenario::calm(seed);
     s.ask_voters = true;
-    s.world.voters = 5;
-    s.world.replicas = 0;
-    s.world.addresses = (1..=5).map(|n| Address::new(format!("10.0.1.{n}"), 2113)).collect();
-    s.world.names = (1..=5).map(|n| format!("esdb-{n}")).collect();
+    s.set_size(5, 0);
     s.acts = vec![(Duration::ZERO, Act::Exit(3)), (Duration::ZERO, Act::Exit(4))];
     s.worker_starts = vec![Duration::from_secs(20)];
     s.heal_at = Duration::from_secs(200);
@@ -74,9 +70,7 @@ pub fn voter_lags(seed: u64) -> Scenario {
 pub fn slow_boot(seed: u64) -> Scenario {
     let mut s = Scenario::calm(seed);
     s.world.boot = Duration::from_secs(120);
-    s.world.replicas = 0;
-    s.world.addresses.truncate(3);
-    s.world.names.truncate(3);
+    s.set_size(3, 0);
     s
 }
 

@@ -50,11 +50,11 @@ pub fn write_gap(seed: u64) -> Scenario {
 pub fn operator_on_call(bug: Bug, seed: u64) -> Scenario {
     let mut s = requesting(seed, json!({ "gates": ["afterFirst"] }));
     s.on_call_after = Some(Duration::ZERO);
-    s.acts.extend(match bug {
-        Bug::NeverParks => Some((10 * SECOND, Act::Breaks(LastingFault::Node(3, Damage::NeverBoots)))),
-        Bug::IgnoresTheCancellation => Some((60 * SECOND, Act::Command(Command::Cancel))),
-        _ => None,
-    });
+    match bug {
+        Bug::NeverParks => s.acts.push((10 * SECOND, Act::Breaks(LastingFault::Node(3, Damage::NeverBoots)))),
+        Bug::IgnoresTheCancellation => s.acts.push((60 * SECOND, Act::Command(Command::Cancel))),
+        _ => {}
+    }
     s
 }
 
