@@ -52,7 +52,10 @@ use uuid::Uuid;
 
 pub use canary::{canary_of, is_recovery};
 pub use entry::{Entry, is_rolling_back, operation, operation_of};
-use entry::{RESULTS, holder_of, may_give_up};
+use entry::{
+    RESULTS, answered_by, has_event, has_retry_of, holder_of, is_follow_up, may_give_up, plan_of, planned_member,
+    since_selection,
+};
 pub use exits::Exited;
 pub use gates::FREEZES;
 pub use hooks::{AFTER_NODE, BEFORE_NODE, WHILE_OUT};
@@ -98,6 +101,14 @@ pub struct Violation {
     pub what: String,
 }
 
+/// The first attempt to append an event.
+#[derive(Clone, Copy, Debug)]
+struct Sent {
+    at: Duration,
+    by: Incarnation,
+}
+
+/// The true state of a run, and the violations so far. A node is its index `n`, and the voters come first.
 #[derive(Debug)]
 pub struct Checker {
     voters: usize,
@@ -152,13 +163,14 @@ pub struct Checker {
     names: Vec<String>,
     instances: Vec<String>,
     addresses: Vec<String>,
+    /// How far the event store's log has been read.
     read_to: usize,
     pub histories: BTreeMap<Uuid, Vec<Entry>>,
     pub admissions: Vec<(String, Uuid)>,
     /// The active update, according to the committed events.
     pub active: Option<Uuid>,
     /// When each event was first sent, and by which worker.
-    sent: BTreeMap<Uuid, (Duration, Incarnation)>,
+    sent: BTreeMap<Uuid, Sent>,
     /// The intents whose call has been made.
     called: BTreeSet<Uuid>,
     /// When each worker last had a response to an append to an update's stream, or to its driver's read of it.
@@ -170,8 +182,8 @@ pub struct Checker {
     /// The same for each worker's heartbeats.
     heartbeats: BTreeMap<Incarnation, (StoreContact, bool)>,
     came_up: BTreeMap<Incarnation, Duration>,
-    /// When each of the scenario's workers was last running, and whether it is a standing one.
-    alive_at: BTreeMap<usize, (Duration, bool)>,
+    /// When the process in each of the scenario's worker slots was last running.
+    alive_at: BTreeMap<usize, exits::LastAlive>,
     /// The node on whose machine a worker runs.
     runs_on: BTreeMap<Incarnation, usize>,
     /// Whether some worker is able to act, and whether the active update's lease holder is alive.
@@ -197,6 +209,7 @@ pub struct Checker {
     caught_up_when_sent: BTreeMap<Uuid, Vec<Option<Duration>>>,
     /// Recent samples of the current leader's writer checkpoint.
     leader_writer: Vec<(Duration, i64)>,
+    /// The leader's process that those samples are from.
     led_last: Option<ProcessId>,
     /// Each step of the wall clock: its time, and the offset in seconds from then on.
     clock_offset: Vec<(Duration, i64)>,
@@ -286,6 +299,11 @@ impl Checker {
         self.lag_noticed_within = LAG_NOTICED_WITHIN_RELIABLY;
     }
 
+    fn polls_reliably(&self) -> bool {
+        self.noticed_within == NOTICED_WITHIN_RELIABLY
+    }
+
+    /// Adds a line to the trace.
     pub fn note(&mut self, at: Duration, what: impl std::fmt::Display) {
         let _ = writeln!(self.trace, "{:9.3} {what}", at.as_secs_f64());
     }
@@ -295,7 +313,7 @@ impl Checker {
         self.violations.push(Violation { rule, at, what });
     }
 
-    fn was_retried(&self, now: Duration) -> bool {
+    fn was_just_retried(&self, now: Duration) -> bool {
         self.retried_at.is_some_and(|at| now.saturating_sub(at) < MINUTE)
     }
 
@@ -304,28 +322,35 @@ impl Checker {
         holder_of(self.histories.get(&self.active?)?).map(Incarnation)
     }
 
-    pub fn clock_stepped(&mut self, at: Duration, off: i64) {
-        self.clock_offset.push((at, off));
+    /// Records that the wall clock is wrong by `offset` seconds from now on.
+    pub fn clock_stepped(&mut self, at: Duration, offset: i64) {
+        self.clock_offset.push((at, offset));
+    }
+
+    fn has_clock_stepped(&self) -> bool {
+        // The first entry is the start of the run.
+        self.clock_offset.len() > 1
+    }
+
+    fn was_clock_ever_wrong(&self) -> bool {
+        self.clock_offset.iter().any(|(_, offset)| *offset != 0)
     }
 
     /// The wall clock at `at`, or `None` within a second of a clock step.
     fn wall(&self, at: Duration) -> Option<jiff::Timestamp> {
-        let jumps = self.clock_offset.iter().skip(1).any(|(step, _)| at.abs_diff(*step) < Duration::from_secs(1));
-        let (_, off) = self.clock_offset.iter().rev().find(|(since, _)| *since <= at)?;
-        (!jumps).then(|| START + jiff::SignedDuration::from_secs(*off) + at)
+        let mut steps = self.clock_offset.iter().skip(1);
+        if steps.any(|(step, _)| at.abs_diff(*step) < Duration::from_secs(1)) {
+            return None;
+        }
+
+        let (_, offset) = self.clock_offset.iter().rfind(|(since, _)| *since <= at)?;
+        Some(START + jiff::SignedDuration::from_secs(*offset) + at)
     }
 
     /// Observes the cluster and the event store, and checks everything that has changed.
     pub fn observe(&mut self, cluster: &World, store: &World) {
         self.workloads.observe(cluster);
-        for reservation in cluster.reservations().into_iter().filter(|r| r.state == ReservationState::Active) {
-            self.reserved.insert(reservation.tag);
-            if reservation.is_free {
-                let kind = (reservation.instance_type.0, reservation.zone.unwrap_or_default());
-                self.free_at.insert(kind, cluster.now());
-            }
-        }
-
+        self.observe_reservations(cluster);
         self.observe_store_leader(cluster.now(), store);
         self.is_own_store = std::ptr::eq(cluster, store);
         self.observe_groups(cluster);
@@ -338,13 +363,24 @@ impl Checker {
         self.read(cluster, store);
     }
 
-    /// The current node, according to the committed events.
-    fn current_node(&self) -> Option<usize> {
-        let history = self.histories.get(&self.active?)?;
-        let last = history.iter().rev().find(|e| RESULTS.contains(&e.kind.as_str()) || e.kind == "NodeSelected")?;
-        self.names.iter().position(|name| last.kind == "NodeSelected" && name == last.text("node"))
+    /// Notes which reservations have become active, and which of them are unused.
+    fn observe_reservations(&mut self, w: &World) {
+        for reservation in w.reservations().into_iter().filter(|r| r.state == ReservationState::Active) {
+            self.reserved.insert(reservation.tag);
+            if reservation.is_free {
+                let type_and_zone = (reservation.instance_type.0, reservation.zone.unwrap_or_default());
+                self.free_at.insert(type_and_zone, w.now());
+            }
+        }
     }
 
+    /// The current node, according to the committed events.
+    fn current_node(&self) -> Option<usize> {
+        let last = self.history().iter().rfind(|e| e.is_one_of(RESULTS) || e.kind == "NodeSelected")?;
+        if last.kind == "NodeSelected" { self.node_of(last) } else { None }
+    }
+
+    /// The node that has this instance, or had it before a replacement.
     pub fn of_instance(&self, id: &str) -> Option<usize> {
         let had_it = |node: &NodeTruth| node.replacement.as_ref().is_some_and(|replacement| replacement.old.id.0 == id);
         self.instances.iter().position(|i| i == id).or_else(|| self.nodes.iter().position(had_it))
@@ -355,14 +391,16 @@ impl Checker {
     }
 }
 
-fn set(since: &mut Option<Duration>, holds: bool, now: Duration) {
-    if holds {
+/// Keeps in `since` the time from which a condition has been true without interruption.
+fn track_since(since: &mut Option<Duration>, is_true: bool, now: Duration) {
+    if is_true {
         since.get_or_insert(now);
     } else {
         *since = None;
     }
 }
 
+/// Formats an update's id for the trace, by its last byte.
 pub fn short(update: Uuid) -> String {
     format!("u{}", update.as_u128() & 0xff)
 }

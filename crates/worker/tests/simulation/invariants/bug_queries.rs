@@ -11,8 +11,7 @@ impl Checker {
     /// Whether the product has started or rebooted the node and recorded nothing about it since. Used by an injected
     /// bug.
     pub fn comes_back(&self, n: usize) -> bool {
-        let history = self.active.and_then(|update| self.histories.get(&update));
-        let last = history.and_then(|h| h.iter().rev().find(|e| e.text("node") == self.names[n]));
+        let last = self.history().iter().rfind(|e| e.text("node") == self.names[n]);
         last.is_some_and(|e| matches!(e.kind.as_str(), "InstanceStarted" | "InstanceRebootRequested"))
     }
 

@@ -4,17 +4,18 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
 
-use esdb_rollout_core::domain::ids::{Incarnation, ProcessId};
+use esdb_rollout_core::domain::ids::Incarnation;
 use esdb_rollout_core::update::action::Call;
 use esdb_rollout_sim::world::World;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{ACT_WINDOW, Checker, EC2_NOTICED_WITHIN, Entry, MINUTE, NOTICED_WITHIN, operation, who};
+use super::{ACT_WINDOW, Checker, EC2_NOTICED_WITHIN, Entry, MINUTE, operation, plan_of, since_selection, who};
 
 /// For this long after a takeover, the only calls allowed are those that bring the current node back.
 const QUIET_AFTER_TAKEOVER: Duration = Duration::from_secs(15);
 
+/// This many calls within a minute are a busy loop.
 const CALLS_A_MINUTE: u64 = 50;
 
 /// The events that record the outcome of a call.
@@ -31,6 +32,21 @@ const OUTCOMES: [&str; 10] = [
     "TaskEnded",
 ];
 
+/// The types of event that can be the intent of a call.
+fn intent_kinds_of(call: &Call) -> &'static [&'static str] {
+    match call {
+        Call::StopInstance { .. } => &["InstanceStopRequested"],
+        Call::ModifyType { .. } => &["TypeModificationRequested"],
+        Call::StartInstance { .. } => &["InstanceStartRequested"],
+        Call::RebootInstance { .. } => &["InstanceRebootRequested", "TaskStarted"],
+        Call::Tag { .. } | Call::Untag { .. } => &["TagRequested"],
+        Call::Resign { .. } => &["ResignationRequested", "ElectionRequested"],
+        Call::SetPriority { .. } => {
+            &["PriorityLoweringRequested", "PriorityRestorationRequested", "ElectionPriorityRequested"]
+        }
+    }
+}
+
 fn has_the_arguments_of(intent: &Entry, call: &Call) -> bool {
     match call {
         Call::ModifyType { to, .. } => intent.text("type") == to.0,
@@ -45,6 +61,15 @@ fn has_the_arguments_of(intent: &Entry, call: &Call) -> bool {
     }
 }
 
+/// The priority in a node's own gossip entry. `None` if it has no process.
+fn gossiped_priority(w: &World, n: usize) -> Option<i32> {
+    let process = w.process_id(n);
+    if process.0.is_nil() {
+        return None;
+    }
+    w.view(n).members.iter().find(|member| member.process == process).map(|member| member.priority)
+}
+
 impl Checker {
     /// Adds a call to the trace, and checks that calls are not made in a busy loop.
     fn count_call(&mut self, now: Duration, me: Incarnation, call: &dyn Display) {
@@ -52,7 +77,7 @@ impl Checker {
         self.note(now, format_args!("{} calls: {call}", who(me)));
         if self.calls.is_multiple_of(CALLS_A_MINUTE) {
             let before = std::mem::replace(&mut self.counted_at, now);
-            if now.saturating_sub(before) < MINUTE && !self.was_retried(now) {
+            if now.saturating_sub(before) < MINUTE && !self.was_just_retried(now) {
                 self.violation("spin", now, format!("{CALLS_A_MINUTE} calls since {:.1} s", before.as_secs_f64()));
             }
         }
@@ -84,6 +109,19 @@ impl Checker {
         Some((n, update))
     }
 
+    /// The node that a call changes.
+    fn target_of(&self, call: &Call) -> Option<usize> {
+        match call {
+            Call::StopInstance { instance }
+            | Call::ModifyType { instance, .. }
+            | Call::StartInstance { instance }
+            | Call::RebootInstance { instance }
+            | Call::Tag { instance, .. }
+            | Call::Untag { instance, .. } => self.of_instance(&instance.0),
+            Call::Resign { address } | Call::SetPriority { address, .. } => self.of_address(&address.to_string()),
+        }
+    }
+
     /// Checks a mutating call as a worker makes it.
     pub fn call(&mut self, w: &World, me: Incarnation, call: &Call) {
         let now = w.now();
@@ -91,36 +129,10 @@ impl Checker {
             return self.count_call(now, me, call);
         }
 
-        let (kinds, target): (&[&str], Option<usize>) = match call {
-            Call::StopInstance { instance } => (&["InstanceStopRequested"], self.of_instance(&instance.0)),
-            Call::ModifyType { instance, .. } => (&["TypeModificationRequested"], self.of_instance(&instance.0)),
-            Call::StartInstance { instance } => (&["InstanceStartRequested"], self.of_instance(&instance.0)),
-            Call::RebootInstance { instance } => {
-                (&["InstanceRebootRequested", "TaskStarted"], self.of_instance(&instance.0))
-            }
-            Call::Tag { instance, .. } | Call::Untag { instance, .. } => {
-                (&["TagRequested"], self.of_instance(&instance.0))
-            }
-            Call::Resign { address } => {
-                (&["ResignationRequested", "ElectionRequested"], self.of_address(&address.to_string()))
-            }
-            Call::SetPriority { address, .. } => {
-                let kinds = &["PriorityLoweringRequested", "PriorityRestorationRequested", "ElectionPriorityRequested"];
-                (kinds, self.of_address(&address.to_string()))
-            }
-        };
-
-        let Some((n, update)) = self.any_call(now, me, call, target) else { return };
+        let Some((n, update)) = self.any_call(now, me, call, self.target_of(call)) else { return };
         let history = self.history().to_vec();
         if let Call::SetPriority { priority, .. } = call {
-            let node = &mut self.nodes[n];
-            // The worker cannot yet know of a priority that an operator set a moment ago.
-            node.priority_disputed |= node.priority_set_at.is_some_and(|at| now.saturating_sub(at) < NOTICED_WITHIN);
-            if *priority == node.priority {
-                node.lowered_at = None;
-            } else {
-                node.lowered_at.get_or_insert(now);
-            }
+            self.nodes[n].update_sets_priority(*priority, now);
         }
 
         // A canary's election favours another voter instead.
@@ -128,31 +140,31 @@ impl Checker {
             self.check_priority_lowered(w, &history, n, call);
         }
 
-        // A requested reboot takes the node out of service, as a stop does.
-        let is_task = history.iter().rev().find(|e| e.is_intent()).is_some_and(|e| e.kind == "TaskStarted");
+        let is_task = history.iter().rfind(|e| e.is_intent()).is_some_and(|e| e.kind == "TaskStarted");
         if is_task && operation(&history) == "Scavenge" && matches!(call, Call::RebootInstance { .. }) {
             self.violation("S4", now, format!("{call}: the task is a scavenge"));
         }
 
-        if let Call::StopInstance { .. } | Call::RebootInstance { .. } = call
-            && self.runs_on.get(&me) == Some(&n)
-        {
+        let takes_node_down = matches!(call, Call::StopInstance { .. } | Call::RebootInstance { .. });
+        if takes_node_down && self.runs_on.get(&me) == Some(&n) {
             self.violation("S9", now, format!("{call}: {} runs on it", who(me)));
         }
 
-        let stop = match call {
-            Call::RebootInstance { instance } if is_task => Some(Call::StopInstance { instance: instance.clone() }),
-            _ => None,
+        // A requested reboot takes the node out of service, so the remaining rules treat it as a stop. Its intent is
+        // still that of a reboot.
+        let intent_kinds = intent_kinds_of(call);
+        let call = match call {
+            Call::RebootInstance { instance } if is_task => &Call::StopInstance { instance: instance.clone() },
+            _ => call,
         };
-        let call = stop.as_ref().unwrap_or(call);
-        self.check_intent(now, &history, n, me, kinds, call);
+        self.check_intent(now, &history, n, me, intent_kinds, call);
 
         // A node that does not come back is stopped again, regardless of the hooks.
-        if matches!(call, Call::StopInstance { .. }) && !self.nodes[n].ours {
+        if matches!(call, Call::StopInstance { .. }) && !self.nodes[n].out_by_update {
             self.check_drained(now, n);
         }
 
-        if matches!(call, Call::StopInstance { .. } | Call::RebootInstance { .. }) {
+        if takes_node_down {
             self.check_group_before_stop(w, n);
         }
 
@@ -161,6 +173,7 @@ impl Checker {
             // The instance keeps running, so a stop from now on is an external change.
             self.nodes[n].stop_called = None;
         }
+
         self.check_fencing_tag(now, &history, n, update, call);
         self.check_capacity(w, &history, n, call);
     }
@@ -170,9 +183,8 @@ impl Checker {
         let of_node = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
         let was_lowered = of_node.take_while(|e| e.kind != "NodeSelected").any(|e| e.kind == "PriorityLowered");
 
-        let is_own = |m: usize, process: ProcessId| process == w.process_id(m) && !process.0.is_nil();
-        let priority = |m: usize| w.view(m).members.iter().find(|e| is_own(m, e.process)).map(|e| e.priority);
-        let is_lowest = (0..self.voters).filter(|m| *m != n).all(|m| priority(m).is_none_or(|p| Some(p) > priority(n)));
+        let other_priorities = (0..self.voters).filter(|m| *m != n).filter_map(|m| gossiped_priority(w, m));
+        let is_lowest = other_priorities.min().is_none_or(|lowest| Some(lowest) > gossiped_priority(w, n));
 
         if !was_lowered && !is_lowest {
             self.violation("S10", w.now(), format!("{call}: its priority was not lowered during this node update"));
@@ -184,15 +196,17 @@ impl Checker {
     fn check_capacity(&mut self, w: &World, history: &[Entry], n: usize, call: &Call) {
         let Call::StopInstance { instance } = call else { return };
         let reserves = history.first().is_some_and(|request| request.text("strategy").contains("WithCapacity"));
-        let mut since_selection = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
-        if !reserves || since_selection.any(|e| e.kind == "InstanceStarted") {
+        let is_repeated_stop = since_selection(history).any(|e| e.kind == "InstanceStarted");
+        if !reserves || is_repeated_stop {
             return;
         }
 
-        let kind = (w.instance_type(n).to_owned(), w.zone_of(instance).unwrap_or_default());
-        let since = self.free_at.get(&kind).copied();
-        if since.is_none_or(|at| w.now().saturating_sub(at) > EC2_NOTICED_WITHIN) {
-            let what = format!("{call}: no reservation has been unused for {} in {} since {since:?}", kind.0, kind.1);
+        let instance_type = w.instance_type(n);
+        let zone = w.zone_of(instance).unwrap_or_default();
+        let free_at = self.free_at.get(&(instance_type.to_owned(), zone.clone())).copied();
+        if free_at.is_none_or(|at| w.now().saturating_sub(at) > EC2_NOTICED_WITHIN) {
+            let what =
+                format!("{call}: no reservation has been unused for {instance_type} in {zone} since {free_at:?}");
             self.violation("capacity", w.now(), what);
         }
     }
@@ -206,23 +220,25 @@ impl Checker {
         }
     }
 
+    /// S5: the plan has the node and its instance. S3: it has the configured number of voters.
     fn check_plan(&mut self, now: Duration, n: usize, call: &dyn Display) {
-        let plan = self.history().iter().find(|e| e.kind == "UpdatePlanned").cloned();
-        let plan = plan.as_ref();
-        let mut members = plan.into_iter().flat_map(|p| p.list("members"));
-        let planned = members.find(|m| m.get("node").and_then(Value::as_str) == Some(&self.names[n]));
-        let instance = planned.and_then(|m| m.get("instance")).and_then(Value::as_str);
-        if instance.and_then(|id| self.of_instance(id)) != Some(n) {
+        let plan = plan_of(self.history());
+        let member = plan.and_then(|plan| plan.list("members").find(|member| member["node"] == self.names[n]));
+        let instance = member.and_then(|member| member["instance"].as_str());
+        let is_planned = instance.and_then(|id| self.of_instance(id)) == Some(n);
+        let voters = plan.and_then(|plan| plan.data["voters"].as_u64());
+
+        if !is_planned {
             self.violation("S5", now, format!("{call}: not in the plan"));
         }
 
-        let voters = plan.and_then(|p| p.data.get("voters")).and_then(Value::as_u64);
         if voters != Some(self.voters as u64) {
             let what = format!("{call}: the plan says {voters:?} voters, {} are configured", self.voters);
             self.violation("S3", now, what);
         }
     }
 
+    /// Records that a worker's machine sleeps.
     pub fn sleeps(&mut self, who: Incarnation, period: Range<Duration>) {
         self.sleeps.push((who, period));
     }
@@ -304,9 +320,9 @@ impl Checker {
         }
 
         match self.sent.get(&intent.id) {
-            Some((first, _)) if self.is_call_in_time(me, *first, now) => {}
-            Some((first, _)) => {
-                faults.push(format!("its intent was sent {:.1} s ago", now.saturating_sub(*first).as_secs_f64()))
+            Some(sent) if self.is_call_in_time(me, sent.at, now) => {}
+            Some(sent) => {
+                faults.push(format!("its intent was sent {:.1} s ago", now.saturating_sub(sent.at).as_secs_f64()))
             }
             None => faults.push("its intent was never sent".into()),
         }
@@ -331,7 +347,7 @@ impl Checker {
         if assigned.text("reason") == "admitted" || assigned.incarnation != Some(me.0) {
             return false;
         }
-        self.sent.get(&assigned.id).is_some_and(|(at, _)| now.saturating_sub(*at) < QUIET_AFTER_TAKEOVER)
+        self.sent.get(&assigned.id).is_some_and(|sent| now.saturating_sub(sent.at) < QUIET_AFTER_TAKEOVER)
     }
 
     /// Whether the call brings back a node that the update has stopped, at a time when that needs no intent.
@@ -344,8 +360,9 @@ impl Checker {
         // remove the tag.
         let last_tagging =
             history.iter().rfind(|e| matches!(e.kind.as_str(), "TagRequested" | "Untagged") && e.text("node") == node);
-        let may_be_tagged =
-            last_tagging.is_some_and(|e| (e.kind == "TagRequested" && !e.removes()) || !e.text("code").is_empty());
+        let requests_tag = |e: &Entry| e.kind == "TagRequested" && !e.removes();
+        let has_failed = |e: &Entry| !e.text("code").is_empty();
+        let may_be_tagged = last_tagging.is_some_and(|e| requests_tag(e) || has_failed(e));
 
         let brings_node_back = match call {
             Call::StartInstance { .. } => is_stopped_by_update || may_be_tagged,

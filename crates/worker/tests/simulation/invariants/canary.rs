@@ -8,11 +8,15 @@ use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_sim::world::World;
 
 use super::outages::responds;
-use super::{Checker, Entry, is_rolling_back};
+use super::{Checker, Entry, has_event, is_rolling_back};
 
 /// A canary whose type adds this much to each write must fail. The product's limit is 50 ms.
 const TOO_SLOW: Duration = Duration::from_millis(70);
 
+/// A canary that is too slow must fail only if the previous leader's median write took less than this.
+const QUICK_BASELINE_SECONDS: f64 = 0.03;
+
+/// The most consecutive resignations for one purpose: to elect the canary, or to replace it.
 const RESIGNATIONS_MAX: usize = 6;
 
 /// Whether a failed canary is being made to resign.
@@ -35,21 +39,15 @@ impl Checker {
             return;
         }
 
-        let has_written = self.probe_writes.last().is_some_and(|at| *at >= history[0].at);
-        if entry.kind == "NodeSelected" && !has_written && !is_rolling_back(history) {
-            let what = format!("{} is selected before any probe write", entry.text("node"));
-            self.violation("first write", entry.at, what);
-        }
+        self.check_first_write(entry);
 
-        let n = self.node_of(entry);
-        let has_lost = |leader: usize| self.voters > 2 && !w.has_every_acknowledged_record(leader);
-        let untrue = match (entry.kind.as_str(), n) {
+        let untrue = match (entry.kind.as_str(), self.node_of(entry)) {
             ("NodeSelected", Some(n)) if n < self.voters => self.unproven_type(w),
             ("UpdateCompleted", _) => self.unproven_type(w),
             ("CanaryPassed", Some(n)) => self.untrue_of_pass(w, n, seconds),
             ("CanaryFailed", Some(n)) => self.untrue_of_failure(w, n, entry),
             ("ElectionRequested", _) => self.needless_election(entry),
-            ("ElectionEnded", _) => w.leader().is_some_and(has_lost).then(|| "an acknowledged write is lost".into()),
+            ("ElectionEnded", _) => self.lost_write(w),
             ("UpdateFailed", _) if entry.text("code") == "canaryFailed" => self.not_recovered(w),
             _ => None,
         };
@@ -59,54 +57,87 @@ impl Checker {
         }
     }
 
+    /// The `first write` rule.
+    fn check_first_write(&mut self, entry: &Entry) {
+        let history = self.history();
+        let requested_at = history[0].at;
+        let has_written = self.probe_writes.last().is_some_and(|at| *at >= requested_at);
+        if entry.kind == "NodeSelected" && !has_written && !is_rolling_back(history) {
+            let what = format!("{} is selected before any probe write", entry.text("node"));
+            self.violation("first write", entry.at, what);
+        }
+    }
+
+    fn lost_write(&self, w: &World) -> Option<String> {
+        let leader = w.leader()?;
+        if self.voters > 2 && !w.has_every_acknowledged_record(leader) {
+            return Some("an acknowledged write is lost".into());
+        }
+        None
+    }
+
     fn was_resized_externally(&self) -> bool {
         self.nodes.iter().any(|node| node.type_changed_externally)
     }
 
-    fn planned_type(&self, n: usize, which: &str) -> Option<&str> {
-        let members = self.history().iter().filter(|e| e.kind == "UpdatePlanned").flat_map(|plan| plan.list("members"));
-        members.into_iter().find(|member| member["node"] == self.names[n])?[which].as_str()
+    /// The plan's `oldType` or `newType` of node `n`.
+    fn planned_type(&self, n: usize, field: &str) -> Option<&str> {
+        let plans = self.history().iter().filter(|e| e.kind == "UpdatePlanned");
+        let member = plans.flat_map(|plan| plan.list("members")).find(|member| member["node"] == self.names[n])?;
+        member[field].as_str()
+    }
+
+    /// Whether the plan changes some voter to this type.
+    fn is_target_type(&self, instance_type: &str) -> bool {
+        (0..self.voters).any(|n| {
+            self.planned_type(n, "newType") == Some(instance_type)
+                && self.planned_type(n, "oldType") != Some(instance_type)
+        })
+    }
+
+    /// Whether a canary of this type has passed.
+    fn has_type_passed(&self, instance_type: &str) -> bool {
+        let history = self.history();
+        let selection_before = |at: usize| history[..at].iter().rfind(|e| e.kind == "CanarySelected");
+        let passes = history.iter().enumerate().filter(|(_, e)| e.kind == "CanaryPassed");
+        passes.filter_map(|(at, _)| selection_before(at)).any(|selection| selection.text("type") == instance_type)
     }
 
     /// A new type of a voter that has not passed as the leader, although another voter has a different one.
     fn unproven_type(&self, w: &World) -> Option<String> {
-        let history = self.history();
-        if is_rolling_back(history) || self.was_resized_externally() {
+        if is_rolling_back(self.history()) || self.was_resized_externally() {
             return None;
         }
 
-        let has_passed = |instance_type: &str| {
-            let selected = |at: usize| history[..at].iter().rfind(|e| e.kind == "CanarySelected");
-            let passes = history.iter().enumerate().filter(|(_, e)| e.kind == "CanaryPassed");
-            passes.filter_map(|(at, _)| selected(at)).any(|e| e.text("type") == instance_type)
-        };
+        for n in 0..self.voters {
+            let actual = w.instance_type(n);
+            let is_new = self.planned_type(n, "oldType") != Some(actual) || self.is_target_type(actual);
+            let another_voter_differs = (0..self.voters).any(|other| w.instance_type(other) != actual);
+            if is_new && another_voter_differs && !self.has_type_passed(actual) {
+                return Some(format!("{} has not passed as the leader with {actual}", self.names[n]));
+            }
+        }
+        None
+    }
 
-        let is_target = |t: &str| {
-            (0..self.voters)
-                .any(|m| self.planned_type(m, "newType") == Some(t) && self.planned_type(m, "oldType") != Some(t))
-        };
-
-        let unproven = (0..self.voters).find(|n| {
-            let t = w.instance_type(*n);
-            let is_new = self.planned_type(*n, "oldType") != Some(t) || is_target(t);
-            is_new && !has_passed(t) && (0..self.voters).any(|m| w.instance_type(m) != t)
-        });
-        unproven.map(|n| format!("{} has not passed as the leader with {}", self.names[n], w.instance_type(n)))
+    /// When the canary's latest leadership was first sent to the event store. After a pause, the same leadership is
+    /// recorded again.
+    fn canary_started_at(&self, n: usize) -> Option<Duration> {
+        let latest = self.last_of(n, &["CanaryStarted"])?;
+        let of_canary = self.history().iter().rev().take_while(|e| e.kind != "CanarySelected");
+        let starts = of_canary.filter(|e| e.kind == latest.kind && e.data == latest.data);
+        starts.map(|e| self.sent[&e.id].at).min()
     }
 
     fn untrue_of_pass(&self, w: &World, n: usize, seconds: f64) -> Option<String> {
-        // After a pause, the same leadership is recorded again.
-        let last = self.last_of(n, &["CanaryStarted"]);
-        let of_canary = self.history().iter().rev().take_while(|e| e.kind != "CanarySelected");
-        let starts = of_canary.filter(|e| last.is_some_and(|last| e.kind == last.kind && e.data == last.data));
-        let started = starts.map(|e| self.sent[&e.id].0).min().unwrap_or(w.now());
+        let started = self.canary_started_at(n).unwrap_or(w.now());
         let led = w.now().saturating_sub(started).min(self.nodes[n].led_for).as_secs_f64();
         if led < seconds {
             return Some(format!("it has led for {led:.1} s of {seconds} s"));
         }
 
         let baseline = self.history().iter().rfind(|e| e.kind == "LeaderMeasured" && e.text("node") != self.names[n]);
-        let was_quick = baseline.is_none_or(|e| e.data["medianSeconds"].as_f64() < Some(0.03));
+        let was_quick = baseline.is_none_or(|e| e.data["medianSeconds"].as_f64() < Some(QUICK_BASELINE_SECONDS));
         if w.write_delay(n) >= TOO_SLOW && was_quick && !self.was_resized_externally() {
             return Some("it is too small".into());
         }
@@ -115,13 +146,12 @@ impl Checker {
 
     fn untrue_of_failure(&self, w: &World, n: usize, entry: &Entry) -> Option<String> {
         let started = self.last_of(n, &["CanaryStarted"])?;
-        let has_led =
-            self.nodes[n].leads_since.is_some_and(|since| since + self.noticed_within < self.sent[&started.id].0)
-                || self.is_undisturbed;
+        let led_before_start = |since| since + self.noticed_within < self.sent[&started.id].at;
+        let has_kept_leading = self.nodes[n].leads_since.is_some_and(led_before_start) || self.is_undisturbed;
 
         let is_untrue = match entry.text("fault") {
             "restarted" => w.process_id(n).0.to_string() == started.text("process"),
-            "lostLeadership" => has_led && w.own_state(n) == NodeState::Leader,
+            "lostLeadership" => has_kept_leading && w.own_state(n) == NodeState::Leader,
             "slowWrites" => w.write_delay(n).is_zero() && self.is_undisturbed,
             _ => false,
         };
@@ -130,12 +160,12 @@ impl Checker {
 
     fn needless_election(&self, entry: &Entry) -> Option<String> {
         let history = self.history();
-        if history.iter().any(|e| e.kind == "CancelRequested") {
+        if has_event(history, "CancelRequested") {
             return Some("the update is cancelled".into());
         }
 
-        let restarts = ["CanarySelected", "CanaryStarted", "CanaryFailed", "RetryRequested"];
-        let round = history.iter().rev().take_while(|e| !restarts.contains(&e.kind.as_str()));
+        let begins_a_round = ["CanarySelected", "CanaryStarted", "CanaryFailed", "RetryRequested"];
+        let round = history.iter().rev().take_while(|e| !e.is_one_of(&begins_a_round));
         let same_purpose =
             round.take_while(|e| e.kind != "ElectionRequested" || e.text("purpose") == entry.text("purpose"));
         let resignations =
@@ -147,26 +177,28 @@ impl Checker {
     fn not_recovered(&self, w: &World) -> Option<String> {
         let history = self.history();
         let n = self.names.iter().position(|name| name == canary_of(history))?;
-        let since: Vec<&Entry> = history.iter().rev().take_while(|e| e.kind != "CanaryFailed").collect();
-        let has = |kind: &str| since.iter().any(|e| e.kind == kind);
-        if has("CancelRequested") {
+        let since_failure: Vec<&Entry> = history.iter().rev().take_while(|e| e.kind != "CanaryFailed").collect();
+        let followed = |kind: &str| since_failure.iter().any(|e| e.kind == kind);
+        if followed("CancelRequested") {
             return None;
         }
 
-        let was_tried = since.iter().filter(|e| is_recovery(e)).count() >= RESIGNATIONS_MAX;
-        if !has("CanaryReplaced") && !was_tried {
+        let was_tried = since_failure.iter().filter(|e| is_recovery(e)).count() >= RESIGNATIONS_MAX;
+        if !followed("CanaryReplaced") && !was_tried {
             return Some("the canary was not made to resign".into());
         }
 
-        let stopped: Vec<&str> = since.iter().filter(|e| e.kind == "NodeSelected").map(|e| e.text("node")).collect();
-        let rolls_back_all = history[0].data["onFailure"] == "rollBackAll" || has("RollbackRequested");
+        let stopped: Vec<&str> =
+            since_failure.iter().filter(|e| e.kind == "NodeSelected").map(|e| e.text("node")).collect();
+        let rolls_back_all = history[0].data["onFailure"] == "rollBackAll" || followed("RollbackRequested");
         if !rolls_back_all && stopped.iter().any(|node| *node != self.names[n]) {
             return Some(format!("{stopped:?} were rolled back, and not only the canary"));
         }
 
         let has_new_type =
             self.planned_type(n, "oldType") != Some(w.instance_type(n)) && !self.was_resized_externally();
-        if has_new_type && !has("NodeFailed") && !has("NodeRolledBack") && !self.is_quorum_terminated(w) {
+        let has_result = followed("NodeFailed") || followed("NodeRolledBack");
+        if has_new_type && !has_result && !self.is_quorum_terminated(w) {
             return Some("the canary was not rolled back".into());
         }
         None

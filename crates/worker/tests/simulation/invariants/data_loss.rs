@@ -4,8 +4,13 @@
 use uuid::Uuid;
 
 use super::canary::is_recovery;
-use super::{Checker, Entry, operation};
+use super::{Checker, Entry, answered_by, is_follow_up, operation};
 use crate::policy::decides_failure;
+
+/// The event's verdict on the node's data: `yes`, `no` or `unknown`.
+fn data_kept(entry: &Entry) -> Option<&str> {
+    entry.data["dataKept"]["kept"].as_str()
+}
 
 impl Checker {
     pub(super) fn check_earlier_losses(&mut self, update: Uuid, entry: &Entry) {
@@ -17,44 +22,59 @@ impl Checker {
 
     /// Notes each loss and doubt, and forgets those that an operator has reviewed.
     fn track_unreviewed(&mut self, update: Uuid, entry: &Entry) {
-        let history = &self.histories[&update];
-        let answered = entry.data["answers"].as_u64().and_then(|revision| history.get(revision as usize));
-
         match (entry.kind.as_str(), self.node_of(entry)) {
-            ("CaughtUp", Some(n)) if entry.data["dataKept"]["kept"] == "no" => self.unreviewed_losses.push((update, n)),
-            ("CaughtUp", Some(n)) if entry.data["dataKept"]["kept"] == "unknown" => {
-                self.unreviewed_doubts.push((update, n))
-            }
-            ("ApprovalGranted", _) if !history.iter().any(Entry::is_end) => {
-                let doubt = history.iter().rfind(|e| e.data["dataKept"]["kept"] == "unknown").map(|e| e.revision);
-                if answered.is_some_and(|e| e.text("gate") == "dataUnknown" && Some(e.revision) > doubt) {
-                    self.unreviewed_doubts.retain(|(of, _)| *of != update);
-                }
-            }
-            ("UpdatePlanned", _) => {
-                let waives = |check| history.iter().any(|e| e.kind == "CheckWaived" && e.text("check") == check);
-                if waives("earlierDataLoss") {
-                    self.unreviewed_losses.clear();
-                }
-                if waives("earlierDataUnknown") {
-                    self.unreviewed_doubts.clear();
-                }
-            }
-            ("RetryRequested", _) => {
-                let reviews_earlier = answered.is_some_and(|e| e.text("gate") == "dataLoss");
-                if reviews_earlier {
-                    self.unreviewed_doubts.retain(|(of, _)| *of == update);
-                    self.unreviewed_losses.retain(|(of, _)| *of == update);
-                }
-
-                let failure = history.iter().rfind(|e| e.kind == "NodeFailed");
-                let reviews_own = history[0].text("onFailure") == "hold"
-                    && failure.is_some_and(|failure| decides_failure(history, entry, failure.revision));
-                if reviews_own {
-                    self.unreviewed_losses.retain(|(of, _)| *of != update);
-                }
-            }
+            ("CaughtUp", Some(n)) => match data_kept(entry) {
+                Some("no") => self.unreviewed_losses.push((update, n)),
+                Some("unknown") => self.unreviewed_doubts.push((update, n)),
+                _ => {}
+            },
+            ("ApprovalGranted", _) => self.review_by_approval(update, entry),
+            ("UpdatePlanned", _) => self.review_by_waivers(update),
+            ("RetryRequested", _) => self.review_by_retry(update, entry),
             _ => {}
+        }
+    }
+
+    /// An approval reviews the doubts of its update, if it responds to a gate that follows the latest doubt.
+    fn review_by_approval(&mut self, update: Uuid, approval: &Entry) {
+        let history = &self.histories[&update];
+        if history.iter().any(Entry::is_end) {
+            return;
+        }
+
+        let Some(gate) = answered_by(history, approval) else { return };
+        let latest_doubt = history.iter().rfind(|e| data_kept(e) == Some("unknown"));
+        if gate.text("gate") == "dataUnknown" && latest_doubt.is_none_or(|doubt| gate.revision > doubt.revision) {
+            self.unreviewed_doubts.retain(|(origin, _)| *origin != update);
+        }
+    }
+
+    /// A waiver before the plan reviews all losses, or all doubts.
+    fn review_by_waivers(&mut self, update: Uuid) {
+        let history = &self.histories[&update];
+        let waives = |check| history.iter().any(|e| e.kind == "CheckWaived" && e.text("check") == check);
+        if waives("earlierDataLoss") {
+            self.unreviewed_losses.clear();
+        }
+        if waives("earlierDataUnknown") {
+            self.unreviewed_doubts.clear();
+        }
+    }
+
+    fn review_by_retry(&mut self, update: Uuid, retry: &Entry) {
+        let history = &self.histories[&update];
+
+        let reviews_earlier_updates = answered_by(history, retry).is_some_and(|e| e.text("gate") == "dataLoss");
+        if reviews_earlier_updates {
+            self.unreviewed_doubts.retain(|(origin, _)| *origin == update);
+            self.unreviewed_losses.retain(|(origin, _)| *origin == update);
+        }
+
+        let failure = history.iter().rfind(|e| e.kind == "NodeFailed");
+        let reviews_this_update = history[0].text("onFailure") == "hold"
+            && failure.is_some_and(|failure| decides_failure(history, retry, failure.revision));
+        if reviews_this_update {
+            self.unreviewed_losses.retain(|(origin, _)| *origin != update);
         }
     }
 
@@ -65,20 +85,20 @@ impl Checker {
 
         match (entry.kind.as_str(), self.node_of(entry)) {
             ("ElectionRequested", _) if !is_recovery(entry) => {
-                let (_, m) = unreviewed.next()?;
-                Some(format!("a canary is elected, and {} may have lost its data", self.names[*m]))
+                let (_, affected) = unreviewed.next()?;
+                Some(format!("a canary is elected, and {} may have lost its data", self.names[*affected]))
             }
-            ("NodeSelected", Some(n)) if n < self.voters && history[0].data.get("rollbackOf").is_none() => {
+            ("NodeSelected", Some(n)) if n < self.voters && !is_follow_up(history) => {
                 if operation(history) == "Scavenge" || self.command_leaves_nodes_serving {
                     return None;
                 }
-                let (_, m) = unreviewed.find(|(of, m)| *of != update && *m != n)?;
-                Some(format!("{} is selected, and {} may have lost its data", self.names[n], self.names[*m]))
+                let (_, affected) = unreviewed.find(|(origin, affected)| *origin != update && *affected != n)?;
+                Some(format!("{} is selected, and {} may have lost its data", self.names[n], self.names[*affected]))
             }
             ("UpdateParked", _) if entry.text("gate") == "dataLoss" => {
                 let kept = if entry.text("code") == "earlierDataUnknown" { "unknown" } else { "no" };
-                let is_loss = |e: &Entry| e.data["dataKept"]["kept"] == kept;
-                let has_cause = self.histories.iter().any(|(of, h)| *of != update && h.iter().any(is_loss));
+                let other_updates = self.histories.iter().filter(|(id, _)| **id != update);
+                let has_cause = other_updates.flat_map(|(_, events)| events).any(|e| data_kept(e) == Some(kept));
                 (!has_cause).then(|| "the update parks, although no node has lost its data".to_owned())
             }
             _ => None,

@@ -6,7 +6,8 @@ use esdb_rollout_sim::world::World;
 use esdb_rollout_views::trouble::{Account, Heard};
 use uuid::Uuid;
 
-use super::{Checker, Entry, START};
+use super::groups::group_of;
+use super::{Checker, Entry, START, planned_member};
 
 impl Checker {
     pub(super) fn check_drift(&mut self, w: &World, update: Uuid, entry: &Entry) {
@@ -18,27 +19,30 @@ impl Checker {
         let history: History = events.iter().map(|e| e.decode(update)).collect();
         let drift = Account::in_history(UpdateId(update), &history, &Heard::default(), START + w.now()).progress.drift;
 
-        let untrue = |n: usize| {
-            let name = &self.names[n];
-            let actual = w.instance_type(n);
-            let planned = events.iter().flat_map(|e| e.list("members")).find(|member| member["node"] == **name)?;
-            let is_in_group = w.facts().instances[n].auto_scaling_group.is_some();
-            let is_managed = is_in_group || w.client_token(w.instance_of(n)).is_some();
+        let listed_type = |n: usize| {
             let mut listed = drift.iter().flat_map(|drift| &drift.nodes);
-            match listed.find(|node| node.managed.node.as_str() == name).map(|node| node.instance_type.as_str()) {
-                _ if self.nodes[n].type_changed_externally => None,
-                Some(reported) if reported != actual => {
-                    Some(format!("{name} is {actual}, and is listed as {reported}"))
-                }
-                None if is_managed && planned["oldType"] != actual => {
-                    Some(format!("{name} is {actual}, and is not listed"))
-                }
-                Some(_) | None => None,
-            }
+            listed.find(|node| node.managed.node.as_str() == self.names[n]).map(|node| node.instance_type.as_str())
         };
-
-        if let Some(problem) = (0..self.nodes.len()).find_map(untrue) {
+        if let Some(problem) = (0..self.nodes.len()).find_map(|n| self.untrue_drift(w, events, n, listed_type(n))) {
             self.violation("drift", w.now(), problem);
+        }
+    }
+
+    /// What is wrong with the type that the result lists for node `n`, or with its absence.
+    fn untrue_drift(&self, w: &World, history: &[Entry], n: usize, listed_type: Option<&str>) -> Option<String> {
+        let name = &self.names[n];
+        let planned = planned_member(history, name)?;
+        if self.nodes[n].type_changed_externally {
+            return None;
+        }
+
+        let actual = w.instance_type(n);
+        let is_resized = planned["oldType"] != actual;
+        let is_managed = group_of(w, n).is_some() || w.client_token(w.instance_of(n)).is_some();
+        match listed_type {
+            Some(listed) if listed != actual => Some(format!("{name} is {actual}, and is listed as {listed}")),
+            None if is_managed && is_resized => Some(format!("{name} is {actual}, and is not listed")),
+            Some(_) | None => None,
         }
     }
 }

@@ -28,6 +28,7 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// The string `key` in the event's data. Empty if there is no such string.
     pub fn text(&self, key: &str) -> &str {
         self.data.get(key).and_then(Value::as_str).unwrap_or_default()
     }
@@ -46,6 +47,10 @@ impl Entry {
             created: START + self.at,
         };
         Decoded::decode(&stored, Moment::default())
+    }
+
+    pub(super) fn is_one_of(&self, kinds: &[&str]) -> bool {
+        kinds.contains(&self.kind.as_str())
     }
 
     pub fn is_end(&self) -> bool {
@@ -77,6 +82,7 @@ impl Entry {
         self.data.get("remove").and_then(Value::as_bool) == Some(true)
     }
 
+    /// Only a worker's facts have an incarnation.
     pub fn is_command(&self) -> bool {
         self.incarnation.is_none()
     }
@@ -92,12 +98,14 @@ impl Entry {
         members.into_iter().flatten().filter_map(|member| member.get("node").and_then(Value::as_str))
     }
 
-    /// Whether the preflight check `code` failed with a finding that mentions `of`.
-    pub(super) fn failed_check(&self, code: &str, of: &str) -> bool {
-        let says = |check: &Value, key: &str, wanted: &str| {
-            check.get(key).and_then(Value::as_str).is_some_and(|text| text.contains(wanted))
-        };
-        self.list("checks").any(|c| says(c, "code", code) && says(c, "outcome", "failed") && says(c, "found", of))
+    /// Whether the preflight check `code` failed with a finding that mentions `subject`.
+    pub(super) fn failed_check(&self, code: &str, subject: &str) -> bool {
+        let contains = |field: &Value, wanted: &str| field.as_str().is_some_and(|text| text.contains(wanted));
+        self.list("checks").any(|check| {
+            contains(&check["code"], code)
+                && contains(&check["outcome"], "failed")
+                && contains(&check["found"], subject)
+        })
     }
 }
 
@@ -109,7 +117,12 @@ impl Checker {
 
     /// When the event was first sent, which can be long before it is committed.
     pub(super) fn sent_at(&self, entry: &Entry) -> Duration {
-        self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at)
+        self.sent.get(&entry.id).map_or(entry.at, |sent| sent.at)
+    }
+
+    /// Whether the plan of the active update has node `n` as a member.
+    pub(super) fn is_in_plan(&self, n: usize) -> bool {
+        self.history().iter().flat_map(Entry::planned).any(|node| node == self.names[n])
     }
 }
 
@@ -118,11 +131,47 @@ pub fn operation(history: &[Entry]) -> &str {
     operation_of(history.first().map(|request| request.text("strategy")))
 }
 
+/// A strategy without its options, which follow the word `With`. The default is a resize.
 pub fn operation_of(strategy: Option<&str>) -> &str {
     strategy
         .filter(|name| !name.is_empty())
         .and_then(|name| name.split("With").next())
         .unwrap_or("Ec2InstanceTypeUpdate")
+}
+
+pub(super) fn has_event(history: &[Entry], kind: &str) -> bool {
+    history.iter().any(|e| e.kind == kind)
+}
+
+pub(super) fn plan_of(history: &[Entry]) -> Option<&Entry> {
+    history.iter().find(|e| e.kind == "UpdatePlanned")
+}
+
+/// The plan's entry for a node.
+pub(super) fn planned_member<'a>(history: &'a [Entry], name: &str) -> Option<&'a Value> {
+    history.iter().flat_map(|e| e.list("members")).find(|member| member["node"] == name)
+}
+
+/// The events after the latest `NodeSelected`, newest first.
+pub(super) fn since_selection(history: &[Entry]) -> impl Iterator<Item = &Entry> {
+    history.iter().rev().take_while(|e| e.kind != "NodeSelected")
+}
+
+/// The event that an operator's command responds to.
+pub(super) fn answered_by<'a>(history: &'a [Entry], command: &Entry) -> Option<&'a Entry> {
+    let revision = command.data["answers"].as_u64()?;
+    history.get(revision as usize)
+}
+
+/// Whether an operator has responded to such a park with `retry`.
+pub(super) fn has_retry_of(history: &[Entry], is_park: impl Fn(&Entry) -> bool) -> bool {
+    let retries = history.iter().filter(|e| e.kind == "RetryRequested");
+    retries.filter_map(|retry| answered_by(history, retry)).any(is_park)
+}
+
+/// Whether the update was requested as the rollback of an earlier one.
+pub(super) fn is_follow_up(history: &[Entry]) -> bool {
+    history[0].data.get("rollbackOf").is_some()
 }
 
 pub(super) fn holder_of(history: &[Entry]) -> Option<Uuid> {

@@ -1,5 +1,6 @@
 //! Invariants of `apply`: each way in which it exits is true of the world at that moment.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::Incarnation;
@@ -8,8 +9,9 @@ use esdb_rollout_core::foreground::{Ending, Goal};
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
+use super::nodes::NodeTruth;
 use super::outages::is_down;
-use super::{Checker, Entry, NOTICED_WITHIN_RELIABLY, who};
+use super::{Checker, Entry, has_event, who};
 use crate::policy::paused;
 
 /// An exit may rest on a read or a poll that is ten seconds old, and whose response took a few more.
@@ -34,10 +36,17 @@ pub struct Exited {
     pub sees_nodes: bool,
 }
 
+/// When a process was last running, and whether it is a standing worker or an `apply`.
+#[derive(Debug)]
+pub(super) struct LastAlive {
+    at: Duration,
+    is_standing: bool,
+}
+
 impl Checker {
     /// Records that the process in a slot is running.
     pub fn is_alive(&mut self, slot: usize, is_standing: bool, now: Duration) {
-        self.alive_at.insert(slot, (now, is_standing));
+        self.alive_at.insert(slot, LastAlive { at: now, is_standing });
     }
 
     pub fn check_exit(&mut self, w: &World, exited: &Exited) {
@@ -50,6 +59,7 @@ impl Checker {
     }
 }
 
+/// An exit, with everything that it is compared with.
 struct Judged<'a> {
     checker: &'a Checker,
     w: &'a World,
@@ -63,11 +73,18 @@ impl Judged<'_> {
         self.now.saturating_sub(at) <= within
     }
 
-    /// Whether another process of this kind has just been running.
-    fn has_other_process(&self, is_standing: bool) -> bool {
-        self.checker.alive_at.iter().any(|(slot, (at, is_other_standing))| {
-            *slot != self.exited.slot && *is_other_standing == is_standing && self.is_recent(*at, DEATH_NOTICED_WITHIN)
-        })
+    /// The other processes that have just been running.
+    fn other_processes(&self) -> impl Iterator<Item = &LastAlive> {
+        let others = self.checker.alive_at.iter().filter(|(slot, _)| **slot != self.exited.slot);
+        others.map(|(_, process)| process).filter(|process| self.is_recent(process.at, DEATH_NOTICED_WITHIN))
+    }
+
+    fn has_standing_worker(&self) -> bool {
+        self.other_processes().any(|process| process.is_standing)
+    }
+
+    fn has_other_apply(&self) -> bool {
+        self.other_processes().any(|process| !process.is_standing)
     }
 
     fn reads_the_store(&self) -> bool {
@@ -84,81 +101,84 @@ impl Judged<'_> {
         self.history.iter().find(|e| e.is_end())
     }
 
-    fn has(&self, kind: &str) -> bool {
-        self.history.iter().any(|e| e.kind == kind)
+    /// Whether the update has ended with one of these events, which lists no node as not running.
+    fn has_ended_as(&self, kinds: &[&str]) -> bool {
+        self.end().is_some_and(|end| end.is_one_of(kinds) && end.list("notRunning").next().is_none())
+    }
+
+    fn is_cancelled(&self) -> bool {
+        has_event(self.history, "CancelRequested")
+    }
+
+    fn was_just_unresponsive(&self, n: usize) -> bool {
+        self.checker.was_silent_since(n, self.now.saturating_sub(STALE))
+    }
+
+    fn were_all_just_unresponsive(&self) -> bool {
+        (0..self.checker.nodes.len()).all(|n| self.was_just_unresponsive(n))
     }
 
     /// Whether the update is paused, parked or awaiting an approval, or has just been.
     fn is_halted(&self) -> bool {
-        let current = self.history.iter().rev().take_while(|e| e.kind != "NodeSelected" || self.is_recent(e.at, STALE));
-        let halts =
-            |e: &Entry| ["UpdateParked", "ApprovalAwaited", "UpdatePaused", "PauseRequested"].contains(&&*e.kind);
-        paused(self.history) || current.into_iter().any(halts)
+        let halts = ["UpdateParked", "ApprovalAwaited", "UpdatePaused", "PauseRequested"];
+        let is_known_selection = |e: &Entry| e.kind == "NodeSelected" && !self.is_recent(e.at, STALE);
+        let mut since_known_selection = self.history.iter().rev().take_while(|e| !is_known_selection(e));
+        paused(self.history) || since_known_selection.any(|e| e.is_one_of(&halts))
     }
 
     fn left_a_node_stopped(&self) -> Option<String> {
         let (n, node) = self.checker.nodes.iter().enumerate().find(|(n, node)| {
             let is_stopped = matches!(self.w.instance_state(*n), InstanceState::Stopping | InstanceState::Stopped);
-            node.ours && !node.stopped_externally && is_stopped
+            node.out_by_update && !node.stopped_externally && is_stopped
         })?;
 
+        if self.may_leave_stopped(node) {
+            return None;
+        }
+        Some(format!("{} is stopped", self.checker.names[n]))
+    }
+
+    /// Whether the exit reports the stopped node, or another process is responsible for it.
+    fn may_leave_stopped(&self, node: &NodeTruth) -> bool {
         let Exited { goal, ending, sees_ec2, .. } = *self.exited;
-        let is_new = node.off_since.is_some_and(|since| self.is_recent(since, STALE));
-        let is_excused = match self.end() {
-            Some(_) => ending == Ending::NodeNotRunning || goal == Goal::Guard,
-            None if self.reads_the_store() => {
-                (self.has_other_process(true) && (goal != Goal::Recover || is_new))
-                    || (self.has_other_process(false) && (goal == Goal::Guard || is_new))
-            }
-            // Another process has stopped the node. This one cannot read EC2 either, or has read it just before the stop.
-            None => {
-                (!sees_ec2 || is_new)
-                    && self.checker.holder().is_some_and(|holder| !self.exited.workers.contains(&holder.0))
-            }
-        };
-        (!is_excused).then(|| format!("{} is stopped", self.checker.names[n]))
+        if self.end().is_some() {
+            return ending == Ending::NodeNotRunning || goal == Goal::Guard;
+        }
+
+        let is_just_stopped = node.off_since.is_some_and(|since| self.is_recent(since, STALE));
+        if self.reads_the_store() {
+            let is_left_to_standing_worker = self.has_standing_worker() && (goal != Goal::Recover || is_just_stopped);
+            let is_left_to_other_apply = self.has_other_apply() && (goal == Goal::Guard || is_just_stopped);
+            return is_left_to_standing_worker || is_left_to_other_apply;
+        }
+
+        // Another process has stopped the node. This one cannot read EC2 either, or has read it just before the stop.
+        let another_holds_lease = self.checker.holder().is_some_and(|holder| !self.exited.workers.contains(&holder.0));
+        another_holds_lease && (!sees_ec2 || is_just_stopped)
     }
 
     fn untrue_of_the_ending(&self) -> Option<String> {
-        let Exited { goal, ending, interrupted, deadline, .. } = *self.exited;
-        let ended_as = |kinds: &[&str]| {
-            self.end().is_some_and(|end| kinds.contains(&&*end.kind) && end.list("notRunning").next().is_none())
-        };
-        let polls_reliably = self.checker.noticed_within == NOTICED_WITHIN_RELIABLY;
-        let was_silent = |n: usize| self.checker.was_silent_since(n, self.now.saturating_sub(STALE));
-        let mut nodes = 0..self.checker.nodes.len();
-
-        let unless = |is_true: bool, untrue: &str| (!is_true).then(|| untrue.to_owned());
-        match ending {
-            Ending::Completed if goal == Goal::Guard => None,
-            Ending::Completed if goal == Goal::Finish && !ended_as(&["UpdateCompleted"]) => {
-                Some("the update has not completed".into())
+        let unless = |is_true: bool, untrue: &str| if is_true { None } else { Some(untrue.to_owned()) };
+        match self.exited.ending {
+            Ending::Completed => self.untrue_of_success(),
+            Ending::Rejected => unless(self.has_ended_as(&["UpdateRejected"]), "the request was not rejected"),
+            Ending::Failed => {
+                unless(self.has_ended_as(&["UpdateFailed"]), "the update has not failed with every node running")
             }
-            Ending::Completed => self.member_that_is_down(nodes.end).or_else(|| self.cleanup_that_is_due()),
-            Ending::Rejected => unless(ended_as(&["UpdateRejected"]), "the request was not rejected"),
-            Ending::Failed => unless(ended_as(&["UpdateFailed"]), "the update has not failed with every node running"),
             Ending::Cancelled => unless(
-                ended_as(&["UpdateCancelled", "UpdateSuperseded"]),
+                self.has_ended_as(&["UpdateCancelled", "UpdateSuperseded"]),
                 "it was not cancelled with every node running",
             ),
-            Ending::NodeNotRunning => {
-                let is_recorded = self.end().is_some_and(|end| end.list("notRunning").next().is_some());
-                unless(is_recorded || nodes.any(was_silent) || !polls_reliably, "every node responds")
-            }
-            Ending::MembersUnknown => unless(nodes.all(was_silent) || !polls_reliably, "a node responds"),
-            Ending::NeedsOperator => {
-                if !self.is_halted() {
-                    return Some("the update needs no operator".into());
-                }
-
-                // A process that reaches no node cannot tell.
-                let can_tell = polls_reliably && self.exited.sees_nodes && !nodes.all(was_silent);
-                if can_tell { self.member_that_is_down(self.checker.voters) } else { None }
-            }
-            Ending::Interrupted => interrupted.map_or(Some("no signal was sent".into()), |at| self.not_paused(at)),
-            Ending::TimedOut => match deadline.filter(|deadline| *deadline <= self.now) {
+            Ending::NodeNotRunning => unless(self.may_see_a_node_down(), "every node responds"),
+            Ending::MembersUnknown => unless(self.may_see_no_node(), "a node responds"),
+            Ending::NeedsOperator => self.untrue_of_need_for_operator(),
+            Ending::Interrupted => match self.exited.interrupted {
                 Some(at) => self.not_paused(at),
-                None => Some("its time has not run out".into()),
+                None => Some("no signal was sent".into()),
+            },
+            Ending::TimedOut => match self.exited.deadline {
+                Some(deadline) if deadline <= self.now => self.not_paused(deadline),
+                _ => Some("its time has not run out".into()),
             },
             Ending::StoreLost => unless(!self.reads_the_store(), "the event store responds to it"),
             Ending::WorkerFailed => {
@@ -169,13 +189,48 @@ impl Judged<'_> {
         }
     }
 
-    /// Looks at the first `count` nodes. The voters come first.
-    fn member_that_is_down(&self, count: usize) -> Option<String> {
+    fn untrue_of_success(&self) -> Option<String> {
+        if self.exited.goal == Goal::Guard {
+            return None;
+        }
+
+        if self.exited.goal == Goal::Finish && !self.has_ended_as(&["UpdateCompleted"]) {
+            return Some("the update has not completed".into());
+        }
+        self.member_that_is_down(0..self.checker.nodes.len()).or_else(|| self.cleanup_that_is_due())
+    }
+
+    fn untrue_of_need_for_operator(&self) -> Option<String> {
+        if !self.is_halted() {
+            return Some("the update needs no operator".into());
+        }
+
+        // A process that reaches no node cannot tell whether a voter is down.
+        if !self.exited.sees_nodes || self.may_see_no_node() {
+            return None;
+        }
+        self.member_that_is_down(0..self.checker.voters)
+    }
+
+    fn may_see_a_node_down(&self) -> bool {
+        let is_recorded = self.end().is_some_and(|end| end.list("notRunning").next().is_some());
+        let was_unresponsive = (0..self.checker.nodes.len()).any(|n| self.was_just_unresponsive(n));
+        is_recorded || was_unresponsive || !self.checker.polls_reliably()
+    }
+
+    fn may_see_no_node(&self) -> bool {
+        self.were_all_just_unresponsive() || !self.checker.polls_reliably()
+    }
+
+    /// The first of these nodes that is a member, and has been down for so long that the process must know it.
+    fn member_that_is_down(&self, mut candidates: Range<usize>) -> Option<String> {
         let Checker { nodes, names, voters, .. } = self.checker;
-        let is_member = |n: usize| n < *voters || self.history.iter().flat_map(Entry::planned).any(|m| m == names[n]);
-        let is_long = |n: usize| nodes[n].unresponsive_since.is_some_and(|since| !self.is_recent(since, STALE));
-        let down = (0..count).find(|n| is_member(*n) && is_down(self.w, *n) && is_long(*n));
-        down.map(|n| format!("{} is down", names[n]))
+        let is_member =
+            |n: usize| n < *voters || self.history.iter().flat_map(Entry::planned).any(|name| name == names[n]);
+        let is_noticed = |n: usize| nodes[n].unresponsive_since.is_some_and(|since| !self.is_recent(since, STALE));
+
+        let n = candidates.find(|n| is_member(*n) && is_down(self.w, *n) && is_noticed(*n))?;
+        Some(format!("{} is down", names[n]))
     }
 
     /// The checks of an update's final event cover what it leaves behind.
@@ -184,7 +239,7 @@ impl Judged<'_> {
             return None;
         }
 
-        if self.has("CancelRequested") {
+        if self.is_cancelled() {
             return Some("the update is cancelled, and has not ended".into());
         }
 
@@ -192,8 +247,8 @@ impl Judged<'_> {
             return Some("the update is still running".into());
         }
 
-        let is_open = |n: usize| self.checker.last_of(n, &["TaskStarted", "TaskEnded"]).is_some_and(|e| e.is_intent());
-        if (0..self.checker.nodes.len()).any(is_open) {
+        let has_open_task = |n: usize| self.checker.lacks_outcome(n, "TaskStarted", "TaskEnded");
+        if (0..self.checker.nodes.len()).any(has_open_task) {
             return Some("a task is running".into());
         }
         if paused(self.history) { self.checker.drain_or_reservation(self.w) } else { None }
@@ -204,11 +259,11 @@ impl Judged<'_> {
         let was_steered =
             self.history.iter().any(|e| e.is_command() && e.kind != "PauseRequested" && e.at + STALE >= at);
         let may_write = self.reads_the_store() && self.checker.serves(self.exited.session);
-        if was_steered || !may_write || self.has_other_process(true) || self.exited.goal == Goal::Guard {
+        if was_steered || !may_write || self.has_standing_worker() || self.exited.goal == Goal::Guard {
             return None;
         }
 
-        let is_at_rest = paused(self.history) || self.has("CancelRequested") || self.end().is_some();
-        (!is_at_rest).then(|| "the update is not paused".into())
+        let is_paused_or_ending = paused(self.history) || self.is_cancelled() || self.end().is_some();
+        (!is_paused_or_ending).then(|| "the update is not paused".into())
     }
 }

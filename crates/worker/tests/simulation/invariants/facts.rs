@@ -11,23 +11,29 @@ use uuid::Uuid;
 
 use super::{Checker, Entry, NOTICED_WITHIN, SEEDS, is_rolling_back, may_give_up};
 
+/// Whether the event is the intent of a stop or a task.
+fn takes_node_down(entry: &Entry) -> bool {
+    entry.is_one_of(&["InstanceStopRequested", "TaskStarted"])
+}
+
+/// Every code of a delay or a park is in one of the product's tables.
+fn assert_code_is_known(entry: &Entry) {
+    let code = match entry.kind.as_str() {
+        "StepDelayed" => entry.text("reason"),
+        "UpdateParked" => entry.text("code"),
+        _ => return,
+    };
+
+    let is_from_ec2 = code.starts_with(char::is_uppercase);
+    if !is_from_ec2 {
+        assert!(reason::Code::parse(code).is_some() || plan::find(code).is_some(), "{code} is in no table of codes");
+    }
+}
+
 impl Checker {
     /// Checks an event against the true state of the world.
     pub(super) fn check_against_world(&mut self, w: &World, update: Uuid, entry: &Entry) {
-        let now = w.now();
-        let code = match entry.kind.as_str() {
-            "StepDelayed" => Some(entry.text("reason")),
-            "UpdateParked" => Some(entry.text("code")),
-            _ => None,
-        };
-
-        // EC2's codes start with a capital.
-        if let Some(code) = code.filter(|code| !code.starts_with(char::is_uppercase)) {
-            assert!(
-                reason::Code::parse(code).is_some() || plan::find(code).is_some(),
-                "{code} is in no table of codes"
-            );
-        }
+        assert_code_is_known(entry);
 
         if entry.kind == "UpdatePlanned" {
             self.check_missing_members(w, entry);
@@ -40,35 +46,44 @@ impl Checker {
             return;
         };
 
-        let takes_down = |e: &Entry| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted");
-        let mut earlier = self.histories[&update].iter().rev().skip(1).take_while(|e| e.kind != "NodeSelected");
-        if takes_down(entry) && !earlier.any(takes_down) {
-            self.nodes[n].was_down = self.nodes[n].unresponsive_since.is_some_and(|since| since + NOTICED_WITHIN < now);
-        }
-
-        // A broken replica that the update did not take out of service may be given up.
-        let is_beyond_repair = n >= self.voters && self.nodes[n].was_down;
-        if entry.kind == "TagRequested" && entry.removes() && is_beyond_repair && may_give_up(&self.histories[&update])
-        {
-            let is_off = w.instance_state(n) != InstanceState::Running;
-            self.nodes[n].ours = false;
-            self.nodes[n].stopped_externally = is_off;
-        }
-
-        if entry.kind == "NodeSelected" {
-            self.check_order(update, n, entry);
-        }
-
-        if entry.kind == "CaughtUp" {
-            self.check_data_kept(w, update, n, entry);
-
-            // The event may be committed long after it was sent.
-            let sent = self.sent.get(&entry.id).map_or(now, |(at, _)| *at);
-            let caught_up_at = self.caught_up_when_sent.get(&entry.id).and_then(|then| then.get(n).copied().flatten());
-            if caught_up_at.is_none_or(|at| sent.saturating_sub(at) > NOTICED_WITHIN) {
-                let state = w.own_state(n);
-                self.violation("caught up", now, format!("{} has not caught up: it is {state}", self.names[n]));
+        match entry.kind.as_str() {
+            "InstanceStopRequested" | "TaskStarted" => self.track_whether_already_down(w, update, n),
+            "TagRequested" if entry.removes() => self.track_given_up_replica(w, update, n),
+            "NodeSelected" => self.check_order(update, n, entry),
+            "CaughtUp" => {
+                self.check_data_kept(w, update, n, entry);
+                self.check_caught_up(w, n, entry);
             }
+            _ => {}
+        }
+    }
+
+    /// At the first stop or task of a node update, notes whether the node is already unresponsive.
+    fn track_whether_already_down(&mut self, w: &World, update: Uuid, n: usize) {
+        let before_this_event = self.histories[&update].iter().rev().skip(1);
+        let is_repeated = before_this_event.take_while(|e| e.kind != "NodeSelected").any(takes_node_down);
+        if !is_repeated {
+            let node = &mut self.nodes[n];
+            node.was_down = node.unresponsive_since.is_some_and(|since| since + NOTICED_WITHIN < w.now());
+        }
+    }
+
+    /// A broken replica that the update did not take out of service may be given up, by the removal of its tag.
+    fn track_given_up_replica(&mut self, w: &World, update: Uuid, n: usize) {
+        let is_beyond_repair = n >= self.voters && self.nodes[n].was_down;
+        if is_beyond_repair && may_give_up(&self.histories[&update]) {
+            self.nodes[n].out_by_update = false;
+            self.nodes[n].stopped_externally = w.instance_state(n) != InstanceState::Running;
+        }
+    }
+
+    /// The `caught up` rule. It applies to the time of sending, because the event may be committed long after that.
+    fn check_caught_up(&mut self, w: &World, n: usize, entry: &Entry) {
+        let sent = self.sent_at(entry);
+        let caught_up_at = self.caught_up_when_sent.get(&entry.id).and_then(|times| times.get(n).copied().flatten());
+        if caught_up_at.is_none_or(|at| sent.saturating_sub(at) > NOTICED_WITHIN) {
+            let state = w.own_state(n);
+            self.violation("caught up", w.now(), format!("{} has not caught up: it is {state}", self.names[n]));
         }
     }
 
@@ -89,7 +104,7 @@ impl Checker {
 
             // A node that was since stopped externally may stay down, if the final event lists it as not running.
             let may_stay_down = self.nodes[n].stopped_externally && is_listed;
-            if self.nodes[n].ours && !may_stay_down {
+            if self.nodes[n].out_by_update && !may_stay_down {
                 let what = format!(
                     "{} was stopped by us and is not back; the final event lists {listed:?} as not running",
                     self.names[n]
@@ -103,19 +118,22 @@ impl Checker {
     fn check_order(&mut self, update: Uuid, n: usize, entry: &Entry) {
         let sent = self.sent_at(entry);
         let history = &self.histories[&update];
-        let lost = |m: usize| self.nodes[m].lost_since.is_some_and(|since| since + NOTICED_WITHIN < sent);
-        if is_rolling_back(history) || (n < self.voters && lost(n)) {
+        let is_down_voter =
+            |m: usize| m < self.voters && self.nodes[m].lost_since.is_some_and(|since| since + NOTICED_WITHIN < sent);
+        if is_rolling_back(history) || is_down_voter(n) {
             return;
         }
 
-        let named: Option<Vec<&Value>> = history[0].data.get("nodes").map(|_| history[0].list("nodes").collect());
+        let request = &history[0];
         let results = crate::policy::results(history);
-        let passed_over = (0..self.voters).find(|m| {
-            let name = self.names[*m].as_str();
-            let is_due = named.as_ref().is_none_or(|named| named.iter().any(|n| n.as_str() == Some(name)));
-            *m != n && is_due && !results.contains_key(name) && lost(*m) && !self.is_mistaken_for(n, *m, sent)
-        });
+        let is_due = |name: &str| {
+            let is_requested = request.data.get("nodes").is_none() || request.list("nodes").any(|node| node == name);
+            is_requested && !results.contains_key(name)
+        };
 
+        let mut other_voters = (0..self.voters).filter(|m| *m != n);
+        let passed_over =
+            other_voters.find(|&m| is_down_voter(m) && is_due(&self.names[m]) && !self.is_mistaken_for(n, m, sent));
         if let Some(m) = passed_over {
             let what = format!("{} is selected before {}, a voter that is down", self.names[n], self.names[m]);
             self.violation("S3", entry.at, what);
@@ -130,9 +148,7 @@ impl Checker {
             return;
         }
 
-        let is_its_stop = |e: &&Entry| {
-            matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted") && e.text("node") == self.names[n]
-        };
+        let is_its_stop = |e: &&Entry| takes_node_down(e) && e.text("node") == self.names[n];
         let Some(stop) = self.histories[&update].iter().rev().find(is_its_stop) else { return };
         let is_emptied = match stop.kind.as_str() {
             "TaskStarted" => self.nodes[n].unmounted_since >= Some(stop.at),
@@ -142,20 +158,22 @@ impl Checker {
             return;
         }
 
-        let Some(had) = stop.data.pointer("/baseline/nodeWriter").and_then(Value::as_i64) else { return };
-        let Some(leader) = w.leader().and_then(|leader| w.own_writer(leader)) else { return };
+        let Some(size_at_stop) = stop.data.pointer("/baseline/nodeWriter").and_then(Value::as_i64) else { return };
+        let Some(log_size) = w.leader().and_then(|leader| w.own_writer(leader)) else { return };
 
         // A process can be refilled and exit between two polls, so that the worker never sees how much it received.
         let process_of = |e: &Entry| e.text("instanceIdOfProcess").to_owned();
         let rejoined = self.histories[&update].iter().rev().find(|e| e.kind == "NodeRejoined");
-        let has_restarted = rejoined.is_some_and(|first| process_of(first) != process_of(entry));
-        if has_restarted && leader as u64 <= w.config().catch_up_bytes_per_second {
+        let has_restarted = rejoined.is_some_and(|rejoined| process_of(rejoined) != process_of(entry));
+        if has_restarted && log_size as u64 <= w.config().catch_up_bytes_per_second {
             return;
         }
 
         // Up to half of a small log may be resent without suspicion. The extra 10% covers writes since the event was
         // sent.
-        if leader > (2 * (leader - had) + leader / 2) * 11 / 10 {
+        let missed = log_size - size_at_stop;
+        let plausibly_received = (2 * missed + log_size / 2) * 11 / 10;
+        if log_size > plausibly_received {
             let how = entry.data.pointer("/dataKept/how").and_then(Value::as_str).unwrap_or_default();
             let what = format!("{} came back empty, but is reported to have kept its data: {how}", self.names[n]);
             self.violation("data", entry.at, what);
@@ -171,11 +189,10 @@ impl Checker {
                 && w.instance_state(n) == InstanceState::Terminated
                 && plan.planned().any(|node| node == self.addresses[n])
                 && plan.failed_check("memberDown", &self.addresses[n]);
-            if self.off_for_long(n, now)
-                && !is_planned_by_address
-                && plan.planned().all(|node| node != self.names[n])
-                && !plan.failed_check("missingMember", &self.addresses[n])
-            {
+            let is_planned = is_planned_by_address || plan.planned().any(|node| node == self.names[n]);
+            let is_reported = plan.failed_check("missingMember", &self.addresses[n]);
+
+            if self.off_for_long(n, now) && !is_planned && !is_reported {
                 let what = format!("{} is not running, and the plan does not report it as missing", self.names[n]);
                 self.violation("S6", now, what);
             }

@@ -9,6 +9,15 @@ use uuid::Uuid;
 
 use super::{Checker, EC2_NOTICED_WITHIN, Entry, may_give_up, short};
 
+/// Whether the node's update has requested a stop that was not aborted, and the node has not caught up since.
+fn is_recorded_as_down(history: &[Entry], node: &str) -> bool {
+    let of_node = history.iter().rev().filter(|e| e.text("node") == node);
+    let mut of_node_update = of_node.take_while(|e| e.kind != "NodeSelected");
+    let latest =
+        of_node_update.find(|e| e.is_one_of(&["CaughtUp", "InstanceStopRequested"]) || e.text("what") == "stopNotDone");
+    latest.is_some_and(|e| e.kind == "InstanceStopRequested")
+}
+
 impl Checker {
     /// Checks the fencing tag: a stop requires this update's tag, another update's tag is never overwritten, and tags
     /// do not change while the node is out of service.
@@ -27,15 +36,8 @@ impl Checker {
             self.violation("fence", now, format!("{call}: it has another update's tag"));
         }
 
-        let of_node = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
-        let is_down = of_node
-            .take_while(|e| e.kind != "NodeSelected")
-            .find(|e| {
-                matches!(e.kind.as_str(), "CaughtUp" | "InstanceStopRequested") || e.text("what") == "stopNotDone"
-            })
-            .is_some_and(|e| e.kind == "InstanceStopRequested");
-        let is_given_up = n >= self.voters && !self.nodes[n].ours && may_give_up(history);
-        if is_down && !is_given_up {
+        let is_given_up = n >= self.voters && !self.nodes[n].out_by_update && may_give_up(history);
+        if is_recorded_as_down(history, &self.names[n]) && !is_given_up {
             self.violation("fence", now, format!("{call}: {} is out of service", self.names[n]));
         }
     }
@@ -49,11 +51,12 @@ impl Checker {
             }
 
             let Some(tag) = w.facts().instances[n].details.tags.get(FENCE_TAG) else { continue };
-            let whose = self.histories.iter().find(|(u, _)| tag.starts_with(&format!("{u}@")));
-            let Some((update, history)) = whose else { continue };
+            let owner = self.histories.iter().find(|(update, _)| tag.starts_with(&format!("{update}@")));
+            let Some((update, history)) = owner else { continue };
 
             let last = history.iter().rev().find(|e| e.kind == "Untagged" && e.text("node") == self.names[n]);
-            if last.is_none_or(|e| e.text("code").is_empty()) {
+            let has_removal_failed = last.is_some_and(|e| !e.text("code").is_empty());
+            if !has_removal_failed {
                 let what = format!("{} still carries a tag of {}", self.names[n], short(*update));
                 self.violation("fence", w.now(), what);
             }

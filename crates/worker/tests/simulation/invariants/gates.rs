@@ -29,8 +29,10 @@ impl Checker {
     }
 
     pub(super) fn observe_probe_writes(&mut self, w: &World) {
-        let from = std::mem::replace(&mut self.probed_to, w.committed_len());
-        if from < self.probed_to && w.committed_from(from).any(|record| record.event_type == "ProbeWritten") {
+        let searched_to = std::mem::replace(&mut self.probed_to, w.committed_len());
+        if searched_to < self.probed_to
+            && w.committed_from(searched_to).any(|record| record.event_type == "ProbeWritten")
+        {
             self.probe_writes.push(w.now());
         }
     }
@@ -41,7 +43,8 @@ impl Checker {
         }
 
         let elects = entry.kind == "ElectionRequested" && !is_recovery(entry);
-        if (entry.kind != "NodeSelected" && !elects) || is_rolling_back(self.history()) {
+        let is_gated = entry.kind == "NodeSelected" || elects;
+        if !is_gated || is_rolling_back(self.history()) {
             return;
         }
 
@@ -59,9 +62,12 @@ impl Checker {
         // every event that it could have read.
         let Some(known) = self.freezes.iter().rposition(|(at, _)| *at + NOTICED_WITHIN < sent) else { return };
         let mut readable = self.freezes[known..].iter().filter(|(at, _)| *at <= entry.at);
-        let walls = [sent, sent.saturating_sub(NOTICED_WITHIN)].map(|at| self.wall(at));
+        let clock_readings = [sent, sent.saturating_sub(NOTICED_WITHIN)].map(|at| self.wall(at));
+        let is_frozen_until =
+            |until: Timestamp| clock_readings.iter().all(|wall| wall.is_some_and(|wall| wall < until));
 
-        if readable.all(|(_, until)| walls.iter().all(|wall| wall.is_some() && wall < until)) {
+        // A thaw has no end.
+        if readable.all(|(_, until)| until.is_some_and(is_frozen_until)) {
             let what = format!("{} is selected while the cluster is frozen", entry.text("node"));
             self.violation("freeze", entry.at, what);
         }
@@ -77,9 +83,11 @@ impl Checker {
             return;
         }
 
-        let pairs = history.iter().zip(history.iter().skip(1)).rev();
-        let since_last = pairs.take_while(|(e, _)| !["NodeSelected", "CanaryFailed"].contains(&e.kind.as_str()));
-        let outside_elections = since_last.filter(|(_, next)| next.kind != "ElectionEnded");
+        // A measurement that directly precedes `ElectionEnded` is that of a canary's election.
+        let with_next = history.iter().zip(history.iter().skip(1)).rev();
+        let since_last_node =
+            with_next.take_while(|(e, _)| !["NodeSelected", "CanaryFailed"].contains(&e.kind.as_str()));
+        let outside_elections = since_last_node.filter(|(_, next)| next.kind != "ElectionEnded");
         let mut gaps = outside_elections.filter_map(|(e, _)| e.data["writes"]["longestGapSeconds"].as_f64());
 
         if let Some(gap) = gaps.find(|gap| *gap > limit) {
@@ -91,7 +99,7 @@ impl Checker {
     /// Checks that the measured interval contains no write gap longer than the event reports.
     fn check_probe(&mut self, entry: &Entry) {
         // The interval is in wall-clock time, so skip runs in which the clock was stepped.
-        if self.clock_offset.iter().any(|(_, offset)| *offset != 0) {
+        if self.was_clock_ever_wrong() {
             return;
         }
 

@@ -8,9 +8,9 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
-use super::groups::is_protected;
+use super::groups::is_in_active_group;
 use super::outages::responds;
-use super::{ACT_WINDOW, Checker, Entry, who};
+use super::{ACT_WINDOW, Checker, Entry, since_selection, who};
 
 /// A lease holder that reaches AWS suspends a group again within this time.
 const SUSPENDS_WITHIN: Duration = Duration::from_secs(8);
@@ -40,7 +40,9 @@ impl Checker {
     pub(super) fn observe_store_leader(&mut self, now: Duration, store: &World) {
         let voters = store.config().voters;
         let responding = || (0..voters).filter(|n| responds(store, *n));
-        if responding().count() <= voters / 2 || responding().all(|n| store.own_state(n) != NodeState::Leader) {
+        let has_majority = responding().count() > voters / 2;
+        let has_leader = responding().any(|n| store.own_state(n) == NodeState::Leader);
+        if !has_majority || !has_leader {
             self.group_recovery.leaderless_at = Some(now);
         }
     }
@@ -75,7 +77,7 @@ impl Checker {
         if w.instance_state(n) == InstanceState::Running || !self.has_a_node_out() {
             return false;
         }
-        w.facts().instances[n].auto_scaling_group.as_ref().is_some_and(|group| !is_protected(w, group))
+        is_in_active_group(w, n)
     }
 
     /// Whether a suspension needs no intent, in which case it must be recorded later. A worker that `is_cut_off` from
@@ -90,26 +92,36 @@ impl Checker {
     ) -> bool {
         let Some(update) = self.active else { return false };
         let history = self.history();
-        let is_its_lease = |e: &Entry| e.kind == "WorkerAssigned" && e.incarnation == Some(me.0);
-        let is_holder =
-            self.holder() == Some(me) || ((is_cut_off || !self.serves(me)) && history.iter().any(is_its_lease));
-        let mut of_node = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
-        let is_out = of_node.any(|e| matches!(&*e.kind, "InstanceStopRequested" | "TaskStarted"))
-            && self.current_node().is_some();
-        let is_leaderless = is_cut_off || self.group_recovery.leaderless_at.is_some_and(|at| now <= at + ACT_WINDOW);
-        if !is_holder || !is_out || !is_leaderless {
+
+        let has_held_lease = history.iter().any(|e| e.kind == "WorkerAssigned" && e.incarnation == Some(me.0));
+        let may_miss_takeover = is_cut_off || !self.serves(me);
+        let may_act_as_holder = self.holder() == Some(me) || (has_held_lease && may_miss_takeover);
+        if !may_act_as_holder {
+            return false;
+        }
+
+        let was_taken_down = since_selection(history).any(|e| e.is_one_of(&["InstanceStopRequested", "TaskStarted"]));
+        if !was_taken_down || self.current_node().is_none() {
+            return false;
+        }
+
+        let was_just_leaderless = self.group_recovery.leaderless_at.is_some_and(|at| now <= at + ACT_WINDOW);
+        if !is_cut_off && !was_just_leaderless {
             return false;
         }
 
         let last = history.iter().rfind(|e| e.text("group") == group);
-        let is_listed = |p: &String| {
-            last.is_some_and(|e| e.kind != "GroupSuspensionLifted" && e.list("processes").any(|listed| listed == p))
+        let is_listed = |process: &String| {
+            last.is_some_and(|e| {
+                e.kind != "GroupSuspensionLifted" && e.list("processes").any(|listed| listed == process)
+            })
         };
-        let unlisted: Vec<String> = processes.iter().filter(|p| !is_listed(p)).cloned().collect();
+        let unlisted: Vec<String> = processes.iter().filter(|process| !is_listed(process)).cloned().collect();
         self.group_recovery.calls.push(RecoveryCall { update, by: me, at: now, group: group.to_owned(), unlisted });
         true
     }
 
+    /// Whether the current node has a stop or a task, and has not caught up since.
     fn has_a_node_out(&self) -> bool {
         let steps = ["NodeSelected", "InstanceStopRequested", "TaskStarted", "CaughtUp"];
         self.current_node().and_then(|n| self.last_of(n, &steps)).is_some_and(|e| e.is_intent())

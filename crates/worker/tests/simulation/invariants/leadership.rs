@@ -20,6 +20,7 @@ pub(super) struct Resignation {
 }
 
 impl Resignation {
+    /// Whether its one election left the same leader, and another voter restarted.
     fn did_harm(&self, next: &Self) -> bool {
         let has_restarted = |n: usize| n != self.leader && self.processes[n] != next.processes[n];
         next.leader == self.leader
@@ -32,26 +33,18 @@ impl Checker {
     /// The `failover` rule: no resignation follows two that left the same leader and restarted a voter, and each
     /// recorded failure happened.
     pub(super) fn check_failover(&mut self, w: &World, entry: &Entry) {
-        let history = self.history();
-        let n = self.node_of(entry);
-        let untrue = match (entry.kind.as_str(), n) {
+        let untrue = match (entry.kind.as_str(), self.node_of(entry)) {
             ("NodeSelected" | "LeadershipTransferred" | "CanarySelected" | "CanaryStarted" | "RetryRequested", _) => {
-                return self.resignations.clear();
+                self.resignations.clear();
+                None
             }
             ("ResignationRequested" | "ElectionRequested", Some(leader)) => {
-                let is_exempt = is_recovery(entry)
-                    || is_rolling_back(history)
-                    || history.iter().any(|e| e.data.get("rollbackOf").is_some());
                 let processes = (0..self.voters).map(|n| w.process_id(n)).collect();
                 self.resignations.push(Resignation { leader, elections: w.elections(), processes });
-                let harmful = self.resignations.windows(2).filter(|pair| pair[0].did_harm(&pair[1])).count();
-                (harmful >= 2 && !is_exempt).then(|| format!("{harmful} resignations have restarted a voter already"))
+                self.excess_resignation(entry)
             }
-            ("FailoverFailed", Some(n)) => {
-                let intent =
-                    history.iter().rfind(|e| ["ResignationRequested", "ElectionRequested"].contains(&&*e.kind));
-                let since = intent.map(|e| self.sent[&e.id].0.saturating_sub(self.noticed_within));
-                (since.is_none() || self.restarts[n].process_began < since).then(|| "it has not restarted".to_owned())
+            ("FailoverFailed", Some(n)) if !self.has_restarted_since_resignation(n) => {
+                Some("it has not restarted".to_owned())
             }
             _ => None,
         };
@@ -59,6 +52,26 @@ impl Checker {
         if let Some(untrue) = untrue {
             self.violation("failover", entry.at, format!("{} {}: {untrue}", entry.kind, entry.text("node")));
         }
+    }
+
+    fn excess_resignation(&self, intent: &Entry) -> Option<String> {
+        let history = self.history();
+        let is_rollback = is_rolling_back(history) || history.iter().any(|e| e.data.get("rollbackOf").is_some());
+        if is_rollback || is_recovery(intent) {
+            return None;
+        }
+
+        let harmful = self.resignations.windows(2).filter(|pair| pair[0].did_harm(&pair[1])).count();
+        (harmful >= 2).then(|| format!("{harmful} resignations have restarted a voter already"))
+    }
+
+    /// A restart just before the resignation counts too, because the worker may notice it only afterwards.
+    fn has_restarted_since_resignation(&self, n: usize) -> bool {
+        let intent = self.history().iter().rfind(|e| e.is_one_of(&["ResignationRequested", "ElectionRequested"]));
+        let Some(intent) = intent else { return false };
+
+        let since = self.sent[&intent.id].at.saturating_sub(self.noticed_within);
+        self.restarts[n].process_began.is_some_and(|began| began >= since)
     }
 
     /// S7: an update that does not complete may end without restoring the priority of a node that is down.

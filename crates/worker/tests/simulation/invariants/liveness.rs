@@ -7,7 +7,10 @@ use esdb_rollout_core::domain::ids::Incarnation;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
-use super::{Checker, Entry, NOTICED_WITHIN, RESULTS, is_rolling_back, operation, set};
+use super::{
+    Checker, Entry, NOTICED_WITHIN, RESULTS, has_event, is_follow_up, is_rolling_back, operation, planned_member,
+    since_selection, track_since,
+};
 use crate::lasting::{Damage, LastingFault};
 use crate::on_call::{ADVISED, ON_CALL};
 
@@ -15,6 +18,7 @@ const fn minutes(n: u64) -> Duration {
     Duration::from_secs(60 * n)
 }
 
+/// An update that makes no progress must alert within this time.
 const ALERTS_WITHIN: Duration = minutes(65);
 
 /// Allows for an orphaned command, its declared restart (10 minutes) and the resume of a group (12 minutes).
@@ -28,13 +32,15 @@ const PARKED_FOR: Duration = minutes(5);
 
 #[derive(Debug, Default)]
 pub(super) struct LivenessTruth {
-    /// When the operator was last told to act, or else when these rules began to apply.
-    told_at: Option<Duration>,
+    /// When the update last had an alert or made progress, or else when these rules began to apply.
+    quiet_since: Option<Duration>,
     /// Since when nothing has justified the wait of a cancelled update.
     may_end_since: Option<Duration>,
+    /// Since when a cancelled update has been parked, with an alert, for a node that is not back.
     parked_since: Option<Duration>,
     /// The length of the event store's log, and when it last grew.
-    committed: (usize, Duration),
+    committed_len: usize,
+    committed_at: Duration,
     /// Whether the run ended with an update that can never finish.
     is_stuck: bool,
 }
@@ -44,6 +50,20 @@ fn rollback_by_the_operator(history: &[Entry]) -> Option<usize> {
     let at = history.iter().position(|e| e.kind == "RollbackRequested" && e.text("by") == ON_CALL)?;
     let starts_it = is_rolling_back(&history[..=at]) && !is_rolling_back(&history[..at]);
     starts_it.then_some(at)
+}
+
+/// Whether the request names the node, and another type for it than the `actual` one.
+fn lacks_requested_type(history: &[Entry], node: &str, actual: &str) -> bool {
+    let request = &history[0];
+    let is_requested = request.list("nodes").any(|requested| requested == node);
+    let mut targets = request.text("targetInstanceType").split(',');
+    is_requested && !targets.any(|target| target == actual || target == format!("{node}={actual}"))
+}
+
+/// Whether the node's last result is `NodeUpdated`, and its `actual` type is not the one from before the update.
+fn keeps_new_type(history: &[Entry], node: &str, actual: &str) -> bool {
+    let is_updated = crate::policy::results(history).get(node).is_some_and(|result| result.kind == "NodeUpdated");
+    is_updated && planned_member(history, node).is_some_and(|member| member["oldType"] != actual)
 }
 
 impl Checker {
@@ -58,13 +78,17 @@ impl Checker {
             return false;
         }
 
-        let member = self.history().iter().flat_map(|e| e.list("members")).find(|m| m["node"] == self.names[n]);
+        let member = planned_member(self.history(), &self.names[n]);
         let stop = self.last_of(n, &["InstanceStopRequested"]);
-        let last_type = stop.and_then(|e| e.list("returnTypes").last()).or(member.map(|m| &m["oldType"]));
+        let last_fallback = stop.and_then(|e| e.list("returnTypes").last()).or(member.map(|member| &member["oldType"]));
+
         self.lasting.iter().any(|fault| match fault {
-            LastingFault::SoldOut(t) if last_type.is_some_and(|last| last == t) => true,
-            // A fallback needs a recorded intent.
-            LastingFault::SoldOut(t) => w.instance_type(n) == *t && self.store_needs(w, n),
+            LastingFault::SoldOut(sold_out) => {
+                let has_no_fallback = last_fallback.is_some_and(|fallback| fallback == sold_out);
+                // A fallback needs a recorded intent.
+                let cannot_record_fallback = w.instance_type(n) == *sold_out && self.store_needs(w, n);
+                has_no_fallback || cannot_record_fallback
+            }
             fault => *fault == LastingFault::Node(n, Damage::NeverStarts),
         })
     }
@@ -87,9 +111,9 @@ impl Checker {
 
     /// Whether such an update has an event whose type starts with `prefix`, and so may owe its cleanup.
     pub(super) fn is_stuck_after(&self, prefix: &str) -> bool {
-        let is_of_it =
+        let needs_cleanup =
             |e: &Entry| e.kind.starts_with(prefix) || (prefix == "Group" && e.data.get("adoptedGroups").is_some());
-        self.liveness.is_stuck && self.history().iter().any(is_of_it)
+        self.liveness.is_stuck && self.history().iter().any(needs_cleanup)
     }
 
     fn is_caught_up(&self, n: usize) -> bool {
@@ -98,48 +122,61 @@ impl Checker {
 
     /// The current node, if the update has begun to change it and it is not back, or no worker can see that it is.
     fn awaited_node(&self) -> Option<usize> {
-        let is_out_of_reach = |n: usize| self.was_unreachable(n, self.observed_at);
-        let lacks_leader = (0..self.voters).any(|n| self.nodes[n].leads_since.is_some() && is_out_of_reach(n));
-        let n = self.current_node().filter(|n| !self.is_caught_up(*n) || is_out_of_reach(*n) || lacks_leader)?;
-        let mut of_node_update = self.history().iter().rev().take_while(|e| e.kind != "NodeSelected");
-        of_node_update.any(|e| e.is_intent() && e.kind != "TagRequested").then_some(n)
+        let n = self.current_node()?;
+
+        let is_out_of_reach = |m: usize| self.was_unreachable(m, self.observed_at);
+        let is_leader_out_of_reach =
+            (0..self.voters).any(|m| self.nodes[m].leads_since.is_some() && is_out_of_reach(m));
+        let is_visibly_back = self.is_caught_up(n) && !is_out_of_reach(n) && !is_leader_out_of_reach;
+        if is_visibly_back {
+            return None;
+        }
+
+        let has_begun = since_selection(self.history()).any(|e| e.is_intent() && e.kind != "TagRequested");
+        has_begun.then_some(n)
     }
 
     /// Checks the active update, given whether its status has an alert and whether it is parked. Returns whether the
     /// run is over, because nothing more can happen.
     pub fn check_liveness(&mut self, now: Duration, has_alert: bool, is_parked: bool) -> bool {
-        if self.liveness.committed.0 != self.read_to {
-            self.liveness.committed = (self.read_to, now);
+        if self.liveness.committed_len != self.read_to {
+            self.liveness.committed_len = self.read_to;
+            self.liveness.committed_at = now;
         }
+        let store_idle_for = now - self.liveness.committed_at;
 
-        let store_idle_for = now - self.liveness.committed.1;
-        let is_progress = |e: &&Entry| e.is_command() || e.is_end() || RESULTS.contains(&e.kind.as_str());
-        let progress = self.histories.values().filter_map(|history| history.iter().rfind(is_progress));
-        let progressed_at = progress.map(|e| e.at).max().unwrap_or_default();
-
-        let is_cancelled = self.history().iter().any(|e| e.kind == "CancelRequested");
-        let is_awaited = self.awaited_node().is_some();
-        let has_store = store_idle_for < minutes(1);
-        let has_broken_voter = (0..self.voters).any(|n| self.is_broken(n));
-
-        let truth = &mut self.liveness;
         // Until the repair, workers crash, and each new process counts its blocked hour from the start.
-        let told_at = if has_alert { now } else { truth.told_at.unwrap_or(now).max(progressed_at) };
-        truth.told_at = Some(told_at);
-        set(&mut truth.may_end_since, is_cancelled && !is_awaited && has_store, now);
-        set(&mut truth.parked_since, is_cancelled && is_awaited && is_parked && has_alert, now);
-        let lasts = |since: Option<Duration>, limit| since.is_some_and(|since| now - since > limit);
-        truth.is_stuck =
-            (has_broken_voter && store_idle_for > STORE_LOST_AFTER) || lasts(truth.parked_since, PARKED_FOR);
+        let quiet_since =
+            if has_alert { now } else { self.liveness.quiet_since.unwrap_or(now).max(self.progressed_at()) };
+        self.liveness.quiet_since = Some(quiet_since);
 
-        if lasts(truth.may_end_since, CANCELLED_WITHIN) {
+        // A cancelled update either waits for its node, or must end.
+        let is_cancelled = has_event(self.history(), "CancelRequested");
+        let awaits_node = self.awaited_node().is_some();
+        let has_store = store_idle_for < minutes(1);
+        track_since(&mut self.liveness.may_end_since, is_cancelled && !awaits_node && has_store, now);
+        track_since(&mut self.liveness.parked_since, is_cancelled && awaits_node && is_parked && has_alert, now);
+
+        let exceeds = |since: Option<Duration>, limit| since.is_some_and(|since| now - since > limit);
+        let has_broken_voter = (0..self.voters).any(|n| self.is_broken(n));
+        let is_store_lost = has_broken_voter && store_idle_for > STORE_LOST_AFTER;
+        self.liveness.is_stuck = is_store_lost || exceeds(self.liveness.parked_since, PARKED_FOR);
+
+        if exceeds(self.liveness.may_end_since, CANCELLED_WITHIN) {
             let what = "the update was cancelled, has no node to wait for, and has not ended";
             self.violation("cancel", now, what.into());
-        } else if now - told_at > ALERTS_WITHIN {
+        } else if now - quiet_since > ALERTS_WITHIN {
             self.violation("alert", now, "the update has made no progress for 65 minutes, without an alert".into());
         }
 
         self.liveness.is_stuck || !self.violations.is_empty()
+    }
+
+    /// When any update last had a command, a node's result or its end.
+    fn progressed_at(&self) -> Duration {
+        let is_progress = |e: &&Entry| e.is_command() || e.is_end() || e.is_one_of(RESULTS);
+        let progress = self.histories.values().filter_map(|history| history.iter().rfind(is_progress));
+        progress.map(|e| e.at).max().unwrap_or_default()
     }
 
     /// Checks the responses to the operator's commands.
@@ -162,8 +199,7 @@ impl Checker {
         }
 
         // The rollback is either an update of its own, or the operator's command to this one.
-        let is_follow_up = history[0].data.get("rollbackOf").is_some();
-        let rollback_from = if is_follow_up { 0 } else { rollback_by_the_operator(history)? };
+        let rollback_from = if is_follow_up(history) { 0 } else { rollback_by_the_operator(history)? };
 
         // The update never abandons a replica that it has taken out of service.
         if !self.are_only_replicas_broken() || self.awaited_node().is_some() {
@@ -184,22 +220,9 @@ impl Checker {
             return None;
         }
 
-        let results = crate::policy::results(history);
-        let is_unrestored = |n: &usize| {
-            let name = self.names[*n].as_str();
-            let actual = w.instance_type(*n);
-            if is_follow_up {
-                let request = &history[0];
-                let mut wanted = request.text("targetInstanceType").split(',');
-                return request.list("nodes").any(|node| node == name)
-                    && !wanted.any(|wanted| wanted == actual || wanted == format!("{name}={actual}"));
-            }
-
-            let member = history.iter().flat_map(|e| e.list("members")).find(|member| member["node"] == name);
-            results.get(name).is_some_and(|result| result.kind == "NodeUpdated")
-                && member.is_some_and(|member| member["oldType"] != actual)
-        };
-        (0..self.voters).find(is_unrestored).map(|n| self.names[n].as_str())
+        let is_unrestored = if is_follow_up(history) { lacks_requested_type } else { keeps_new_type };
+        let n = (0..self.voters).find(|n| is_unrestored(history, &self.names[*n], w.instance_type(*n)))?;
+        Some(&self.names[n])
     }
 
     fn are_only_replicas_broken(&self) -> bool {
@@ -214,26 +237,39 @@ impl Checker {
 
     /// Whether the event that gives up the rollback has a valid reason.
     fn may_leave_voters_unrestored(&self, w: &World, history: &[Entry], entry: &Entry) -> bool {
-        // This operator does not remove a tag that EC2 refused to remove earlier.
-        let is_tagged = w.facts().instances.iter().any(|instance| instance.details.tags.contains_key(super::FENCE_TAG));
-        // A worker that runs on a member plans no update of it, and this operator does not move the worker.
-        let is_on_a_member = entry.incarnation.is_some_and(|worker| self.runs_on.contains_key(&Incarnation(worker)));
-        let is_justified = |code: &str| (is_tagged && code == "fence") || (is_on_a_member && code == "ownMachine");
-        if entry.kind == "UpdateRejected"
-            && entry.list("reasons").all(|reason| reason["code"].as_str().is_some_and(is_justified))
-        {
-            return true;
+        self.is_justified_rejection(w, entry)
+            || self.yields_to_same_undo(history, entry)
+            || self.is_blocked_by_new_member(w, history, entry)
+    }
+
+    fn is_justified_rejection(&self, w: &World, entry: &Entry) -> bool {
+        if entry.kind != "UpdateRejected" {
+            return false;
         }
 
-        // An undo with a window yields to one of the same resize, which is judged instead.
+        entry.list("reasons").all(|reason| match reason["code"].as_str() {
+            // This operator does not remove a tag that EC2 refused to remove earlier.
+            Some("fence") => {
+                w.facts().instances.iter().any(|instance| instance.details.tags.contains_key(super::FENCE_TAG))
+            }
+            // A worker that runs on a member plans no update of it, and this operator does not move the worker.
+            Some("ownMachine") => {
+                entry.incarnation.is_some_and(|worker| self.runs_on.contains_key(&Incarnation(worker)))
+            }
+            _ => false,
+        })
+    }
+
+    /// An undo with a window yields to one of the same resize, which is judged instead.
+    fn yields_to_same_undo(&self, history: &[Entry], entry: &Entry) -> bool {
         let request = &history[0].data;
         let successor = entry.text("supersededBy").parse::<Uuid>().ok().and_then(|id| self.histories.get(&id));
         let is_continued = successor.is_some_and(|next| next[0].data["rollbackOf"] == request["rollbackOf"]);
-        if request.get("rollbackOf").is_some() && request["window"].is_object() && is_continued {
-            return true;
-        }
+        is_follow_up(history) && request["window"].is_object() && is_continued
+    }
 
-        // No node is stopped beside a member that has joined since the plan.
+    /// No node is stopped beside a member that has joined since the plan.
+    fn is_blocked_by_new_member(&self, w: &World, history: &[Entry], entry: &Entry) -> bool {
         let is_planned = |n: usize| history.iter().flat_map(Entry::planned).any(|node| node == self.names[n]);
         let has_joined = |n: usize| self.nodes[n].replacement.is_some() && !is_planned(n) && super::responds(w, n);
         entry.text("code") == "unexpectedMember" && (self.voters..self.nodes.len()).any(has_joined)

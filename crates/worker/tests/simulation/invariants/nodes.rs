@@ -10,7 +10,7 @@ use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
-use super::{Checker, DESCRIBED_WITHIN, operation, set, verdicts};
+use super::{Checker, DESCRIBED_WITHIN, NOTICED_WITHIN, operation, responds, track_since, verdicts};
 use crate::lasting::LastingFault;
 
 /// A hung node refuses no connection, so a worker notices only when a poll times out or the last response expires.
@@ -35,6 +35,15 @@ const LOST_START_SETTLES_IN: Duration = Duration::from_secs(30);
 /// A worker gives up a type after this many such starts.
 const LOST_STARTS_MAX: u32 = 10;
 
+/// A stop that takes effect later than this after the product's call counts as an external change.
+const STOP_TAKES_EFFECT_WITHIN: Duration = Duration::from_secs(12);
+
+/// A node is caught up if it has all the data that the leader had this long ago.
+const CAUGHT_UP_LAG: Duration = Duration::from_secs(20);
+
+/// How many samples of the leader's writer checkpoint are kept.
+const WRITER_SAMPLES: usize = 60;
+
 /// The true state of one node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeTruth {
@@ -55,7 +64,7 @@ pub(super) struct NodeTruth {
     /// When it was last serving and caught up with the leader.
     pub(super) caught_up_at: Option<Duration>,
     /// Whether the product stopped it and it has not caught up since.
-    pub(super) ours: bool,
+    pub(super) out_by_update: bool,
     /// Whether it was already unresponsive before the first stop or task of its node update.
     pub(super) was_down: bool,
     /// Since when the product, which stopped the instance, has been free to start it.
@@ -68,6 +77,7 @@ pub(super) struct NodeTruth {
     pub(super) start_failed: bool,
     /// When the product made a stop call that is still in flight.
     pub(super) stop_called: Option<Duration>,
+    /// The state of its instance, as last seen.
     pub(super) state: Option<InstanceState>,
     /// Whether its last stop was an external change.
     pub(super) stopped_externally: bool,
@@ -89,7 +99,7 @@ pub(super) struct NodeTruth {
     pub(super) lowered_at: Option<Duration>,
     pub(super) priority_disputed: bool,
     /// The size of its log when the instance last ran, and whether nearly all of it was lost while it was stopped.
-    pub(super) held: u64,
+    pub(super) log_size: u64,
     pub(super) is_emptied: bool,
     /// Whether more than half of it was lost.
     pub(super) has_shrunk: bool,
@@ -98,10 +108,15 @@ pub(super) struct NodeTruth {
     /// Since when its instance has lacked the active update's tag, and since when it has had another update's tag.
     pub(super) unfenced_since: Option<Duration>,
     pub(super) other_tag_since: Option<Duration>,
+    /// How many times its instance was stopped, by anyone.
     pub(super) stops: u32,
     /// When an update stopped or rebooted it, since its last external stop.
     pub(super) disrupted_at: Vec<Duration>,
     pub(super) replacement: Option<verdicts::Replacement>,
+}
+
+fn is_stopping_or_stopped(state: InstanceState) -> bool {
+    matches!(state, InstanceState::Stopping | InstanceState::Stopped)
 }
 
 impl NodeTruth {
@@ -113,6 +128,71 @@ impl NodeTruth {
             self.priority_disputed = false;
             self.process = Some(process);
         }
+    }
+
+    /// Records the product's call to set the priority.
+    pub(super) fn update_sets_priority(&mut self, priority: i32, now: Duration) {
+        // The worker cannot yet know of a priority that an operator set a moment ago.
+        self.priority_disputed |= self.priority_set_at.is_some_and(|at| now.saturating_sub(at) < NOTICED_WITHIN);
+        track_since(&mut self.lowered_at, priority != self.priority, now);
+    }
+
+    fn observe_disk(&mut self, w: &World, n: usize) {
+        let is_on_root_disk = w.disk(n).is_some_and(|disk| disk.mount == "/");
+        track_since(&mut self.unmounted_since, is_on_root_disk, w.now());
+
+        let log_size = w.held(n);
+        if w.instance_state(n) == InstanceState::Stopped {
+            self.is_emptied |= log_size < self.log_size / 10;
+            self.has_shrunk = log_size < self.log_size / 2;
+        } else {
+            self.log_size = log_size;
+        }
+    }
+
+    /// A new process is an unexpected restart, unless the update has stopped the node or may have restarted it.
+    fn observe_process(&mut self, process: ProcessId, may_be_restarted: bool) {
+        let is_new = self.process.is_some_and(|before| before != process) && process != ProcessId(Uuid::nil());
+        if is_new && !self.out_by_update && !may_be_restarted {
+            self.restarted = Some(process);
+        }
+        self.begins(process);
+    }
+
+    /// Returns whether a stop call of the product has just taken effect.
+    fn observe_instance(&mut self, state: InstanceState, now: Duration) -> bool {
+        track_since(&mut self.off_since, state != InstanceState::Running, now);
+        track_since(&mut self.runs_since, state == InstanceState::Running, now);
+
+        let previous = self.state.replace(state);
+        self.start_failed |= previous == Some(InstanceState::Pending) && is_stopping_or_stopped(state);
+
+        let was_running = previous.is_none_or(|previous| previous == InstanceState::Running);
+        let has_just_stopped = was_running && is_stopping_or_stopped(state);
+        let is_stop_by_update = has_just_stopped && self.stop_called.is_some();
+        if has_just_stopped {
+            self.stops += 1;
+            self.is_emptied = false;
+            self.stop_called = None;
+            self.stopped_externally = !is_stop_by_update;
+            if is_stop_by_update {
+                self.out_by_update = true;
+            } else {
+                self.disrupted_at.clear();
+            }
+        }
+
+        if state == InstanceState::Terminated {
+            // A terminated instance cannot be brought back.
+            self.out_by_update = false;
+            self.stopped_externally = true;
+            self.type_changed_externally = true;
+        }
+
+        if self.stop_called.is_some_and(|at| now.saturating_sub(at) > STOP_TAKES_EFFECT_WITHIN) {
+            self.stop_called = None;
+        }
+        is_stop_by_update
     }
 }
 
@@ -150,8 +230,9 @@ impl Checker {
         }
     }
 
+    /// Whether the product stopped node `n`, and it has not caught up since.
     pub fn is_ours(&self, n: usize) -> bool {
-        self.nodes[n].ours
+        self.nodes[n].out_by_update
     }
 
     pub fn stops(&self) -> Vec<u32> {
@@ -164,130 +245,130 @@ impl Checker {
         self.observe_leader_writer(w);
 
         let leader = w.leader();
-        let current_node = if operation(self.history()) == "Scavenge" { None } else { self.current_node() };
+        // A scavenge restarts no node.
+        let restartable_node = if operation(self.history()) == "Scavenge" { None } else { self.current_node() };
+
         for n in 0..self.nodes.len() {
-            let answers = w.reachability(n) == Reachability::Answers;
-            let state = w.own_state(n);
-            let in_charge = matches!(state, NodeState::Leader | NodeState::PreLeader | NodeState::ResigningLeader);
-            let serves =
-                answers && matches!(state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
+            self.observe_fencing_tag(w, n);
+            let is_caught_up = self.observe_service(w, n, leader, passed);
+
             let instance = w.instance_state(n);
-            let held = w.held(n);
-            let is_caught_up = serves && (leader == Some(n) || self.has_caught_up(w, n, now));
-            let tag = w.facts().instances[n].details.tags.get(FENCE_TAG);
-            let ours = tag.is_some_and(|t| self.active.is_some_and(|u| t.starts_with(&format!("{u}@"))));
-            let truth = &mut self.nodes[n];
-
-            set(&mut truth.unfenced_since, !ours, now);
-            set(&mut truth.other_tag_since, tag.is_some() && !ours, now);
-            set(&mut truth.leads_since, in_charge && leader == Some(n), now);
-            truth.led_for += if truth.leads_since.is_some() { passed } else { Duration::ZERO };
-            set(&mut truth.responsive_since, answers, now);
-            set(&mut truth.unresponsive_since, !answers, now);
-            set(&mut truth.lost_since, !serves, now);
-            set(&mut truth.off_since, instance != InstanceState::Running, now);
-            set(&mut truth.runs_since, instance == InstanceState::Running, now);
-            set(&mut truth.unmounted_since, w.disk(n).is_some_and(|disk| disk.mount == "/"), now);
-
-            if instance == InstanceState::Stopped {
-                truth.is_emptied |= held < truth.held / 10;
-                truth.has_shrunk = held < truth.held / 2;
-            } else {
-                truth.held = held;
+            let node = &mut self.nodes[n];
+            node.observe_disk(w, n);
+            node.observe_process(w.process_id(n), restartable_node == Some(n));
+            let is_stop_by_update = node.observe_instance(instance, now);
+            if is_caught_up && !is_stopping_or_stopped(instance) {
+                node.out_by_update = false;
             }
 
-            let process = w.process_id(n);
-            let begins = truth.process.is_some_and(|before| before != process) && process != ProcessId(Uuid::nil());
-            if begins && !truth.ours && current_node != Some(n) {
-                truth.restarted = Some(process);
-            }
+            self.track_startable_time(w, n, passed);
+            self.check_started_in_time(now, n);
+            self.check_started_in_total_time(w, n);
 
-            truth.begins(process);
-            if is_caught_up {
-                truth.caught_up_at = Some(now);
-            }
-
-            let ran = truth.state.is_none_or(|s| s == InstanceState::Running);
-            let stops = matches!(instance, InstanceState::Stopping | InstanceState::Stopped);
-            truth.start_failed |= stops && truth.state == Some(InstanceState::Pending);
-            truth.state = Some(instance);
-
-            let mut stopped = false;
-            if ran && stops {
-                truth.stops += 1;
-                truth.is_emptied = false;
-                truth.stopped_externally = truth.stop_called.is_none();
-                if truth.stop_called.take().is_some() {
-                    truth.ours = true;
-                    stopped = true;
-                } else {
-                    truth.disrupted_at.clear();
-                }
-            }
-
-            if instance == InstanceState::Terminated {
-                // A terminated instance cannot be brought back.
-                truth.ours = false;
-                truth.stopped_externally = true;
-                truth.type_changed_externally = true;
-            }
-
-            if truth.stop_called.is_some_and(|at| now.saturating_sub(at) > Duration::from_secs(12)) {
-                truth.stop_called = None;
-            }
-
-            if truth.ours && is_caught_up && !stops {
-                truth.ours = false;
-            }
-
-            // The time limit for a start is suspended while the instance has another update's tag. A recovery start
-            // would skip that instance, and the checker does not know here whether the event store would accept a start
-            // intent.
-            let fenced_off = truth.other_tag_since.is_some();
-            let startable =
-                truth.ours && !truth.stopped_externally && !fenced_off && instance == InstanceState::Stopped;
-            set(&mut truth.startable_since, startable && self.worker_can_act, now);
-            truth.start_failed &= truth.ours;
-
-            // While the old type and the target are both sold out, only the interval between the starts is limited.
-            if !truth.ours {
-                truth.startable_for = Duration::ZERO;
-                truth.lost_refusals = 0;
-            } else if startable
-                && self.worker_can_act
-                && !(self.sold_out.len() > 1 && self.sold_out.contains(w.instance_type(n)))
-            {
-                truth.startable_for += passed;
-            }
-
-            let within = if truth.start_failed { START_RETRIED_WITHIN } else { STARTED_WITHIN };
-            if let Some(since) = truth.startable_since.filter(|since| now.saturating_sub(*since) > within) {
-                truth.startable_since = Some(now);
-                let waited = now.saturating_sub(since).as_secs();
-                let what =
-                    format!("{} was stopped by the update, and has not been started for {waited} s", self.names[n]);
-                self.violation("S6", now, what);
-            }
-
-            let allowance = LOST_START_SETTLES_IN * self.nodes[n].lost_refusals.min(LOST_STARTS_MAX);
-            if self.nodes[n].startable_for > STARTED_WITHIN_TOTAL + allowance && !self.cannot_start(w, n) {
-                let seconds = std::mem::take(&mut self.nodes[n].startable_for).as_secs();
-                let what = format!("{} was startable for {seconds} s in total, and is still stopped", self.names[n]);
-                self.violation("S6", now, what);
-            }
-
-            if stopped {
+            if is_stop_by_update {
                 self.count_disruption(now, n);
+                self.check_is_only_voter_out(now, n);
             }
+        }
+    }
 
-            if stopped && n < self.voters {
-                let ours: Vec<&str> =
-                    (0..self.voters).filter(|m| self.nodes[*m].ours).map(|m| self.names[m].as_str()).collect();
-                if ours.len() > 1 {
-                    let what = format!("{} are both out of service because of the update", ours.join(" and "));
-                    self.violation("S1", now, what);
-                }
-            }
+    fn observe_fencing_tag(&mut self, w: &World, n: usize) {
+        let tag = w.facts().instances[n].details.tags.get(FENCE_TAG);
+        let is_of_active_update =
+            tag.zip(self.active).is_some_and(|(tag, update)| tag.starts_with(&format!("{update}@")));
+
+        let node = &mut self.nodes[n];
+        track_since(&mut node.unfenced_since, !is_of_active_update, w.now());
+        track_since(&mut node.other_tag_since, tag.is_some() && !is_of_active_update, w.now());
+    }
+
+    /// Follows whether the node responds, serves and leads. Returns whether it is caught up.
+    fn observe_service(&mut self, w: &World, n: usize, leader: Option<usize>, passed: Duration) -> bool {
+        let now = w.now();
+        let state = w.own_state(n);
+        let is_responsive = responds(w, n);
+        let serves =
+            is_responsive && matches!(state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
+        let leads =
+            leader == Some(n) && matches!(state, NodeState::Leader | NodeState::PreLeader | NodeState::ResigningLeader);
+        let is_caught_up = serves && (leader == Some(n) || self.has_caught_up(w, n, now));
+
+        let node = &mut self.nodes[n];
+        track_since(&mut node.responsive_since, is_responsive, now);
+        track_since(&mut node.unresponsive_since, !is_responsive, now);
+        track_since(&mut node.lost_since, !serves, now);
+        track_since(&mut node.leads_since, leads, now);
+        if leads {
+            node.led_for += passed;
+        }
+        if is_caught_up {
+            node.caught_up_at = Some(now);
+        }
+        is_caught_up
+    }
+
+    /// Measures for how long the product has been free to start a node that it stopped.
+    fn track_startable_time(&mut self, w: &World, n: usize, passed: Duration) {
+        let node = &mut self.nodes[n];
+        if !node.out_by_update {
+            node.startable_since = None;
+            node.startable_for = Duration::ZERO;
+            node.start_failed = false;
+            node.lost_refusals = 0;
+            return;
+        }
+
+        // The time limit for a start is suspended while the instance has another update's tag. A recovery start
+        // would skip that instance, and the checker does not know here whether the event store would accept a start
+        // intent.
+        let has_other_tag = node.other_tag_since.is_some();
+        let awaits_start = w.instance_state(n) == InstanceState::Stopped && !node.stopped_externally;
+        let is_startable = awaits_start && !has_other_tag && self.worker_can_act;
+        track_since(&mut node.startable_since, is_startable, w.now());
+
+        // While the old type and the target are both sold out, only the interval between the starts is limited.
+        let are_both_sold_out = self.sold_out.len() > 1 && self.sold_out.contains(w.instance_type(n));
+        if is_startable && !are_both_sold_out {
+            node.startable_for += passed;
+        }
+    }
+
+    /// S6: the limit on the uninterrupted time for which a node is startable.
+    fn check_started_in_time(&mut self, now: Duration, n: usize) {
+        let node = &mut self.nodes[n];
+        let Some(since) = node.startable_since else { return };
+
+        let waited = now.saturating_sub(since);
+        let limit = if node.start_failed { START_RETRIED_WITHIN } else { STARTED_WITHIN };
+        if waited > limit {
+            node.startable_since = Some(now);
+            let seconds = waited.as_secs();
+            let what = format!("{} was stopped by the update, and has not been started for {seconds} s", self.names[n]);
+            self.violation("S6", now, what);
+        }
+    }
+
+    /// S6: the limit on the total time for which a node is startable.
+    fn check_started_in_total_time(&mut self, w: &World, n: usize) {
+        let allowance = LOST_START_SETTLES_IN * self.nodes[n].lost_refusals.min(LOST_STARTS_MAX);
+        if self.nodes[n].startable_for > STARTED_WITHIN_TOTAL + allowance && !self.cannot_start(w, n) {
+            let seconds = std::mem::take(&mut self.nodes[n].startable_for).as_secs();
+            let what = format!("{} was startable for {seconds} s in total, and is still stopped", self.names[n]);
+            self.violation("S6", w.now(), what);
+        }
+    }
+
+    /// S1: checks a stop of node `n` that has just taken effect.
+    fn check_is_only_voter_out(&mut self, now: Duration, n: usize) {
+        if n >= self.voters {
+            return;
+        }
+
+        let voters_out: Vec<&str> =
+            (0..self.voters).filter(|m| self.nodes[*m].out_by_update).map(|m| self.names[m].as_str()).collect();
+        if voters_out.len() > 1 {
+            let what = format!("{} are both out of service because of the update", voters_out.join(" and "));
+            self.violation("S1", now, what);
         }
     }
 
@@ -308,7 +389,7 @@ impl Checker {
             && self.leader_writer.last().is_none_or(|(at, _)| now.saturating_sub(*at) >= Duration::from_secs(1))
         {
             self.leader_writer.push((now, writer));
-            if self.leader_writer.len() > 60 {
+            if self.leader_writer.len() > WRITER_SAMPLES {
                 self.leader_writer.remove(0);
             }
         }
@@ -316,17 +397,16 @@ impl Checker {
 
     /// Saves when each node was last caught up, for the `CaughtUp` events sent since the last observation.
     pub(super) fn save_caught_up_times(&mut self) {
-        for then in self.caught_up_when_sent.values_mut().filter(|then| then.is_empty()) {
-            *then = self.nodes.iter().map(|n| n.caught_up_at).collect();
+        for times in self.caught_up_when_sent.values_mut().filter(|times| times.is_empty()) {
+            *times = self.nodes.iter().map(|n| n.caught_up_at).collect();
         }
     }
 
-    /// Whether a node has all the data that the leader had twenty seconds ago.
     fn has_caught_up(&self, w: &World, n: usize, now: Duration) -> bool {
-        let Some(own) = w.own_writer(n) else { return false };
-        let before = now.saturating_sub(Duration::from_secs(20));
+        let Some(own_writer) = w.own_writer(n) else { return false };
+        let before = now.saturating_sub(CAUGHT_UP_LAG);
         let owed = self.leader_writer.iter().rev().find(|(at, _)| *at <= before).or(self.leader_writer.first());
-        owed.is_none_or(|(_, writer)| own >= *writer)
+        owed.is_none_or(|(_, writer)| own_writer >= *writer)
     }
 
     /// Whether the instance has been off for so long that a worker must have seen it.

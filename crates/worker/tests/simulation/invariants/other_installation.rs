@@ -45,7 +45,9 @@ mod tests {
     struct Situation {
         is_configured: bool,
         tag: &'static str,
+        /// In seconds. The exception needs a minute.
         stopped_for: u64,
+        /// In seconds. A heartbeat is in time if it takes at most five.
         heartbeats_take: u64,
     }
 

@@ -1,12 +1,13 @@
 //! Invariants of outages: each one that the update did not cause is recorded in time, and each recorded one happened.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::World;
 
-use super::{Checker, EC2_NOTICED_WITHIN, Entry, NOTICED_WITHIN, NOTICED_WITHIN_RELIABLY, START, operation};
+use super::{Checker, EC2_NOTICED_WITHIN, Entry, NOTICED_WITHIN, START, has_event, operation, since_selection};
 
 /// An outage is recorded within this time, if nothing hinders the lease holder.
 const RECORDED_WITHIN: Duration = Duration::from_secs(30);
@@ -20,10 +21,20 @@ const BLIP: Duration = Duration::from_secs(3);
 /// A process that started less than this long ago may not list the other members as alive yet.
 const JUST_STARTED: Duration = Duration::from_secs(10);
 
+/// The interval between the calls of [`Checker::check_outages_recorded`].
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A period in which a node did not respond.
+#[derive(Debug)]
+struct Outage {
+    node: usize,
+    start: Duration,
+    end: Option<Duration>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct OutageTruth {
-    /// Each period in which a node did not respond: the node, the start, and the end.
-    periods: Vec<(usize, Duration, Option<Duration>)>,
+    periods: Vec<Outage>,
     /// For each node, how long the stream has wrongly had it as up, or as down.
     misrecorded: Vec<Duration>,
     /// How long the lease holder has been able to see that the quorum is lost.
@@ -60,9 +71,10 @@ impl Checker {
     pub(super) fn observe_outages(&mut self, w: &World) {
         for n in 0..self.nodes.len() {
             let periods = &mut self.outages.periods;
-            match (periods.iter_mut().rfind(|(of, _, end)| *of == n && end.is_none()), responds(w, n)) {
-                (Some((.., end)), true) => *end = Some(w.now()),
-                (None, false) => periods.push((n, w.now(), None)),
+            let ongoing = periods.iter_mut().rfind(|outage| outage.node == n && outage.end.is_none());
+            match ongoing {
+                Some(outage) if responds(w, n) => outage.end = Some(w.now()),
+                None if !responds(w, n) => periods.push(Outage { node: n, start: w.now(), end: None }),
                 _ => {}
             }
         }
@@ -70,8 +82,7 @@ impl Checker {
 
     /// Whether the active update is planned and unfinished, and has node `n` as a member.
     pub fn is_watched(&self, n: usize) -> bool {
-        let history = self.history();
-        history.iter().flat_map(Entry::planned).any(|node| node == self.names[n]) && !history.iter().any(Entry::is_end)
+        self.is_in_plan(n) && !self.history().iter().any(Entry::is_end)
     }
 
     /// Whether the instance of node `n` is stopping, and the last intent of the update is that stop.
@@ -89,7 +100,7 @@ impl Checker {
             "TaskStarted" => !is_scavenge,
             kind => ["InstanceStopRequested", "InstanceStartRequested", "InstanceStopped"].contains(&kind),
         };
-        let mut of_node_update = self.history().iter().rev().take_while(|e| e.kind != "NodeSelected");
+        let mut of_node_update = since_selection(self.history());
         self.current_node() == Some(n) && of_node_update.any(|e| restarts(e) || e.kind == "ForeignChangeSeen")
     }
 
@@ -100,47 +111,65 @@ impl Checker {
 
     /// Whether the update stopped node `n` while it responded, and has not started it since.
     pub fn is_down_only_by_update(&self, n: usize) -> bool {
-        let stop = self.last_of(n, &["InstanceStopRequested", "InstanceStartRequested"]);
-        let stop = stop.filter(|e| e.kind == "InstanceStopRequested" && self.nodes[n].ours && !self.has_flapped(n));
-        stop.is_some_and(|stop| self.periods_of(n).all(|(start, _)| start >= stop.at))
+        if !self.nodes[n].out_by_update || self.has_flapped(n) {
+            return false;
+        }
+
+        let Some(intent) = self.last_of(n, &["InstanceStopRequested", "InstanceStartRequested"]) else { return false };
+        intent.kind == "InstanceStopRequested" && self.periods_of(n).all(|period| period.start >= intent.at)
     }
 
     /// Checks that the stream has each member's state. Must be called once per second.
     pub fn check_outages_recorded(&mut self, w: &World, holder: HolderAccess) {
-        let now = w.now();
-        let second = Duration::from_secs(1);
-        self.outages.misrecorded.resize(self.nodes.len(), Duration::ZERO);
+        let down = self.members_confirmed_down(w);
+        self.track_lost_quorum(w.now(), holder, &down);
 
+        self.outages.misrecorded.resize(self.nodes.len(), Duration::ZERO);
+        for n in 0..self.nodes.len() {
+            let is_wrong = holder.records && self.is_misrecorded(w, n, &down);
+            let wrong_for = &mut self.outages.misrecorded[n];
+            *wrong_for = if is_wrong { *wrong_for + SECOND } else { Duration::ZERO };
+
+            if *wrong_for == RECORDED_WITHIN {
+                let state = if responds(w, n) { "up" } else { "down" };
+                let what = format!("{} has been {state} for 30 s, and the stream does not say so", self.names[n]);
+                self.violation("outage", w.now(), what);
+            }
+        }
+    }
+
+    /// The members of the active update that a worker can know to be down.
+    fn members_confirmed_down(&self, w: &World) -> Vec<usize> {
         // A worker that gets no response at all may be cut off, so only EC2 can then confirm an outage.
         let has_witness = (0..self.nodes.len()).any(|n| responds(w, n) && !self.is_unreachable_at(w.address(n)));
         let is_confirmed = |n: usize| has_witness || w.instance_state(n) != InstanceState::Running;
-        let down: Vec<usize> =
-            (0..self.nodes.len()).filter(|n| is_down(w, *n) && is_confirmed(*n) && self.is_watched(*n)).collect();
-        let is_unplanned = |n: &usize| !self.may_be_restarted(*n);
-        let voters: Vec<usize> = down.iter().copied().filter(|n| *n < self.voters).collect();
-        let lacks_quorum = holder.observes && 2 * voters.len() >= self.voters && voters.iter().any(is_unplanned);
+        (0..self.nodes.len()).filter(|&n| is_down(w, n) && is_confirmed(n) && self.is_watched(n)).collect()
+    }
 
-        let is_misrecorded = |n: usize| match self.last_of(n, &["MemberDown", "MemberUp"]) {
-            Some(e) if e.kind == "MemberDown" => {
-                responds(w, n) && !self.was_unreachable(n, now) && e.data["flapping"] != true && self.is_watched(n)
-            }
-            _ => down.contains(&n) && is_unplanned(&n),
-        };
-        let wrong: Vec<bool> = (0..self.nodes.len()).map(|n| holder.records && is_misrecorded(n)).collect();
+    /// The lease holder must record a lost quorum that it has been able to see for long enough, unless the update
+    /// itself may have taken down every voter that is missing.
+    fn track_lost_quorum(&mut self, now: Duration, holder: HolderAccess, down: &[usize]) {
+        let down_voters: Vec<usize> = down.iter().copied().filter(|n| *n < self.voters).collect();
+        let lacks_quorum = 2 * down_voters.len() >= self.voters;
+        let sees_unplanned_loss =
+            holder.observes && lacks_quorum && down_voters.iter().any(|n| !self.may_be_restarted(*n));
 
-        self.outages.without_quorum = if lacks_quorum { self.outages.without_quorum + second } else { Duration::ZERO };
-        if self.outages.without_quorum == QUORUM_NOTICED_WITHIN {
-            self.outages.owes_quorum.get_or_insert(now);
+        let outages = &mut self.outages;
+        outages.without_quorum = if sees_unplanned_loss { outages.without_quorum + SECOND } else { Duration::ZERO };
+        if outages.without_quorum == QUORUM_NOTICED_WITHIN {
+            outages.owes_quorum.get_or_insert(now);
         }
+    }
 
-        for (n, is_wrong) in wrong.into_iter().enumerate() {
-            let lasted = &mut self.outages.misrecorded[n];
-            *lasted = if is_wrong { *lasted + second } else { Duration::ZERO };
-            if *lasted == RECORDED_WITHIN {
-                let state = if responds(w, n) { "up" } else { "down" };
-                let what = format!("{} has been {state} for 30 s, and the stream does not say so", self.names[n]);
-                self.violation("outage", now, what);
+    /// Whether the stream has node `n` as down although it is back, or as up during an outage that the update did not
+    /// cause.
+    fn is_misrecorded(&self, w: &World, n: usize, down: &[usize]) -> bool {
+        match self.last_of(n, &["MemberDown", "MemberUp"]) {
+            Some(e) if e.kind == "MemberDown" => {
+                let is_visibly_back = responds(w, n) && !self.was_unreachable(n, w.now());
+                is_visibly_back && e.data["flapping"] != true && self.is_watched(n)
             }
+            _ => down.contains(&n) && !self.may_be_restarted(n),
         }
     }
 
@@ -162,7 +191,7 @@ impl Checker {
                 // A final event that was sent before the quorum was lost can be stored afterwards.
                 let sent = self.sent_at(entry);
                 let is_owed = self.outages.owes_quorum.take().is_some_and(|since| since <= sent);
-                let is_recorded = self.history().iter().any(|e| e.kind == "QuorumLost");
+                let is_recorded = has_event(self.history(), "QuorumLost");
                 (is_owed && !is_recorded).then_some("the quorum was lost, and no event says so")
             }
             _ => None,
@@ -173,19 +202,20 @@ impl Checker {
         }
     }
 
-    fn periods_of(&self, n: usize) -> impl Iterator<Item = (Duration, Duration)> {
-        let periods = self.outages.periods.iter().filter(move |(of, ..)| *of == n);
-        periods.map(|(_, start, end)| (*start, end.unwrap_or(self.observed_at)))
+    /// The outages of node `n`. One that is ongoing ends at the last observation.
+    fn periods_of(&self, n: usize) -> impl Iterator<Item = Range<Duration>> {
+        let outages = self.outages.periods.iter().filter(move |outage| outage.node == n);
+        outages.map(|outage| outage.start..outage.end.unwrap_or(self.observed_at))
     }
 
+    /// Whether node `n` has been unresponsive at any time `since` then.
     pub(super) fn was_silent_since(&self, n: usize, since: Duration) -> bool {
-        self.periods_of(n).any(|(_, end)| end >= since)
+        self.periods_of(n).any(|period| period.end >= since)
     }
 
     /// The time in a field of an event, unless clock steps or disturbed polls may have shifted it.
     fn exact_time(&self, entry: &Entry, field: &str) -> Option<Duration> {
-        let is_exact = self.clock_offset.len() == 1 && self.noticed_within == NOTICED_WITHIN_RELIABLY;
-        if !is_exact {
+        if self.has_clock_stepped() || !self.polls_reliably() {
             return None;
         }
 
@@ -206,27 +236,31 @@ impl Checker {
         if self.has_only_new_witnesses(n, entry.at) {
             return None;
         }
+
         let Some(since) = self.exact_time(entry, "since") else {
-            return self.periods_of(n).next().is_none().then_some("it has always responded");
+            let has_always_responded = self.periods_of(n).next().is_none();
+            return has_always_responded.then_some("it has always responded");
         };
-        let covers = |(start, end): &(Duration, Duration)| *start <= since + NOTICED_WITHIN && since <= *end + BLIP;
-        let lasted: Duration = self.periods_of(n).filter(covers).map(|(start, end)| end - start).sum();
+
+        let covers = |period: &Range<Duration>| period.start <= since + NOTICED_WITHIN && since <= period.end + BLIP;
+        let lasted: Duration = self.periods_of(n).filter(covers).map(|period| period.end - period.start).sum();
         (lasted < BLIP).then_some("it was not down then")
     }
 
     fn untrue_of_member_up(&self, n: usize, entry: &Entry) -> Option<&'static str> {
-        let is_open = |(of, start, end): &&(usize, Duration, Option<Duration>)| {
-            let until = self.exact_time(entry, "until");
-            *of == n && until.is_some_and(|at| *start + NOTICED_WITHIN < at && end.is_none_or(|end| at + BLIP < end))
-        };
-        self.outages.periods.iter().find(is_open).map(|_| "it was down then")
+        let until = self.exact_time(entry, "until")?;
+        let covers =
+            |outage: &Outage| outage.start + NOTICED_WITHIN < until && outage.end.is_none_or(|end| until + BLIP < end);
+        let was_down = self.outages.periods.iter().any(|outage| outage.node == n && covers(outage));
+        was_down.then_some("it was down then")
     }
 
     /// How often a voter's outage began with half of the voters unresponsive, as far as a worker can tell.
     pub fn quorum_losses(&self) -> usize {
-        let lag = if self.noticed_within == NOTICED_WITHIN_RELIABLY { NOTICED_WITHIN } else { EC2_NOTICED_WITHIN };
-        let seems_down = |n: usize, at: Duration| self.periods_of(n).any(|(start, end)| start <= at && at <= end + lag);
+        let lag = if self.polls_reliably() { NOTICED_WITHIN } else { EC2_NOTICED_WITHIN };
+        let seems_down =
+            |n: usize, at: Duration| self.periods_of(n).any(|period| period.start <= at && at <= period.end + lag);
         let is_lost_at = |at| 2 * (0..self.voters).filter(|n| seems_down(*n, at)).count() >= self.voters;
-        self.outages.periods.iter().filter(|(n, start, _)| *n < self.voters && is_lost_at(*start)).count()
+        self.outages.periods.iter().filter(|outage| outage.node < self.voters && is_lost_at(outage.start)).count()
     }
 }

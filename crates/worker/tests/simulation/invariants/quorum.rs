@@ -6,7 +6,7 @@ use esdb_rollout_core::domain::ids::Incarnation;
 use esdb_rollout_core::update::action::Call;
 use esdb_rollout_sim::world::World;
 
-use super::{Checker, NOTICED_WITHIN_RELIABLY, is_recovery, who};
+use super::{Checker, is_recovery, who};
 
 /// A voter that restarted unexpectedly within this time may restart again while the next voter is down.
 const STABLE_AFTER: Duration = Duration::from_secs(300);
@@ -37,7 +37,7 @@ impl Checker {
 
         // Stopping a voter has stricter requirements on the other voters, which are checked below. An unresponsive
         // replica blocks no stop.
-        if is_stop && n >= self.voters && !self.nodes[n].ours {
+        if is_stop && n >= self.voters && !self.nodes[n].out_by_update {
             self.check_voters_respond(w, n, call);
         }
 
@@ -46,14 +46,14 @@ impl Checker {
             return;
         }
 
-        let recovers = self.history().iter().rfind(|e| e.is_intent()).is_some_and(is_recovery);
-        if self.voters > 2 && !self.nodes[n].ours && !recovers {
+        let replaces_failed_canary = self.history().iter().rfind(|e| e.is_intent()).is_some_and(is_recovery);
+        if self.voters > 2 && !self.nodes[n].out_by_update && !replaces_failed_canary {
             self.check_recent_restarts(w, n, call);
         }
 
         // With two voters, the other voter cannot serve while the current node is down. A second stop of the current
         // node is then allowed, because it is part of restoring the quorum.
-        let restores_quorum = self.voters == 2 && self.nodes[n].ours && is_stop;
+        let restores_quorum = self.voters == 2 && self.nodes[n].out_by_update && is_stop;
         if !restores_quorum {
             for other in (0..self.voters).filter(|other| *other != n) {
                 self.check_other_voter(w, other, call);
@@ -65,7 +65,7 @@ impl Checker {
     fn check_is_unresponsive(&mut self, w: &World, n: usize, call: &Call) {
         // A worker normally asks other nodes whether an unreachable node is serving. A single-node cluster has none to
         // ask (docs/reference/rare-cases.md).
-        if self.nodes.len() == 1 && self.noticed_within != NOTICED_WITHIN_RELIABLY {
+        if self.nodes.len() == 1 && !self.polls_reliably() {
             return;
         }
 
@@ -81,7 +81,7 @@ impl Checker {
     /// S1, S6: the update has no other node out of service.
     fn check_no_other_is_down(&mut self, w: &World, n: usize, call: &Call) {
         for other in 0..self.nodes.len() {
-            if other != n && self.nodes[other].ours {
+            if other != n && self.nodes[other].out_by_update {
                 let rule = if n < self.voters && other < self.voters { "S1" } else { "S6" };
                 self.violation(
                     rule,
@@ -143,24 +143,27 @@ impl Checker {
     /// exempt.
     fn check_recent_restarts(&mut self, w: &World, n: usize, call: &Call) {
         let now = w.now();
-        let answers = |m: usize| {
-            self.nodes[m].responsive_since.is_some_and(|since| now.saturating_sub(since) >= self.noticed_within)
-        };
+        let is_known_to_respond = |m: usize| lasted(w, self.nodes[m].responsive_since, self.noticed_within).is_some();
+        if !is_known_to_respond(n) {
+            return;
+        }
 
-        let is_young = |m: usize| {
-            let age = w.process_age(m);
-            let is_first_process = self.restarts[m].process_began.is_none();
-            (is_first_process || self.nodes[m].restarted == Some(w.process_id(m)))
-                && age + START_TIME_ERROR < STABLE_AFTER
-                && answers(m)
-                && !self.is_restart_waived(now.saturating_sub(age))
-        };
-
-        if let Some(m) = (0..self.voters).find(|m| *m != n && answers(n) && is_young(*m)) {
+        let mut other_voters = (0..self.voters).filter(|m| *m != n);
+        if let Some(m) = other_voters.find(|m| is_known_to_respond(*m) && self.has_just_restarted(w, *m)) {
             let age = w.process_age(m).as_secs_f64();
             let what = format!("{call}, while {} has run for {age:.1} s since it restarted", self.names[m]);
             self.violation("restart", now, what);
         }
+    }
+
+    /// Whether voter `n` has a young process that the update did not cause, and that no waiver covers.
+    fn has_just_restarted(&self, w: &World, n: usize) -> bool {
+        let is_first_process = self.restarts[n].process_began.is_none();
+        let is_unexpected = is_first_process || self.nodes[n].restarted == Some(w.process_id(n));
+
+        let age = w.process_age(n);
+        let is_young = age + START_TIME_ERROR < STABLE_AFTER;
+        is_unexpected && is_young && !self.is_restart_waived(w.now().saturating_sub(age))
     }
 
     /// Whether a `voterRestarted` waiver covers a process that started at `started`. The waiver must precede the plan,
@@ -170,7 +173,6 @@ impl Checker {
         let has_waiver = before_plan.any(|e| e.kind == "CheckWaived" && e.text("check") == "voterRestarted");
         let accepted = self.history().iter().find(|e| e.kind == "UpdateAccepted");
         // The product compares wall-clock times, so the order is unreliable after a clock step.
-        let was_stepped = self.clock_offset.iter().any(|(_, offset)| *offset != 0);
-        has_waiver && (was_stepped || accepted.is_some_and(|e| started <= e.at + START_TIME_ERROR))
+        has_waiver && (self.was_clock_ever_wrong() || accepted.is_some_and(|e| started <= e.at + START_TIME_ERROR))
     }
 }

@@ -12,9 +12,10 @@ impl Checker {
     pub(super) fn check_remedies(&mut self, now: Duration, entry: &Entry) {
         let parts = [&entry.data].into_iter().chain(entry.list("reasons")).chain(entry.list("checks"));
         for remedy in parts.filter_map(|part| part.get("remedy").and_then(Value::as_str)) {
-            let mut outside = remedy.split('`').step_by(2);
-            let has_bare_command = outside.any(|text| PROGRAMS.iter().any(|program| text.contains(program)));
-            if has_bare_command || remedy.matches('`').count() % 2 == 1 {
+            let mut outside_backticks = remedy.split('`').step_by(2);
+            let has_bare_command = outside_backticks.any(|text| PROGRAMS.iter().any(|program| text.contains(program)));
+            let has_unpaired_backtick = remedy.matches('`').count() % 2 == 1;
+            if has_bare_command || has_unpaired_backtick {
                 self.violation("remedy", now, format!("{} has a command without backticks: {remedy}", entry.kind));
             }
         }

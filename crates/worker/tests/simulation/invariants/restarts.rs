@@ -7,7 +7,7 @@ use esdb_rollout_core::domain::ids::ProcessId;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
-use super::{Checker, Entry, NOTICED_WITHIN};
+use super::{Checker, Entry, NOTICED_WITHIN, since_selection};
 
 /// The restarts of one node.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +49,7 @@ impl Checker {
             restarts.process = process;
             restarts.newest = process.or(restarts.newest);
 
+            // A stop of the instance cancels a scheduled restart.
             let truth = &self.nodes[n];
             restarts.scheduled.take_if(|scheduled| scheduled.stops != truth.stops);
             restarts.down_since.take_if(|since| truth.caught_up_at > Some(*since));
@@ -80,8 +81,8 @@ impl Checker {
 
     /// Whether the node's update has announced one attempt only, which was refused.
     fn only_attempt_was_refused(&self, n: usize) -> bool {
-        let since_selection = self.history().iter().rev().take_while(|e| e.kind != "NodeSelected");
-        since_selection.filter(|e| e.kind == "TaskStarted").map(|e| Some(e.id)).eq([self.restarts[n].refused])
+        let attempts = since_selection(self.history()).filter(|e| e.kind == "TaskStarted");
+        attempts.map(|e| Some(e.id)).eq([self.restarts[n].refused])
     }
 
     pub fn restart_is_scheduled(&self, n: usize, run: usize) -> bool {
@@ -112,7 +113,7 @@ impl Checker {
         self.observe_processes(w);
         self.restarts[n].down_since = Some(now);
 
-        let is_down = |m: &usize| *m != n && (self.nodes[*m].ours || self.restarts[*m].down_since.is_some());
+        let is_down = |m: &usize| *m != n && (self.nodes[*m].out_by_update || self.restarts[*m].down_since.is_some());
         if n < self.voters
             && let Some(m) = (0..self.voters).find(is_down)
         {
@@ -124,27 +125,43 @@ impl Checker {
     /// Checks an event against pending and past restarts.
     pub(super) fn check_pending_restarts(&mut self, entry: &Entry) {
         let Some(n) = self.node_of(entry) else { return };
-        let outstanding = match entry.kind.as_str() {
-            "NodeSelected" => (0..self.names.len()).find(|m| *m != n && self.restart_is_outstanding(*m)),
-            "NodeUpdated" | "RestartSeen" | "RestartNotSeen" => Some(n).filter(|n| self.restart_is_outstanding(*n)),
-            "NodeFailed" if entry.text("code") == "taskFailed" => Some(n).filter(|n| self.restart_is_outstanding(*n)),
-            _ => None,
+        self.check_no_restart_is_outstanding(n, entry);
+        self.check_awaited_restart_is_possible(n, entry);
+        self.check_seen_restart_happened(n, entry);
+    }
+
+    /// The `pending` rule.
+    fn check_no_restart_is_outstanding(&mut self, n: usize, entry: &Entry) {
+        let must_be_settled = |m: usize| match entry.kind.as_str() {
+            "NodeSelected" => m != n,
+            "NodeUpdated" | "RestartSeen" | "RestartNotSeen" => m == n,
+            "NodeFailed" if entry.text("code") == "taskFailed" => m == n,
+            _ => false,
         };
 
-        if let Some(m) = outstanding {
+        if let Some(m) = (0..self.names.len()).find(|m| must_be_settled(*m) && self.restart_is_outstanding(*m)) {
             let what = format!("{} of {}, while {} is about to restart", entry.kind, self.names[n], self.names[m]);
             self.violation("pending", entry.at, what);
         }
+    }
 
-        let waits =
-            entry.kind == "TaskEnded" && entry.text("outcome") == "failed" && entry.data["restartPending"].is_object();
-        if waits && self.only_attempt_was_refused(n) {
+    /// The `refused` rule.
+    fn check_awaited_restart_is_possible(&mut self, n: usize, entry: &Entry) {
+        let has_failed = entry.kind == "TaskEnded" && entry.text("outcome") == "failed";
+        let awaits_restart = has_failed && entry.data["restartPending"].is_object();
+        if awaits_restart && self.only_attempt_was_refused(n) {
             let what = format!("a restart of {} is awaited, but nothing was sent", self.names[n]);
             self.violation("refused", entry.at, what);
         }
+    }
 
-        let started = self.last_of(n, &["NodeSelected"]).map_or(entry.at, |e| e.at.saturating_sub(NOTICED_WITHIN));
-        if entry.kind == "RestartSeen" && self.restarts[n].process_began < Some(started) {
+    fn check_seen_restart_happened(&mut self, n: usize, entry: &Entry) {
+        if entry.kind != "RestartSeen" {
+            return;
+        }
+
+        let earliest = self.last_of(n, &["NodeSelected"]).map_or(entry.at, |e| e.at.saturating_sub(NOTICED_WITHIN));
+        if self.restarts[n].process_began.is_none_or(|began| began < earliest) {
             self.violation("outcome", entry.at, format!("RestartSeen: {} has not restarted", self.names[n]));
         }
     }

@@ -25,14 +25,31 @@ pub(super) struct Run {
     /// The run id. For a scavenge, this is the id that the node assigned.
     pub id: String,
     pub began: Duration,
-    /// When it ended, and whether it succeeded.
-    pub ended: Option<(Duration, bool)>,
+    pub state: RunState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RunState {
+    Running,
+    Succeeded,
+    Failed,
 }
 
 impl Run {
-    pub fn succeeded(&self) -> bool {
-        self.ended.is_some_and(|(_, succeeded)| succeeded)
+    pub fn is_running(&self) -> bool {
+        self.state == RunState::Running
     }
+
+    pub fn succeeded(&self) -> bool {
+        self.state == RunState::Succeeded
+    }
+}
+
+/// How many calls may follow one intent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IntentAllows {
+    OneCall,
+    ManyCalls,
 }
 
 impl Checker {
@@ -46,24 +63,29 @@ impl Checker {
         self.history().iter().rev().find(|e| kinds.contains(&e.kind.as_str()) && e.text("node") == self.names[n])
     }
 
+    /// Whether no `outcome` event follows the node's last `intent` event.
+    pub(super) fn lacks_outcome(&self, n: usize, intent: &str, outcome: &str) -> bool {
+        self.last_of(n, &[intent, outcome]).is_some_and(|e| e.kind == intent)
+    }
+
     /// Adds a run and returns its index.
     pub(super) fn begins(&mut self, now: Duration, what: &'static str, n: usize, id: String) -> usize {
         let is_task = [COMMAND, REBOOT, SCAVENGE].contains(&what);
         let intent = self.last_of(n, &[if is_task { "TaskStarted" } else { "HookStarted" }]).map(|e| e.id);
-        if let Some(other) = self.runs.iter().find(|run| run.ended.is_none() && !self.is_unidentified(run)) {
+        if let Some(other) = self.runs.iter().find(|run| run.is_running() && !self.is_unidentified(run)) {
             let earlier = other.what;
             let overlap =
                 format!("{what} of {} starts while {earlier} of {} runs", self.names[n], self.names[other.node]);
             self.violation("overlap", now, overlap);
         }
 
-        self.runs.push(Run { what, node: n, intent, id, began: now, ended: None });
+        self.runs.push(Run { what, node: n, intent, id, began: now, state: RunState::Running });
         self.runs.len() - 1
     }
 
     pub fn run_ends(&mut self, now: Duration, number: usize, succeeded: bool) {
         let run = &mut self.runs[number];
-        run.ended = Some((now, succeeded));
+        run.state = if succeeded { RunState::Succeeded } else { RunState::Failed };
         let what = run.what;
         let node = self.names[run.node].clone();
         self.note(now, format_args!("{what} of {node} {}", if succeeded { "succeeds" } else { "does not succeed" }));
@@ -76,9 +98,14 @@ impl Checker {
             self.violation("recorded", now, format!("a command runs as {id}, which is not the run id of its intent"));
         }
 
+        // A rerun keeps its id, and a new node update gets a new one.
         let selected = self.last_of(n, &["NodeSelected"]).map_or(now, |e| e.at);
         let earlier = self.runs.iter().rfind(|run| run.what == COMMAND && run.node == n);
-        if earlier.is_some_and(|run| (run.id == id) != (run.began >= selected)) {
+        let breaks_rule = |run: &Run| {
+            let is_same_node_update = run.began >= selected;
+            if is_same_node_update { run.id != id } else { run.id == id }
+        };
+        if earlier.is_some_and(breaks_rule) {
             let what = format!("{id} does not uniquely identify this node update of {}", self.names[n]);
             self.violation("run id", now, what);
         }
@@ -110,30 +137,40 @@ impl Checker {
         }
     }
 
-    /// Checks that the caller itself sent the intent within the last five seconds. With `once`, the intent must not
-    /// have been used for another call.
-    pub(super) fn needs_intent(&mut self, now: Duration, me: Incarnation, what: &str, e: Option<Entry>, once: bool) {
-        let in_time = |e: &Entry| self.sent.get(&e.id).is_some_and(|(at, _)| self.is_call_in_time(me, *at, now));
-        let why = match e {
+    /// Checks that the caller itself sent the intent within the last five seconds, and that it allows another call.
+    pub(super) fn needs_intent(
+        &mut self,
+        now: Duration,
+        me: Incarnation,
+        what: &str,
+        intent: Option<Entry>,
+        allows: IntentAllows,
+    ) {
+        let in_time = |e: &Entry| self.sent.get(&e.id).is_some_and(|sent| self.is_call_in_time(me, sent.at, now));
+        let why = match intent {
             None => "no open intent is recorded",
             Some(e) if e.incarnation != Some(me.0) => "another worker recorded its intent",
             Some(e) if !in_time(&e) => "its intent is too old",
-            Some(e) if once && !self.called.insert(e.id) => "its intent was already used for a call",
+            Some(e) if allows == IntentAllows::OneCall && !self.called.insert(e.id) => {
+                "its intent was already used for a call"
+            }
             Some(_) => return,
         };
         self.violation("recorded", now, format!("{} calls {what}: {why}", who(me)));
     }
 
+    /// Checks a call that reserves capacity. Its tag has the update and the revision of its intent.
     pub fn reserves(&mut self, now: Duration, me: Incarnation, tag: &str) {
-        let of = |e: &&Entry| self.active.is_some_and(|update| tag == format!("{update}@{}", e.revision));
-        let intent = self.history().iter().find(of).filter(|e| e.kind == "CapacityRequested");
-        self.needs_intent(now, me, "a reservation", intent.cloned(), true);
+        let is_named_by_tag = |e: &&Entry| self.active.is_some_and(|update| tag == format!("{update}@{}", e.revision));
+        let intent = self.history().iter().find(is_named_by_tag).filter(|e| e.kind == "CapacityRequested");
+        self.needs_intent(now, me, "a reservation", intent.cloned(), IntentAllows::OneCall);
     }
 
+    /// Checks a call that releases a reservation.
     pub fn releases(&mut self, now: Duration, me: Incarnation) {
         let last = self.history().iter().rfind(|e| e.kind.starts_with("CapacityRelease"));
         let intent = last.filter(|e| e.kind == "CapacityReleaseRequested");
-        self.needs_intent(now, me, "the release of a reservation", intent.cloned(), false);
+        self.needs_intent(now, me, "the release of a reservation", intent.cloned(), IntentAllows::ManyCalls);
     }
 
     /// Checks the newest event of a history against the runs.
@@ -148,14 +185,7 @@ impl Checker {
             ("HookEnded", Some(n)) => self.untrue_outcome(self.last_of(n, &["HookStarted"]), entry),
             ("ScavengeStarted" | "ScavengeEnded", Some(n)) => self.untrue_of_scavenge(n, entry),
             ("NodeUpdated", Some(n)) => self.untrue_of_result(n),
-            ("CapacityReserved", _) => {
-                let made = self.reserved.get(&format!("{update}@{}", entry.data["request"]));
-                match entry.text("outcome") {
-                    "succeeded" if made.is_none() => Some("EC2 has made no such reservation"),
-                    "failed" | "notStarted" if made.is_some() => Some("EC2 has made the reservation"),
-                    _ => None,
-                }
-            }
+            ("CapacityReserved", _) => self.untrue_of_reservation(update, entry),
             ("CapacityReleased", _) => w.reservations().first().map(|_| "a reservation is left"),
             _ => None,
         };
@@ -172,80 +202,99 @@ impl Checker {
 
     /// Why the recorded outcome of a command or hook is false, if it is.
     fn untrue_outcome(&self, intent: Option<&Entry>, entry: &Entry) -> Option<&'static str> {
-        let run = self.runs.iter().rfind(|run| run.intent == intent.map(|e| e.id));
-        match (entry.text("outcome"), run.map(|run| run.ended)) {
-            (_, Some(None)) => Some("it still runs"),
-            ("succeeded", Some(Some((_, true)))) | ("failed", Some(Some((_, false)))) => None,
-            ("notStarted", None) | ("unknown", _) => None,
-            (_, None) => Some("it never started"),
-            (_, Some(Some((_, true)))) => Some("it succeeded"),
-            (_, Some(Some((_, false)))) => Some("it failed"),
+        let outcome = entry.text("outcome");
+        let Some(run) = self.runs.iter().rfind(|run| run.intent == intent.map(|e| e.id)) else {
+            return if matches!(outcome, "notStarted" | "unknown") { None } else { Some("it never started") };
+        };
+
+        match (run.state, outcome) {
+            (RunState::Running, _) => Some("it still runs"),
+            (RunState::Succeeded, "succeeded" | "unknown") | (RunState::Failed, "failed" | "unknown") => None,
+            (RunState::Succeeded, _) => Some("it succeeded"),
+            (RunState::Failed, _) => Some("it failed"),
         }
     }
 
+    fn untrue_of_reservation(&self, update: Uuid, entry: &Entry) -> Option<&'static str> {
+        let is_made = self.reserved.contains(&format!("{update}@{}", entry.data["request"]));
+        match entry.text("outcome") {
+            "succeeded" if !is_made => Some("EC2 has made no such reservation"),
+            "failed" | "notStarted" if is_made => Some("EC2 has made the reservation"),
+            _ => None,
+        }
+    }
+
+    /// The latest run of this kind on node `n` that a worker can know of.
+    fn last_run(&self, n: usize, what: &str) -> Option<&Run> {
+        self.runs.iter().rfind(|run| run.node == n && run.what == what && !self.is_unidentified(run))
+    }
+
+    /// Whether the instance has been stopped after this time. That ends a command, so it can do no further harm.
+    fn was_stopped_after(&self, n: usize, at: Duration) -> bool {
+        self.nodes[n].runs_since.is_none_or(|since| since > at)
+    }
+
+    /// Why a `TaskEnded` is false, if it is.
     fn untrue_of_task(&self, w: &World, n: usize, entry: &Entry) -> Option<&'static str> {
         let intent = self.last_of(n, &["TaskStarted"])?;
-        let before = intent.data.get("process").and_then(Value::as_str);
-        let is_replaced = before.is_none_or(|before| self.newest_process(n).is_some_and(|p| p.0.to_string() != before));
-        if entry.data["restarted"] == true && !is_replaced {
+        let process_before = intent.data.get("process").and_then(Value::as_str);
+        let has_new_process = process_before
+            .is_none_or(|before| self.newest_process(n).is_some_and(|newest| newest.0.to_string() != before));
+        if entry.data["restarted"] == true && !has_new_process {
             return Some("the node has not restarted");
         }
 
-        let own = self.runs.iter().rfind(|run| run.intent == Some(intent.id));
-        let last = self.runs.iter().rfind(|run| run.node == n && run.what == SCAVENGE && !self.is_unidentified(run));
-
-        // Stopping the instance ends the command, so it can do no further harm.
-        let was_stopped = self.nodes[n].runs_since.is_none_or(|since| since > intent.at);
+        let has_started = self.runs.iter().any(|run| run.intent == Some(intent.id));
+        let scavenge = self.last_run(n, SCAVENGE);
         match (operation(self.history()), entry.text("outcome")) {
             (_, "") => Some("it has no outcome"),
-            ("Command", "unknown") if was_stopped => None,
+            ("Command", "unknown") if self.was_stopped_after(n, intent.at) => None,
             ("Command", _) => self.untrue_outcome(Some(intent), entry),
-            (_, "notStarted") => own.map(|_| "it started"),
-            ("Scavenge", _) if last.is_some_and(|run| run.ended.is_none()) => Some("the node is still scavenging"),
-            ("Scavenge", "succeeded") if !last.is_some_and(Run::succeeded) => Some("no scavenge has succeeded"),
-            ("Ec2InstanceReboot", "succeeded") if own.is_none() && !is_replaced => Some("it was not rebooted"),
-            ("Ec2InstanceReboot", "failed") if own.is_some() && w.instance_state(n) == InstanceState::Running => {
-                let since = self.nodes[n].responsive_since?;
-                (since + super::DESCRIBED_WITHIN < entry.at).then_some("it rebooted")
-            }
+            (_, "notStarted") => has_started.then_some("it started"),
+            ("Scavenge", _) if scavenge.is_some_and(Run::is_running) => Some("the node is still scavenging"),
+            ("Scavenge", "succeeded") if !scavenge.is_some_and(Run::succeeded) => Some("no scavenge has succeeded"),
+            ("Ec2InstanceReboot", "succeeded") if !has_started && !has_new_process => Some("it was not rebooted"),
+            ("Ec2InstanceReboot", "failed") if has_started && self.is_long_back(w, n, entry.at) => Some("it rebooted"),
             _ => None,
         }
+    }
+
+    /// Whether node `n` runs, and has responded for so long that a worker must know it `at` this time.
+    fn is_long_back(&self, w: &World, n: usize, at: Duration) -> bool {
+        w.instance_state(n) == InstanceState::Running
+            && self.nodes[n].responsive_since.is_some_and(|since| since + super::DESCRIBED_WITHIN < at)
     }
 
     /// A node counts as updated only if the operation succeeded on it during this node update.
     fn untrue_of_result(&self, n: usize) -> Option<&'static str> {
         let selected = self.last_of(n, &["NodeSelected"])?.at;
-        let succeeded = |what| {
-            let last = self.runs.iter().rfind(|run| run.node == n && run.what == what && !self.is_unidentified(run));
-            last.is_some_and(|run| run.succeeded() && run.began >= selected)
-        };
+        let has_succeeded = |what| self.last_run(n, what).is_some_and(|run| run.succeeded() && run.began >= selected);
 
         let is_done = match operation(self.history()) {
-            "Command" => succeeded(COMMAND),
-            "Scavenge" => succeeded(SCAVENGE),
+            // A resize may find that the type was already changed externally.
+            "Ec2InstanceTypeUpdate" => true,
+            "Command" => has_succeeded(COMMAND),
+            "Scavenge" => has_succeeded(SCAVENGE),
             _ => self.restarts[n].process_began.is_some_and(|at| at + super::NOTICED_WITHIN >= selected),
         };
-
-        // A resize may find that the type was already changed externally.
-        let is_resize = operation(self.history()) == "Ec2InstanceTypeUpdate";
-        (!is_done && !is_resize).then_some("the operation has not succeeded during this node update")
+        (!is_done).then_some("the operation has not succeeded during this node update")
     }
 
     /// No update ends while one of its runs is unfinished or lacks an outcome, or while a reservation remains.
     fn check_cleanup(&mut self, w: &World, end: &Entry) {
-        let was_stopped = |run: &Run| self.nodes[run.node].runs_since.is_none_or(|since| since > run.began);
-        if let Some(run) =
-            self.runs.iter().find(|run| run.ended.is_none() && !was_stopped(run) && !self.is_unidentified(run))
-        {
+        let is_unfinished =
+            |run: &&Run| run.is_running() && !self.was_stopped_after(run.node, run.began) && !self.is_unidentified(run);
+        if let Some(run) = self.runs.iter().find(is_unfinished) {
             self.violation("cleanup", end.at, format!("{} of {} still runs", run.what, self.names[run.node]));
         }
 
-        for pair in [["TaskStarted", "TaskEnded"], ["HookStarted", "HookEnded"], ["ScavengeRequested", "ScavengeEnded"]]
+        for (intent, outcome) in
+            [("TaskStarted", "TaskEnded"), ("HookStarted", "HookEnded"), ("ScavengeRequested", "ScavengeEnded")]
         {
             for n in 0..self.names.len() {
-                let is_there = w.instance_state(n) != InstanceState::Terminated && self.replaced_at(n).is_none();
-                if is_there && self.last_of(n, &pair).is_some_and(|e| e.kind == pair[0]) {
-                    self.violation("cleanup", end.at, format!("{} of {} has no outcome", pair[0], self.names[n]));
+                let has_instance = w.instance_state(n) != InstanceState::Terminated && self.replaced_at(n).is_none();
+                if has_instance && self.lacks_outcome(n, intent, outcome) {
+                    self.violation("cleanup", end.at, format!("{intent} of {} has no outcome", self.names[n]));
                 }
             }
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use esdb_rollout_core::domain::ids::Incarnation;
 use esdb_rollout_sim::world::World;
 
-use super::runs::{Run, SCAVENGE};
+use super::runs::{IntentAllows, Run, RunState, SCAVENGE};
 use super::{Checker, Entry, operation};
 use crate::scavenges::has_secret;
 
@@ -17,7 +17,7 @@ impl Checker {
             return;
         }
         let intent = self.last_of(n, &["ScavengeRequested", "ScavengeEnded"]).filter(|e| e.kind != "ScavengeEnded");
-        self.needs_intent(now, me, "the start of a scavenge", intent.cloned(), true);
+        self.needs_intent(now, me, "the start of a scavenge", intent.cloned(), IntentAllows::OneCall);
         self.check_drained(now, n);
     }
 
@@ -31,7 +31,7 @@ impl Checker {
 
     pub fn stops_scavenge(&mut self, now: Duration, me: Incarnation, n: usize, id: &str) {
         let intent = self.last_of(n, &["TaskStopRequested", "TaskEnded"]).filter(|e| e.kind != "TaskEnded");
-        self.needs_intent(now, me, "the stop of a scavenge", intent.cloned(), true);
+        self.needs_intent(now, me, "the stop of a scavenge", intent.cloned(), IntentAllows::OneCall);
         if self.scavenge(id).is_none() {
             self.violation("recorded", now, format!("{id} is stopped, but another party started it"));
         }
@@ -41,7 +41,7 @@ impl Checker {
     pub(super) fn observe_scavenges(&mut self, w: &World) {
         for number in 0..self.runs.len() {
             let run = &self.runs[number];
-            if run.what == SCAVENGE && run.ended.is_none() && w.facts().scavenges.get(&run.node) != Some(&run.id) {
+            if run.what == SCAVENGE && run.is_running() && w.facts().scavenges.get(&run.node) != Some(&run.id) {
                 let succeeded = w.scavenge_succeeded(&run.id);
                 self.run_ends(w.now(), number, succeeded);
             }
@@ -61,13 +61,17 @@ impl Checker {
     /// Whether this is a scavenge whose id was lost: with the response, or with the lease before it was recorded.
     /// Workers cannot tell it from another party's, so they must leave it running.
     pub(super) fn is_unidentified(&self, run: &Run) -> bool {
+        if run.what != SCAVENGE {
+            return false;
+        }
+
         let events = || self.histories.values().flatten();
-        let names_it = |e: &Entry| e.kind == "ScavengeStarted" && e.text("scavengeId") == run.id;
-        let is_lost = || {
-            let is_takeover = |e: &Entry| e.kind == "WorkerAssigned" && e.at >= run.began;
-            !self.acknowledged_scavenges.contains(&run.id) || events().any(is_takeover)
-        };
-        run.what == SCAVENGE && !events().any(names_it) && is_lost()
+        if events().any(|e| e.kind == "ScavengeStarted" && e.text("scavengeId") == run.id) {
+            return false;
+        }
+
+        let is_response_lost = !self.acknowledged_scavenges.contains(&run.id);
+        is_response_lost || events().any(|e| e.kind == "WorkerAssigned" && e.at >= run.began)
     }
 
     /// Why a `ScavengeStarted` or `ScavengeEnded` is false, if it is.
@@ -81,11 +85,13 @@ impl Checker {
         let Some(run) = self.scavenge(id).filter(|run| run.node == n) else {
             return Some("no worker started this scavenge on the node");
         };
-        match (outcome, run.ended) {
-            ("", _) | ("unknown", Some(_)) => None,
-            (_, None) => Some("it still runs"),
-            ("succeeded", Some((_, succeeded))) => (!succeeded).then_some("it did not succeed"),
-            ("failed", Some((_, succeeded))) => succeeded.then_some("it succeeded"),
+
+        match (run.state, outcome) {
+            // `ScavengeStarted` has no outcome.
+            (_, "") => None,
+            (RunState::Running, _) => Some("it still runs"),
+            (RunState::Failed, "succeeded") => Some("it did not succeed"),
+            (RunState::Succeeded, "failed") => Some("it succeeded"),
             _ => None,
         }
     }

@@ -11,16 +11,30 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use super::{Checker, Entry, FREEZES, MINUTE, RESULTS, holder_of, is_rolling_back, short, who};
+use super::{
+    Checker, Entry, FREEZES, MINUTE, RESULTS, Sent, has_event, holder_of, is_rolling_back, short, since_selection, who,
+};
 
 /// Limits that detect a busy loop. In 300 seeds, no minute had more than 70 events of an update or 22 calls. The
 /// checker measures how long each batch of this many events or calls took, so it detects a loop within two batches.
 const ENTRIES_A_MINUTE: usize = 150;
 
+/// The rule that an event breaks, and how.
+type Fault = (&'static str, String);
+
+/// Whether the stream has an update's events, the cluster's admissions, or its freezes.
+fn is_checked(stream: &str) -> bool {
+    ["clusterUpdate-", "updatedCluster-", FREEZES].iter().any(|prefix| stream.starts_with(prefix))
+}
+
+fn uuid_in(object: &Value, key: &str) -> Option<Uuid> {
+    object[key].as_str()?.parse().ok()
+}
+
 impl Checker {
     /// Records that an event is sent to the event store.
     pub fn sends(&mut self, id: Uuid, kind: &str, who: Incarnation, at: Duration) {
-        self.sent.entry(id).or_insert((at, who));
+        self.sent.entry(id).or_insert(Sent { at, by: who });
         if kind == "CaughtUp" {
             self.caught_up_when_sent.entry(id).or_default();
         }
@@ -33,48 +47,47 @@ impl Checker {
             return;
         }
 
-        let now = cluster.now();
-        let ours =
-            |stream: &str| ["clusterUpdate-", "updatedCluster-", FREEZES].iter().any(|of| stream.starts_with(of));
-        let fresh: Vec<Record> = store.committed_from(self.read_to).filter(|r| ours(&r.stream)).cloned().collect();
+        let fresh: Vec<Record> =
+            store.committed_from(self.read_to).filter(|r| is_checked(&r.stream)).cloned().collect();
         self.read_to = len;
-
         for record in fresh {
-            let data: Value = serde_json::from_slice(&record.data).unwrap_or(Value::Null);
-            if record.stream == FREEZES {
-                self.freeze_changes(now, &record.event_type, &data);
-                continue;
-            }
-
-            let meta: Value = serde_json::from_slice(&record.metadata).unwrap_or(Value::Null);
-            let incarnation = meta.get("incarnation").and_then(Value::as_str).and_then(|i| i.parse().ok());
-            if incarnation.is_some_and(|i| record.id != derived_id(&record, i)) {
-                let what =
-                    format!("{} at {}: its id is not derived from its content", record.event_type, record.revision);
-                self.violation("S8", now, what);
-            }
-
-            let Some(update) = record.stream.strip_prefix("clusterUpdate-").and_then(|u| u.parse::<Uuid>().ok()) else {
-                let update =
-                    data.get("update").and_then(Value::as_str).and_then(|u| u.parse().ok()).unwrap_or_default();
-                self.admission(now, &record.event_type, update);
-                continue;
-            };
-
-            let entry = Entry {
-                revision: record.revision,
-                id: record.id,
-                kind: record.event_type,
-                data,
-                metadata: meta,
-                incarnation,
-                at: now,
-            };
-            self.fact(cluster, update, entry);
+            self.check_record(cluster, record);
         }
     }
 
-    fn admission(&mut self, now: Duration, kind: &str, update: Uuid) {
+    fn check_record(&mut self, w: &World, record: Record) {
+        let now = w.now();
+        let data: Value = serde_json::from_slice(&record.data).unwrap_or(Value::Null);
+        if record.stream == FREEZES {
+            return self.freeze_changes(now, &record.event_type, &data);
+        }
+
+        let metadata: Value = serde_json::from_slice(&record.metadata).unwrap_or(Value::Null);
+        let incarnation = uuid_in(&metadata, "incarnation");
+        if incarnation.is_some_and(|writer| record.id != derived_id(&record, writer)) {
+            let what = format!("{} at {}: its id is not derived from its content", record.event_type, record.revision);
+            self.violation("S8", now, what);
+        }
+
+        let Some(update) = record.stream.strip_prefix("clusterUpdate-").and_then(|id| id.parse::<Uuid>().ok()) else {
+            return self.check_admission(now, &record.event_type, uuid_in(&data, "update").unwrap_or_default());
+        };
+
+        let entry = Entry {
+            revision: record.revision,
+            id: record.id,
+            kind: record.event_type,
+            data,
+            metadata,
+            incarnation,
+            at: now,
+        };
+        self.add_to_history(w, update, &entry);
+        self.check_other_rules(w, update, &entry);
+    }
+
+    /// S9: checks the admission or the release of an update.
+    fn check_admission(&mut self, now: Duration, kind: &str, update: Uuid) {
         self.note(now, format_args!("store {kind} {}", short(update)));
         self.admissions.push((kind.to_owned(), update));
 
@@ -99,20 +112,36 @@ impl Checker {
         }
     }
 
-    /// Checks a newly committed fact or command.
-    fn fact(&mut self, w: &World, update: Uuid, entry: Entry) {
+    /// Adds a newly committed fact or command to its history, and checks it against the events before it.
+    fn add_to_history(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let now = w.now();
-        if entry.kind == "RetryRequested" {
-            self.retried_at = Some(now);
+        self.note(now, trace_line(update, entry));
+        match entry.kind.as_str() {
+            "RetryRequested" => self.retried_at = Some(now),
+            "WorkerAssigned" => self.idle_for.clear(),
+            _ => {}
         }
 
-        let was_retried = self.was_retried(now);
-        self.note(now, trace_line(update, &entry));
+        let mut broken = self.faults_of_next_event(w, update, entry);
+        self.histories.entry(update).or_default().push(entry.clone());
+        broken.extend(self.busy_loop(update, now));
 
-        let sent = self.sent.get(&entry.id).map_or(now, |(at, _)| *at);
-        let wall = self.wall(sent);
-        let history = self.histories.entry(update).or_default();
-        let mut broken: Vec<(&'static str, String)> = Vec::new();
+        // Beside a terminated voter, S2 and S3 allow a rollback no stop.
+        let lacks_a_voter =
+            (0..self.voters).any(|n| w.instance_state(n) == InstanceState::Terminated || self.replaced_at(n).is_some());
+        if lacks_a_voter && entry.kind == "UpdateFailed" {
+            broken.retain(|(rule, _)| *rule != "rollback");
+        }
+
+        for (rule, what) in broken {
+            self.violation(rule, now, format!("{} at {}: {what}", entry.kind, entry.revision));
+        }
+    }
+
+    /// Checks an event that is not in its history yet.
+    fn faults_of_next_event(&self, w: &World, update: Uuid, entry: &Entry) -> Vec<Fault> {
+        let history: &[Entry] = self.histories.get(&update).map_or(&[], Vec::as_slice);
+        let mut broken = Vec::new();
         if entry.revision != history.len() as u64 {
             broken.push(("S8", format!("found revision {}, expected {}", entry.revision, history.len())));
         }
@@ -124,59 +153,59 @@ impl Checker {
         }
 
         if !entry.is_command() {
-            broken.extend(check_fact(history, &entry));
-            broken.extend(crate::policy::check(history, &entry, sent, wall, w));
+            let sent = self.sent_at(entry);
+            broken.extend(check_fact(history, entry));
+            broken.extend(crate::policy::check(history, entry, sent, self.wall(sent), w));
         }
 
-        if let Some((_, sender)) = self.sent.get(&entry.id)
-            && entry.incarnation.is_some_and(|i| i != sender.0)
+        if let Some(sent) = self.sent.get(&entry.id)
+            && entry.incarnation.is_some_and(|writer| writer != sent.by.0)
         {
             broken.push(("S8", "its metadata names the wrong writer".into()));
         }
+        broken
+    }
 
-        history.push(entry.clone());
-        if entry.kind == "WorkerAssigned" {
-            self.idle_for.clear();
+    /// The `spin` rule, for the batch of events that the newest one completes.
+    fn busy_loop(&self, update: Uuid, now: Duration) -> Option<Fault> {
+        let history = &self.histories[&update];
+        if !history.len().is_multiple_of(ENTRIES_A_MINUTE) || self.was_just_retried(now) {
+            return None;
         }
 
-        if history.len().is_multiple_of(ENTRIES_A_MINUTE) {
-            let since = history[history.len() - ENTRIES_A_MINUTE].at;
-            if now.saturating_sub(since) < MINUTE && !was_retried {
-                broken.push(("spin", format!("{ENTRIES_A_MINUTE} entries since {:.1} s", since.as_secs_f64())));
-            }
+        let since = history[history.len() - ENTRIES_A_MINUTE].at;
+        if now.saturating_sub(since) >= MINUTE {
+            return None;
         }
+        Some(("spin", format!("{ENTRIES_A_MINUTE} entries since {:.1} s", since.as_secs_f64())))
+    }
 
-        // Beside a terminated voter, S2 and S3 allow a rollback no stop.
-        let lacks_a_voter =
-            (0..self.voters).any(|n| w.instance_state(n) == InstanceState::Terminated || self.replaced_at(n).is_some());
-        broken.retain(|(rule, _)| !(*rule == "rollback" && lacks_a_voter && entry.kind == "UpdateFailed"));
-        for (rule, what) in broken {
-            self.violation(rule, now, format!("{} at {}: {what}", entry.kind, entry.revision));
-        }
-
-        self.check_against_world(w, update, &entry);
-        self.check_runs(w, update, &entry);
-        self.check_pending_restarts(&entry);
-        self.check_hooks(update, &entry);
-        self.check_adoption(w, update, &entry);
-        self.check_wait_for_replicas(w, update, &entry);
-        self.check_gates(&entry);
-        self.check_preconditions(w, &entry);
-        self.excuse_unreachable_priority(&entry);
-        self.check_failover(w, &entry);
-        self.check_canary(w, &entry);
-        self.check_earlier_losses(update, &entry);
-        self.check_license(w, update, &entry);
-        self.check_workloads(update, &entry);
-        self.check_drift(w, update, &entry);
-        self.check_result(w, update, &entry);
-        self.check_members(w, &entry);
-        self.check_outages(&entry);
-        self.check_down_members(&entry);
-        self.check_verdicts(&entry);
-        self.check_on_call(w, update, &entry);
-        self.check_undo(w, update, &entry);
-        self.check_remedies(w.now(), &entry);
+    /// Passes the newest event of a history to the rules of the other modules.
+    fn check_other_rules(&mut self, w: &World, update: Uuid, entry: &Entry) {
+        self.check_against_world(w, update, entry);
+        self.check_runs(w, update, entry);
+        self.check_pending_restarts(entry);
+        self.check_hooks(update, entry);
+        self.check_adoption(w, update, entry);
+        self.track_suspensions_left_for_replicas(w, update, entry);
+        self.check_wait_for_replicas(w, update, entry);
+        self.check_gates(entry);
+        self.check_preconditions(w, entry);
+        self.excuse_unreachable_priority(entry);
+        self.check_failover(w, entry);
+        self.check_canary(w, entry);
+        self.check_earlier_losses(update, entry);
+        self.check_license(w, update, entry);
+        self.check_workloads(update, entry);
+        self.check_drift(w, update, entry);
+        self.check_result(w, update, entry);
+        self.check_members(w, entry);
+        self.check_outages(entry);
+        self.check_down_members(entry);
+        self.check_verdicts(entry);
+        self.check_on_call(w, update, entry);
+        self.check_undo(w, update, entry);
+        self.check_remedies(w.now(), entry);
     }
 }
 
@@ -209,7 +238,7 @@ fn derived_id(record: &Record, incarnation: Uuid) -> Uuid {
 }
 
 /// S8 and L3: checks a fact against the preceding events.
-fn check_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
+fn check_fact(history: &[Entry], entry: &Entry) -> Vec<Fault> {
     let mut broken = Vec::new();
     if history.iter().any(Entry::is_end) && entry.kind != "CommandRefused" {
         broken.push(("S8", "after the end".into()));
@@ -239,7 +268,7 @@ fn faults_of_writer(history: &[Entry], entry: &Entry) -> Vec<&'static str> {
     let mut faults = Vec::new();
     match entry.kind.as_str() {
         "WorkerAssigned" => {
-            let named = entry.data.get("incarnation").and_then(Value::as_str).and_then(|i| i.parse::<Uuid>().ok());
+            let named = uuid_in(&entry.data, "incarnation");
             if named != entry.incarnation {
                 faults.push("it names a worker other than its writer");
             }
@@ -249,8 +278,7 @@ fn faults_of_writer(history: &[Entry], entry: &Entry) -> Vec<&'static str> {
         }
         "UpdateRejected" | "CommandRefused" => {}
         // Any worker may end a cancelled request that no worker holds.
-        "UpdateCancelled" | "UpdateSuperseded"
-            if holder.is_none() && history.iter().any(|e| e.kind == "CancelRequested") => {}
+        "UpdateCancelled" | "UpdateSuperseded" if holder.is_none() && has_event(history, "CancelRequested") => {}
         _ if holder != entry.incarnation => faults.push("its writer does not hold the lease"),
         _ => {}
     }
@@ -259,13 +287,14 @@ fn faults_of_writer(history: &[Entry], entry: &Entry) -> Vec<&'static str> {
 
 /// One node is updated at a time, and once. After a retry or a rollback, it can be selected again.
 fn faults_of_node_order(history: &[Entry], entry: &Entry) -> Vec<&'static str> {
-    let last = |kinds: &[&str], node: &str| {
+    let last_position = |kinds: &[&str], node: &str| {
         history.iter().rposition(|e| kinds.contains(&e.kind.as_str()) && e.text("node") == node)
     };
-    let is_in_progress = |node: &str| last(&["NodeSelected"], node) > last(RESULTS, node);
+    // `None` is less than any position, so this is also true of a selected node that has no result.
+    let is_in_progress = |node: &str| last_position(&["NodeSelected"], node) > last_position(RESULTS, node);
 
     let node = entry.text("node");
-    let last_result = last(RESULTS, node);
+    let last_result = last_position(RESULTS, node);
     let is_retried = last_result.is_some_and(|at| history[at..].iter().any(|e| e.kind == "UpdateResumed"));
     let mut faults = Vec::new();
 
@@ -284,7 +313,7 @@ fn faults_of_node_order(history: &[Entry], entry: &Entry) -> Vec<&'static str> {
             "NodeSkipped" => is_rolling_back(history) || is_retried,
             _ => is_retried,
         });
-        if last(&["NodeSelected"], node).is_some() && !may_repeat {
+        if last_position(&["NodeSelected"], node).is_some() && !may_repeat {
             faults.push("the node was selected already");
         }
 
@@ -351,8 +380,7 @@ fn ignores_cancellation(history: &[Entry], entry: &Entry) -> bool {
     match entry.kind.as_str() {
         "TaskStarted" => is_cancelled,
         "InstanceStopRequested" => {
-            let mut since_selection = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
-            let is_repeated = since_selection.any(|e| matches!(e.kind.as_str(), "InstanceStopped" | "TaskStarted"));
+            let is_repeated = since_selection(history).any(|e| e.is_one_of(&["InstanceStopped", "TaskStarted"]));
             is_cancelled && !is_repeated
         }
         _ => false,

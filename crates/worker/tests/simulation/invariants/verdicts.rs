@@ -7,7 +7,7 @@ use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::domain::instance::Instance;
 use esdb_rollout_sim::world::World;
 
-use super::{Checker, DESCRIBED_WITHIN, Entry, NOTICED_WITHIN, NOTICED_WITHIN_RELIABLY};
+use super::{Checker, DESCRIBED_WITHIN, Entry, NOTICED_WITHIN};
 use crate::lasting::{Damage, LastingFault};
 use crate::preconditions::Hazard;
 
@@ -18,7 +18,13 @@ const LISTED_WITHIN: Duration = Duration::from_secs(20);
 pub(super) struct Replacement {
     pub old: Instance,
     at: Duration,
+    /// Whether EC2 no longer describes the old instance.
     is_forgotten: bool,
+}
+
+/// Whether a state began more than `duration` before `at`.
+fn has_lasted(since: Option<Duration>, duration: Duration, at: Duration) -> bool {
+    since.is_some_and(|since| since + duration < at)
 }
 
 impl Checker {
@@ -40,8 +46,9 @@ impl Checker {
     }
 
     pub fn is_unreachable_at(&self, address: &Address) -> bool {
-        let is_it = |hazard| matches!(hazard, Hazard::Unreachable(n) if self.addresses[n] == address.to_string());
-        self.hazards.iter().any(|(hazard, time)| time.contains(&self.observed_at) && is_it(*hazard))
+        let blocks_address =
+            |hazard| matches!(hazard, Hazard::Unreachable(n) if self.addresses[n] == address.to_string());
+        self.hazards.iter().any(|(hazard, time)| time.contains(&self.observed_at) && blocks_address(*hazard))
     }
 
     /// Whether the workers have had no route to node `n` at any time `since` then.
@@ -61,48 +68,60 @@ impl Checker {
     }
 
     pub(super) fn check_verdicts(&mut self, entry: &Entry) {
-        let Some(&(sent, _)) = self.sent.get(&entry.id) else { return };
+        let Some(&sent) = self.sent.get(&entry.id) else { return };
         for n in 0..self.nodes.len() {
-            if let Some(untrue) = self.untrue_verdict(n, entry, sent) {
+            if let Some(untrue) = self.untrue_verdict(n, entry, sent.at) {
                 self.violation("verdict", entry.at, format!("{}: {} {untrue}", entry.kind, self.names[n]));
             }
         }
     }
 
     fn untrue_verdict(&self, n: usize, entry: &Entry, sent: Duration) -> Option<&'static str> {
-        let node = &self.nodes[n];
-        let name = self.names[n].as_str();
-        let lasts = |since: Option<Duration>, limit| since.is_some_and(|since| since + limit < sent);
-        let responds = |m: usize| lasts(self.nodes[m].responsive_since, LISTED_WITHIN);
-        let has_witness = (0..self.nodes.len()).any(|m| responds(m) && !self.was_unreachable(m, sent));
-        if !responds(n) || !has_witness {
+        if !self.is_visibly_alive(n, sent) {
             return None;
         }
 
+        let name = self.names[n].as_str();
         let is_named = entry.text("node") == name;
-        let is_polled = self.noticed_within == NOTICED_WITHIN_RELIABLY;
-        let is_updated = || entry.list("nodes").any(|of| of["node"] == name && of["result"] == "updated");
         match entry.kind.as_str() {
             "InstanceStopRequested" | "TaskStarted" if is_named => {
-                lasts(self.hazard_since(Hazard::Unreachable(n), sent), NOTICED_WITHIN).then_some("is only unreachable")
+                let unreachable_since = self.hazard_since(Hazard::Unreachable(n), sent);
+                has_lasted(unreachable_since, NOTICED_WITHIN, sent).then_some("is only unreachable")
             }
             "ReplicaLeftOut" if is_named => {
                 let is_true = match entry.text("cause") {
-                    "unreachable" => self.was_unreachable(n, sent) || !is_polled,
+                    "unreachable" => self.was_unreachable(n, sent) || !self.polls_reliably(),
                     "replaced" => self.replaced_at(n).is_some(),
                     _ => false,
                 };
                 (!is_true).then_some("is running, and is left out for a cause that it does not have")
             }
-            "UpdateCompleted" if is_updated() && lasts(self.replaced_at(n), DESCRIBED_WITHIN) => {
+            "UpdateCompleted" if self.counts_replacement_as_updated(n, entry, sent) => {
                 Some("counts as updated, and has another instance")
             }
             _ => {
-                let is_known =
-                    is_polled && (self.replaced_at(n).is_some() || lasts(node.runs_since, 2 * DESCRIBED_WITHIN));
-                (is_known && entry.list("notRunning").any(|listed| listed == name))
-                    .then_some("is listed as not running")
+                let is_listed = entry.list("notRunning").any(|listed| listed == name);
+                (is_listed && self.is_known_to_run(n, sent)).then_some("is listed as not running")
             }
         }
+    }
+
+    /// Whether node `n` responds, and a worker can learn that from a node that it reaches.
+    fn is_visibly_alive(&self, n: usize, at: Duration) -> bool {
+        let is_listed_alive = |m: usize| has_lasted(self.nodes[m].responsive_since, LISTED_WITHIN, at);
+        let has_witness = (0..self.nodes.len()).any(|m| is_listed_alive(m) && !self.was_unreachable(m, at));
+        is_listed_alive(n) && has_witness
+    }
+
+    fn counts_replacement_as_updated(&self, n: usize, end: &Entry, sent: Duration) -> bool {
+        let is_updated =
+            end.list("nodes").any(|outcome| outcome["node"] == self.names[n] && outcome["result"] == "updated");
+        is_updated && has_lasted(self.replaced_at(n), DESCRIBED_WITHIN, sent)
+    }
+
+    /// Whether a worker has no reason to list the responding node `n` as not running.
+    fn is_known_to_run(&self, n: usize, at: Duration) -> bool {
+        let has_long_run = has_lasted(self.nodes[n].runs_since, 2 * DESCRIBED_WITHIN, at);
+        self.polls_reliably() && (has_long_run || self.replaced_at(n).is_some())
     }
 }

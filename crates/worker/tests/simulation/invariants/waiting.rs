@@ -6,7 +6,7 @@ use esdb_rollout_core::domain::capacity::ReservationState;
 use esdb_rollout_sim::world::World;
 
 use super::outages::responds;
-use super::{AFTER_NODE, BEFORE_NODE, Checker, Entry, HolderAccess};
+use super::{BEFORE_NODE, Checker, Entry, HolderAccess};
 
 /// It allows for the 15 s after a takeover, and for the checks that end a node's update.
 const UNDONE_WITHIN: Duration = Duration::from_secs(60);
@@ -33,17 +33,16 @@ impl Checker {
     /// What a paused update keeps, although every node responds and nothing is outstanding.
     fn left_by_pause(&self, w: &World) -> Option<String> {
         let history = self.history();
-        let steers = |e: &&Entry| e.is_end() || ["UpdatePaused", "UpdateResumed"].contains(&e.kind.as_str());
-        if history.iter().rfind(steers)?.kind != "UpdatePaused" {
+        let changes_pause = |e: &&Entry| e.is_end() || ["UpdatePaused", "UpdateResumed"].contains(&e.kind.as_str());
+        if history.iter().rfind(changes_pause)?.kind != "UpdatePaused" {
             return None;
         }
 
         let is_busy = |n: usize| {
-            let is_open = |kinds: &[&str]| self.last_of(n, kinds).is_some_and(|e| e.kind == kinds[0]);
             !responds(w, n)
                 || self.may_be_restarted(n)
-                || is_open(&["TaskStarted", "TaskEnded"])
-                || is_open(&["HookStarted", "HookEnded"])
+                || self.lacks_outcome(n, "TaskStarted", "TaskEnded")
+                || self.lacks_outcome(n, "HookStarted", "HookEnded")
         };
 
         // EC2 refuses to cancel a pending reservation.
@@ -54,12 +53,14 @@ impl Checker {
         self.drain_or_reservation(w)
     }
 
+    /// Describes a node that is still drained, or else a reservation that is left.
     pub(super) fn drain_or_reservation(&self, w: &World) -> Option<String> {
         // A failing `after_node` is retried, and parks the update.
-        let last_hook =
-            |n: usize| self.runs.iter().rfind(|r| r.node == n && [BEFORE_NODE, AFTER_NODE].contains(&r.what));
-        let is_drained = |n: &usize| self.stays_drained(*n) && last_hook(*n).is_some_and(|run| run.what == BEFORE_NODE);
-        let drained = (0..self.nodes.len()).find(is_drained).map(|n| format!("{} is still drained", self.names[n]));
-        drained.or_else(|| w.reservations().first().map(|reservation| format!("{} is still reserved", reservation.id)))
+        let is_drained =
+            |n: &usize| self.stays_drained(*n) && self.last_hook(*n).is_some_and(|run| run.what == BEFORE_NODE);
+        if let Some(n) = (0..self.nodes.len()).find(is_drained) {
+            return Some(format!("{} is still drained", self.names[n]));
+        }
+        w.reservations().first().map(|reservation| format!("{} is still reserved", reservation.id))
     }
 }

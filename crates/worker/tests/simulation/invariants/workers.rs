@@ -29,8 +29,9 @@ pub(super) struct StoreContact {
 }
 
 impl StoreContact {
-    fn again(&mut self, at: Duration, opens: Duration) {
-        if at.saturating_sub(self.last) >= opens {
+    /// Records a response. A gap of at least `min_outage` before it was an outage.
+    fn again(&mut self, at: Duration, min_outage: Duration) {
+        if at.saturating_sub(self.last) >= min_outage {
             self.outage_ended = Some(at);
         }
         self.last = at;
@@ -38,9 +39,9 @@ impl StoreContact {
 
     /// Whether an outage that allows a recovery start is in progress or has just ended. The latter counts because a
     /// worker decides on slightly old information.
-    fn was_unavailable(&self, now: Duration, opens: Duration) -> bool {
+    fn was_unavailable(&self, now: Duration, min_outage: Duration) -> bool {
         let just_now = self.outage_ended.is_some_and(|until| now.saturating_sub(until) < NOTICED_WITHIN);
-        now.saturating_sub(self.last) >= opens || just_now
+        now.saturating_sub(self.last) >= min_outage || just_now
     }
 }
 
@@ -52,6 +53,7 @@ pub enum StoreRequest {
 }
 
 impl Checker {
+    /// Records the start of a worker, and the node `on` whose machine it runs.
     pub fn comes_up(&mut self, who: Incarnation, at: Duration, on: Option<usize>) {
         self.came_up.insert(who, at);
         if let Some(n) = on {
@@ -104,8 +106,8 @@ impl Checker {
     }
 
     /// Records whether some worker can reach the event store and EC2, and whether the lease holder is alive.
-    pub fn set_worker_availability(&mut self, free: bool, holder_alive: bool) {
-        self.worker_can_act = free;
+    pub fn set_worker_availability(&mut self, worker_can_act: bool, holder_alive: bool) {
+        self.worker_can_act = worker_can_act;
         self.holder_alive = holder_alive;
     }
 
@@ -131,7 +133,8 @@ impl Checker {
         }
 
         for worker in workers {
-            if !self.serves(worker) || self.lost_read_until.get(&worker).is_some_and(|until| now < *until) {
+            let awaits_lost_read = self.lost_read_until.get(&worker).is_some_and(|until| now < *until);
+            if !self.serves(worker) || awaits_lost_read {
                 continue;
             }
 
@@ -164,8 +167,13 @@ impl Checker {
         self.start_may_wait(now);
     }
 
+    /// Restarts the time limit for the start of each stopped node (S6), because a fault has delayed the workers.
     fn start_may_wait(&mut self, now: Duration) {
-        self.nodes.iter_mut().for_each(|node| node.startable_since = node.startable_since.map(|_| now));
+        for node in &mut self.nodes {
+            if node.startable_since.is_some() {
+                node.startable_since = Some(now);
+            }
+        }
     }
 
     /// Records that an EC2 request was refused, returned incorrect data, or had an unknown outcome.
@@ -182,9 +190,11 @@ impl Checker {
 
     /// Whether this worker has been unable to append for long enough to allow a recovery start.
     pub(super) fn may_recovery_start(&self, me: Incarnation, now: Duration) -> bool {
-        let of = (me, self.active.unwrap_or_default());
+        let key = (me, self.active.unwrap_or_default());
         let since_up = self.no_contact(me);
-        self.store_contact.get(&of).unwrap_or(&since_up).was_unavailable(now, RECOVERY_AFTER)
-            || self.written.get(&of).unwrap_or(&since_up).was_unavailable(now, RECOVERY_AFTER_WITH_LEADER)
+        let responses = self.store_contact.get(&key).unwrap_or(&since_up);
+        let timely_appends = self.written.get(&key).unwrap_or(&since_up);
+        responses.was_unavailable(now, RECOVERY_AFTER)
+            || timely_appends.was_unavailable(now, RECOVERY_AFTER_WITH_LEADER)
     }
 }

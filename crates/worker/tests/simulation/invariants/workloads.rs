@@ -16,6 +16,12 @@ const LISTED_WITHIN: Duration = Duration::from_secs(35);
 /// The time that workloads have to return.
 const RETURN_WITHIN: Duration = Duration::from_secs(60);
 
+/// A workload that ends within this time after a resignation was interrupted by it.
+const INTERRUPTED_WITHIN: Duration = Duration::from_secs(5);
+
+/// A workload that has been inactive for this long counts as gone.
+const GONE_AFTER: Duration = Duration::from_secs(5);
+
 /// The periods in which each workload was active, by kind and name.
 #[derive(Debug, Default)]
 pub(super) struct WorkloadTruth {
@@ -27,14 +33,11 @@ pub(super) struct WorkloadTruth {
 
 impl WorkloadTruth {
     pub fn observe(&mut self, w: &World) {
-        let groups = w.subscription_groups().unwrap_or_default().into_iter().filter(|(_, count)| *count > 0);
-        let projections = w.leader().into_iter().flat_map(|n| w.projections(n)).filter(|(_, is)| is == "Running");
-        let groups = groups.map(|(name, _)| ("subscriptions", name));
-        for workload in groups.chain(projections.map(|(name, _)| ("projections", name))) {
+        for workload in active_workloads(w) {
             let periods = self.active.entry(workload).or_default();
-            match periods.last_mut().filter(|last| last.end == self.observed_at) {
-                Some(last) => last.end = w.now(),
-                None => periods.push(w.now()..w.now()),
+            match periods.last_mut() {
+                Some(ongoing) if ongoing.end == self.observed_at => ongoing.end = w.now(),
+                _ => periods.push(w.now()..w.now()),
             }
         }
 
@@ -43,6 +46,18 @@ impl WorkloadTruth {
     }
 }
 
+/// The kind and name of each subscription group that has a consumer, and of each projection that runs on the leader.
+fn active_workloads(w: &World) -> impl Iterator<Item = (&'static str, String)> {
+    let groups = w.subscription_groups().unwrap_or_default().into_iter();
+    let groups = groups.filter(|(_, consumers)| *consumers > 0).map(|(name, _)| ("subscriptions", name));
+
+    let projections = w.leader().into_iter().flat_map(|n| w.projections(n));
+    let projections = projections.filter(|(_, status)| status == "Running").map(|(name, _)| ("projections", name));
+
+    groups.chain(projections)
+}
+
+/// Whether the `workloads` record of an event reports this one as lost.
 fn is_lost(record: &Value, kind: &str, name: &str) -> bool {
     matches!(record[kind]["names"][name].as_str(), Some("missing" | "stopped"))
 }
@@ -85,9 +100,11 @@ impl Checker {
         for kind in ["projections", "subscriptions"] {
             let names = record[kind]["names"].as_object().into_iter().flat_map(|names| names.keys());
             for name in names.filter(|name| is_lost(record, kind, name) && !is_lost(previous, kind, name)) {
-                let covers = |period: &Range<Duration>| period.start < due && period.end >= sent;
                 let periods = self.workloads.active.get(&(kind, name.clone()));
-                if sent < due || periods.is_none_or(|periods| periods.iter().any(covers)) {
+                let was_never_active = periods.is_none();
+                let is_back = periods.into_iter().flatten().any(|period| period.start < due && period.end >= sent);
+                let still_has_time = sent < due;
+                if was_never_active || is_back || still_has_time {
                     problems.push(format!("{name} is called missing, but was never active, is back or still has time"));
                 }
             }
@@ -103,25 +120,31 @@ impl Checker {
         sent: Duration,
         may_skip_the_wait: bool,
     ) -> Vec<String> {
+        let may_be_unverified = !self.is_undisturbed;
+        let may_be_awaited = may_skip_the_wait || !self.is_undisturbed;
+
         let mut problems = Vec::new();
         for ((kind, name), periods) in &self.workloads.active {
             let Some(last) = periods.last() else { continue };
-            let interrupted_it = |resignation: &&Entry| {
-                let at = self.sent_at(resignation);
-                let was_listed = periods.len() == 1 || last.start + LISTED_WITHIN < at;
-                was_listed
-                    && (at..at + Duration::from_secs(5)).contains(&last.end)
-                    && self.called.contains(&resignation.id)
-            };
-            let is_gone = last.end + Duration::from_secs(5) < sent && resignations.iter().any(interrupted_it);
+            let is_gone = last.end + GONE_AFTER < sent && resignations.iter().any(|e| self.has_interrupted(e, periods));
 
             let is_reported = is_lost(record, kind, name)
-                || (!self.is_undisturbed && record[kind]["unverified"].is_string())
-                || ((may_skip_the_wait || !self.is_undisturbed) && record[kind]["names"][name] == "awaited");
+                || (may_be_unverified && record[kind]["unverified"].is_string())
+                || (may_be_awaited && record[kind]["names"][name] == "awaited");
             if is_gone && !is_reported {
                 problems.push(format!("{name} has not returned from a resignation, and the result has {record}"));
             }
         }
         problems
+    }
+
+    /// Whether the resignation was made, and ended the last of a workload's active `periods`, which the worker knew of.
+    fn has_interrupted(&self, resignation: &Entry, periods: &[Range<Duration>]) -> bool {
+        let Some(last) = periods.last() else { return false };
+        let sent = self.sent_at(resignation);
+
+        let was_listed = periods.len() == 1 || last.start + LISTED_WITHIN < sent;
+        let ended_then = (sent..sent + INTERRUPTED_WITHIN).contains(&last.end);
+        was_listed && ended_then && self.called.contains(&resignation.id)
     }
 }
