@@ -24,21 +24,25 @@ enum Cause {
 }
 
 impl Cause {
+    /// The causes that the events of an ended update report.
     fn all(events: &[Entry], w: &World) -> Vec<Self> {
-        let listed = Vec::from_iter(events.iter().filter(|e| e.is_end()).flat_map(|e| e.list("notRunning")));
-        let is_listed = |name: &str| listed.iter().any(|node| *node == name);
-        let is_down = |n: &usize| {
-            let name = &w.config().names[*n];
-            is_listed(name)
-                || is_listed(&w.address(*n).to_string())
-                || (*n < w.config().voters && !plans(events, name) && is_listed("an unidentified voter"))
-        };
+        let not_running = Vec::from_iter(events.iter().filter(|e| e.is_end()).flat_map(|e| e.list("notRunning")));
+        let is_listed = |name: &str| not_running.iter().any(|node| *node == name);
 
-        let mut causes = Vec::from_iter((0..w.node_count()).filter(is_down).map(Self::Down));
+        let mut causes = Vec::new();
+        for n in 0..w.node_count() {
+            let name = &w.config().names[n];
+            let is_unplanned_voter = n < w.config().voters && !plans(events, name);
+            let is_listed_without_a_name = is_unplanned_voter && is_listed("an unidentified voter");
+            if is_listed(name) || is_listed(&w.address(n).to_string()) || is_listed_without_a_name {
+                causes.push(Self::Down(n));
+            }
+        }
+
         for left in events.iter().filter(|e| e.kind == "GroupLeftSuspended") {
-            let suspended =
-                |process: &str| Self::Suspended { group: left.text("group").into(), process: process.into() };
-            causes.extend(left.list("processes").filter_map(|process| process.as_str()).map(suspended));
+            for process in left.list("processes").filter_map(|process| process.as_str()) {
+                causes.push(Self::Suspended { group: left.text("group").into(), process: process.into() });
+            }
         }
 
         if events.iter().any(|e| e.is_end() && e.text("code") == "dataLost") {
@@ -59,11 +63,11 @@ impl Cause {
     }
 
     fn is_adopted(&self, later: &[Entry]) -> bool {
-        let mut adopted = later.iter().flat_map(|e| e.list("adoptedGroups"));
-        matches!(self, Self::Suspended { group, .. } if adopted.any(|adopted| adopted["group"] == **group))
+        let Self::Suspended { group, .. } = self else { return false };
+        later.iter().flat_map(|e| e.list("adoptedGroups")).any(|adopted| adopted["group"] == **group)
     }
 
-    /// Whether the update has looked at the node or group, and has not left it behind in turn.
+    /// Whether the update has checked the node or group, and has not left it behind in turn.
     fn is_covered(&self, later: &[Entry], w: &World) -> bool {
         match self {
             Self::Down(n) => {
@@ -80,6 +84,7 @@ fn plans(events: &[Entry], name: &str) -> bool {
     events.iter().flat_map(Entry::planned).any(|node| node == name)
 }
 
+/// An incident that the product has not resolved.
 struct Open {
     incident: FinalIncident,
     since: Duration,
@@ -98,7 +103,10 @@ pub struct IncidentCheck {
 impl IncidentCheck {
     /// Must be called after each comparison of the status.
     pub fn compare(&mut self, c: &mut Checker, w: &World, status: &StatusCheck, bug: Option<Bug>) {
-        self.open.iter_mut().for_each(|open| open.unrepaired.retain(|cause| cause.holds(w)));
+        for open in &mut self.open {
+            open.unrepaired.retain(|cause| cause.holds(w));
+        }
+
         while let Some(&(_, update)) = c.admissions.iter().filter(|(kind, _)| kind == "UpdateAdmitted").nth(self.ended)
         {
             let Some(events) = c.histories.get(&update) else { return };
@@ -111,14 +119,13 @@ impl IncidentCheck {
                 return;
             }
 
-            let mut history = History::default();
             let causes = Cause::all(events, w);
-            events.iter().for_each(|e| history.push(e.decode(update)));
+            let history: History = events.iter().map(|e| e.decode(update)).collect();
             let account = Account::in_history(UpdateId(update), &history, &Heard::default(), START + w.now());
-            let found = Findings::of(&history, &account);
-            self.resolve(c, w, UpdateId(update), &found, bug);
+            let findings = Findings::of(&history, &account);
+            self.resolve(c, w, UpdateId(update), &findings, bug);
 
-            if let Some(incident) = FinalIncident::of(&found, |_| update) {
+            if let Some(incident) = FinalIncident::of(&findings, |_| update) {
                 c.note(w.now(), format!("an incident is opened for {causes:?}"));
                 let unrepaired = causes.iter().filter(|cause| cause.holds(w)).cloned().collect();
                 self.open.push(Open { incident, since: w.now(), causes, unrepaired });
@@ -127,17 +134,19 @@ impl IncidentCheck {
         }
     }
 
-    fn resolve(&mut self, c: &mut Checker, w: &World, later: UpdateId, found: &Findings, bug: Option<Bug>) {
+    /// Lets the product decide which incidents a later update resolves, and judges each decision.
+    fn resolve(&mut self, c: &mut Checker, w: &World, later: UpdateId, findings: &Findings, bug: Option<Bug>) {
         self.open.retain_mut(|Open { incident, since, causes, unrepaired }| {
             let later = &c.histories[&later.0];
             // An incident about a node does not wait for a group that another update has adopted.
             if causes.iter().any(|cause| matches!(cause, Cause::Down(_))) {
                 unrepaired.retain(|cause| !cause.is_adopted(later));
             }
+
             let rest = match bug {
                 Some(Bug::ResolvesEveryIncident) => None,
                 Some(Bug::ResolvesNoIncident) => Some(incident.clone()),
-                _ => incident.after(found),
+                _ => incident.after(findings),
             };
             let Some(rest) = rest else {
                 c.note(w.now(), format!("the incident of {since:?} is resolved"));
@@ -146,9 +155,11 @@ impl IncidentCheck {
                 }
                 return false;
             };
+
             if later.iter().any(Entry::is_end) {
                 *incident = rest;
             }
+
             let is_repaired = || causes.iter().all(|cause| !cause.holds(w) && cause.is_covered(later, w));
             if later.iter().any(|e| e.kind == "UpdateCompleted") && is_repaired() {
                 c.violation("incident", w.now(), format!("{incident:?} stays open after its repair"));

@@ -104,6 +104,7 @@ impl StatusCheck {
             }
         }
 
+        // Without a change, only the time limits for a node that is down can be exceeded.
         let is_timed = self.checks_progress && (0..w.node_count()).any(|n| !responds(w, n));
         if poll == self.poll && events.len() == self.history.recorded().len() && !is_timed {
             return;
@@ -126,7 +127,7 @@ impl StatusCheck {
 
         let mut untrue = untrue_of_members(checker, w, &account).or_else(|| untrue_of_quorum(checker, w, &account));
         if untrue.is_none() && self.checks_progress {
-            untrue = self.untrue(checker, w, events, &json!(account));
+            untrue = self.untrue_of_progress(checker, w, events, &json!(account));
         }
 
         if let Some(untrue) = untrue {
@@ -134,7 +135,8 @@ impl StatusCheck {
         }
     }
 
-    fn untrue(&mut self, checker: &Checker, w: &World, events: &[Entry], status: &Value) -> Option<String> {
+    /// Compares the operation, the nodes and the verdict in the status's JSON with the stream and the world.
+    fn untrue_of_progress(&mut self, checker: &Checker, w: &World, events: &[Entry], status: &Value) -> Option<String> {
         if let Some(broken) = &self.history.state().broken {
             return Some(format!("the stream does not fold: {broken:?}"));
         }
@@ -143,115 +145,190 @@ impl StatusCheck {
             return Some("it names another operation".into());
         }
 
-        let names = &w.config().names;
-        let end = events.iter().find(|e| e.is_end());
-        let is_listed = |n: usize| status["notRunning"].as_array().is_some_and(|down| down.contains(&json!(names[n])));
-
-        // A voter for which the plan took a replica has no name to list.
-        let is_counted = |n: usize| {
-            let mut notices = status["notices"].as_array().into_iter().flatten();
-            let is_unplanned = checker.mistaken_replica.is_some() && n < w.config().voters && !checker.is_watched(n);
-            is_unplanned && notices.any(|notice| notice["code"] == "voterDown" && notice["node"].is_null())
-        };
-        let unshown = (0..names.len()).find(|n| is_down(w, *n) && !is_listed(*n) && !is_counted(*n) && end.is_none());
-        self.unshown = unshown.map_or(0, |_| self.unshown + 1);
-        if self.unshown > SHOWN_WITHIN
-            && let Some(n) = unshown
-        {
-            return Some(format!("{} is down, but not shown as down", names[n]));
+        match unshown_node(checker, w, events, status) {
+            Some(n) if self.unshown >= SHOWN_WITHIN => {
+                return Some(format!("{} is down, but not shown as down", w.config().names[n]));
+            }
+            Some(_) => self.unshown += 1,
+            None => self.unshown = 0,
         }
 
-        let current = self.history.update().current_node().filter(|current| current.service != Service::Down);
-        let current = current.and_then(|current| names.iter().position(|name| name == current.node.as_str()));
-
-        // A node that was down before the update touched it is recorded as an outage.
-        let has_outage = |n: usize| {
-            let mut outages = events.iter().filter(|e| e.kind.starts_with("Member") && e.text("node") == names[n]);
-            !checker.is_ours(n) && outages.next_back().is_some_and(|e| e.kind == "MemberDown")
-        };
-        let current = current.filter(|n| !has_outage(*n));
-        self.unrecorded = if current.is_some_and(|n| !responds(w, n)) { self.unrecorded + 1 } else { 0 };
+        self.unrecorded = if self.is_down_without_a_record(checker, w, events) { self.unrecorded + 1 } else { 0 };
         if self.unrecorded > RECORDED_WITHIN {
             return Some("the current node is down, and the stream does not say so".into());
         }
 
-        let is_task =
-            !operation(events).starts_with("Ec2InstanceRestart") && operation(events) != "Ec2InstanceTypeUpdate";
-        for node in status["nodes"].as_array().into_iter().flatten() {
-            let n = names.iter().position(|name| node["name"] == **name)?;
-            let is_current = status["inHand"] == names[n];
-            let was_stopped = checker.stops()[n] > self.earlier_stops[n];
-            let is_changed = if is_task { checker.task_succeeded(n) == Some(true) } else { was_stopped };
-            let mut warnings = status["warnings"].as_array().into_iter().flatten();
-            let is_unknown = warnings.any(|warning| warning["code"] == "outcomeUnknown" && warning["node"] == names[n]);
-            let is_out_of_reach = n >= w.config().voters && checker.is_unreachable_at(w.address(n));
-            let is_partial = was_interrupted(events, &names[n]) && node["phase"] != "pending";
-            let untrue = match node["result"].as_str() {
-                _ if is_listed(n) && !is_current && responds(w, n) && end.is_none() => "serves, and is shown as down",
-                _ if !is_current && node["type"] != w.instance_type(n) => "has another type",
-                Some("updated") if !is_changed => "is shown as updated, and is not",
-                Some("updated") if !was_polled(checker, events, &names[n]) => "was updated without a health check",
-                Some("pending") if end.is_some_and(|e| e.kind == "UpdateCompleted") && !is_out_of_reach => {
-                    "is left out"
-                }
-                Some("pending" | "skipped") if !is_current && is_changed && !is_unknown && !is_partial => {
-                    "was changed, and is shown as untouched"
-                }
-                _ => continue,
+        for row in status["nodes"].as_array().into_iter().flatten() {
+            let Some(n) = w.config().names.iter().position(|name| row["name"] == **name) else {
+                return Some(format!("{} is not a node", row["name"]));
             };
-            return Some(format!("{} {untrue}", names[n]));
+            if let Some(untrue) = self.untrue_of_node(checker, w, events, status, row, n) {
+                return Some(format!("{} {untrue}", w.config().names[n]));
+            }
         }
 
-        let verdict =
-            end.map(|e| e.kind.trim_start_matches("Update").replace("Superseded", "Cancelled").to_lowercase());
-        let is_open = ["running", "parked"].iter().any(|open| status["verdict"] == *open);
-        verdict.map_or(!is_open, |verdict| status["verdict"] != verdict).then(|| "the verdict is wrong".to_owned())
+        if !has_the_right_verdict(events, status) {
+            return Some("the verdict is wrong".into());
+        }
+        None
     }
+
+    /// Whether the current node does not respond, although the stream has it in service.
+    fn is_down_without_a_record(&self, checker: &Checker, w: &World, events: &[Entry]) -> bool {
+        let Some(current) = self.history.update().current_node() else { return false };
+        let name = current.node.as_str();
+        let Some(n) = w.config().names.iter().position(|known| known == name) else { return false };
+        if current.service == Service::Down || responds(w, n) {
+            return false;
+        }
+
+        // A node that was down before the update touched it is recorded as an outage.
+        let last_outage_event = events.iter().rfind(|e| e.kind.starts_with("Member") && e.text("node") == name);
+        let has_outage = !checker.is_ours(n) && last_outage_event.is_some_and(|e| e.kind == "MemberDown");
+        !has_outage
+    }
+
+    /// Compares `row`, which is the status's entry for node `n`, with the world.
+    fn untrue_of_node(
+        &self,
+        checker: &Checker,
+        w: &World,
+        events: &[Entry],
+        status: &Value,
+        row: &Value,
+        n: usize,
+    ) -> Option<&'static str> {
+        let name = &w.config().names[n];
+        let end = events.iter().find(|e| e.is_end());
+        let is_current = status["inHand"] == *name;
+
+        if !is_current && is_listed_as_not_running(status, name) && responds(w, n) && end.is_none() {
+            return Some("serves, and is shown as down");
+        }
+        if !is_current && row["type"] != w.instance_type(n) {
+            return Some("has another type");
+        }
+
+        let stops_instances =
+            operation(events).starts_with("Ec2InstanceRestart") || operation(events) == "Ec2InstanceTypeUpdate";
+        let is_changed = if stops_instances {
+            checker.stops()[n] > self.earlier_stops[n]
+        } else {
+            checker.task_succeeded(n) == Some(true)
+        };
+
+        let has_completed = end.is_some_and(|e| e.kind == "UpdateCompleted");
+        let is_unreachable_replica = n >= w.config().voters && checker.is_unreachable_at(w.address(n));
+
+        let mut warnings = status["warnings"].as_array().into_iter().flatten();
+        let is_unknown = warnings.any(|warning| warning["code"] == "outcomeUnknown" && warning["node"] == *name);
+        let is_partial = was_interrupted(events, name) && row["phase"] != "pending";
+        let may_be_changed = is_current || is_unknown || is_partial;
+
+        match row["result"].as_str() {
+            Some("updated") if !is_changed => Some("is shown as updated, and is not"),
+            Some("updated") if !was_polled(checker, events, name) => Some("was updated without a health check"),
+            Some("pending") if has_completed && !is_unreachable_replica => Some("is left out"),
+            Some("pending" | "skipped") if is_changed && !may_be_changed => {
+                Some("was changed, and is shown as untouched")
+            }
+            _ => None,
+        }
+    }
+}
+
+fn is_listed_as_not_running(status: &Value, name: &str) -> bool {
+    status["notRunning"].as_array().is_some_and(|names| names.contains(&json!(name)))
+}
+
+/// The first node that is down during the update, although the status does not say so.
+fn unshown_node(checker: &Checker, w: &World, events: &[Entry], status: &Value) -> Option<usize> {
+    if events.iter().any(Entry::is_end) {
+        return None;
+    }
+
+    // A voter for which the plan took a replica has no name to list.
+    let mut notices = status["notices"].as_array().into_iter().flatten();
+    let reports_unnamed_voter = notices.any(|notice| notice["code"] == "voterDown" && notice["node"].is_null());
+    let is_unnamed = |n: usize| checker.mistaken_replica.is_some() && n < w.config().voters && !checker.is_watched(n);
+
+    let names = &w.config().names;
+    let is_shown = |n: usize| is_listed_as_not_running(status, &names[n]) || (is_unnamed(n) && reports_unnamed_voter);
+    (0..names.len()).find(|n| is_down(w, *n) && !is_shown(*n))
+}
+
+fn has_the_right_verdict(events: &[Entry], status: &Value) -> bool {
+    let Some(end) = events.iter().find(|e| e.is_end()) else {
+        return status["verdict"] == "running" || status["verdict"] == "parked";
+    };
+
+    let expected = end.kind.trim_start_matches("Update").replace("Superseded", "Cancelled").to_lowercase();
+    status["verdict"] == expected
 }
 
 /// Compares each member of an unfinished update, and the notices about it, with the world.
 fn untrue_of_members(checker: &Checker, w: &World, account: &Account) -> Option<String> {
     (0..w.node_count()).filter(|n| checker.is_watched(*n)).find_map(|n| {
-        let name = &w.config().names[n];
-        let Some(member) = account.status.members.iter().find(|member| member.name.as_str() == name) else {
-            return Some(format!("{name} is not listed"));
-        };
-
-        let code = if n < w.config().voters { "voterDown" } else { "replicaDown" };
-        let of_node = |notices: &mut dyn Iterator<Item = &Notice>| {
-            notices.filter(|notice| notice.node.as_ref() == Some(&member.name)).any(|notice| notice.code == code)
-        };
-        let is_reported = if n < w.config().voters {
-            of_node(&mut account.status.alerts())
-        } else {
-            of_node(&mut account.status.notices.iter())
-        };
-
-        let is_listed = account.progress.not_running.contains(&member.name);
-        let mut notices = account.status.notices.iter().filter(|notice| notice.node.as_ref() == Some(&member.name));
-        let denies_the_stop = notices.any(|notice| notice.code == code && notice.message.contains("did not stop it"));
-        let is_never_stopped = || checker.stops()[n] == 0 && w.instance_state(n) == InstanceState::Running;
-        let awaits_its_stop = checker.history().last().is_some_and(|e| e.kind == "InstanceStopRequested");
-
-        let untrue = match (responds(w, n), is_down(w, n)) {
-            (true, _) if member.availability != Availability::Up => "responds, and is not shown as up",
-            (true, _) if is_reported && !checker.has_flapped(n) => "responds, and is reported as down",
-            (true, _)
-                if is_listed && awaits_its_stop && w.own_state(n) == NodeState::Follower && is_never_stopped() =>
-            {
-                "serves before its stop, and is listed as not running"
-            }
-            (false, _) if member.availability == Availability::Up => "is silent, and is shown as up",
-            (_, true) if member.availability != Availability::Down => "is down, and is not shown as down",
-            (_, true) if !(checker.may_be_restarted(n) || (is_reported && is_listed)) => "is down, and is not reported",
-            (_, true) if is_reported && checker.is_down_only_by_update(n) => {
-                "was stopped by the update, and is reported"
-            }
-            (_, true) if denies_the_stop && checker.is_stopping(w, n) => "is stopped by the update, which denies that",
-            _ => return None,
-        };
-        Some(format!("{name} {untrue}"))
+        let untrue = untrue_of_member(checker, w, account, n)?;
+        Some(format!("{} {untrue}", w.config().names[n]))
     })
+}
+
+fn untrue_of_member(checker: &Checker, w: &World, account: &Account, n: usize) -> Option<&'static str> {
+    let Some(member) = account.status.members.iter().find(|member| member.name.as_str() == w.config().names[n]) else {
+        return Some("is not listed");
+    };
+
+    // A voter's outage needs an alert, and a replica's any notice.
+    let is_voter = n < w.config().voters;
+    let code = if is_voter { "voterDown" } else { "replicaDown" };
+    let is_about_its_outage = |notice: &Notice| notice.code == code && notice.node.as_ref() == Some(&member.name);
+    let outage_notices = Vec::from_iter(account.status.notices.iter().filter(|notice| is_about_its_outage(notice)));
+    let is_reported =
+        if is_voter { account.status.alerts().any(is_about_its_outage) } else { !outage_notices.is_empty() };
+    let is_listed = account.progress.not_running.contains(&member.name);
+
+    if responds(w, n) {
+        if member.availability != Availability::Up {
+            return Some("responds, and is not shown as up");
+        }
+        if is_reported && !checker.has_flapped(n) {
+            return Some("responds, and is reported as down");
+        }
+        if is_listed && serves_before_its_stop(checker, w, n) {
+            return Some("serves before its stop, and is listed as not running");
+        }
+    } else if member.availability == Availability::Up {
+        return Some("is silent, and is shown as up");
+    }
+
+    if !is_down(w, n) {
+        return None;
+    }
+
+    if member.availability != Availability::Down {
+        return Some("is down, and is not shown as down");
+    }
+    let is_fully_reported = is_reported && is_listed;
+    if !checker.may_be_restarted(n) && !is_fully_reported {
+        return Some("is down, and is not reported");
+    }
+    if is_reported && checker.is_down_only_by_update(n) {
+        return Some("was stopped by the update, and is reported");
+    }
+
+    let denies_the_stop = outage_notices.iter().any(|notice| notice.message.contains("did not stop it"));
+    if denies_the_stop && checker.is_stopping(w, n) {
+        return Some("is stopped by the update, which denies that");
+    }
+    None
+}
+
+/// Whether a stop was just announced, and this follower has never been stopped.
+fn serves_before_its_stop(checker: &Checker, w: &World, n: usize) -> bool {
+    let is_stop_announced = checker.history().last().is_some_and(|e| e.kind == "InstanceStopRequested");
+    let was_never_stopped = checker.stops()[n] == 0 && w.instance_state(n) == InstanceState::Running;
+    is_stop_announced && was_never_stopped && w.own_state(n) == NodeState::Follower
 }
 
 fn untrue_of_quorum(checker: &Checker, w: &World, account: &Account) -> Option<String> {
@@ -261,15 +338,18 @@ fn untrue_of_quorum(checker: &Checker, w: &World, account: &Account) -> Option<S
     }
 
     let is_alerted = account.status.alerts().any(|alert| alert.code == "quorumLost");
-    let down: Vec<usize> = (0..voters).filter(|n| is_down(w, *n)).collect();
-    let is_lost = 2 * down.len() >= voters && down.iter().any(|n| !checker.may_be_restarted(*n));
     let has_quorum = 2 * (0..voters).filter(|n| responds(w, *n)).count() > voters;
     let has_flapped = checker.quorum_losses() >= 3;
-    match is_alerted {
-        true if has_quorum && !has_flapped => Some("a majority responds, and the quorum is reported as lost".into()),
-        false if is_lost => Some("the quorum is lost, and there is no alert".into()),
-        _ => None,
+    if is_alerted && has_quorum && !has_flapped {
+        return Some("a majority responds, and the quorum is reported as lost".into());
     }
+
+    let down: Vec<usize> = (0..voters).filter(|n| is_down(w, *n)).collect();
+    let is_lost = 2 * down.len() >= voters && down.iter().any(|n| !checker.may_be_restarted(*n));
+    if is_lost && !is_alerted {
+        return Some("the quorum is lost, and there is no alert".into());
+    }
+    None
 }
 
 /// Whether an operator's command arrived during a node's scavenge. That has several runs, so it can stop early although

@@ -98,6 +98,7 @@ pub fn with_recent<T>(c: &Checker, query: impl FnOnce(Recent<'_>) -> T) -> T {
         }
         folded.push((history.first().map(|request| request.at), UpdateId(*id), update));
     }
+
     folded.sort_by_key(|(requested_at, ..)| *requested_at);
     let recent = Vec::from_iter(folded.iter().map(|(_, id, update)| RecentUpdate { id: *id, update }));
     query(Recent(&recent))
@@ -174,8 +175,8 @@ impl Undoer {
     /// Ends the first resize as the sequel needs, and then requests that.
     fn prepare(&mut self, sequel: Sequel, c: &Checker, now: Duration, has_ended: bool) -> Vec<Append> {
         if !has_ended {
-            let has = |kind: &str| c.histories.values().flatten().any(|e| e.kind == kind);
-            if sequel != Sequel::Retry || !has("NodeUpdated") || has("CancelRequested") {
+            let is_recorded = |kind: &str| c.histories.values().flatten().any(|e| e.kind == kind);
+            if sequel != Sequel::Retry || !is_recorded("NodeUpdated") || is_recorded("CancelRequested") {
                 return Vec::new();
             }
             return vec![Append {
@@ -220,9 +221,13 @@ impl Undoer {
             return vec![Append { update: active, after: None, kind: "PauseRequested", data: json!({ "by": "ann" }) }];
         }
 
-        let named = match self.bug {
-            Some(Bug::ReversesItsUndo) => c.active,
-            _ => (!is_last && self.random.percent(30)).then(|| if sequel(c).is_some() { SEQUEL } else { self.resize }),
+        // The ID that it types, if any.
+        let named = if self.bug == Some(Bug::ReversesItsUndo) {
+            c.active
+        } else if !is_last && self.random.percent(30) {
+            Some(if sequel(c).is_some() { SEQUEL } else { self.resize })
+        } else {
+            None
         };
 
         let in_window = self.undo.in_window && self.random.percent(70);
@@ -230,12 +235,12 @@ impl Undoer {
         self.typed += 1;
         self.is_done = is_last;
 
-        let Some(meant) = meaning(c, verb, UNDOER, None, now) else { return Vec::new() };
-        match &meant.1 {
+        let Some((subject, meant)) = meaning(c, verb, UNDOER, None, now) else { return Vec::new() };
+        match &meant {
             Meaning::Refuse(refusal @ (Refusal::AlreadyRolledBack | Refusal::NothingChanged)) => {
                 c.note(now, format!("operator is told {refusal:?}"));
-                let kept = with_recent(c, |recent| recent.with_type_of(recent.get(UpdateId(meant.0))?));
-                c.check_undone(w, last_rollback(c, meant.0), "nothing is left to roll back", kept);
+                let kept = with_recent(c, |recent| recent.with_type_of(recent.get(UpdateId(subject))?));
+                c.check_undone(w, last_rollback(c, subject), "nothing is left to roll back", kept);
             }
             Meaning::Submit(_) if is_last || (self.typed < self.undo.times && self.random.percent(25)) => {
                 c.note(now, "operator declines the rollback");
@@ -243,7 +248,7 @@ impl Undoer {
             }
             _ => {}
         }
-        appends(meant, Uuid::from_u128(0xabc0_1000 + u128::from(self.typed)))
+        appends((subject, meant), Uuid::from_u128(0xabc0_1000 + u128::from(self.typed)))
     }
 }
 
@@ -275,8 +280,12 @@ fn each_sequel_is_rolled_back() {
         if in_window {
             scenario.request["window"] = every_other_minute();
         }
+
         let played = crate::play::play(&scenario, None);
+
         assert!(played.violations.is_empty(), "{}", played.excerpt());
-        assert_eq!(*played.stops.iter().min().unwrap()..=*played.stops.iter().max().unwrap(), stops, "{sequel:?}");
+        let fewest = *played.stops.iter().min().unwrap();
+        let most = *played.stops.iter().max().unwrap();
+        assert_eq!(fewest..=most, stops, "{sequel:?}");
     }
 }
