@@ -312,6 +312,7 @@ impl<'a> Fact<'a> {
         let awaited = history.iter().filter(|e| e.kind == "ApprovalAwaited" && e.text("gate") == "dataUnknown");
         let last_granted = awaited.filter(|e| is_granted(e)).map(|e| e.revision as usize).max();
 
+        // `None` is less than any position, so this also covers a doubt with no approval at all.
         if self.entry.text("role") != "ReadOnlyReplica" && last_doubt > last_granted {
             self.violation("gate", "it is unknown whether a node kept its data");
         }
@@ -323,6 +324,7 @@ impl<'a> Fact<'a> {
         let last_loss = self.history.iter().rposition(|e| e.data["dataKept"]["kept"] == "no");
         let last_decision = self.history.iter().rposition(is_decision);
 
+        // `None` is less than any position, so this also covers a loss with no decision at all.
         if last_loss > last_decision {
             self.violation("data", "a node lost its data, and no operator has decided how to continue");
         }
