@@ -31,21 +31,39 @@ use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 const TARGET: &str = "m6i.xlarge";
 
-fn request_with(more: serde_json::Value) -> UpdateRequested {
+/// The read-only replica, `esdb-4`, which is updated first.
+const REPLICA: usize = 3;
+
+/// A resize to [`TARGET`], with these additional fields.
+fn request_with(fields: serde_json::Value) -> UpdateRequested {
     let mut request = serde_json::to_value(request(TARGET)).unwrap();
-    request.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    request.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
     serde_json::from_value(request).unwrap()
+}
+
+/// A resize of node `n` only.
+fn request_for_node(n: usize) -> UpdateRequested {
+    request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] }))
 }
 
 fn seconds(s: u64) -> Duration {
     Duration::from_secs(s)
 }
 
+/// A stop call that returns this error code.
+#[derive(Clone, Copy)]
+enum FailedStop {
+    /// The instance stops anyway.
+    WithEffect(&'static str),
+    /// The instance keeps running.
+    WithoutEffect(&'static str),
+}
+
 /// Injects faults between the worker and the simulated EC2.
 struct FaultyEc2 {
     inner: Arc<dyn Fleet>,
-    /// The error codes of the next stops, and whether each stop takes effect anyway.
-    stops: Mutex<Vec<(&'static str, bool)>>,
+    /// The failures of the next stops, in reverse order.
+    stops: Mutex<Vec<FailedStop>>,
     /// The error code of every start.
     starts: Mutex<Option<&'static str>>,
     /// The error codes of the next reboots.
@@ -59,7 +77,7 @@ struct FaultyEc2 {
 }
 
 impl FaultyEc2 {
-    fn put(rig: &mut Rig, stops: &[(&'static str, bool)]) -> Arc<FaultyEc2> {
+    fn install(rig: &mut Rig, stops: &[FailedStop]) -> Arc<FaultyEc2> {
         let faulty = Arc::new(FaultyEc2 {
             inner: rig.fleet.clone(),
             stops: Mutex::new(stops.iter().rev().copied().collect()),
@@ -74,7 +92,7 @@ impl FaultyEc2 {
     }
 }
 
-fn fails(call: &str, code: &str) -> FleetError {
+fn ec2_error(call: &str, code: &str) -> FleetError {
     FleetError {
         call: call.into(),
         class: classify(code),
@@ -91,8 +109,10 @@ impl FleetWrapper for FaultyEc2 {
 
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
         let mut instances = self.inner.describe(ids).await?;
+
         let forgotten = self.forgotten.lock().unwrap().clone();
         instances.retain(|i| Some(&i.id) != forgotten.as_ref());
+
         let stuck = self.stuck.lock().unwrap().clone();
         for instance in &mut instances {
             if stuck.as_ref() == Some(&instance.id) {
@@ -103,17 +123,20 @@ impl FleetWrapper for FaultyEc2 {
     }
 
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        let answer = self.stops.lock().unwrap().pop();
-        let Some((code, carried_out)) = answer else { return self.inner.stop(id).await };
-        if carried_out {
-            self.inner.stop(id).await?;
+        let failure = self.stops.lock().unwrap().pop();
+        match failure {
+            None => self.inner.stop(id).await,
+            Some(FailedStop::WithEffect(code)) => {
+                self.inner.stop(id).await?;
+                Err(ec2_error("StopInstances", code))
+            }
+            Some(FailedStop::WithoutEffect(code)) => Err(ec2_error("StopInstances", code)),
         }
-        Err(fails("StopInstances", code))
     }
 
     async fn modify_type(&self, id: &InstanceId, to: &InstanceType) -> Result<Done, FleetError> {
         if self.denied_type.lock().unwrap().as_ref() == Some(to) {
-            return Err(fails("ModifyInstanceAttribute", "UnauthorizedOperation"));
+            return Err(ec2_error("ModifyInstanceAttribute", "UnauthorizedOperation"));
         }
         self.inner.modify_type(id, to).await
     }
@@ -121,7 +144,7 @@ impl FleetWrapper for FaultyEc2 {
     async fn start(&self, id: &InstanceId) -> Result<Done, FleetError> {
         let refused = *self.starts.lock().unwrap();
         match refused {
-            Some(code) => Err(fails("StartInstances", code)),
+            Some(code) => Err(ec2_error("StartInstances", code)),
             None => self.inner.start(id).await,
         }
     }
@@ -129,7 +152,7 @@ impl FleetWrapper for FaultyEc2 {
     async fn reboot(&self, id: &InstanceId) -> Result<Done, FleetError> {
         let refused = self.reboots.lock().unwrap().pop();
         match refused {
-            Some(code) => Err(fails("RebootInstances", code)),
+            Some(code) => Err(ec2_error("RebootInstances", code)),
             None => self.inner.reboot(id).await,
         }
     }
@@ -205,15 +228,17 @@ impl AdminWrapper for FaultyNodes {
     }
 }
 
-fn nodes(rig: &mut Rig, priorities: PriorityBehavior) -> Arc<FaultyNodes> {
-    let nodes = Arc::new(FaultyNodes {
-        inner: rig.admin.clone(),
-        priorities: Mutex::new(priorities),
-        unreachable: Mutex::default(),
-        resolves: true,
-    });
-    rig.admin = nodes.clone();
-    nodes
+impl FaultyNodes {
+    fn install(rig: &mut Rig, priorities: PriorityBehavior) -> Arc<FaultyNodes> {
+        let nodes = Arc::new(FaultyNodes {
+            inner: rig.admin.clone(),
+            priorities: Mutex::new(priorities),
+            unreachable: Mutex::default(),
+            resolves: true,
+        });
+        rig.admin = nodes.clone();
+        nodes
+    }
 }
 
 /// Runs an update concurrently with `intervene`, and checks the safety invariants.
@@ -237,7 +262,7 @@ async fn play_unwatched<F: Future<Output = ()>>(rig: &Rig, request: UpdateReques
 }
 
 /// Waits until the update is parked with this code.
-async fn parked(rig: &Rig, code: &str) {
+async fn until_parked(rig: &Rig, code: &str) {
     for _ in 0..2 * 3600 {
         let stream = rig.read().await;
         if stream.state().parked.as_ref().is_some_and(|p| p.code == code) {
@@ -248,6 +273,7 @@ async fn parked(rig: &Rig, code: &str) {
     panic!("the update did not park with {code}\n{}", rig.read().await);
 }
 
+/// Describes the end, with the code of a failure or the number of nodes that a cancellation left down.
 fn ended_as(stream: &Snapshot) -> String {
     match stream.expect_end() {
         End::Completed(_) => "completed".into(),
@@ -255,6 +281,10 @@ fn ended_as(stream: &Snapshot) -> String {
         End::Cancelled(cancelled) => format!("cancelled, {} down", cancelled.not_running.len()),
         other => panic!("{other:?}\n{stream}"),
     }
+}
+
+fn leader(rig: &Rig) -> usize {
+    rig.world.with(|w| w.leader().unwrap())
 }
 
 fn first_resized(w: &World) -> usize {
@@ -281,10 +311,11 @@ fn cancel() -> Event {
 async fn a_stop_that_returns_a_server_error_may_have_taken_effect() {
     for code in ["ServiceUnavailable", "InternalError", "Unreadable", "NoCode"] {
         let mut rig = Rig::new(quick_world(41));
-        FaultyEc2::put(&mut rig, &[(code, true)]);
+        FaultyEc2::install(&mut rig, &[FailedStop::WithEffect(code)]);
 
-        let pauses = async {
+        let intervene = async {
             rig.until("InstanceStopRequested", 1).await;
+            // The pause must not take effect before the node is back.
             rig.append(PauseRequested::default().into(), 2).await;
             rig.until("CaughtUp", 1).await;
             tokio::time::sleep(seconds(60)).await;
@@ -292,10 +323,11 @@ async fn a_stop_that_returns_a_server_error_may_have_taken_effect() {
             let stream = rig.read().await;
             let running = rig.world.with(|w| (0..4).all(|n| w.instance_state(n) == InstanceState::Running));
             assert!(running, "{code}: paused with a node down\n{stream}");
+
             rig.append(ResumeRequested::default().into(), 3).await;
         };
 
-        let stream = play(&rig, request(TARGET), pauses).await;
+        let stream = play(&rig, request(TARGET), intervene).await;
         assert_eq!(ended_as(&stream), "completed", "{code}\n{stream}");
     }
 }
@@ -303,28 +335,30 @@ async fn a_stop_that_returns_a_server_error_may_have_taken_effect() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unresolved_stop_of_an_unresponsive_node_parks_the_update() {
     let mut rig = Rig::new(quick_world(42));
-    FaultyEc2::put(&mut rig, &[("ServiceUnavailable", false)]);
+    FaultyEc2::install(&mut rig, &[FailedStop::WithoutEffect("ServiceUnavailable")]);
 
-    let dies = async {
+    let intervene = async {
         rig.until("InstanceStopRequested", 1).await;
         // The replica's process exits permanently, while its instance keeps running.
-        rig.world.with(|w| w.shutdown(3));
+        rig.world.with(|w| w.shutdown(REPLICA));
         rig.append(cancel(), 2).await;
-        parked(&rig, "stopUnresolved").await;
+        until_parked(&rig, "stopUnresolved").await;
+
+        // An operator brings the node back.
         rig.world.with(|w| {
-            let id = w.instance_of(3).clone();
+            let id = w.instance_of(REPLICA).clone();
             w.reboot_instance(&id).unwrap();
         });
     };
 
-    let stream = play(&rig, request(TARGET), dies).await;
+    let stream = play(&rig, request(TARGET), intervene).await;
     assert_eq!(ended_as(&stream), "cancelled, 0 down", "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_in_a_crash_loop_parks_the_update() {
     let rig = Rig::new(quick_world(44));
-    let flaps = async {
+    let intervene = async {
         rig.until("NodeRejoined", 1).await;
         let n = rig.world.with(|w| first_resized(w));
         let flapping = async {
@@ -339,12 +373,12 @@ async fn a_node_in_a_crash_loop_parks_the_update() {
         };
 
         tokio::select! {
-            () = parked(&rig, "nodeKeepsEnding") => {}
+            () = until_parked(&rig, "nodeKeepsEnding") => {}
             () = flapping => {}
         }
     };
 
-    let stream = play(&rig, request(TARGET), flaps).await;
+    let stream = play(&rig, request(TARGET), intervene).await;
     assert_eq!(ended_as(&stream), "completed", "{stream}");
 }
 
@@ -352,7 +386,7 @@ async fn a_node_in_a_crash_loop_parks_the_update() {
 async fn an_instance_that_is_terminated_after_its_start_ends_the_update() {
     for event in ["InstanceStarted", "NodeRejoined"] {
         let rig = Rig::new(quick_world(45));
-        let ends = async {
+        let intervene = async {
             rig.until(event, 1).await;
             rig.world.with(|w| {
                 let n = first_resized(w);
@@ -360,7 +394,7 @@ async fn an_instance_that_is_terminated_after_its_start_ends_the_update() {
             });
         };
 
-        let stream = play(&rig, request(TARGET), ends).await;
+        let stream = play(&rig, request(TARGET), intervene).await;
         assert_eq!(ended_as(&stream), "failed instanceTerminated", "after {event}\n{stream}");
     }
 }
@@ -372,7 +406,7 @@ async fn a_leader_that_is_terminated_during_the_leadership_transfer_ends_the_upd
         config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
         let rig = Rig::new(config);
 
-        let ends = async {
+        let intervene = async {
             rig.until(event, 1).await;
             rig.world.with(|w| {
                 let leader = w.leader().unwrap();
@@ -380,7 +414,7 @@ async fn a_leader_that_is_terminated_during_the_leadership_transfer_ends_the_upd
             });
         };
 
-        let stream = play_unwatched(&rig, request(TARGET), ends).await;
+        let stream = play_unwatched(&rig, request(TARGET), intervene).await;
         assert_eq!(ended_as(&stream), "failed instanceTerminated", "after {event}\n{stream}");
     }
 }
@@ -391,15 +425,15 @@ async fn a_cancellation_finishes_even_if_the_nodes_never_agree_on_a_leader() {
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
     let rig = Rig::new(config);
 
-    let goes = async {
+    let intervene = async {
         rig.until("ResignationRequested", 1).await;
         // The replica shuts down permanently, so the members can never all agree.
-        rig.world.with(|w| w.shutdown(3));
+        rig.world.with(|w| w.shutdown(REPLICA));
         tokio::time::sleep(seconds(5)).await;
         rig.append(cancel(), 2).await;
     };
 
-    let stream = play(&rig, request(TARGET), goes).await;
+    let stream = play(&rig, request(TARGET), intervene).await;
     assert_eq!(ended_as(&stream), "cancelled, 1 down", "{stream}");
     assert!(stream.outline().contains("PriorityRestored"), "{stream}");
 }
@@ -410,26 +444,27 @@ async fn an_unresponsive_leader_with_a_lowered_priority_parks_the_update() {
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
     let rig = Rig::new(config);
 
-    let freezes = async {
+    let intervene = async {
         rig.until("ResignationRequested", 1).await;
         let leader = rig.world.with(|w| w.leader().unwrap());
         rig.world.with(|w| w.freeze(leader));
         rig.append(RollbackRequested::default().into(), 2).await;
-        parked(&rig, "priorityNotRestored").await;
+        until_parked(&rig, "priorityNotRestored").await;
+
         rig.world.with(|w| w.cease_faults());
         rig.world.with(|w| w.unfreeze(leader));
     };
 
-    let stream = play(&rig, request(TARGET), freezes).await;
+    let stream = play(&rig, request(TARGET), intervene).await;
     assert_eq!(ended_as(&stream), "cancelled, 0 down", "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_can_end_after_ec2_stops_listing_an_instance() {
     let mut rig = Rig::new(quick_world(49));
-    let faulty = FaultyEc2::put(&mut rig, &[]);
+    let faulty = FaultyEc2::install(&mut rig, &[]);
 
-    let forgets = async {
+    let intervene = async {
         rig.until("NodeUpdated", 1).await;
         rig.append(PauseRequested::default().into(), 2).await;
         rig.until("UpdatePaused", 1).await;
@@ -442,7 +477,7 @@ async fn an_update_can_end_after_ec2_stops_listing_an_instance() {
         rig.append(cancel(), 3).await;
     };
 
-    let stream = play(&rig, request(TARGET), forgets).await;
+    let stream = play(&rig, request(TARGET), intervene).await;
     assert_eq!(ended_as(&stream), "cancelled, 1 down", "{stream}");
 }
 
@@ -452,9 +487,9 @@ async fn a_voter_that_ec2_no_longer_lists_fails_the_update_instead_of_blocking_i
     // The member is either already updated or still pending.
     for is_done in [true, false] {
         let mut rig = Rig::new(quick_world(69));
-        let faulty = FaultyEc2::put(&mut rig, &[]);
+        let faulty = FaultyEc2::install(&mut rig, &[]);
 
-        let forgets = async {
+        let intervene = async {
             rig.until("NodeUpdated", if is_done { 2 } else { 1 }).await;
             rig.append(PauseRequested::default().into(), 2).await;
             rig.until("UpdatePaused", 1).await;
@@ -471,16 +506,16 @@ async fn a_voter_that_ec2_no_longer_lists_fails_the_update_instead_of_blocking_i
             }
         };
 
-        let stream = play_unwatched(&rig, request(TARGET), forgets).await;
-        let gone = ["failed otherInstanceTerminated", "failed instanceTerminated"];
-        assert!(gone.contains(&&*ended_as(&stream)), "done: {is_done}\n{stream}");
+        let stream = play_unwatched(&rig, request(TARGET), intervene).await;
+        let accepted_ends = ["failed otherInstanceTerminated", "failed instanceTerminated"];
+        assert!(accepted_ends.contains(&ended_as(&stream).as_str()), "done: {is_done}\n{stream}");
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_node_is_stopped_once_the_history_is_illegal() {
     let mut rig = Rig::new(quick_world(50));
-    FaultyEc2::put(&mut rig, &[("ServiceUnavailable", false)]);
+    FaultyEc2::install(&mut rig, &[FailedStop::WithoutEffect("ServiceUnavailable")]);
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("InstanceStopRequested", 1).await;
@@ -489,18 +524,18 @@ async fn no_node_is_stopped_once_the_history_is_illegal() {
     let claimed = TypeModified {
         node: "esdb-4".into(),
         attempt: 1,
-        instance: rig.world.with(|w| w.instance_of(3).clone()),
+        instance: rig.world.with(|w| w.instance_of(REPLICA).clone()),
         instance_type: TARGET.into(),
         ec2: Ec2Word { state: InstanceState::Running, reason: None, request_id: None },
         return_ticket: false,
         observed: vec![],
     };
     rig.append(claimed.into(), 2).await;
-    parked(&rig, "historyIllegal").await;
+    until_parked(&rig, "historyIllegal").await;
 
     let stream = rig.read().await;
     assert_eq!(stream.count("InstanceStopRequested"), 1, "{stream}");
-    assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running);
+    assert_eq!(rig.world.with(|w| w.instance_state(REPLICA)), InstanceState::Running);
 
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
@@ -511,7 +546,7 @@ async fn the_dwell_time_starts_when_the_previous_node_is_approved() {
     let rig = Rig::new(quick_world(51));
     let request = request_with(json!({ "gates": ["afterFirst"], "dwellSeconds": 60, "nodes": ["esdb-4", "esdb-1"] }));
 
-    let approves = async {
+    let intervene = async {
         rig.until("ApprovalAwaited", 1).await;
         let answers = rig.read().await.recorded().last().unwrap().revision;
         tokio::time::sleep(seconds(30)).await;
@@ -519,7 +554,8 @@ async fn the_dwell_time_starts_when_the_previous_node_is_approved() {
         rig.append(approval.into(), 2).await;
     };
 
-    let stream = play(&rig, request, approves).await.assert_completed();
+    let stream = play(&rig, request, intervene).await.assert_completed();
+    // The approval takes 30 s, and the dwell time of 60 s follows it.
     let dwell = stream.times_of("NodeSelected")[1].duration_since(stream.times_of("NodeUpdated")[0]);
     assert!((90.0..100.0).contains(&dwell.as_secs_f64()), "{dwell:?}");
 
@@ -531,8 +567,14 @@ async fn the_dwell_time_starts_when_the_previous_node_is_approved() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn there_is_no_dwell_time_after_a_skipped_node() {
     let rig = Rig::new(quick_world(52));
-    let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "dwellSeconds": 600, "nodes": ["esdb-4", "esdb-2"],
-        "resumes": [{ "node": "esdb-4", "done": true }, { "node": "esdb-2" }] });
+    let request = json!({
+        "cluster": "prod",
+        "strategy": "Ec2InstanceRestart",
+        "dwellSeconds": 600,
+        "nodes": ["esdb-4", "esdb-2"],
+        "resumes": [{ "node": "esdb-4", "done": true }, { "node": "esdb-2" }],
+    });
+
     let stream = play(&rig, serde_json::from_value(request).unwrap(), async {}).await;
     assert!(stream.expect_completed().seconds < 600.0, "{stream}");
     assert!(stream.outline().contains("NodeSkipped esdb-4"), "{stream}");
@@ -567,7 +609,7 @@ async fn a_wrongly_mapped_instance_is_started_unchanged_and_the_update_fails() {
     }
 
     let worker = Worker { clusters: Arc::new(clusters), ..worker };
-    rig.append(request_with(json!({ "nodes": [format!("esdb-{}", follower + 1)] })).into(), 1).await;
+    rig.append(request_for_node(follower).into(), 1).await;
     let (working, stop) = rig.spawn_worker(worker);
 
     let stream = rig.until_end(seconds(900)).await;
@@ -587,16 +629,17 @@ async fn a_wrongly_mapped_instance_is_started_unchanged_and_the_update_fails() {
 async fn a_process_restart_during_a_throttled_stop_does_not_count_as_the_stop() {
     for strategy in ["Ec2InstanceTypeUpdate", "Ec2InstanceRestart"] {
         let mut rig = Rig::new(quick_world(54));
-        FaultyEc2::put(&mut rig, &[("RequestLimitExceeded", false); 3]);
+        FaultyEc2::install(&mut rig, &[FailedStop::WithoutEffect("RequestLimitExceeded"); 3]);
         let target = (strategy == "Ec2InstanceTypeUpdate").then_some(TARGET);
         let request =
             json!({ "cluster": "prod", "strategy": strategy, "nodes": ["esdb-4"], "targetInstanceType": target });
+
         let truth = rig.watch_truth();
         rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
         let (worker, stop) = rig.spawn(0);
 
         rig.until("InstanceStopRequested", 1).await;
-        rig.world.with(|w| w.kill(3));
+        rig.world.with(|w| w.kill(REPLICA));
 
         let stream = rig.until_end(LIMIT).await;
         assert_eq!(ended_as(&stream), "completed", "{strategy}\n{stream}");
@@ -615,7 +658,8 @@ async fn a_takeover_before_the_stop_does_not_report_data_loss() {
         let mut config = quick_world(seed);
         config.initial_log_bytes = 600_000_000;
         let mut rig = Rig::new(config);
-        FaultyEc2::put(&mut rig, &[("ServiceUnavailable", false)]);
+        FaultyEc2::install(&mut rig, &[FailedStop::WithoutEffect("ServiceUnavailable")]);
+
         rig.append(request_with(json!({ "nodes": ["esdb-4"] })).into(), 1).await;
         let (worker, _stop) = rig.spawn(0);
 
@@ -638,13 +682,14 @@ async fn a_node_that_makes_progress_but_never_catches_up_parks_the_update() {
     config.load_bytes_per_second = 50_000;
     config.catch_up_bytes_per_second = 20_000;
     let rig = Rig::new(config);
+
     let request = request_with(json!({ "nodes": ["esdb-4"], "nodeTimeoutSeconds": 900 }));
     rig.append(request.into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
-    parked(&rig, "catchUpTakesLong").await;
+    until_parked(&rig, "catchUpTakesLong").await;
 
     let stream = rig.read().await;
-    let step = stream.state().in_hand.as_ref().map(|h| h.step);
+    let step = stream.state().in_hand.as_ref().map(|current| current.step);
     assert_eq!(step, Some(Step::Rejoined), "the node keeps running\n{stream}");
     worker.abort();
 }
@@ -653,16 +698,16 @@ async fn a_node_that_makes_progress_but_never_catches_up_parks_the_update() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_instance_that_is_stuck_in_stopping_before_its_start_parks_the_update() {
     let mut rig = Rig::new(quick_world(61));
-    let faulty = FaultyEc2::put(&mut rig, &[]);
+    let faulty = FaultyEc2::install(&mut rig, &[]);
 
-    let hangs = async {
+    let intervene = async {
         rig.until("InstanceStartRequested", 1).await;
-        *faulty.stuck.lock().unwrap() = Some(rig.world.with(|w| w.instance_of(3).clone()));
-        parked(&rig, "instanceStopsNot").await;
+        *faulty.stuck.lock().unwrap() = Some(rig.world.with(|w| w.instance_of(REPLICA).clone()));
+        until_parked(&rig, "instanceStopsNot").await;
         *faulty.stuck.lock().unwrap() = None;
     };
 
-    let stream = play(&rig, request_with(json!({ "nodes": ["esdb-4"] })), hangs).await;
+    let stream = play(&rig, request_with(json!({ "nodes": ["esdb-4"] })), intervene).await;
     assert_eq!(ended_as(&stream), "completed", "{stream}");
 }
 
@@ -698,15 +743,17 @@ async fn a_worker_that_cannot_reach_ec2_hands_a_stopped_node_over_to_one_that_ca
             tokio::spawn(other.run(StartPoint::CheckpointOrBeginning, stopped));
         }
 
+        // The first worker loses EC2 as it stops the first voter.
         rig.until("InstanceStopRequested", 2).await;
         outage.0.store(true, Ordering::Relaxed);
         let outage_since = rig.clock.now();
+
         if has_second_worker {
             rig.until("InstanceStarted", 2).await;
             let down = rig.clock.now().since(outage_since);
             assert!(down < seconds(75), "{down:?}");
         } else {
-            parked(&rig, "instanceUnseen").await;
+            until_parked(&rig, "instanceUnseen").await;
             tokio::time::sleep(seconds(300)).await;
         }
         outage.0.store(false, Ordering::Relaxed);
@@ -717,52 +764,49 @@ async fn a_worker_that_cannot_reach_ec2_hands_a_stopped_node_over_to_one_that_ca
     }
 }
 
-fn leader(rig: &Rig) -> usize {
-    rig.world.with(|w| w.leader().unwrap())
-}
-
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_priority_that_is_lowered_late_is_still_restored() {
     let mut rig = Rig::new(quick_world(62));
-    let faulty_nodes = nodes(&mut rig, PriorityBehavior::AppliesFirstLate);
+    let faulty_nodes = FaultyNodes::install(&mut rig, PriorityBehavior::AppliesFirstLate);
     let n = leader(&rig);
 
-    let cancels = async {
+    let intervene = async {
         rig.until("PriorityLoweringRequested", 1).await;
         rig.append(cancel(), 2).await;
     };
 
-    let stream = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), cancels).await;
+    let stream = play(&rig, request_for_node(n), intervene).await;
     assert_eq!(ended_as(&stream), "cancelled, 0 down", "{stream}");
 
-    let late = *faulty_nodes.priorities.lock().unwrap();
-    assert!(late == PriorityBehavior::Applies, "no request is left in the node's queue\n{stream}");
+    let behavior = *faulty_nodes.priorities.lock().unwrap();
+    assert!(behavior == PriorityBehavior::Applies, "no request is left in the node's queue\n{stream}");
     assert_eq!(rig.world.with(|w| w.priority(n)), 0, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_leader_that_denies_the_priority_change_fails_the_update() {
     let mut rig = Rig::new(quick_world(63));
-    nodes(&mut rig, PriorityBehavior::Denies);
+    FaultyNodes::install(&mut rig, PriorityBehavior::Denies);
     let n = leader(&rig);
-    let stream = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), async {}).await;
+
+    let stream = play(&rig, request_for_node(n), async {}).await;
     assert_eq!(ended_as(&stream), "failed priorityNotLowered", "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_priority_that_cannot_be_restored_parks_the_update_until_it_can() {
     let mut rig = Rig::new(quick_world(64));
-    let faulty_nodes = nodes(&mut rig, PriorityBehavior::AppliesOnce);
+    let faulty_nodes = FaultyNodes::install(&mut rig, PriorityBehavior::AppliesOnce);
     let n = leader(&rig);
 
-    let cancels = async {
+    let intervene = async {
         rig.until("PriorityLoweringRequested", 1).await;
         rig.append(cancel(), 2).await;
-        parked(&rig, "priorityNotRestored").await;
+        until_parked(&rig, "priorityNotRestored").await;
         *faulty_nodes.priorities.lock().unwrap() = PriorityBehavior::Applies;
     };
 
-    let stream = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), cancels).await;
+    let stream = play(&rig, request_for_node(n), intervene).await;
     assert_eq!(ended_as(&stream), "cancelled, 0 down", "{stream}");
     assert_eq!(rig.world.with(|w| w.priority(n)), 0, "{stream}");
 }
@@ -772,22 +816,24 @@ async fn a_priority_that_cannot_be_restored_parks_the_update_until_it_can() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancellation_waits_for_catch_up_if_the_rollback_stop_is_rejected() {
     let mut rig = Rig::new(quick_world(71));
-    let ec2 = FaultyEc2::put(&mut rig, &[]);
+    let ec2 = FaultyEc2::install(&mut rig, &[]);
 
-    let intervenes = async {
+    let intervene = async {
         rig.until("NodeRejoined", 1).await;
-        ec2.stops.lock().unwrap().push(("OperationNotPermitted", false));
+        ec2.stops.lock().unwrap().push(FailedStop::WithoutEffect("OperationNotPermitted"));
         rig.append(cancel(), 2).await;
+
+        // The process crashes four times, each time just after it has begun to respond.
         for _ in 0..4 {
-            rig.world.with(|w| w.kill(3));
-            while rig.world.with(|w| w.reachability(3)) != Reachability::Answers {
+            rig.world.with(|w| w.kill(REPLICA));
+            while rig.world.with(|w| w.reachability(REPLICA)) != Reachability::Answers {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     };
 
-    let stream = play(&rig, request(TARGET), intervenes).await;
+    let stream = play(&rig, request(TARGET), intervene).await;
     assert_eq!(ended_as(&stream), "cancelled, 0 down", "{stream}");
     assert_eq!(stream.count("InstanceStopRequested"), 2, "{stream}");
     assert_eq!(stream.count("CaughtUp"), 1, "{stream}");
@@ -797,18 +843,20 @@ async fn a_cancellation_waits_for_catch_up_if_the_rollback_stop_is_rejected() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_only_this_worker_cannot_reach_is_not_rebooted() {
     let mut rig = Rig::new(quick_world(66));
-    let faulty_nodes = nodes(&mut rig, PriorityBehavior::Applies);
+    let faulty_nodes = FaultyNodes::install(&mut rig, PriorityBehavior::Applies);
 
-    let isolates = async {
+    let intervene = async {
         rig.until("InstanceStartRequested", 1).await;
         let address = rig.world.with(|w| w.config().addresses[first_resized(w)].clone());
         *faulty_nodes.unreachable.lock().unwrap() = Some(address);
-        parked(&rig, "nodeNotReached").await;
+        until_parked(&rig, "nodeNotReached").await;
+
+        // The worker has a minute in which it could reboot the node.
         tokio::time::sleep(seconds(60)).await;
         *faulty_nodes.unreachable.lock().unwrap() = None;
     };
 
-    let stream = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), isolates).await;
+    let stream = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), intervene).await;
     assert_eq!(ended_as(&stream), "completed", "{stream}");
     assert!(!stream.outline().contains("Reboot"), "{stream}");
 }
@@ -825,7 +873,7 @@ async fn the_current_node_is_rolled_back_if_another_voter_becomes_unresponsive()
     let rig = Rig::new(config);
 
     // Three of five voters remain, so the event store stays available.
-    let freezes = async {
+    let intervene = async {
         rig.until("InstanceStopRequested", 1).await;
         let frozen = (0..5).rev().find(|n| *n != leader(&rig)).unwrap();
         rig.world.with(|w| w.freeze(frozen));
@@ -833,7 +881,7 @@ async fn the_current_node_is_rolled_back_if_another_voter_becomes_unresponsive()
         rig.world.with(|w| w.unfreeze(frozen));
     };
 
-    let stream = play(&rig, request_with(json!({})), freezes).await;
+    let stream = play(&rig, request_with(json!({})), intervene).await;
     assert_eq!(ended_as(&stream), "failed voterLost", "{stream}");
 }
 
@@ -843,7 +891,7 @@ async fn the_termination_of_another_voter_ends_the_update() {
     // Before the current node's stop, after its start, and between two nodes.
     for (event, times) in [("TagRequested", 5), ("InstanceStarted", 3), ("NodeUpdated", 2)] {
         let rig = Rig::new(quick_world(68));
-        let terminates = async {
+        let intervene = async {
             rig.until(event, times).await;
             let current = rig.read().await.state().in_hand.as_ref().map(|current| current.node.to_string());
 
@@ -854,7 +902,7 @@ async fn the_termination_of_another_voter_ends_the_update() {
             });
         };
 
-        let stream = play_unwatched(&rig, request_with(json!({ "onFailure": "rollBackAll" })), terminates).await;
+        let stream = play_unwatched(&rig, request_with(json!({ "onFailure": "rollBackAll" })), intervene).await;
         assert_eq!(ended_as(&stream), "failed otherInstanceTerminated", "{event}\n{stream}");
         assert_eq!(stream.expect_failed().not_running.len(), 1, "{event}\n{stream}");
     }
@@ -865,17 +913,18 @@ async fn the_termination_of_another_voter_ends_the_update() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_only_this_worker_cannot_reach_is_not_down_and_does_not_delay_sigterm() {
     let mut rig = Rig::new(quick_world(64));
-    let faulty = nodes(&mut rig, PriorityBehavior::Applies);
+    let faulty = FaultyNodes::install(&mut rig, PriorityBehavior::Applies);
     rig.append(request_with(json!({ "nodes": ["esdb-4"] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
 
     rig.until("InstanceStopped", 1).await;
-    *faulty.unreachable.lock().unwrap() = Some(rig.world.with(|w| w.address(3).clone()));
-    parked(&rig, "nodeNotReached").await;
+    *faulty.unreachable.lock().unwrap() = Some(rig.world.with(|w| w.address(REPLICA).clone()));
+    until_parked(&rig, "nodeNotReached").await;
 
     let stream = rig.read().await;
     let progress = Progress::of(rig.update, stream.state(), stream.recorded(), rig.clock.wall());
-    assert_eq!((progress.verdict, progress.trouble()), ("parked", None), "the node is running: {progress}");
+    assert_eq!(progress.verdict, "parked", "{progress}");
+    assert_eq!(progress.trouble(), None, "the node is running: {progress}");
 
     stop.send(Stop::AtSafePoint).unwrap();
     tokio::time::timeout(seconds(10), worker).await.expect("the worker exits without waiting").unwrap().unwrap();

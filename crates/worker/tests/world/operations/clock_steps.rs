@@ -10,15 +10,22 @@ use tokio::time::timeout;
 
 use super::*;
 
-/// The size of each step and the time between two, in seconds. The last fits several into one failing call.
-const SMALL_STEPS: [(u64, u64); 3] = [(3, 30), (3, 8), (9, 5)];
+/// The wall clock steps forward by `by` seconds, once in `every` seconds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Steps {
+    by: u64,
+    every: u64,
+}
 
-const SLEEPS: (u64, u64) = (10, 30);
+/// The last fits several steps into one failing call.
+const SMALL_STEPS: [Steps; 3] = [Steps { by: 3, every: 30 }, Steps { by: 3, every: 8 }, Steps { by: 9, every: 5 }];
+
+/// The smallest step that counts as a sleep of the machine.
+const SLEEPS: Steps = Steps { by: 10, every: 30 };
 
 struct SteppingClock {
     inner: Arc<dyn Clock>,
-    by: u64,
-    every: u64,
+    steps: Steps,
 }
 
 impl Clock for SteppingClock {
@@ -27,24 +34,26 @@ impl Clock for SteppingClock {
     }
 
     fn wall(&self) -> jiff::Timestamp {
-        self.inner.wall() + seconds(self.now().0.as_secs() / self.every * self.by)
+        let steps_so_far = self.now().0.as_secs() / self.steps.every;
+        self.inner.wall() + seconds(steps_so_far * self.steps.by)
     }
 }
 
-fn with_steps(rig: &Rig, steps: (u64, u64)) -> Rig {
-    let (by, every) = steps;
-    Rig { clock: Arc::new(SteppingClock { inner: rig.clock.clone(), by, every }), ..rig.share() }
+fn with_steps(rig: &Rig, steps: Steps) -> Rig {
+    Rig { clock: Arc::new(SteppingClock { inner: rig.clock.clone(), steps }), ..rig.share() }
 }
 
-/// Runs `apply` or `watch` for at most `limit`.
-async fn attend(rig: &Rig, history: History, goal: Goal, limit: Duration) -> Option<Ending> {
+/// Runs `apply` or `watch` for at most `limit`. Returns `None` if it has not ended by then.
+async fn run_session(rig: &Rig, history: History, goal: Goal, limit: Duration) -> Option<Ending> {
     let clusters = rig.worker(1).clusters;
     let (cluster, handle) = clusters.first_key_value().unwrap();
     let commands: Arc<dyn Commands> = Arc::new(Configuration { shell: Shell::new(rig), hooks: &[] });
     let new_worker = Box::new(|| (rig.worker(1), commands.clone()));
     let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: None };
+
     let heartbeats = Heartbeats::new(Some(cluster.clone()), rig.clock.now());
     let mut session = Session::new((rig.update, history), (&*rig.log, &*rig.clock), &heartbeats, Some(runner));
+
     tokio::select! {
         never = heartbeats.monitor(&*rig.log, &*rig.clock) => match never {},
         ending = timeout(limit, session.run(Options { goal, ..Options::default() }, || None)) => ending.ok(),
@@ -55,9 +64,11 @@ async fn attend(rig: &Rig, history: History, goal: Goal, limit: Duration) -> Opt
 async fn lose_the_quorum(rig: &Rig) -> (usize, History, Process) {
     start(rig, &Spec::new(Operation::Resize)).await;
     let worker = Shell::new(rig).worker(rig, 0, &[]);
+
     let stopping = |w: &mut esdb_rollout_sim::world::World| (0..3).find(|n| w.instance_state(*n).is_off());
     let voter = timeout(seconds(300), rig.world.until(stopping)).await.expect("no voter is stopped");
     let history = rig.read().await.into_history();
+
     rig.world.with(|w| w.freeze((0..3).find(|n| *n != voter && Some(*n) != w.leader()).unwrap()));
     (voter, history, worker)
 }
@@ -66,9 +77,10 @@ async fn lose_the_quorum(rig: &Rig) -> (usize, History, Process) {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_canary_gets_its_verdict_and_no_healthy_node_is_called_unresponsive() {
     for steps in SMALL_STEPS {
-        let rig = with_steps(&canary::cluster(630, 2.0), steps);
-        canary::request(&rig, canary::request_data(60)).await;
-        let ending = attend(&rig, History::default(), Goal::Finish, seconds(600)).await;
+        let rig = with_steps(&canary::cluster(630, canary::LIGHT_LOAD), steps);
+        append_request(&rig, canary::request_data(60)).await;
+        let ending = run_session(&rig, History::default(), Goal::Finish, seconds(600)).await;
+
         let stream = rig.read().await;
         assert_eq!(ending, Some(Ending::Completed), "{steps:?}\n{stream}");
         assert_eq!(stream.count("CanaryPassed"), 1, "{steps:?}\n{stream}");
@@ -94,12 +106,17 @@ async fn a_recovery_starts_the_voter_after_a_minute_without_a_sleep() {
         let rig = Rig::new(quick_world(3));
         let (voter, history, worker) = lose_the_quorum(&rig).await;
         drop(worker);
-        let ending = attend(&with_steps(&rig, steps), history, Goal::Recover, seconds(240)).await;
+        let ending = run_session(&with_steps(&rig, steps), history, Goal::Recover, seconds(240)).await;
 
-        // The other follower still hangs.
-        let recovered = (InstanceState::Running, Some(Ending::NodeNotRunning));
-        let expected = if steps == SLEEPS { (InstanceState::Stopped, None) } else { recovered };
-        assert_eq!((rig.world.with(|w| w.instance_state(voter)), ending), expected, "{steps:?}");
+        let state = rig.world.with(|w| w.instance_state(voter));
+        if steps == SLEEPS {
+            assert_eq!(state, InstanceState::Stopped, "{steps:?}");
+            assert_eq!(ending, None, "{steps:?}");
+        } else {
+            assert_eq!(state, InstanceState::Running, "{steps:?}");
+            // The other follower still hangs.
+            assert_eq!(ending, Some(Ending::NodeNotRunning), "{steps:?}");
+        }
         rig.world.stop();
     }
 }
@@ -116,8 +133,9 @@ async fn a_command_gives_up_the_event_store_after_a_minute_without_a_sleep() {
                 rig.world.with(|w| w.freeze(voter));
             }
 
-            let ending = attend(&rig, history, goal, seconds(120)).await;
-            assert_eq!(ending, (steps != SLEEPS).then_some(Ending::StoreLost), "{goal:?} with {steps:?}");
+            let ending = run_session(&rig, history, goal, seconds(120)).await;
+            let expected = if steps == SLEEPS { None } else { Some(Ending::StoreLost) };
+            assert_eq!(ending, expected, "{goal:?} with {steps:?}");
             rig.world.stop();
         }
     }
@@ -125,13 +143,14 @@ async fn a_command_gives_up_the_event_store_after_a_minute_without_a_sleep() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_stays_down_is_recorded_as_soon_as_usual() {
-    let rig = with_steps(&Rig::new(quick_world(3)), (3, 8));
-    canary::request(&rig, json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 30 })).await;
+    let rig = with_steps(&Rig::new(quick_world(3)), Steps { by: 3, every: 8 });
+    append_request(&rig, json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 30 })).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
 
     rig.until("NodeUpdated", 2).await;
     rig.world.with(|w| w.freeze((0..3).find(|n| w.instance_type(*n) == "m6i.xlarge").unwrap()));
     sleep(seconds(20)).await;
+
     let stream = rig.read().await;
     assert_eq!(stream.count("MemberDown"), 1, "{stream}");
 }

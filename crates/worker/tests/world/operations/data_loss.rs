@@ -13,10 +13,16 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::canary::notice;
-use super::{LIMIT, Process, Shell, append, seconds};
+use super::{LIMIT, Process, Shell, append, assert_contains, park_code, seconds};
 
 /// The voter that loses its data. It is the first to be updated after the read-only replica.
 const LOST: usize = 0;
+
+/// The finding of later updates after a node has lost its data.
+const LOSS: &str = "earlierDataLoss";
+
+/// The finding of later updates after a node's data could not be verified.
+const DOUBT: &str = "earlierDataUnknown";
 
 /// Starts a worker and a resize, in which [`LOST`] comes back empty.
 async fn resize(options: Value) -> (Rig, Process) {
@@ -30,10 +36,12 @@ async fn resize(options: Value) -> (Rig, Process) {
 /// The option `waive` is appended as a waiver.
 async fn request(rig: &Rig, number: u128, spec: &Spec, options: Value) -> Rig {
     let rig = Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
+
     let target = (spec.operation == Operation::Resize).then_some("m6i.xlarge");
     let mut data = json!({ "cluster": "prod", "targetInstanceType": target, "why": number.to_string() });
     data.as_object_mut().unwrap().extend(options.as_object().unwrap().clone());
     spec.put(&mut data);
+
     let waiver = data.as_object_mut().unwrap().remove("waive").map(|waiver| ("CheckWaived", waiver));
     let events = [("UpdateRequested", data)].into_iter().chain(waiver).map(|(kind, data)| NewEvent {
         id: Uuid::new_v5(&rig.update.0, kind.as_bytes()),
@@ -50,11 +58,13 @@ async fn restart(rig: &Rig, number: u128, options: Value) -> Rig {
     request(rig, number, &Spec::new(Operation::Restart), options).await
 }
 
-/// Waits for the end and the release of the cluster, and returns `completed` or the code of the failure.
+/// Waits for the end and the release of the cluster, and returns the verdict or the code of the failure. The faults
+/// cease, so that no node loses its data again.
 async fn result(rig: &Rig) -> String {
     let stream = rig.until_end(LIMIT).await;
     rig.world.with(|w| w.cease_faults());
     sleep(seconds(10)).await;
+
     match &stream.state().end {
         Some(End::Completed(_)) => "completed".into(),
         Some(End::Failed(end)) => end.code.clone(),
@@ -64,18 +74,25 @@ async fn result(rig: &Rig) -> String {
     }
 }
 
-/// Waits for a park, and checks that it lasts and that no voter but [`LOST`] was selected.
-async fn parked(rig: &Rig, code: &str) -> State {
-    rig.until("UpdateParked", 1).await;
-    sleep(seconds(600)).await;
-    let stream = rig.read().await;
-    let state = stream.state();
-    let is_parked = state.parked.as_ref().is_some_and(|parked| parked.code == code);
-    let are_spared = state.order.iter().all(|node| ["esdb-1", "esdb-4"].contains(&node.as_str()));
-    assert!(is_parked && are_spared, "{stream}");
-    state.clone()
+/// Restarts these nodes in another update, and returns its [`result`].
+async fn result_of_restart(rig: &Rig, number: u128, nodes: &[&str]) -> String {
+    result(&restart(rig, number, json!({ "nodes": nodes })).await).await
 }
 
+/// Waits for a park, and checks that it lasts and that no voter but [`LOST`] was selected.
+async fn expect_park(rig: &Rig, code: &str) -> State {
+    rig.until("UpdateParked", 1).await;
+    sleep(seconds(600)).await;
+
+    let stream = rig.read().await;
+    assert_eq!(park_code(&stream), Some(code), "{stream}");
+    for node in &stream.state().order {
+        assert!(["esdb-1", "esdb-4"].contains(&node.as_str()), "{stream}");
+    }
+    stream.state().clone()
+}
+
+/// Retries the update that is parked in `state`.
 async fn retry(rig: &Rig, state: &State) {
     let data = json!({ "answers": state.parked_at });
     append(rig, rig.update.stream().as_str(), Expected::after(state.last_revision()), "RetryRequested", data).await;
@@ -83,21 +100,25 @@ async fn retry(rig: &Rig, state: &State) {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waiting_request_stops_no_other_voter_until_it_is_retried() {
+    // The second update is requested before the first has found the loss.
     let (first, _worker) = resize(json!({})).await;
     first.until("InstanceStarted", 2).await;
     let options = json!({ "supersedes": first.update, "nodes": ["esdb-2", "esdb-3"] });
     let second = request(&first, 2, &Spec::new(Operation::Resize), options).await;
     assert_eq!(result(&first).await, "dataLost");
 
-    let state = parked(&second, "earlierDataLoss").await;
+    let state = expect_park(&second, LOSS).await;
     let loss = format!("esdb-1 lost its data in update {}", first.update);
-    let warning = state.plan.iter().flat_map(|plan| &plan.checks).find(|check| check.code == "earlierDataLoss");
-    assert!(warning.is_some_and(|check| check.outcome == Some(CheckOutcome::Failed) && check.found == loss));
+    let checks = &state.plan.as_ref().unwrap().checks;
+    let check = checks.iter().find(|check| check.code == LOSS).expect("the plan has the finding");
+    assert_eq!(check.outcome, Some(CheckOutcome::Failed));
+    assert_eq!(check.found, loss);
     assert!(state.parked.as_ref().unwrap().found.starts_with(&loss), "{:?}", state.parked);
 
+    // The retry also acknowledges the loss for later updates.
     retry(&second, &state).await;
     assert_eq!(result(&second).await, "completed");
-    assert_eq!(result(&restart(&first, 3, json!({ "nodes": ["esdb-3"] })).await).await, "completed");
+    assert_eq!(result_of_restart(&first, 3, &["esdb-3"]).await, "completed");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -105,53 +126,60 @@ async fn a_waiting_request_stops_no_other_voter_until_it_is_retried() {
 async fn the_loss_outlasts_updates_that_no_operator_has_retried() {
     let (rig, _worker) = resize(json!({})).await;
     assert_eq!(result(&rig).await, "dataLost");
+
+    // Updates that stop no other voter complete.
     let spared = restart(&rig, 2, json!({ "nodes": ["esdb-1", "esdb-4"] })).await;
     assert_eq!(result(&spared).await, "completed");
     let scavenge = request(&rig, 3, &Spec::new(Operation::Scavenge(Scavenge::default())), json!({})).await;
     assert_eq!(result(&scavenge).await, "completed");
 
+    // Neither a cancelled update nor a rejected one acknowledges the loss.
     let cancelled = restart(&rig, 4, json!({})).await;
-    parked(&cancelled, "earlierDataLoss").await;
+    expect_park(&cancelled, LOSS).await;
     cancelled.append(CancelRequested::default().into(), 9).await;
     assert_eq!(result(&cancelled).await, "cancelled");
-    assert_eq!(result(&restart(&rig, 5, json!({ "nodes": ["esdb-9"] })).await).await, "rejected");
+    assert_eq!(result_of_restart(&rig, 5, &["esdb-9"]).await, "rejected");
 
+    // The loss is still known after these updates' streams are deleted.
     for deleted in [&rig, &cancelled] {
         rig.delete(deleted.update.stream().as_str(), Write::Tombstone).await;
     }
-    parked(&request(&rig, 6, &Spec::new(Operation::Reboot), json!({})).await, "earlierDataLoss").await;
+    let reboot = request(&rig, 6, &Spec::new(Operation::Reboot), json!({})).await;
+    expect_park(&reboot, LOSS).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_retry_of_the_update_on_hold_counts_as_the_review() {
     let (rig, _worker) = resize(json!({ "onFailure": "hold" })).await;
-    let state = parked(&rig, "heldAfterFailure").await;
+    let state = expect_park(&rig, "heldAfterFailure").await;
+
     rig.world.with(|w| w.cease_faults());
     retry(&rig, &state).await;
     assert_eq!(result(&rig).await, "completed");
-    assert_eq!(result(&restart(&rig, 2, json!({ "nodes": ["esdb-3"] })).await).await, "completed");
+    assert_eq!(result_of_restart(&rig, 2, &["esdb-3"]).await, "completed");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn only_a_rollback_that_was_requested_after_the_loss_passes() {
-    for is_after in [true, false] {
+    for is_after_the_loss in [true, false] {
         let (rig, _worker) = resize(json!({})).await;
         rig.until("InstanceStarted", 2).await;
-        if is_after {
+        if is_after_the_loss {
             result(&rig).await;
         }
 
         let mut spec = Spec::new(Operation::Resize);
         spec.rolls_back = Some(rig.update);
-        let options = json!({ "targetInstanceType": "m6i.2xlarge", "supersedes": (!is_after).then_some(rig.update) });
+        let supersedes = if is_after_the_loss { None } else { Some(rig.update) };
+        let options = json!({ "targetInstanceType": "m6i.2xlarge", "supersedes": supersedes });
         let rollback = request(&rig, 2, &spec, options).await;
         assert_eq!(result(&rig).await, "dataLost");
 
-        if is_after {
+        if is_after_the_loss {
             assert_eq!(result(&rollback).await, "completed");
         } else {
-            parked(&rollback, "earlierDataLoss").await;
+            expect_park(&rollback, LOSS).await;
         }
     }
 }
@@ -165,12 +193,12 @@ async fn resize_in_doubt(options: Value) -> (Rig, Process) {
     (request(&rig, 1, &Spec::new(Operation::Resize), options).await, worker)
 }
 
-/// An ended resize that has left a loss or a doubt about [`LOST`], and the code of that finding in later updates.
-async fn after_finding(is_certain: bool) -> (Rig, Process, &'static str) {
+/// An ended resize that has left this finding about [`LOST`].
+async fn after_finding(code: &str) -> (Rig, Process) {
     let options = json!({ "nodes": ["esdb-1"] });
-    let (rig, worker) = if is_certain { resize(options).await } else { resize_in_doubt(options).await };
+    let (rig, worker) = if code == LOSS { resize(options).await } else { resize_in_doubt(options).await };
     result(&rig).await;
-    (rig, worker, if is_certain { "earlierDataLoss" } else { "earlierDataUnknown" })
+    (rig, worker)
 }
 
 async fn cancel(rig: &Rig) {
@@ -187,14 +215,18 @@ async fn a_doubt_binds_later_updates_unless_it_was_approved_before_the_end() {
         if !is_in_time {
             cancel(&first).await;
         }
+
         let approval = ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None };
         first.append(approval.into(), 2).await;
         result(&first).await;
-        assert_eq!(result(&restart(&first, 2, json!({ "nodes": ["esdb-1", "esdb-4"] })).await).await, "completed");
+
+        // A restart that stops no other voter completes in both cases.
+        assert_eq!(result_of_restart(&first, 2, &["esdb-1", "esdb-4"]).await, "completed");
 
         let next = restart(&first, 3, json!({ "nodes": ["esdb-3"] })).await;
         if !is_in_time {
-            retry(&next, &parked(&next, "earlierDataUnknown").await).await;
+            let state = expect_park(&next, DOUBT).await;
+            retry(&next, &state).await;
         }
         assert_eq!(result(&next).await, "completed");
     }
@@ -202,19 +234,22 @@ async fn a_doubt_binds_later_updates_unless_it_was_approved_before_the_end() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_doubt_about_the_last_node_is_in_the_result() {
-    let (rig, _worker, _) = after_finding(false).await;
+    let (rig, _worker) = after_finding(DOUBT).await;
+
     let stream = rig.read().await;
     let warning = notice(&stream.status(), "dataUnknown");
-    assert!(stream.verdict() == "completed" && warning.contains("esdb-1") && warning.contains("warning"), "{warning}");
+    assert_eq!(stream.verdict(), "completed", "{warning}");
+    assert_contains(warning, &["esdb-1", "warning"]);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_canary_is_not_elected_before_its_own_loss_or_doubt_is_reviewed() {
-    for is_certain in [true, false] {
-        let (first, _worker, code) = after_finding(is_certain).await;
+    for code in [LOSS, DOUBT] {
+        let (first, _worker) = after_finding(code).await;
         let rig = request(&first, 2, &Spec::new(Operation::Resize), json!({ "canary": { "seconds": 5 } })).await;
-        let state = parked(&rig, code).await;
+
+        let state = expect_park(&rig, code).await;
         let stream = rig.read().await;
         assert_eq!(stream.count("CanarySelected"), 1, "{stream}");
         assert_eq!(stream.count("ElectionRequested"), 0, "{stream}");
@@ -224,6 +259,7 @@ async fn a_canary_is_not_elected_before_its_own_loss_or_doubt_is_reviewed() {
     }
 }
 
+/// The options of a request for another voter, with a waiver of `check`.
 fn waiving(check: &str, node: Option<&str>) -> Value {
     json!({ "nodes": ["esdb-3"], "waive": { "answers": 0, "check": check, "node": node, "why": "it is mounted" } })
 }
@@ -231,15 +267,20 @@ fn waiving(check: &str, node: Option<&str>) -> Value {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_waiver_acknowledges_only_the_finding_that_it_names() {
-    for (is_certain, other, node) in [(true, "earlierDataUnknown", None), (false, "earlierDataLoss", Some("esdb-1"))] {
-        let (rig, _worker, code) = after_finding(is_certain).await;
-        for (number, options) in [(2, waiving(other, None)), (3, waiving(code, Some("esdb-2")))] {
+    for (code, other_code, waived_node) in [(LOSS, DOUBT, None), (DOUBT, LOSS, Some("esdb-1"))] {
+        let (rig, _worker) = after_finding(code).await;
+
+        // A waiver of the other finding, or for another node, has no effect.
+        for (number, options) in [(2, waiving(other_code, None)), (3, waiving(code, Some("esdb-2")))] {
             let next = restart(&rig, number, options).await;
-            parked(&next, code).await;
+            expect_park(&next, code).await;
             cancel(&next).await;
         }
-        assert_eq!(result(&restart(&rig, 4, waiving(code, node)).await).await, "completed");
-        assert_eq!(result(&restart(&rig, 5, json!({ "nodes": ["esdb-3"] })).await).await, "completed");
+
+        // The matching waiver also acknowledges the finding for the next update.
+        let waived = restart(&rig, 4, waiving(code, waived_node)).await;
+        assert_eq!(result(&waived).await, "completed");
+        assert_eq!(result_of_restart(&rig, 5, &["esdb-3"]).await, "completed");
     }
 }
 
@@ -247,7 +288,9 @@ async fn a_waiver_acknowledges_only_the_finding_that_it_names() {
 async fn a_waiver_does_not_cover_a_loss_that_was_found_after_its_request() {
     let (first, _worker) = resize(json!({})).await;
     first.until("InstanceStarted", 2).await;
-    let mut options = waiving("earlierDataLoss", None);
+
+    let mut options = waiving(LOSS, None);
     options["supersedes"] = json!(first.update);
-    parked(&restart(&first, 2, options).await, "earlierDataLoss").await;
+    let second = restart(&first, 2, options).await;
+    expect_park(&second, LOSS).await;
 }

@@ -6,13 +6,14 @@ use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRequested, RollbackRequested};
 use esdb_rollout_rig::{Rig, quick_world, world};
 use esdb_rollout_sim::model::WorldConfig;
-use esdb_rollout_worker::{RunResult, Terms};
+use esdb_rollout_worker::RunResult;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{LIMIT, Shell, TIMEOUT, append, patch, phase, seconds, start};
+use super::{LIMIT, Shell, TIMEOUT, append, park_code, patch, phase, seconds, start, with_restart};
 use crate::write_probe::retry;
 
+/// The hooks that take a node out of a proxy before its update, and put it back afterwards.
 const PROXY: &[&str] = &["drain", "refill"];
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -24,6 +25,7 @@ async fn retry_overrides_a_failing_hook_for_one_node_and_resume_does_not() {
     start(&rig, &Spec::default()).await;
     let _worker = shell.worker(&rig, 0, PROXY);
 
+    // A resume stops no node.
     rig.until("UpdateParked", 1).await;
     rig.append(PauseRequested::default().into(), 2).await;
     rig.until("UpdatePaused", 1).await;
@@ -31,6 +33,7 @@ async fn retry_overrides_a_failing_hook_for_one_node_and_resume_does_not() {
     sleep(seconds(300)).await;
     assert_eq!(truth.stops(), [0; 4], "{}", rig.read().await);
 
+    // A retry updates the replica, and the hook then blocks the next node.
     retry(&rig, 4).await;
     sleep(seconds(300)).await;
     let stream = rig.read().await;
@@ -76,7 +79,9 @@ async fn a_retry_of_the_health_check_does_not_skip_the_drain() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
-    for (how, crashes) in ["cancel", "pause", "freeze"].into_iter().flat_map(|how| [(how, false), (how, true)]) {
+    for (how, crashes) in
+        [("cancel", false), ("cancel", true), ("pause", false), ("pause", true), ("freeze", false), ("freeze", true)]
+    {
         let rig = Rig::new(quick_world(513));
         let truth = rig.watch_truth();
         let shell = Shell::new(&rig);
@@ -99,7 +104,8 @@ async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
 
         sleep(TIMEOUT + seconds(90)).await;
         let stream = rig.read().await;
-        assert_eq!((shell.drained(), shell.runs("refill").len()), (vec![], 1), "{how}\n{stream}");
+        assert!(shell.drained().is_empty(), "{how}\n{stream}");
+        assert_eq!(shell.runs("refill").len(), 1, "{how}\n{stream}");
         assert_eq!(truth.check(), vec![0; 4], "{how}\n{stream}");
         assert_eq!(stream.count("HookEnded"), 2, "{how}\n{stream}");
         assert_eq!(phase(&stream), "before_node undone", "{how}");
@@ -123,8 +129,11 @@ async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
         assert_eq!(shell.drained(), vec!["esdb-4".to_owned()], "{stream}");
         assert_eq!(stream.count("UpdateParked"), 1, "{stream}");
         assert_eq!(stream.update().parked_gate(), Some(GateName::AfterNode));
+
+        // The hook is retried under one id.
         let runs = shell.runs("refill");
-        assert!(runs.len() > 4 && runs.iter().all(|job| job.id == runs[0].id), "{stream}");
+        assert!(runs.len() > 4, "{stream}");
+        assert!(runs.iter().all(|job| job.id == runs[0].id), "{stream}");
 
         match then {
             "fix" => shell.fail(&[]),
@@ -137,9 +146,9 @@ async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
         }
 
         let stream = rig.until_end(LIMIT).await;
-        let left = usize::from(then != "fix");
-        assert_eq!(shell.drained().len(), left, "{then}\n{stream}");
-        assert_eq!(stream.warnings().len(), left, "{then}\n{stream}");
+        let left_drained = if then == "fix" { 0 } else { 1 };
+        assert_eq!(shell.drained().len(), left_drained, "{then}\n{stream}");
+        assert_eq!(stream.warnings().len(), left_drained, "{then}\n{stream}");
         assert_eq!(stream.verdict(), if then == "cancel" { "cancelled" } else { "completed" }, "{stream}");
     }
 }
@@ -173,12 +182,14 @@ async fn a_worker_without_the_hooks_only_brings_the_current_node_back() {
     let stream = rig.read().await;
     assert_eq!(truth.stops(), vec![0, 0, 0, 1], "{stream}");
     assert_eq!(stream.count("NodeUpdated"), 1, "{stream}");
-    assert_eq!(stream.state().parked.as_ref().map(|parked| &*parked.code), Some("hooksMissing"), "{stream}");
+    assert_eq!(park_code(&stream), Some("hooksMissing"), "{stream}");
 
     second.terminate().await;
     let _third = shell.worker(&rig, 2, PROXY);
     let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), shell.drained(), shell.runs("drain").len()), ("completed", vec![], 4), "{stream}");
+    assert_eq!(stream.verdict(), "completed", "{stream}");
+    assert!(shell.drained().is_empty(), "{stream}");
+    assert_eq!(shell.runs("drain").len(), 4, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -194,13 +205,15 @@ async fn a_paused_update_alerts_if_no_worker_can_undo_the_drain() {
     let second = shell.worker(&rig, 1, &[]);
     sleep(seconds(900)).await;
     let stream = rig.read().await;
-    assert_eq!(stream.state().parked.as_ref().map(|parked| &*parked.code), Some("hooksMissing"), "{stream}");
+    assert_eq!(park_code(&stream), Some("hooksMissing"), "{stream}");
 
+    // A worker with the hooks undoes the drain, although the update stays paused.
     second.terminate().await;
     let _third = shell.worker(&rig, 2, PROXY);
     sleep(seconds(120)).await;
     let stream = rig.read().await;
-    assert_eq!((shell.drained(), stream.count("NodeSelected")), (vec![], 1), "{stream}");
+    assert!(shell.drained().is_empty(), "{stream}");
+    assert_eq!(stream.count("NodeSelected"), 1, "{stream}");
 
     rig.append(ResumeRequested::default().into(), 3).await;
     rig.until_end(LIMIT).await.assert_completed();
@@ -252,6 +265,8 @@ async fn capacity_is_released_while_the_hook_before_a_node_fails() {
         assert_eq!(rig.world.with(|w| w.reservations()), [], "{}", rig.read().await);
         sleep(seconds(5)).await;
     }
+
+    // The capacity is reserved again before the stop.
     shell.fail(&[]);
     rig.until("InstanceStopRequested", 1).await;
     assert!(rig.world.with(|w| w.reservations().len()) >= 2);
@@ -270,7 +285,7 @@ async fn the_health_check_is_polled_during_every_task() {
     for spec in [Spec::new(Operation::Scavenge(throttled)), Spec::new(Operation::Reboot), patch()] {
         // Each task keeps its node out of service for long enough to fail three polls.
         let rig = Rig::new(WorldConfig { boot: seconds(90), ..world(520) });
-        let shell = Shell::with(&rig, Terms::new(TIMEOUT, true), |world, n| {
+        let shell = Shell::with(&rig, with_restart(TIMEOUT), |world, n| {
             world.with(|w| w.restart_from_inside(n, seconds(90)));
             RunResult::default()
         });
@@ -280,9 +295,10 @@ async fn the_health_check_is_polled_during_every_task() {
         rig.until("TaskStarted", 1).await;
         shell.fail(&["alarm"]);
         rig.until("UpdateParked", 1).await;
+
         let stream = rig.read().await;
-        let counts = (stream.count("TaskStarted"), stream.count("HealthChanged"));
-        assert_eq!(counts, (1, 2), "{spec:?}\n{stream}");
+        assert_eq!(stream.count("TaskStarted"), 1, "{spec:?}\n{stream}");
+        assert_eq!(stream.count("HealthChanged"), 2, "{spec:?}\n{stream}");
         assert_eq!(stream.update().parked_gate(), Some(GateName::WhileOut), "{spec:?}\n{stream}");
     }
 }

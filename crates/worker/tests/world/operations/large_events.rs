@@ -18,17 +18,19 @@ async fn thousands_of_subscription_groups_leave_every_event_readable() {
     start(&rig, &Spec::new(Operation::Resize)).await;
     let first = Shell::new(&rig).worker(&rig, 0, &[]);
 
+    // Another worker takes over after the leader change, so it knows the groups only from the stream.
     rig.until("InstanceStopRequested", 4).await;
     sleep(seconds(1)).await;
     drop(first);
     let _second = Shell::new(&rig).worker(&rig, 1, &[]);
 
     let stream = rig.until_end(LIMIT).await;
+    // Every release reads an event of up to 10,000 parts (`PARTS_MAX` of the codec).
     for event in read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap() {
         let parts = event.data.to_string().matches(['{', '[', ':', ',']).count();
         assert!(parts <= 10_000, "{} has {parts} parts", event.event_type);
     }
+
     assert_eq!(stream.verdict(), "completed", "{stream}");
-    let status = stream.status().to_string();
-    assert!(status.contains("tenant-0000::billing") && status.contains("some were not checked"), "{status}");
+    assert_contains(stream.status(), &["tenant-0000::billing", "some were not checked"]);
 }

@@ -10,11 +10,15 @@ use esdb_rollout_worker::{ClusterHandle, ClusterPoller, NodeMapping, preview_for
 
 use super::*;
 
-const REPLICA: usize = 3;
+/// `esdb-2`, which is a follower.
+const FOLLOWER: usize = 1;
+
 const VOTERS: [&str; 3] = ["esdb-1", "esdb-2", "esdb-3"];
 
-/// How long after a node's failure gossip lists it as dead, and no longer lists it.
+/// This long after a node's failure, gossip lists it as dead.
 const DEAD: Duration = seconds(40);
+
+/// This long after a node's failure, gossip no longer lists it.
 const DROPPED: Duration = seconds(31 * 60);
 
 type Failure = fn(&mut World, usize);
@@ -36,13 +40,16 @@ fn cluster() -> (Rig, ClusterHandle) {
     (rig, handle)
 }
 
+/// Applies `failure` to these nodes, and waits for `lasts`.
 async fn fail(rig: &Rig, failure: Failure, nodes: &[usize], lasts: Duration) {
     rig.world.with(|w| nodes.iter().for_each(|n| failure(w, *n)));
     sleep(lasts).await;
 }
 
+/// Adds node `n` to the configuration, with its instance and address.
 fn configure(rig: &Rig, handle: &mut ClusterHandle, n: usize) {
-    let (instance, address) = rig.world.with(|w| (w.instance_of(n).clone(), Some(w.address(n).clone())));
+    let instance = rig.world.with(|w| w.instance_of(n).clone());
+    let address = Some(rig.world.with(|w| w.address(n).clone()));
     let mapping = NodeMapping { instance, address, address_translated: false };
     handle.nodes.insert(NodeName(format!("esdb-{}", n + 1)), mapping);
 }
@@ -51,7 +58,7 @@ fn spawn(rig: &Rig, handle: &ClusterHandle) -> Process {
     let mut worker = rig.worker(0);
     worker.clusters = Arc::new([("prod".into(), handle.clone())].into());
     let (task, stop) = rig.spawn_worker(worker);
-    Process(task, stop)
+    Process { task, stop }
 }
 
 fn resize() -> Spec {
@@ -81,7 +88,7 @@ async fn submit(rig: &Rig, spec: Spec, fields: Value) -> Rig {
     let next = Rig { update: UpdateId(Uuid::from_u128(rig.update.0.as_u128() + 1)), ..rig.share() };
     let mut data = document(&spec, fields);
     spec.put(&mut data);
-    append(rig, next.update.stream().as_str(), Expected::NoStream, "UpdateRequested", data).await;
+    append_request(&next, data).await;
     next
 }
 
@@ -94,23 +101,20 @@ async fn approve_and_end(rig: &Rig) -> Snapshot {
     rig.until_end(LIMIT).await
 }
 
+/// Asserts that the plan is complete and not refused, and returns its order.
 #[track_caller]
-fn order(found: &Assessment) -> Vec<&str> {
-    assert_eq!((&found.reasons, &found.missing), (&vec![], &vec![]));
-    found.plan.as_ref().unwrap().order.iter().map(NodeName::as_str).collect()
+fn order(assessment: &Assessment) -> Vec<&str> {
+    assert!(assessment.reasons.is_empty(), "{:?}", assessment.reasons);
+    assert!(assessment.missing.is_empty(), "{:?}", assessment.missing);
+    assessment.plan.as_ref().unwrap().order.iter().map(NodeName::as_str).collect()
 }
 
-#[track_caller]
-fn assert_contains(text: &str, parts: &[&str]) {
-    assert!(parts.iter().all(|part| text.contains(part)), "expected {parts:?} in: {text}");
+fn refusals(assessment: &Assessment) -> String {
+    assessment.reasons.iter().map(|r| format!("{}: {}; {}\n", r.code, r.found, r.remedy)).collect()
 }
 
-fn refusals(found: &Assessment) -> String {
-    found.reasons.iter().map(|r| format!("{}: {}; {}\n", r.code, r.found, r.remedy)).collect()
-}
-
-fn warnings(found: &Assessment) -> String {
-    found.warnings().map(|c| format!("{}: {}; {:?}\n", c.code, c.found, c.remedy)).collect()
+fn warnings(assessment: &Assessment) -> String {
+    assessment.warnings().map(|c| format!("{}: {}; {:?}\n", c.code, c.found, c.remedy)).collect()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -118,13 +122,15 @@ async fn a_dead_replica_is_only_a_warning_also_beside_a_dead_voter() {
     for failure in [World::shutdown, stop, terminate] {
         let (rig, mut handle) = cluster();
         fail(&rig, failure, &[REPLICA], DEAD).await;
-        let found = plan(&rig, &handle, resize(), json!({ "nodes": VOTERS })).await;
-        assert_eq!(order(&found), VOTERS);
-        assert_contains(&warnings(&found), &["memberDown"]);
+        let assessment = plan(&rig, &handle, resize(), json!({ "nodes": VOTERS })).await;
+        assert_eq!(order(&assessment), VOTERS);
+        assert_contains(warnings(&assessment), &["memberDown"]);
+
+        // A voter that is dead too goes first.
         configure(&rig, &mut handle, REPLICA);
-        fail(&rig, World::shutdown, &[1], DEAD).await;
-        let found = plan(&rig, &handle, resize(), json!({ "nodes": VOTERS })).await;
-        assert_eq!(order(&found), ["esdb-2", "esdb-1", "esdb-3"]);
+        fail(&rig, World::shutdown, &[FOLLOWER], DEAD).await;
+        let assessment = plan(&rig, &handle, resize(), json!({ "nodes": VOTERS })).await;
+        assert_eq!(order(&assessment), ["esdb-2", "esdb-1", "esdb-3"]);
         rig.world.stop();
     }
 }
@@ -135,18 +141,21 @@ async fn a_selected_dead_replica_goes_first_or_the_refusal_says_how_to_leave_it_
     for (failure, is_gone) in [(World::shutdown as Failure, false), (stop, false), (terminate, true)] {
         let (rig, handle) = cluster();
         fail(&rig, failure, &[REPLICA], DEAD).await;
-        let found = plan(&rig, &handle, resize(), json!({})).await;
-        match is_gone {
-            true => assert_contains(&refusals(&found), &["terminated", advice]),
-            false => assert_eq!(order(&found)[0], "esdb-4"),
+        let assessment = plan(&rig, &handle, resize(), json!({})).await;
+        if is_gone {
+            assert_contains(refusals(&assessment), &["terminated", advice]);
+        } else {
+            assert_eq!(order(&assessment)[0], "esdb-4");
         }
 
-        let found = plan(&rig, &handle, scavenge(), json!({})).await;
-        assert_contains(
-            &refusals(&found),
-            &[if is_gone { "noInstance" } else { "scavengeReplicaDown" }, advice, "deleted data stays"],
-        );
-        assert_eq!(order(&plan(&rig, &handle, scavenge(), json!({ "nodes": VOTERS })).await), VOTERS);
+        // A scavenge is refused in every case.
+        let assessment = plan(&rig, &handle, scavenge(), json!({})).await;
+        let code = if is_gone { "noInstance" } else { "scavengeReplicaDown" };
+        assert_contains(refusals(&assessment), &[code, advice, "deleted data stays"]);
+
+        // The advice works.
+        let assessment = plan(&rig, &handle, scavenge(), json!({ "nodes": VOTERS })).await;
+        assert_eq!(order(&assessment), VOTERS);
         rig.world.stop();
     }
 }
@@ -159,6 +168,7 @@ async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restor
         w.facts_mut().instances[n].stop_protected = true;
     };
 
+    // With three seeds, the configuration does not mention the replica.
     for (failure, lasts, seeds) in [(protect, DEAD, 4), (terminate, DEAD, 4), (terminate, DEAD, 3), (stop, DROPPED, 3)]
     {
         let (rig, mut handle) = cluster();
@@ -168,9 +178,11 @@ async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restor
 
         rig.until_end(LIMIT).await;
         fail(&rig, failure, &[REPLICA], lasts).await;
+
         // The request of `retry` lists the nodes that are done.
         let retry = json!({ "nodes": VOTERS, "resumes": [{ "node": "esdb-4", "done": true }] });
-        assert_eq!(order(&plan(&rig, &handle, Spec::new(Operation::Restart), retry).await).len(), 3);
+        let assessment = plan(&rig, &handle, Spec::new(Operation::Restart), retry).await;
+        assert_eq!(order(&assessment).len(), 3);
 
         let mut spec = resize();
         spec.rolls_back = Some(rig.update);
@@ -179,7 +191,7 @@ async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restor
 
         let stream = back.until_end(LIMIT).await.assert_completed();
         assert!(rig.world.with(|w| (0..3).all(|n| w.instance_type(n) == "m6i.large")));
-        assert_contains(&stream.status()["warnings"].to_string(), &["replicaLeftOut", "esdb-4"]);
+        assert_contains(&stream.status()["warnings"], &["replicaLeftOut", "esdb-4"]);
         rig.world.stop();
     }
 }
@@ -187,11 +199,13 @@ async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restor
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_dropped_voter_is_named_and_is_repaired_once_it_is_configured() {
     let (rig, mut handle) = cluster();
-    let listed = || rig.world.with(|w| [0, 2, 3].map(|n| w.view(n).members.len()));
-    fail(&rig, stop, &[1], seconds(29 * 60)).await;
-    assert_eq!(listed(), [4; 3]);
+
+    // The other three nodes drop the voter after half an hour.
+    let member_counts = || rig.world.with(|w| [0, 2, 3].map(|n| w.view(n).members.len()));
+    fail(&rig, stop, &[FOLLOWER], seconds(29 * 60)).await;
+    assert_eq!(member_counts(), [4; 3]);
     sleep(seconds(120)).await;
-    assert_eq!(listed(), [3; 3]);
+    assert_eq!(member_counts(), [3; 3]);
 
     let status = async |handle: &ClusterHandle| {
         let mut poller = ClusterPoller::of_handle(handle);
@@ -200,18 +214,25 @@ async fn a_dropped_voter_is_named_and_is_repaired_once_it_is_configured() {
         Status::of(&"prod".into(), Some(poller.latest()), &History::default(), rig.clock.wall()).to_string()
     };
 
+    // The refusal has the line to add to the configuration.
     let line = r#"nodes.esdb-2 = { instance_id = "i-0000000000000000b", address = "10.0.1.2:2113" }"#;
-    assert_contains(&refusals(&plan(&rig, &handle, resize(), json!({})).await), &["votersDiffer", "is stopped", line]);
-    assert_contains(&status(&handle).await, &["10.0.1.2:2113", "stopped"]);
+    let assessment = plan(&rig, &handle, resize(), json!({})).await;
+    assert_contains(refusals(&assessment), &["votersDiffer", "is stopped", line]);
+    assert_contains(status(&handle).await, &["10.0.1.2:2113", "stopped"]);
 
-    configure(&rig, &mut handle, 1);
-    assert_contains(&status(&handle).await, &["esdb-2 is DOWN", "Next: aws ec2 start-instances"]);
-    let found = plan(&rig, &handle, resize(), json!({})).await;
-    assert_eq!(found.warnings().map(|c| &*c.code).collect::<Vec<_>>(), ["droppedVoter", "memberDown", "instanceState"]);
+    // With that line, the status names the voter and the plan only warns.
+    configure(&rig, &mut handle, FOLLOWER);
+    assert_contains(status(&handle).await, &["esdb-2 is DOWN", "Next: aws ec2 start-instances"]);
+    let assessment = plan(&rig, &handle, resize(), json!({})).await;
+    let warning_codes: Vec<&str> = assessment.warnings().map(|check| check.code.as_str()).collect();
+    assert_eq!(warning_codes, ["droppedVoter", "memberDown", "instanceState"]);
+
+    // That plan repairs the voter.
     let _worker = spawn(&rig, &handle);
     let truth = rig.watch_truth();
-    let digest = found.plan.unwrap().digest;
-    let stream = approve_and_end(&submit(&rig, resize(), json!({ "planDigest": digest })).await).await;
+    let digest = assessment.plan.unwrap().digest;
+    let update = submit(&rig, resize(), json!({ "planDigest": digest })).await;
+    let stream = approve_and_end(&update).await;
     assert_eq!(stream.verdict(), "completed", "{stream}");
     assert_eq!(stream.count("ForeignChangeSeen"), 0, "{stream}");
     assert!(rig.world.with(|w| (0..4).all(|n| w.instance_type(n) == "m6i.xlarge")));
@@ -226,33 +247,44 @@ async fn only_the_unfinished_update_that_is_superseded_identifies_a_dropped_vote
     let old = submit(&rig, resize(), json!({ "gates": ["afterFirst"] })).await;
 
     old.until("ApprovalAwaited", 1).await;
-    fail(&rig, World::shutdown, &[1], DROPPED).await;
+    fail(&rig, World::shutdown, &[FOLLOWER], DROPPED).await;
     let supersede = json!({ "supersedes": old.update });
-    assert_eq!(order(&plan(&rig, &handle, resize(), supersede.clone()).await)[0], "esdb-2");
+    let assessment = plan(&rig, &handle, resize(), supersede.clone()).await;
+    assert_eq!(order(&assessment)[0], "esdb-2");
 
-    approve_and_end(&submit(&old, resize(), supersede.clone()).await).await.assert_completed();
+    let successor = submit(&old, resize(), supersede.clone()).await;
+    approve_and_end(&successor).await.assert_completed();
 
+    // The old update has ended, so its plan no longer identifies a voter.
     fail(&rig, World::shutdown, &[2], DROPPED).await;
-    assert_contains(&refusals(&plan(&rig, &handle, resize(), supersede).await), &["votersDiffer"]);
+    let assessment = plan(&rig, &handle, resize(), supersede).await;
+    assert_contains(refusals(&assessment), &["votersDiffer"]);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_wrong_guess_at_the_dropped_voter_stops_no_voter() {
     let (rig, mut handle) = cluster();
-    fail(&rig, World::shutdown, &[1, REPLICA], DROPPED).await;
-    configure(&rig, &mut handle, 1);
-    configure(&rig, &mut handle, REPLICA);
-    assert_contains(&refusals(&plan(&rig, &handle, resize(), json!({})).await), &["votersDiffer", "only"]);
+    fail(&rig, World::shutdown, &[FOLLOWER, REPLICA], DROPPED).await;
 
+    // Either of two configured nodes may be the missing voter.
+    configure(&rig, &mut handle, FOLLOWER);
+    configure(&rig, &mut handle, REPLICA);
+    let assessment = plan(&rig, &handle, resize(), json!({})).await;
+    assert_contains(refusals(&assessment), &["votersDiffer", "only"]);
+
+    // The replica's address is configured with the voter's instance.
     let voter = handle.nodes.remove(&"esdb-2".into()).unwrap();
     handle.nodes.values_mut().for_each(|node| node.instance = voter.instance.clone());
-    assert_contains(&refusals(&plan(&rig, &handle, resize(), json!({})).await), &["instanceAddressDiffers"]);
+    let assessment = plan(&rig, &handle, resize(), json!({})).await;
+    assert_contains(refusals(&assessment), &["instanceAddressDiffers"]);
 
+    // Only the replica is configured, so it is taken for the voter until it is back.
     configure(&rig, &mut handle, REPLICA);
     let _worker = spawn(&rig, &handle);
     let truth = rig.watch_truth();
-    let stream = approve_and_end(&submit(&rig, resize(), json!({})).await).await;
-    assert_contains(&stream.lines(), &["UpdateFailed code=\"unexpectedMember\""]);
+    let update = submit(&rig, resize(), json!({})).await;
+    let stream = approve_and_end(&update).await;
+    assert_contains(stream.lines(), &["UpdateFailed code=\"unexpectedMember\""]);
     assert_eq!(truth.check(), [0, 0, 0, 1]);
 }
 
@@ -264,13 +296,15 @@ async fn a_scavenge_claims_no_erasure_on_a_seed_that_gossip_has_dropped() {
     start(&rig, &scavenge()).await;
 
     let status = rig.until_end(LIMIT).await.status();
-    assert_contains(&status["warnings"].to_string(), &["missingMember", "10.0.1.4:2113", "deleted data stays"]);
-    assert_contains(&status.to_string(), &["UTC, only on esdb-1, esdb-2"]);
-    assert_contains(&warnings(&plan(&rig, &handle, scavenge(), json!({})).await), &["deleted data stays"]);
+    assert_contains(&status["warnings"], &["missingMember", "10.0.1.4:2113", "deleted data stays"]);
+    assert_contains(&status, &["UTC, only on esdb-1, esdb-2"]);
+    let assessment = plan(&rig, &handle, scavenge(), json!({})).await;
+    assert_contains(warnings(&assessment), &["deleted data stays"]);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_plan_names_a_stopped_or_terminated_voter_at_once() {
+    // The failure, the request, whether the voter is configured, and parts of the refusals and warnings.
     let table: [(Failure, Spec, bool, &[&str]); 4] = [
         (stop, resize(), false, &["memberDown: esdb-2 is down: its instance i-0000000000000000b is stopped"]),
         (stop, scavenge(), false, &["is stopped", "aws ec2 start-instances"]),
@@ -281,16 +315,17 @@ async fn a_plan_names_a_stopped_or_terminated_voter_at_once() {
     for (failure, spec, is_configured, parts) in table {
         let (rig, mut handle) = cluster();
         if is_configured {
-            configure(&rig, &mut handle, 1);
+            configure(&rig, &mut handle, FOLLOWER);
         }
-        fail(&rig, failure, &[1], DEAD).await;
+        fail(&rig, failure, &[FOLLOWER], DEAD).await;
 
         // The first read may try the node that is down.
         rig.read().await;
         let started = rig.clock.now();
-        let found = plan(&rig, &handle, spec, json!({})).await;
-        assert_contains(&(refusals(&found) + &warnings(&found)), parts);
-        assert!(rig.clock.now().since(started) < seconds(8), "{parts:?}: {:?}", rig.clock.now().since(started));
+        let assessment = plan(&rig, &handle, spec, json!({})).await;
+        assert_contains(refusals(&assessment) + &warnings(&assessment), parts);
+        let elapsed = rig.clock.now().since(started);
+        assert!(elapsed < seconds(8), "{parts:?}: {elapsed:?}");
         rig.world.stop();
     }
 }
@@ -299,9 +334,11 @@ async fn a_plan_names_a_stopped_or_terminated_voter_at_once() {
 async fn a_voter_is_missing_if_the_node_that_was_taken_for_it_is_a_replica() {
     for (is_a_seed, missing) in [(true, "esdb-2"), (false, "an unidentified voter")] {
         let (rig, mut handle) = cluster();
-        fail(&rig, World::shutdown, &[1, REPLICA], DROPPED).await;
+        fail(&rig, World::shutdown, &[FOLLOWER, REPLICA], DROPPED).await;
         configure(&rig, &mut handle, REPLICA);
-        handle.seeds.retain(|seed| is_a_seed || seed.host != "10.0.1.2");
+        if !is_a_seed {
+            handle.seeds.retain(|seed| seed.host != "10.0.1.2");
+        }
         let _worker = spawn(&rig, &handle);
         let old = submit(&rig, resize(), json!({})).await;
 
@@ -322,13 +359,14 @@ async fn a_later_successor_tells_a_dropped_voter_from_a_configured_replica() {
     let old = submit(&rig, resize(), json!({ "gates": ["afterFirst"] })).await;
 
     old.until("ApprovalAwaited", 1).await;
-    fail(&rig, World::shutdown, &[1, REPLICA], DROPPED).await;
+    fail(&rig, World::shutdown, &[FOLLOWER, REPLICA], DROPPED).await;
     let scheduled =
         submit(&old, resize(), json!({ "supersedes": old.update, "notBefore": "2026-01-03T00:00:00Z" })).await;
     assert_eq!(old.until_end(LIMIT).await.status()["notRunning"], json!(["esdb-2", "esdb-4"]));
 
     scheduled.until("WorkerAssigned", 1).await;
-    let stream = approve_and_end(&submit(&scheduled, resize(), json!({ "supersedes": scheduled.update })).await).await;
+    let update = submit(&scheduled, resize(), json!({ "supersedes": scheduled.update })).await;
+    let stream = approve_and_end(&update).await;
     assert_eq!(stream.verdict(), "completed", "{stream}");
-    assert!(rig.world.with(|w| w.live(1)), "{stream}");
+    assert!(rig.world.with(|w| w.live(FOLLOWER)), "{stream}");
 }

@@ -48,31 +48,49 @@ use uuid::Uuid;
 const LIMIT: Duration = Duration::from_secs(4 * 3600);
 
 /// How long every command and hook takes.
-const TAKES: Duration = Duration::from_secs(15);
+const RUN_TIME: Duration = Duration::from_secs(15);
 
 /// The timeout of every command and hook.
 const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The read-only replica, `esdb-4`, which is updated first.
+const REPLICA: usize = 3;
+
+/// The settings of a command that restarts nothing.
+fn without_restart(timeout: Duration) -> Terms {
+    Terms::new(timeout, false)
+}
+
+/// The settings of a command that declares a restart of its node's process.
+fn with_restart(timeout: Duration) -> Terms {
+    Terms::new(timeout, true)
+}
 
 const fn seconds(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
+/// What the command `patch` does to the node with this index.
 type Script = Box<dyn Fn(&SimWorld, usize) -> RunResult + Send + Sync>;
 
 /// The workers' machine. The command `patch` runs `script`, `drain` and `refill` update a proxy, and `alarm` is a
 /// health check without side effects.
 struct Shell {
     world: SimWorld,
+    /// The settings of `patch`.
     terms: Terms,
     script: Script,
+    /// The commands and hooks that exit with an error.
     failing: Mutex<BTreeSet<&'static str>>,
+    /// The nodes that `drain` has removed from the proxy, and `refill` has not put back.
     drained: Mutex<BTreeSet<String>>,
+    /// Every run that was started.
     jobs: Mutex<Vec<Job>>,
 }
 
 impl Shell {
     fn new(rig: &Rig) -> Arc<Self> {
-        Self::with(rig, Terms::new(TIMEOUT, false), |_, _| RunResult::default())
+        Self::with(rig, without_restart(TIMEOUT), |_, _| RunResult::default())
     }
 
     fn with(
@@ -90,6 +108,7 @@ impl Shell {
         })
     }
 
+    /// Makes these commands fail from now on, and all others succeed.
     fn fail(&self, commands: &[&'static str]) {
         *self.failing.lock().unwrap() = commands.iter().copied().collect();
     }
@@ -98,6 +117,7 @@ impl Shell {
         self.drained.lock().unwrap().iter().cloned().collect()
     }
 
+    /// The runs of a command that have been started.
     fn runs(&self, command: &str) -> Vec<Job> {
         self.jobs.lock().unwrap().iter().filter(|job| job.run.command == command).cloned().collect()
     }
@@ -116,10 +136,11 @@ impl Shell {
     /// Starts a worker that is configured with a subset of the hooks `drain`, `refill` and `alarm`.
     fn worker(self: &Arc<Self>, rig: &Rig, number: u128, hooks: &'static [&'static str]) -> Process {
         let (task, stop) = rig.spawn_with(rig.worker(number), Arc::new(Configuration { shell: self.clone(), hooks }));
-        Process(task, stop)
+        Process { task, stop }
     }
 }
 
+/// One worker's view of a [`Shell`]: it runs only these hooks.
 struct Configuration {
     shell: Arc<Shell>,
     hooks: &'static [&'static str],
@@ -128,7 +149,7 @@ struct Configuration {
 #[async_trait]
 impl Commands for Configuration {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
-        Ok(if run.command == "patch" { self.shell.terms } else { Terms::new(TIMEOUT, false) })
+        Ok(if run.command == "patch" { self.shell.terms } else { without_restart(TIMEOUT) })
     }
 
     fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
@@ -144,7 +165,8 @@ impl Commands for Configuration {
         let shell = &self.shell;
         let command = job.run.command.as_str();
         shell.jobs.lock().unwrap().push(job.clone());
-        sleep(if command == "alarm" { seconds(1) } else { TAKES }).await;
+
+        sleep(if command == "alarm" { seconds(1) } else { RUN_TIME }).await;
         if shell.failing.lock().unwrap().contains(command) {
             return RunResult::new(Some("exit code 1".into()), vec!["no".into()]).with_exit_code(Some(1));
         }
@@ -163,18 +185,22 @@ impl Commands for Configuration {
 }
 
 /// A worker process. Dropping it acts like `kill -9`: commands that it has started keep running.
-struct Process(JoinHandle<Result<(), WorkerError>>, watch::Sender<Stop>);
+struct Process {
+    task: JoinHandle<Result<(), WorkerError>>,
+    stop: watch::Sender<Stop>,
+}
 
 impl Process {
+    /// Acts like SIGTERM, and waits for the exit.
     async fn terminate(mut self) {
-        self.1.send(Stop::AtSafePoint).unwrap();
-        (&mut self.0).await.unwrap().unwrap();
+        self.stop.send(Stop::AtSafePoint).unwrap();
+        (&mut self.task).await.unwrap().unwrap();
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.0.abort();
+        self.task.abort();
     }
 }
 
@@ -182,19 +208,40 @@ fn patch() -> Spec {
     Spec::new(Operation::Run(Run::of("patch")))
 }
 
+/// Appends the request for `spec`. A resize is to `m6i.xlarge`.
 async fn start(rig: &Rig, spec: &Spec) {
     let resizes = spec.operation == Operation::Resize;
     let mut data = json!({ "cluster": "prod", "targetInstanceType": resizes.then_some("m6i.xlarge") });
     spec.put(&mut data);
-    append(rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", data).await;
+    append_request(rig, data).await;
 }
 
+/// Appends an event, and retries until the event store accepts it.
 async fn append(rig: &Rig, stream: &str, expected: Expected, event_type: &str, data: Value) {
     let id = Uuid::new_v5(&Uuid::nil(), format!("{event_type}{data}").as_bytes());
     let event = NewEvent { id, event_type: event_type.into(), data, metadata: json!({}) };
     while rig.log.append(&stream.into(), expected, vec![event.clone()]).await.is_err() {
         sleep(Duration::from_millis(100)).await;
     }
+}
+
+/// Appends the first event of the rig's update.
+async fn append_request(rig: &Rig, data: Value) {
+    append(rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", data).await;
+}
+
+/// Asserts that `text` contains each of `parts`.
+#[track_caller]
+fn assert_contains(text: impl ToString, parts: &[&str]) {
+    let text = text.to_string();
+    for part in parts {
+        assert!(text.contains(part), "expected {part:?} in: {text}");
+    }
+}
+
+/// Returns the code with which the update is parked, if it is.
+fn park_code(stream: &Snapshot) -> Option<&str> {
+    stream.state().parked.as_ref().map(|parked| parked.code.as_str())
 }
 
 /// Returns the phase that `status` shows for the first node.

@@ -16,7 +16,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Configuration, LIMIT, Process, Shell, append, seconds};
+use super::{Configuration, LIMIT, Process, Shell, append, append_request, assert_contains, park_code, seconds};
 
 const HOOKS: &[&str] = &["drain", "refill"];
 const OLD: &str = "m6i.large";
@@ -27,19 +27,27 @@ struct Faults {
     credentials: CredentialsState,
     /// Whether EC2 rejects the credentials.
     have_expired: bool,
+    /// The error of the worker's wall clock.
     hours_ahead: i64,
+    /// Whether the nodes' responses lack the date with which the worker compares its clock.
     has_no_date: bool,
     /// Once the files are edited, the processes that still have the old `ClusterSize`.
     unedited: Option<BTreeSet<ProcessId>>,
+    /// Whether the nodes fail to report their `ClusterSize`.
     hides_options: bool,
 }
 
 /// The ports of a worker, with faults that a test can change.
-struct Machine(Rig, Mutex<Faults>);
+struct Machine {
+    /// The same world, without the faults.
+    healthy: Rig,
+    faults: Mutex<Faults>,
+}
 
 impl Machine {
+    /// Returns a rig whose ports go through a new machine, and that machine.
     fn on(rig: &Rig) -> (Rig, Arc<Self>) {
-        let machine = Arc::new(Self(rig.share(), Mutex::default()));
+        let machine = Arc::new(Self { healthy: rig.share(), faults: Mutex::default() });
         (Rig { fleet: machine.clone(), admin: machine.clone(), clock: machine.clone(), ..rig.share() }, machine)
     }
 
@@ -48,11 +56,15 @@ impl Machine {
     }
 
     fn set(&self, change: impl FnOnce(&mut Faults)) {
-        change(&mut self.1.lock().unwrap());
+        change(&mut self.faults.lock().unwrap());
+    }
+
+    fn repair(&self) {
+        self.set(|faults| *faults = Faults::default());
     }
 
     fn faults(&self) -> Faults {
-        self.1.lock().unwrap().clone()
+        self.faults.lock().unwrap().clone()
     }
 
     fn authenticate(&self) -> Result<(), FleetError> {
@@ -76,17 +88,17 @@ impl Machine {
 
 impl Clock for Machine {
     fn now(&self) -> Moment {
-        self.0.clock.now()
+        self.healthy.clock.now()
     }
 
     fn wall(&self) -> Timestamp {
-        self.0.clock.wall() + SignedDuration::from_hours(self.faults().hours_ahead)
+        self.healthy.clock.wall() + SignedDuration::from_hours(self.faults().hours_ahead)
     }
 }
 
 impl FleetWrapper for Machine {
     fn inner(&self) -> &dyn Fleet {
-        &*self.0.fleet
+        &*self.healthy.fleet
     }
 
     fn account(&self) -> AwsAccount {
@@ -99,29 +111,31 @@ impl FleetWrapper for Machine {
     }
 
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
-        self.authenticate().and(self.0.fleet.describe(ids).await)
+        self.authenticate().and(self.healthy.fleet.describe(ids).await)
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
-        self.authenticate().and(self.0.fleet.find(wanted).await)
+        self.authenticate().and(self.healthy.fleet.find(wanted).await)
     }
 }
 
 impl AdminWrapper for Machine {
     fn inner(&self) -> &dyn ClusterAdmin {
-        &*self.0.admin
+        &*self.healthy.admin
     }
 
     fn node_time(&self) -> Option<Timestamp> {
-        if self.faults().has_no_date { None } else { self.0.admin.node_time() }
+        if self.faults().has_no_date { None } else { self.healthy.admin.node_time() }
     }
 
     async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
         if self.faults().hides_options {
             return Err(NodeError::Status { node: node.clone(), what: "GET /info/options".into(), status: 503 });
         }
-        let process = self.0.world.with(|w| w.process_id((0..4).find(|n| w.address(*n) == node).unwrap()));
-        Ok(Some(if self.faults().unedited.is_some_and(|old| !old.contains(&process)) { 5 } else { 3 }))
+
+        let process = self.healthy.world.with(|w| w.process_id((0..4).find(|n| w.address(*n) == node).unwrap()));
+        let has_read_the_edit = self.faults().unedited.is_some_and(|unedited| !unedited.contains(&process));
+        Ok(Some(if has_read_the_edit { 5 } else { 3 }))
     }
 }
 
@@ -136,7 +150,7 @@ async fn request(rig: &Rig, mut options: Value) {
     if options.get("strategy").is_none() {
         options["targetInstanceType"] = json!("m6i.xlarge");
     }
-    append(rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", options).await;
+    append_request(rig, options).await;
 }
 
 async fn start(rig: &Rig, options: Value) -> (Arc<Shell>, Process) {
@@ -152,15 +166,14 @@ fn another_worker(shell: &Arc<Shell>, rig: &Rig, number: u128) -> Process {
     worker.writer.worker = format!("w{number}").as_str().into();
     let commands = Arc::new(Configuration { shell: shell.clone(), hooks: HOOKS });
     let (task, stop) = rig.spawn_with(worker, commands);
-    Process(task, stop)
+    Process { task, stop }
 }
 
 /// Checks that the update is parked with `code` after three minutes, and has requested `stops` stops.
-async fn parked(rig: &Rig, code: &str, stops: usize) -> Snapshot {
+async fn expect_park(rig: &Rig, code: &str, stops: usize) -> Snapshot {
     sleep(seconds(180)).await;
     let stream = rig.read().await;
-    let found = stream.state().parked.as_ref().map(|parked| parked.code.as_str());
-    assert_eq!(found, Some(code), "{stream}");
+    assert_eq!(park_code(&stream), Some(code), "{stream}");
     assert_eq!(stream.count("InstanceStopRequested"), stops, "{stream}");
     stream
 }
@@ -176,15 +189,15 @@ async fn ends_as(rig: &Rig, verdict: &str) -> Snapshot {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_in_the_wrong_account_is_offered_before_it_is_rejected() {
-    for (has_another, verdict) in [(true, "completed"), (false, "rejected")] {
+    for (has_right_worker, verdict) in [(true, "completed"), (false, "rejected")] {
         let (wrong, machine) = Machine::new(760);
         machine.set(|f| f.is_in_wrong_account = true);
         let (shell, _worker) = start(&wrong, json!({ "nodes": ["esdb-4"] })).await;
 
         wrong.until("WorkerAssigned", 1).await;
-        let _right = has_another.then(|| another_worker(&shell, &machine.0, 2));
+        let _right = has_right_worker.then(|| another_worker(&shell, &machine.healthy, 2));
         let stream = ends_as(&wrong, verdict).await;
-        assert_eq!(stream.lines().contains("awsAccountDiffers"), !has_another, "{stream}");
+        assert_eq!(stream.lines().contains("awsAccountDiffers"), !has_right_worker, "{stream}");
     }
 }
 
@@ -192,15 +205,16 @@ async fn a_request_in_the_wrong_account_is_offered_before_it_is_rejected() {
 async fn workers_in_the_wrong_account_run_no_hook_and_leave_the_update_to_another() {
     let (wrong, machine) = Machine::new(761);
     machine.set(|f| f.is_in_wrong_account = true);
-    let (shell, worker) = start(&machine.0, json!({})).await;
+    let (shell, worker) = start(&machine.healthy, json!({})).await;
 
     shell.until("refill", 1).await;
     drop(worker);
     let _wrong = [2, 3].map(|number| another_worker(&shell, &wrong, number));
-    let stream = parked(&wrong, "awsAccountDiffers", 1).await;
+    let stream = expect_park(&wrong, "awsAccountDiffers", 1).await;
     assert_eq!(shell.runs("refill").len(), 1, "{stream}");
     assert_eq!(stream.count("WorkerAssigned"), 2, "{stream}");
-    let _right = another_worker(&shell, &machine.0, 4);
+
+    let _right = another_worker(&shell, &machine.healthy, 4);
     ends_as(&wrong, "completed").await;
 }
 
@@ -225,6 +239,7 @@ async fn an_instance_whose_node_still_responds_keeps_its_type() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_wrong_clock_refuses_only_a_scheduled_update() {
+    // A start time makes the update a scheduled one, even if it has passed.
     let past = json!("2025-01-01T00:00:00Z");
     for (not_before, is_waived, has_no_date, verdict) in [
         (&past, false, false, "rejected"),
@@ -245,7 +260,8 @@ async fn a_wrong_clock_refuses_only_a_scheduled_update() {
 
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
         let stream = ends_as(&rig, verdict).await;
-        assert!(format!("{:?}{}", stream.state().plan, stream.lines()).contains("clockDiffers"), "{stream}");
+        let plan_and_events = format!("{:?}{}", stream.state().plan, stream.lines());
+        assert!(plan_and_events.contains("clockDiffers"), "{stream}");
     }
 }
 
@@ -258,7 +274,7 @@ async fn a_clock_that_jumps_between_two_nodes_blocks_the_next_but_no_rollback() 
 
         rig.until("InstanceStarted", 1).await;
         machine.set(|f| f.hours_ahead = -2);
-        let stream = parked(&rig, "clockDiffers", 1).await;
+        let stream = expect_park(&rig, "clockDiffers", 1).await;
         assert!(stream.lines().contains("clock is 2 h behind"), "{stream}");
 
         if rolls_back {
@@ -275,16 +291,19 @@ async fn a_clock_that_jumps_between_two_nodes_blocks_the_next_but_no_rollback() 
 async fn a_failing_renewal_lets_the_stopped_node_start_and_a_retry_covers_one_node() {
     let (rig, machine) = Machine::new(766);
     let _running = start(&rig, json!({})).await;
+
     rig.until("InstanceStopRequested", 1).await;
     machine.set(renewal_fails);
-    let stream = parked(&rig, "credentialsExpiring", 1).await;
-    let status = stream.status().to_string();
-    assert!(status.contains("the session has ended") && status.contains("aws login"), "{status}");
-    assert_eq!(["NodeSelected", "NodeUpdated"].map(|event| stream.count(event)), [1, 1], "{stream}");
+    let stream = expect_park(&rig, "credentialsExpiring", 1).await;
+    assert_contains(stream.status(), &["the session has ended", "aws login"]);
+    assert_eq!(stream.count("NodeSelected"), 1, "{stream}");
+    assert_eq!(stream.count("NodeUpdated"), 1, "{stream}");
 
+    // A retry permits one more stop.
     retry(&rig, &stream).await;
-    parked(&rig, "credentialsExpiring", 2).await;
-    machine.set(|f| *f = Faults::default());
+    expect_park(&rig, "credentialsExpiring", 2).await;
+
+    machine.repair();
     assert_eq!(ends_as(&rig, "completed").await.count("UpdateParked"), 2);
 }
 
@@ -295,9 +314,11 @@ async fn a_renewal_that_fails_after_the_selection_leaves_the_node_serving_and_un
 
     rig.until("TagRequested", 1).await;
     machine.set(renewal_fails);
-    let stream = parked(&rig, "credentialsExpiring", 0).await;
-    assert_eq!((shell.drained(), rig.world.with(|w| w.reservations().len())), (vec![], 0), "{stream}");
-    machine.set(|f| *f = Faults::default());
+    let stream = expect_park(&rig, "credentialsExpiring", 0).await;
+    assert!(shell.drained().is_empty(), "{stream}");
+    assert_eq!(rig.world.with(|w| w.reservations().len()), 0, "{stream}");
+
+    machine.repair();
     rig.until("InstanceStopRequested", 1).await;
     assert_eq!(shell.drained(), ["esdb-4"]);
     ends_as(&rig, "completed").await;
@@ -311,28 +332,33 @@ async fn cached_credentials_park_only_if_they_are_not_replaced_within_a_minute_o
         f.have_expired = true;
         renewal_fails(f);
     };
+    let still_accepted: fn(&mut Faults) = |_| {};
+
+    // What happens at the expiry, the seconds until the credentials are replaced, and the number of parks.
+    let cases = [(rejected, 50, 0), (rejected, 80, 1), (session_ends, 80, 1), (still_accepted, 80, 1)];
 
     for from in ["UpdateRequested", "TagRequested"] {
-        for (at_expiry, replaced_after, parks) in
-            [(rejected, 50, 0), (rejected, 80, 1), (session_ends, 80, 1), (|_| {}, 80, 1)]
-        {
+        for (at_expiry, replaced_after, parks) in cases {
             let (rig, machine) = Machine::new(772);
             let (shell, _worker) = start(&rig, json!({ "nodes": ["esdb-4"] })).await;
 
             rig.until(from, 1).await;
-            let at = machine.0.clock.wall() + seconds(200);
+            let at = machine.healthy.clock.wall() + seconds(200);
             machine.set(|f| f.credentials = CredentialsState::Cached { at, remedy: "run `aws login`".into() });
             sleep(seconds(200)).await;
             machine.set(at_expiry);
             sleep(seconds(replaced_after)).await;
 
             let stream = rig.read().await;
-            assert_eq!(["InstanceStopRequested", "UpdateParked"].map(|e| stream.count(e)), [0, parks], "{stream}");
+            assert_eq!(stream.count("InstanceStopRequested"), 0, "{stream}");
+            assert_eq!(stream.count("UpdateParked"), parks, "{stream}");
 
             if let Some(parked) = &stream.state().parked {
-                assert!(parked.remedy.contains("aws login") && shell.drained().is_empty(), "{stream}");
+                assert!(parked.remedy.contains("aws login"), "{stream}");
+                assert!(shell.drained().is_empty(), "{stream}");
             }
-            machine.set(|f| *f = Faults::default());
+
+            machine.repair();
             let stream = ends_as(&rig, "completed").await;
             assert_eq!(stream.count("UpdateParked"), parks, "{stream}");
         }
@@ -345,6 +371,7 @@ async fn credentials_that_expire_unannounced_park_after_two_minutes_while_no_nod
         let (rig, machine) = Machine::new(773);
         let (shell, _worker) = start(&rig, json!({ "nodes": ["esdb-4", "esdb-1"], "gates": ["eachNode"] })).await;
 
+        // The credentials expire either before the approval, or after the selection of the second node.
         rig.until("ApprovalAwaited", 1).await;
         machine.set(|f| f.have_expired = from == "ApprovalAwaited");
         let awaited = rig.read().await.state().awaited.as_ref().unwrap().revision;
@@ -352,16 +379,18 @@ async fn credentials_that_expire_unannounced_park_after_two_minutes_while_no_nod
         rig.append(approval.into(), 9).await;
         rig.until(from, times).await;
         machine.set(|f| f.have_expired = true);
+
         sleep(seconds(110)).await;
         assert_eq!(rig.read().await.count("UpdateParked"), 0);
 
         sleep(seconds(50)).await;
         let stream = rig.read().await;
         let parked = stream.state().parked.as_ref().unwrap_or_else(|| panic!("not parked\n{stream}"));
-        assert!(parked.code == "credentialsRefused" && parked.found.contains("RequestExpired"), "{stream}");
+        assert_eq!(parked.code, "credentialsRefused", "{stream}");
+        assert!(parked.found.contains("RequestExpired"), "{stream}");
         assert!(shell.drained().is_empty(), "{stream}");
 
-        machine.set(|f| *f = Faults::default());
+        machine.repair();
         assert_eq!(ends_as(&rig, "completed").await.count("UpdateParked"), 1);
     }
 }
@@ -370,19 +399,23 @@ async fn credentials_that_expire_unannounced_park_after_two_minutes_while_no_nod
 async fn a_fixed_expiry_is_compared_with_the_time_that_the_node_took_before() {
     let (rig, machine) = Machine::new(768);
     let expires_in = |time| {
-        let at = machine.0.clock.wall() + seconds(time);
+        let at = machine.healthy.clock.wall() + seconds(time);
         machine.set(|f| {
             f.credentials = CredentialsState::Expiring { at, remedy: "log in".into() };
             f.hours_ahead = -2;
         });
     };
 
+    // It is unknown how long the node takes, so ten minutes may not be enough.
     let restart = json!({ "strategy": "Ec2InstanceRestart", "nodes": ["esdb-4"] });
     expires_in(600);
     let _running = start(&rig, restart.clone()).await;
-    retry(&rig, &parked(&rig, "credentialsExpiring", 0).await).await;
+    let stream = expect_park(&rig, "credentialsExpiring", 0).await;
+    retry(&rig, &stream).await;
     ends_as(&rig, "completed").await;
     sleep(seconds(5)).await;
+
+    // After the first update it is known that ten minutes are enough.
     expires_in(600);
     let next = Rig { update: UpdateId(uuid::Uuid::from_u128(2)), ..rig.share() };
     request(&next, json!({ "why": "again", "strategy": restart["strategy"], "nodes": restart["nodes"] })).await;
@@ -392,12 +425,14 @@ async fn a_fixed_expiry_is_compared_with_the_time_that_the_node_took_before() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_scavenge_and_the_resignation_of_a_failed_canary_are_exempt() {
+    // A scavenge completes although the renewal fails.
     let (rig, machine) = Machine::new(769);
     machine.set(renewal_fails);
     let running = start(&rig, json!({ "strategy": "Scavenge" })).await;
     ends_as(&rig, "completed").await;
     drop(running);
 
+    // A failed canary gives up the leadership, and only the stop of its rollback is blocked.
     let (rig, machine) =
         Machine::on(&Rig::new(WorldConfig { instance_type: "m6i.2xlarge".into(), ..quick_world(752) }));
     rig.world.with(|w| w.set_leader_load(8.0));
@@ -406,18 +441,22 @@ async fn a_scavenge_and_the_resignation_of_a_failed_canary_are_exempt() {
     rig.until("CanaryStarted", 1).await;
     machine.set(renewal_fails);
     machine.set(|f| f.unedited = Some(BTreeSet::new()));
-    assert_eq!(parked(&rig, "credentialsExpiring", 2).await.count("CanaryReplaced"), 1);
+    assert_eq!(expect_park(&rig, "credentialsExpiring", 2).await.count("CanaryReplaced"), 1);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_pending_edit_of_cluster_size_blocks_the_second_voter_until_the_first_is_restarted() {
     let (rig, machine) = Machine::new(770);
+    // Every process that starts from now on has the new `ClusterSize`.
     machine.set(|f| f.unedited = Some(rig.world.with(|w| (0..4).map(|n| w.process_id(n)).collect())));
     let _running = start(&rig, json!({ "strategy": "Ec2InstanceRestart" })).await;
-    retry(&rig, &parked(&rig, "clusterSizeDiffers", 2).await).await;
+
+    // The replica and one voter are restarted. Neither a retry nor unreadable options permit another stop.
+    let stream = expect_park(&rig, "clusterSizeDiffers", 2).await;
+    retry(&rig, &stream).await;
     machine.set(|f| f.hides_options = true);
-    let stream = parked(&rig, "clusterSizeDiffers", 2).await;
+    let stream = expect_park(&rig, "clusterSizeDiffers", 2).await;
     let voter = stream.state().order[1].to_string();
     assert!(stream.lines().contains(&format!("restart {voter} by hand")), "{stream}");
 
@@ -431,8 +470,11 @@ async fn a_pending_edit_of_cluster_size_blocks_the_second_voter_until_the_first_
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn these_parks_also_block_a_rollback_but_never_a_cancellation() {
-    let faults = [
-        (renewal_fails as fn(&mut Faults), "credentialsExpiring", 2),
+    type Inject = fn(&mut Faults);
+
+    // The fault, the code of its park, and the number of stops until then.
+    let faults: [(Inject, &str, usize); 3] = [
+        (renewal_fails, "credentialsExpiring", 2),
         (|f| f.unedited = Some(BTreeSet::new()), "clusterSizeDiffers", 3),
         (|f| f.is_in_wrong_account = true, "awsAccountDiffers", 2),
     ];
@@ -442,9 +484,11 @@ async fn these_parks_also_block_a_rollback_but_never_a_cancellation() {
         let _running = start(&rig, json!({ "dwellSeconds": 60 })).await;
         rig.until("NodeUpdated", 2).await;
         sleep(seconds(30)).await;
+
         machine.set(fault);
         rig.append(RollbackRequested::default().into(), 2).await;
-        parked(&rig, code, stops).await;
+        expect_park(&rig, code, stops).await;
+
         rig.append(CancelRequested::default().into(), 3).await;
         ends_as(&rig, "cancelled").await;
     }

@@ -48,13 +48,16 @@ impl FailedResize {
 
         let nodes = Some(vec![format!("esdb-{}", node + 1).as_str().into()]);
         rig.append(UpdateRequested { nodes, on_silent_node, ..request(TARGET) }.into(), 1).await;
+
+        // A shorter timeout makes the test faster.
         let mut worker = rig.worker(0);
         for cluster in Arc::make_mut(&mut worker.clusters).values_mut() {
             cluster.policy.first_answer_timeout = seconds(60);
         }
         let (task, stop) = rig.spawn_worker(worker);
+
         rig.until("UpdateParked", 1).await;
-        Self { rig, node, _worker: Process(task, stop) }
+        Self { rig, node, _worker: Process { task, stop } }
     }
 
     async fn unresponsive(rig: Rig) -> Self {
@@ -79,8 +82,8 @@ impl FailedResize {
 
     #[track_caller]
     fn assert_runs_as(&self, instance_type: &str) {
-        let found = self.rig.world.with(|w| (w.instance_state(self.node), w.instance_type(self.node).to_owned()));
-        assert_eq!(found, (InstanceState::Running, instance_type.to_owned()));
+        assert_eq!(self.rig.world.with(|w| w.instance_state(self.node)), InstanceState::Running);
+        assert_eq!(self.rig.world.with(|w| w.instance_type(self.node).to_owned()), instance_type);
     }
 
     /// Checks that the node is left running, with an alert that names the cause and the way out.
@@ -93,8 +96,10 @@ impl FailedResize {
         assert_eq!(alert["code"], code, "{stream}");
         let message = alert["message"].as_str().unwrap();
         assert!(message.contains(&format!("after 2 attempts to restore {OLD}{cause}")), "{alert}\n{stream}");
+
         let way_out = format!("starts it as {OLD}: `aws ec2 stop-instances --region eu-west-1 --instance-ids");
         assert!(alert["remedy"].as_str().unwrap().contains(&way_out), "{alert}");
+
         self.assert_runs_as(TARGET);
         stream
     }
@@ -119,7 +124,8 @@ async fn after_one_refusal_the_next_restart_restores_the_old_type() {
         resize.rig.append(command, 2).await;
 
         let stream = resize.assert_restored().await;
-        assert_eq!((stream.count("InstanceStopped"), stream.count("InstanceStartFailed")), (3, 1), "{stream}");
+        assert_eq!(stream.count("InstanceStopped"), 3, "{stream}");
+        assert_eq!(stream.count("InstanceStartFailed"), 1, "{stream}");
     }
 }
 
@@ -145,17 +151,22 @@ async fn the_park_after_the_last_restart_is_a_new_alert() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_lasting_refusals_the_node_is_left_running_and_each_manual_stop_tries_again() {
     let resize = FailedResize::unresponsive(Rig::new(quick_world(3))).await;
+    // The node is stopped once for the resize, and twice to restore its type.
     resize.refuse_type_changes(3);
     resize.cancel().await;
     sleep(LATER).await;
     let stream = resize.assert_given_up("nodeSilent", " (UnauthorizedOperation)").await;
-    assert_eq!((stream.count("InstanceStopped"), stream.count("UpdateParked")), (3, 2), "{stream}");
+    assert_eq!(stream.count("InstanceStopped"), 3, "{stream}");
+    assert_eq!(stream.count("UpdateParked"), 2, "{stream}");
 
+    // The attempt after a manual stop meets the last refusal.
     resize.stop_manually();
     sleep(seconds(180)).await;
     let stream = resize.assert_given_up("nodeSilent", " (UnauthorizedOperation)").await;
-    assert_eq!((stream.count("InstanceStopped"), stream.count("InstanceStartFailed")), (3, 3), "{stream}");
+    assert_eq!(stream.count("InstanceStopped"), 3, "{stream}");
+    assert_eq!(stream.count("InstanceStartFailed"), 3, "{stream}");
 
+    // The next attempt succeeds.
     resize.stop_manually();
     resize.assert_restored().await;
 }
@@ -194,6 +205,7 @@ async fn recovery_starts_count_as_restarts() {
     let resize = FailedResize::unresponsive(tapped(&rig, denies.clone())).await;
 
     resize.cancel().await;
+    // Five times a second, deny the appends if the instance is not running.
     for _ in 0..5 * LATER.as_secs() {
         let is_running = rig.world.with(|w| w.instance_state(resize.node)) == InstanceState::Running;
         denies.on.store(!is_running, Ordering::SeqCst);
@@ -201,7 +213,8 @@ async fn recovery_starts_count_as_restarts() {
     }
 
     let stream = resize.assert_given_up("nodeSilent", "").await;
-    assert_eq!((stream.count("InstanceStopped"), stream.count("InstanceStartFailed")), (3, 0), "{stream}");
+    assert_eq!(stream.count("InstanceStopped"), 3, "{stream}");
+    assert_eq!(stream.count("InstanceStartFailed"), 0, "{stream}");
 }
 
 /// The worker cannot tell these stops from those that something else undoes between two polls.
@@ -214,6 +227,7 @@ async fn stops_with_an_unknown_outcome_count_as_restarts() {
     sleep(seconds(45 * 60)).await;
 
     let stream = resize.assert_given_up("nodeSilent", "").await;
+    // One stop for the resize, and ten calls (`CALL_TRIES_MAX`) for each of the two restarts.
     assert_eq!(stream.count("InstanceStopRequested"), 1 + 2 * 10, "{stream}");
 }
 
@@ -260,11 +274,13 @@ async fn a_reboot_with_an_unknown_outcome_is_made_three_times_at_most() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_command_that_ends_its_worker_restarts_its_node_three_times_at_most() {
     let rig = Rig::new(quick_world(3));
-    let shell = Shell::with(&rig, Terms::new(TIMEOUT, true), |world, n| {
+    let shell = Shell::with(&rig, with_restart(TIMEOUT), |world, n| {
         world.with(|w| w.restart_from_inside(n, seconds(3)));
         RunResult::default()
     });
     start(&rig, &patch()).await;
+
+    // Each worker is killed, by being dropped, as soon as it has started the command.
     for run in 1..=3 {
         let _worker = shell.worker(&rig, run as u128, &[]);
         shell.until("patch", run).await;
@@ -273,6 +289,5 @@ async fn a_command_that_ends_its_worker_restarts_its_node_three_times_at_most() 
     let _worker = shell.worker(&rig, 4, &[]);
     let stream = rig.until_end(LIMIT).await.assert_verdict("failed");
     assert_eq!(shell.runs("patch").len(), 3, "{stream}");
-    let remedy = stream.status()["remedy"].to_string();
-    assert!(remedy.contains("the outcome of patch on esdb-4 is unknown") && remedy.contains("retry"), "{remedy}");
+    assert_contains(&stream.status()["remedy"], &["the outcome of patch on esdb-4 is unknown", "retry"]);
 }

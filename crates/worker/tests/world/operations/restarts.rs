@@ -12,11 +12,12 @@ use esdb_rollout_views::trouble::{Account, Heard};
 use esdb_rollout_worker::{RunResult, Terms};
 use tokio::time::sleep;
 
-use super::{LIMIT, Shell, TIMEOUT, patch, phase, seconds, start};
+use super::{LIMIT, REPLICA, Shell, TIMEOUT, patch, phase, seconds, start, with_restart, without_restart};
 use crate::write_probe::retry;
 
-fn machine() -> Terms {
-    Terms::new(TIMEOUT, true).restarting_the_machine()
+/// The settings of a command that declares a reboot of its node's machine.
+fn with_reboot() -> Terms {
+    with_restart(TIMEOUT).restarting_the_machine()
 }
 
 /// Simulates `shutdown -r +1`: the node goes down after 66 s, for 85 s. `pending` counts the nodes that are down or
@@ -42,14 +43,15 @@ async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
         let rig = Rig::new(quick_world(501));
         let pending = Arc::new(AtomicUsize::new(0));
         let overlaps = Arc::new(AtomicUsize::new(0));
-        let counted = pending.clone();
-        let found = overlaps.clone();
-        let shell = Shell::with(&rig, machine(), move |world, n| {
-            found.fetch_add(counted.load(Ordering::SeqCst), Ordering::SeqCst);
+        let pending_in_script = pending.clone();
+        let overlaps_in_script = overlaps.clone();
+        let shell = Shell::with(&rig, with_reboot(), move |world, n| {
+            // Any reboot that is pending when a command runs is an overlap.
+            overlaps_in_script.fetch_add(pending_in_script.load(Ordering::SeqCst), Ordering::SeqCst);
             if restarts_the_service {
                 world.with(|w| w.restart_from_inside(n, seconds(3)));
             }
-            schedule_reboot(world, n, &counted);
+            schedule_reboot(world, n, &pending_in_script);
             RunResult::default()
         });
 
@@ -66,7 +68,8 @@ async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
         assert_eq!(pending.load(Ordering::SeqCst), 0, "{stream}");
         assert_eq!(stream.verdict(), "completed", "{stream}");
         assert_eq!(shell.runs("patch").len(), 4, "{stream}");
-        assert_eq!((stream.count("RestartSeen"), stream.warnings()), (4, vec![]), "{stream}");
+        assert_eq!(stream.count("RestartSeen"), 4, "{stream}");
+        assert!(stream.warnings().is_empty(), "{stream}");
     }
 }
 
@@ -75,9 +78,9 @@ async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
     for fails in [true, false] {
         let rig = Rig::new(quick_world(502));
         let pending = Arc::new(AtomicUsize::new(0));
-        let counted = pending.clone();
-        let shell = Shell::with(&rig, machine(), move |world, n| {
-            schedule_reboot(world, n, &counted);
+        let pending_in_script = pending.clone();
+        let shell = Shell::with(&rig, with_reboot(), move |world, n| {
+            schedule_reboot(world, n, &pending_in_script);
             RunResult::new(fails.then(|| "exit code 1".into()), vec![])
         });
         start(&rig, &patch()).await;
@@ -98,27 +101,30 @@ async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_missing_restart_is_a_warning_unless_the_command_reports_none_pending() {
-    for (signals, warnings, took) in [(false, 4, 480..780), (true, 0, 0..300)] {
+    // Without that report, the update waits two minutes for each of the four nodes.
+    for (reports_none_pending, warnings, total_seconds) in [(false, 4, 480..780), (true, 0, 0..300)] {
         let rig = Rig::new(quick_world(503));
-        let result = if signals { RunResult::default().without_pending_restart() } else { RunResult::default() };
-        let shell = Shell::with(&rig, machine().with_restart_wait(seconds(120)), move |_, _| result.clone());
+        let result =
+            if reports_none_pending { RunResult::default().without_pending_restart() } else { RunResult::default() };
+        let shell = Shell::with(&rig, with_reboot().with_restart_wait(seconds(120)), move |_, _| result.clone());
         start(&rig, &patch()).await;
         let _worker = shell.worker(&rig, 0, &[]);
 
         let stream = rig.until_end(LIMIT).await.assert_completed();
         assert_eq!(stream.warnings(), vec!["restartNotSeen"; warnings], "{stream}");
-        assert!(took.contains(&rig.clock.now().0.as_secs()), "{stream}");
+        assert!(total_seconds.contains(&rig.clock.now().0.as_secs()), "{stream}");
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_restart() {
     let rig = Rig::new(quick_world(504));
-    let terms = machine().with_restart_wait(seconds(30)).parking_on_restart_timeout();
+    let terms = with_reboot().with_restart_wait(seconds(30)).parking_on_restart_timeout();
     let shell = Shell::with(&rig, terms, |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
 
+    // A resume does not override the park for the first node.
     rig.until("UpdateParked", 1).await;
     rig.append(ResumeRequested::default().into(), 4).await;
     sleep(seconds(120)).await;
@@ -128,22 +134,28 @@ async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_resta
     assert_eq!(stream.update().parked_gate(), Some(GateName::Restart), "{stream}");
     assert_eq!(shell.runs("patch").len(), 1, "{stream}");
 
+    // A retry does.
     retry(&rig, 2).await;
     rig.until("UpdateParked", 2).await;
+
+    // The park for the second node ends with its reboot.
     let instance = shell.runs("patch")[1].instance.clone();
     rig.world.with(|w| w.reboot_instance(&instance)).unwrap();
     rig.until("UpdateParked", 3).await;
+
+    // The park for the third node ends with a cancellation.
     rig.append(CancelRequested::default().into(), 3).await;
 
     let stream = rig.until_end(LIMIT).await.assert_verdict("cancelled");
     assert_eq!(stream.count("RestartSeen"), 1, "{stream}");
+    // Neither the first node nor the third was seen to restart.
     assert_eq!(stream.warnings().len(), 2, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_park_for_an_earlier_node_does_not_count_when_the_current_node_is_stopped_again() {
     let rig = Rig::new(quick_world(504));
-    let terms = machine().with_restart_wait(seconds(60)).parking_on_restart_timeout();
+    let terms = with_reboot().with_restart_wait(seconds(60)).parking_on_restart_timeout();
     let shell = Shell::with(&rig, terms, |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
@@ -151,6 +163,8 @@ async fn a_park_for_an_earlier_node_does_not_count_when_the_current_node_is_stop
     rig.until("UpdateParked", 1).await;
     retry(&rig, 2).await;
     rig.until("TaskEnded", 2).await;
+
+    // The second node's instance is stopped while its restart is awaited.
     rig.world.with(|w| w.stop_instances(&[shell.runs("patch")[1].instance.clone()])).unwrap();
     let stream = rig.read_after("ForeignChangeSeen").await;
     assert!(!stream.state().needs_a_person(), "{stream}");
@@ -159,15 +173,16 @@ async fn a_park_for_an_earlier_node_does_not_count_when_the_current_node_is_stop
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_is_unresponsive_as_its_command_ends_has_not_restarted() {
     let rig = Rig::new(quick_world(505));
-    let shell = Shell::with(&rig, Terms::new(TIMEOUT, false), |_, _| RunResult::default());
+    let shell = Shell::with(&rig, without_restart(TIMEOUT), |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
 
+    // The node hangs from 6 s before the command's end until 6 s after it.
     shell.until("patch", 1).await;
     sleep(seconds(9)).await;
-    rig.world.with(|w| w.freeze(3));
+    rig.world.with(|w| w.freeze(REPLICA));
     sleep(seconds(12)).await;
-    rig.world.with(|w| w.unfreeze(3));
+    rig.world.with(|w| w.unfreeze(REPLICA));
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(stream.count("UpdateParked"), 0, "{stream}");
@@ -178,7 +193,7 @@ async fn a_node_that_is_unresponsive_as_its_command_ends_has_not_restarted() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_node_that_stays_down_after_its_command_is_not_reported_as_restarted() {
     let rig = Rig::new(quick_world(506));
-    let shell = Shell::with(&rig, Terms::new(TIMEOUT, true), |world, n| {
+    let shell = Shell::with(&rig, with_restart(TIMEOUT), |world, n| {
         world.with(|w| w.restart_from_inside(n, seconds(7200)));
         RunResult::new(Some("exit code 1".into()), vec![])
     });
@@ -188,23 +203,24 @@ async fn a_node_that_stays_down_after_its_command_is_not_reported_as_restarted()
     rig.until("UpdateParked", 1).await;
     let stream = rig.read().await;
     let parked = stream.state().parked.as_ref().unwrap();
-    assert!(parked.code == "nodeSilent" && !parked.found.contains("another restart"), "{stream}");
+    assert_eq!(parked.code, "nodeSilent", "{stream}");
+    assert!(!parked.found.contains("another restart"), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_was_down_before_its_command_has_not_restarted_by_coming_back() {
     let rig = Rig::new(quick_world(507));
     let pending = Arc::new(AtomicUsize::new(0));
-    let counted = pending.clone();
-    let shell = Shell::with(&rig, Terms::new(TIMEOUT, true), move |world, n| {
-        schedule_reboot(world, n, &counted);
+    let pending_in_script = pending.clone();
+    let shell = Shell::with(&rig, with_restart(TIMEOUT), move |world, n| {
+        schedule_reboot(world, n, &pending_in_script);
         RunResult::default()
     });
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
 
     rig.until("TagRequested", 1).await;
-    rig.world.with(|w| w.restart_from_inside(3, seconds(25)));
+    rig.world.with(|w| w.restart_from_inside(REPLICA, seconds(25)));
     rig.until("NodeUpdated", 1).await;
     let stream = rig.read().await;
     assert_eq!(pending.load(Ordering::SeqCst), 0, "{stream}");
@@ -214,7 +230,7 @@ async fn a_node_that_was_down_before_its_command_has_not_restarted_by_coming_bac
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause() {
     let rig = Rig::new(quick_world(508));
-    let shell = Shell::with(&rig, machine(), |world, n| {
+    let shell = Shell::with(&rig, with_reboot(), |world, n| {
         let world = world.clone();
         tokio::spawn(async move {
             sleep(TIMEOUT + seconds(120)).await;
@@ -225,6 +241,7 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     start(&rig, &patch()).await;
     let worker = shell.worker(&rig, 0, &[]);
 
+    // The worker crashes during the command, and the next one finds a pause.
     shell.until("patch", 1).await;
     drop(worker);
     rig.append(PauseRequested::default().into(), 2).await;
@@ -233,13 +250,15 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     assert_eq!(phase(&stream), "awaiting restart", "{stream}");
     assert!(stream.update().node_is_out_of_service());
 
-    while rig.world.with(|w| w.reachability(3)) == Reachability::Answers {
+    // The reboot begins.
+    while rig.world.with(|w| w.reachability(REPLICA)) == Reachability::Answers {
         sleep(seconds(1)).await;
     }
     sleep(seconds(30)).await;
     let stream = rig.read().await;
     assert_eq!(phase(&stream), "down", "{stream}");
 
+    // The node is back, and the command is not repeated during the pause.
     let stream = rig.read_after("RestartSeen").await;
     assert_eq!(phase(&stream).as_str(), "selected", "{stream}");
     assert_eq!(shell.runs("patch").len(), 1, "{stream}");
@@ -250,7 +269,8 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     rig.append(CancelRequested::default().into(), 3).await;
     let stream = rig.until_end(LIMIT).await;
     let status = Account::in_history(rig.update, &stream, &Heard::default(), rig.clock.wall()).to_string();
-    assert!(status.contains("cancelled after") && !status.contains(", paused"), "{status}");
+    assert!(status.contains("cancelled after"), "{status}");
+    assert!(!status.contains(", paused"), "{status}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -258,7 +278,7 @@ async fn a_failure_without_effect_skips_the_wait_only_in_the_first_attempt() {
     for attempts in [1, 2] {
         let rig = Rig::new(quick_world(509));
         let refused = RunResult::new(Some("exit code 1".into()), vec![]).without_effect();
-        let shell = Shell::with(&rig, machine().with_restart_wait(seconds(30)), move |_, _| refused.clone());
+        let shell = Shell::with(&rig, with_reboot().with_restart_wait(seconds(30)), move |_, _| refused.clone());
         start(&rig, &patch()).await;
         let mut _worker = shell.worker(&rig, 0, &[]);
         if attempts == 2 {
@@ -267,8 +287,9 @@ async fn a_failure_without_effect_skips_the_wait_only_in_the_first_attempt() {
         }
 
         let stream = rig.until_end(LIMIT).await;
-        let found = (stream.verdict(), shell.runs("patch").len(), stream.count("RestartNotSeen"));
-        assert_eq!(found, ("failed", attempts, attempts - 1), "{stream}");
+        assert_eq!(stream.verdict(), "failed", "{stream}");
+        assert_eq!(shell.runs("patch").len(), attempts, "{stream}");
+        assert_eq!(stream.count("RestartNotSeen"), attempts - 1, "{stream}");
     }
 }
 
@@ -276,7 +297,7 @@ async fn a_failure_without_effect_skips_the_wait_only_in_the_first_attempt() {
 async fn a_restart_that_began_before_the_command_exited_is_reported_but_does_not_end_the_wait() {
     for restarts in [true, false] {
         let rig = Rig::new(quick_world(510));
-        let shell = Shell::with(&rig, machine().with_restart_wait(seconds(90)), move |world, n| {
+        let shell = Shell::with(&rig, with_reboot().with_restart_wait(seconds(90)), move |world, n| {
             if restarts {
                 world.with(|w| w.restart_from_inside(n, seconds(11)));
             }
@@ -298,13 +319,14 @@ async fn a_restart_that_began_before_the_command_exited_is_reported_but_does_not
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancellation_says_until_when_it_waits_for_the_command() {
     let rig = Rig::new(quick_world(511));
-    let shell = Shell::with(&rig, machine(), |_, _| RunResult::default());
+    let shell = Shell::with(&rig, with_reboot(), |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
 
     let stream = rig.read_after("TaskStarted").await;
     let deadline = stream.recorded().last().unwrap().at + TIMEOUT;
     rig.append(CancelRequested::default().into(), 2).await;
+
     let waiting = rig.read().await.status()["waiting"].to_string();
     let expected = format!("or times out at {} UTC, plus up to 10m", deadline.strftime("%H:%M:%S"));
     assert!(waiting.contains(&expected), "{waiting}");

@@ -3,7 +3,6 @@
 use esdb_rollout_core::aggregate::{Extension, Operation, Outcome, ScavengeEnded, ScavengeStep, Spec};
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::scavenge::Scavenge;
-use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::CancelRequested;
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
@@ -12,12 +11,9 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::{LIMIT, Process, Shell, append, seconds, start};
+use super::{LIMIT, Process, REPLICA, Shell, append_request, seconds, start};
 
 const SECRET: &[u8] = &[b's'; 200_000];
-
-/// The read-only replica, which is scavenged first.
-const REPLICA: usize = 3;
 
 fn cluster(version: &str) -> Rig {
     Rig::new(WorldConfig { version: version.into(), ..quick_world(540) })
@@ -44,6 +40,19 @@ fn nodes_with_secret(rig: &Rig) -> Vec<usize> {
     rig.world.with(|w| (0..4).filter(|n| w.is_on_disk(*n, "secret", SECRET)).collect())
 }
 
+#[track_caller]
+fn assert_completed_and_erased(rig: &Rig, stream: &Snapshot) {
+    assert_eq!(stream.verdict(), "completed", "{stream}");
+    assert_eq!(nodes_with_secret(rig), Vec::<usize>::new(), "{stream}");
+}
+
+/// The bytes that each node's task has freed, if it reports them.
+fn bytes_freed_by_tasks(stream: &Snapshot) -> Vec<i64> {
+    stream.extensions().filter_map(|e| if let Extension::TaskEnded(end) = e { end.bytes_freed } else { None }).collect()
+}
+
+/// The runs that have ended. Each node has two: `FinishStopped` and `ReachLatestPoint`. The first node has a third,
+/// `CreatePoint`.
 fn runs(stream: &Snapshot) -> Vec<&ScavengeEnded> {
     stream.extensions().filter_map(|e| if let Extension::ScavengeEnded(run) = e { Some(run) } else { None }).collect()
 }
@@ -52,8 +61,8 @@ fn status_text(rig: &Rig, stream: &Snapshot) -> String {
     Account::in_history(rig.update, stream, &Heard::default(), rig.clock.wall()).to_string()
 }
 
-/// Another party starts a scavenge on a node.
-fn other_starts(rig: &Rig, n: usize, throttle_percent: u32) -> String {
+/// Another party starts a scavenge on a node. Returns its id.
+fn start_other_scavenge(rig: &Rig, n: usize, throttle_percent: u32) -> String {
     rig.world.with(|w| w.start_scavenge(n, throttle_percent)).unwrap()
 }
 
@@ -72,27 +81,32 @@ async fn every_node_erases_the_secret_whatever_was_scavenged_before() {
     for history in histories {
         let rig = cluster("24.10.14.0");
         for (n, is_stopped) in history {
-            let id = other_starts(&rig, *n, 100);
+            let id = start_other_scavenge(&rig, *n, 100);
             sleep(seconds(if *is_stopped { 2 } else { 15 })).await;
             assert_eq!(rig.world.with(|w| w.stop_scavenge(*n, &id)), *is_stopped);
         }
+
         let points = rig.world.with(|w| w.scavenge_points());
         let _worker = erase_secret(&rig, Scavenge::default()).await;
 
         let stream = rig.until_end(LIMIT).await;
-        assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{history:?}\n{stream}");
+        assert_eq!(stream.verdict(), "completed", "{history:?}\n{stream}");
+        assert_eq!(nodes_with_secret(&rig), Vec::<usize>::new(), "{history:?}\n{stream}");
         assert_eq!(rig.world.with(|w| w.scavenge_points()), points + 1, "{history:?}");
         assert_eq!(runs(&stream).len(), 9, "{history:?}");
 
         // Each node's task reports the sum of its runs, which includes the secret.
-        let totals =
-            stream.extensions().filter_map(|e| if let Extension::TaskEnded(end) = e { end.bytes_freed } else { None });
-        let totals: Vec<i64> = totals.filter(|bytes| *bytes > 190_000).collect();
-        let of_runs: i64 = runs(&stream).iter().map(|run| run.bytes_freed.unwrap()).sum();
-        assert_eq!((totals.len(), totals.iter().sum()), (4, of_runs), "{history:?}");
+        let task_totals: Vec<i64> =
+            bytes_freed_by_tasks(&stream).into_iter().filter(|bytes| *bytes > 190_000).collect();
+        let freed_by_runs: i64 = runs(&stream).iter().map(|run| run.bytes_freed.unwrap()).sum();
+        assert_eq!(task_totals.len(), 4, "{history:?}");
+        assert_eq!(task_totals.iter().sum::<i64>(), freed_by_runs, "{history:?}");
+
         let status = status_text(&rig, &stream);
         assert!(status.contains("the cluster reclaimed 0.8 MB (esdb-1 reclaimed 0.2 MB, esdb-2"), "{status}");
-        assert!(!["deleted data may remain", "archiver", "secondary"].iter().any(|s| status.contains(s)), "{status}");
+        for caveat in ["deleted data may remain", "archiver", "secondary"] {
+            assert!(!status.contains(caveat), "{status}");
+        }
     }
 }
 
@@ -121,22 +135,22 @@ async fn a_node_that_an_earlier_update_finished_is_scavenged_again() {
     write_and_delete_secret(&rig).await;
     let resumes = json!([{ "node": "esdb-4", "done": true }, { "node": "esdb-2", "done": true }]);
     let request = json!({ "cluster": "prod", "strategy": "Scavenge", "resumes": resumes });
-    append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+    append_request(&rig, request).await;
     let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
 
     let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
+    assert_completed_and_erased(&rig, &stream);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn another_partys_scavenge_is_waited_for_and_does_not_count() {
     let rig = cluster("24.10.14.0");
-    let other = other_starts(&rig, REPLICA, 5);
+    let other = start_other_scavenge(&rig, REPLICA, 5);
     sleep(seconds(2)).await;
     let _worker = erase_secret(&rig, Scavenge::default()).await;
 
     let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
+    assert_completed_and_erased(&rig, &stream);
     assert!(rig.world.with(|w| w.scavenge_succeeded(&other)));
     assert!(runs(&stream).iter().all(|run| run.scavenge_id.as_ref().is_some_and(|id| *id != other)), "{stream}");
     assert!(stream.lines().contains("scavengeRunning"), "{stream}");
@@ -145,12 +159,13 @@ async fn another_partys_scavenge_is_waited_for_and_does_not_count() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancel_leaves_another_partys_scavenge_running_and_warns() {
     let rig = cluster("24.10.14.0");
-    let other = other_starts(&rig, REPLICA, 1);
+    let other = start_other_scavenge(&rig, REPLICA, 1);
     let _worker = erase_secret(&rig, Scavenge::default()).await;
 
     rig.until("TaskStarted", 1).await;
     sleep(seconds(30)).await;
     rig.append(CancelRequested::default().into(), 2).await;
+
     let stream = rig.until_end(LIMIT).await.assert_verdict("cancelled");
     assert_eq!(stream.warnings(), vec!["scavengeLeftRunning"], "{stream}");
     assert_eq!(rig.world.with(|w| w.facts().scavenges.get(&REPLICA).cloned()), Some(other));
@@ -165,10 +180,15 @@ async fn a_run_that_a_restart_interrupts_is_run_again() {
         rig.world.with(|w| w.kill(REPLICA));
 
         let stream = rig.until_end(LIMIT).await;
-        assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
-        let [interrupted, next] = [2, 3].map(|at| (runs(&stream)[at].step, runs(&stream)[at].outcome));
-        assert_eq!(interrupted, (ScavengeStep::CreatePoint, Outcome::Unknown), "{stream}");
-        assert_eq!(next, (ScavengeStep::FinishStopped, Outcome::Succeeded), "{stream}");
+        assert_completed_and_erased(&rig, &stream);
+
+        let interrupted = runs(&stream)[2];
+        assert_eq!(interrupted.step, ScavengeStep::CreatePoint, "{stream}");
+        assert_eq!(interrupted.outcome, Outcome::Unknown, "{stream}");
+
+        let next = runs(&stream)[3];
+        assert_eq!(next.step, ScavengeStep::FinishStopped, "{stream}");
+        assert_eq!(next.outcome, Outcome::Succeeded, "{stream}");
     }
 }
 
@@ -177,13 +197,16 @@ async fn a_run_that_a_restart_interrupts_is_run_again() {
 async fn a_run_that_a_voter_reports_as_interrupted_does_not_count() {
     let rig = cluster("26.0.3");
     let _worker = erase_secret(&rig, Scavenge::default()).await;
+
     let started = rig.world.until(|w| w.facts().scavenges.keys().copied().find(|n| *n != REPLICA));
     let voter = timeout(seconds(600), started).await.expect("a run on a voter");
     sleep(seconds(2)).await;
     rig.world.with(|w| w.kill(voter));
 
     let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
+    assert_completed_and_erased(&rig, &stream);
+
+    // The voter's first run follows the replica's three.
     let run = runs(&stream)[3];
     assert_eq!(run.outcome, Outcome::Failed, "{stream}");
     assert_eq!(run.reason.as_deref(), Some("The node was restarted."), "{stream}");
@@ -209,14 +232,14 @@ async fn a_run_that_an_operator_stops_fails_the_update() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn without_access_to_the_result_stream_only_a_server_with_the_last_endpoint_completes() {
-    for (version, verdict, remaining) in [("24.10.14.0", "completed", 0), ("23.10.5.0", "failed", 4)] {
+    for (version, verdict, nodes_not_erased) in [("24.10.14.0", "completed", 0), ("23.10.5.0", "failed", 4)] {
         let rig = cluster(version);
         rig.world.with(|w| w.deny_scavenge_results());
         let _worker = erase_secret(&rig, Scavenge::default()).await;
 
         let stream = rig.until_end(LIMIT).await;
         assert_eq!(stream.verdict(), verdict, "{stream}");
-        assert_eq!(nodes_with_secret(&rig).len(), remaining, "{stream}");
+        assert_eq!(nodes_with_secret(&rig).len(), nodes_not_erased, "{stream}");
         assert!(runs(&stream).iter().all(|run| run.bytes_freed.is_none()), "{stream}");
         let status = status_text(&rig, &stream);
         assert!(status.contains("the cluster reclaimed an unknown amount"), "{status}");
@@ -237,13 +260,13 @@ async fn no_run_starts_on_a_node_that_may_lack_the_latest_point() {
 
     rig.world.with(|w| w.free_volume(REPLICA));
     let stream = rig.until_end(LIMIT).await;
-    assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
+    assert_completed_and_erased(&rig, &stream);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() {
     let rig = cluster("24.10.14.0");
-    other_starts(&rig, 0, 100);
+    start_other_scavenge(&rig, 0, 100);
     sleep(seconds(15)).await;
     let mut options = Scavenge::default();
     options.threshold = Some(1000);
@@ -253,6 +276,7 @@ async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() 
     assert_eq!(nodes_with_secret(&rig).len(), 4, "{stream}");
     let status = status_text(&rig, &stream);
     assert!(status.contains("(threshold 1000; deleted data may remain)"), "{status}");
+
     let newest = rig.world.with(|w| w.committed().into_iter().rfind(|record| record.stream == "$scavengePoints"));
     assert_eq!(newest.unwrap().data, br#"{"threshold":1000}"#);
 }
@@ -295,26 +319,29 @@ async fn a_node_that_is_upgraded_during_its_scavenge_pauses_the_update() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_crash_during_a_scavenge_is_an_external_restart_for_this_update_and_the_next() {
+    // esdb-2 crashes during its scavenge. esdb-3 follows it, either in the same update or in the next.
     for is_next in [false, true] {
         let rig = cluster("26.0.3");
         let nodes = if is_next { json!(["esdb-2"]) } else { json!(["esdb-2", "esdb-3"]) };
         let request = json!({ "cluster": "prod", "strategy": "Scavenge", "nodes": nodes });
-        append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+        append_request(&rig, request).await;
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
 
         rig.until("ScavengeStarted", 1).await;
         rig.world.with(|w| w.kill(1));
-        let mut waits = rig.share();
+
+        let mut waiting_update = rig.share();
         if is_next {
             rig.until_end(LIMIT).await;
             sleep(seconds(5)).await;
-            waits.update = UpdateId(Uuid::from_u128(2));
+            waiting_update.update = UpdateId(Uuid::from_u128(2));
             let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-3"] });
-            append(&rig, waits.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+            append_request(&waiting_update, request).await;
         }
 
-        waits.until("NodeSelected", if is_next { 1 } else { 2 }).await;
+        // esdb-3 is selected only when esdb-2 has been up for five minutes (`RESTART_REST`).
+        waiting_update.until("NodeSelected", if is_next { 1 } else { 2 }).await;
         let uptime = rig.world.with(|w| w.process_age(1));
-        assert!(uptime > seconds(295), "{uptime:?}\n{}", waits.read().await);
+        assert!(uptime > seconds(295), "{uptime:?}\n{}", waiting_update.read().await);
     }
 }

@@ -12,6 +12,7 @@ async fn the_status_has_a_hint_after_two_silent_minutes() {
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
 
         rig.until(event, 1).await;
+        // The waits add up, so the status is read after 100 s and after 140 s.
         for (wait, has_hint) in [(100, false), (40, true)] {
             sleep(seconds(wait)).await;
             let waiting = rig.read().await.status()["waiting"].to_string();

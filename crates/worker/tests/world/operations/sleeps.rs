@@ -14,7 +14,9 @@ use super::*;
 struct Laptop {
     rig: Rig,
     after: &'static str,
+    /// In seconds.
     sleeps_for: u64,
+    /// The follower that hangs. It is set when the machine sleeps.
     hung: OnceLock<usize>,
 }
 
@@ -33,14 +35,21 @@ impl LogWrapper for Laptop {
         &*self.rig.log
     }
 
-    async fn append(&self, s: &StreamName, e: Expected, events: Vec<NewEvent>) -> Result<Appended, AppendError> {
+    async fn append(
+        &self,
+        stream: &StreamName,
+        expected: Expected,
+        events: Vec<NewEvent>,
+    ) -> Result<Appended, AppendError> {
         let event = events.iter().find(|event| event.event_type == self.after);
         let voter = event.and_then(|event| (0..3).find(|n| event.data["node"] == format!("esdb-{}", n + 1)));
-        let appended = self.rig.log.append(s, e, events).await;
+        let appended = self.rig.log.append(stream, expected, events).await;
+
         if let (Some(voter), None) = (voter, self.hung.get()) {
             self.rig.world.with(|w| {
                 let other = (0..3).find(|n| *n != voter && Some(*n) != w.leader()).unwrap();
-                w.freeze(*self.hung.get_or_init(|| other));
+                self.hung.set(other).unwrap();
+                w.freeze(other);
             });
         }
         appended
@@ -96,24 +105,29 @@ impl LogWrapper for SleepsInFreezeRead {
         &*self.rig.log
     }
 
-    async fn append(&self, s: &StreamName, e: Expected, events: Vec<NewEvent>) -> Result<Appended, AppendError> {
+    async fn append(
+        &self,
+        stream: &StreamName,
+        expected: Expected,
+        events: Vec<NewEvent>,
+    ) -> Result<Appended, AppendError> {
         self.stage.subscribe().wait_for(|stage| *stage != Stage::StoreHangs).await.unwrap();
-        let appended = self.rig.log.append(s, e, events).await;
-        if s.0.starts_with("probeWrites-") && *self.stage.borrow() == Stage::Starting {
+        let appended = self.rig.log.append(stream, expected, events).await;
+        if stream.0.starts_with("probeWrites-") && *self.stage.borrow() == Stage::Starting {
             self.stage.send_replace(Stage::ProbeHasWritten);
         }
         appended
     }
 
-    async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
-        if !s.0.starts_with("frozenCluster-") || *self.stage.borrow() != Stage::ProbeHasWritten {
-            return self.rig.log.read_last(s).await;
+    async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
+        if !stream.0.starts_with("frozenCluster-") || *self.stage.borrow() != Stage::ProbeHasWritten {
+            return self.rig.log.read_last(stream).await;
         }
 
         self.stage.send_replace(Stage::StoreHangs);
         sleep(seconds(3)).await;
         self.stage.send_replace(Stage::Woken);
-        Err(ReadError::Unavailable { what: s.to_string(), found: "no response".into() })
+        Err(ReadError::Unavailable { what: stream.to_string(), found: "no response".into() })
     }
 }
 

@@ -18,11 +18,12 @@ struct SlowStore {
 
 #[async_trait]
 impl Tap for SlowStore {
+    /// Returns the delay of the acknowledgement in seconds, which `after` receives.
     async fn before(&self, kind: Kind, to: &str) -> usize {
-        usize::from(kind == Kind::Append && to.starts_with("clusterUpdate-"))
+        if kind == Kind::Append && to.starts_with("clusterUpdate-") { 4 } else { 0 }
     }
-    async fn after(&self, is_slow: usize) {
-        sleep(seconds(4 * is_slow as u64)).await;
+    async fn after(&self, delay: usize) {
+        sleep(seconds(delay as u64)).await;
     }
     fn is_away(&self, _: &str) -> bool {
         self.is_unavailable.load(Ordering::SeqCst)
@@ -66,6 +67,8 @@ async fn a_quorum_that_is_lost_before_the_plan_is_acknowledged_is_recorded() {
     store.is_unavailable.store(true, Ordering::SeqCst);
     rig.world.with(|w| followers.map(|n| w.freeze(n)));
     sleep(seconds(60)).await;
+
+    // The quorum returns before the worker reaches the event store again.
     rig.world.with(|w| followers.map(|n| w.unfreeze(n)));
     sleep(seconds(30)).await;
     store.is_unavailable.store(false, Ordering::SeqCst);

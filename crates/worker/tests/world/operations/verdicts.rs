@@ -17,8 +17,8 @@ use esdb_rollout_views::status::Status;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::lasting_faults::{NEW, OLD, REPLICA, ended_within, last_follower, sized, start, terminate, types};
-use super::{Shell, TAKES, seconds};
+use super::lasting_faults::{NEW, OLD, ended_within_minutes, last_follower, sized, start, terminate, types};
+use super::{REPLICA, RUN_TIME, Shell, assert_contains, seconds};
 
 /// The worker's network, which has no route to one node, and EC2, which may still describe a replaced instance.
 struct Outside {
@@ -27,19 +27,33 @@ struct Outside {
     replaced: Mutex<Option<Instance>>,
 }
 
+/// What EC2 reports about an instance that was replaced.
+#[derive(Clone, Copy)]
+enum OldInstance {
+    StillListed,
+    Forgotten,
+}
+
 impl Outside {
     fn around(rig: Rig) -> (Rig, Arc<Self>) {
         let outside = Arc::new(Self { rig: rig.share(), unreachable: Mutex::default(), replaced: Mutex::default() });
         (Rig { admin: outside.clone(), fleet: outside.clone(), ..rig }, outside)
     }
 
-    fn cut(&self, n: Option<usize>) {
-        *self.unreachable.lock().unwrap() = n.map(|n| self.rig.world.with(|w| w.address(n).clone()));
+    fn cut_route_to(&self, n: usize) {
+        *self.unreachable.lock().unwrap() = Some(self.rig.world.with(|w| w.address(n).clone()));
     }
 
-    fn replace(&self, n: usize, is_forgotten: bool) {
+    fn restore_route(&self) {
+        *self.unreachable.lock().unwrap() = None;
+    }
+
+    fn replace(&self, n: usize, old_instance: OldInstance) {
         let replaced = self.rig.world.with(|w| w.replace_instance(n));
-        *self.replaced.lock().unwrap() = if is_forgotten { None } else { Some(replaced) };
+        *self.replaced.lock().unwrap() = match old_instance {
+            OldInstance::StillListed => Some(replaced),
+            OldInstance::Forgotten => None,
+        };
     }
 }
 
@@ -67,16 +81,10 @@ impl FleetWrapper for Outside {
     }
 
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
-        let mut found = self.rig.fleet.describe(ids).await?;
-        found.extend(self.replaced.lock().unwrap().clone().filter(|old| ids.contains(&old.id)));
-        Ok(found)
+        let mut instances = self.rig.fleet.describe(ids).await?;
+        instances.extend(self.replaced.lock().unwrap().clone().filter(|old| ids.contains(&old.id)));
+        Ok(instances)
     }
-}
-
-#[track_caller]
-fn assert_contains(text: impl ToString, parts: &[&str]) {
-    let text = text.to_string();
-    assert!(parts.iter().all(|part| text.contains(part)), "expected {parts:?} in {text}");
 }
 
 /// Asserts that the result names the replica with this cause, and calls no node down.
@@ -85,7 +93,8 @@ fn assert_left_out(stream: &Snapshot, cause: &str) {
     let status = stream.status();
     assert_contains(&status["warnings"], &["replicaLeftOut", "esdb-4", cause]);
     let result = format!("{} {}", status["nodes"], status["warnings"]);
-    assert!(status["notRunning"][0].is_null() && !result.contains("down"), "{status}");
+    assert!(status["notRunning"][0].is_null(), "{status}");
+    assert!(!result.contains("down"), "{status}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -95,12 +104,14 @@ async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
         let (rig, outside) = Outside::around(Rig::new(quick_world(770)));
         let truth = rig.watch_truth();
         let _running = start(&rig, json!({})).await;
+
+        // The route is lost either before the plan, or during a pause after the replica's selection.
         if is_selected {
             rig.until("NodeSelected", 1).await;
             rig.append(PauseRequested::default().into(), 2).await;
         }
 
-        outside.cut(Some(REPLICA));
+        outside.cut_route_to(REPLICA);
         if is_selected {
             sleep(seconds(15)).await;
             rig.append(ResumeRequested::default().into(), 3).await;
@@ -117,9 +128,10 @@ async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
             let parts = ["cannot reach 10.0.1.4:2113", "route", "--nodes esdb-1,esdb-2,esdb-3", r#""esdb-4"]"#];
             assert_contains(json!(state.plan), &parts);
         }
+
         let retry: RetryRequested = serde_json::from_value(json!({ "answers": state.parked_at })).unwrap();
         rig.append(retry.into(), 4).await;
-        let stream = ended_within(&rig, 10).await;
+        let stream = ended_within_minutes(&rig, 10).await;
         assert_eq!(stream.verdict(), "completed", "{stream}");
         assert_eq!(truth.check(), vec![1, 1, 1, 0], "{stream}");
         assert_left_out(&stream, "unreachable");
@@ -129,37 +141,41 @@ async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_rollback_leaves_an_unreachable_or_replaced_replica_running() {
-    for is_forgotten in [None, Some(false), Some(true)] {
+    for replacement in [None, Some(OldInstance::StillListed), Some(OldInstance::Forgotten)] {
         let (rig, outside) = Outside::around(Rig::new(quick_world(771)));
         let truth = rig.watch_truth();
         let _running = start(&rig, json!({ "gates": ["beforeLeader"] })).await;
+
         rig.until("ApprovalAwaited", 1).await;
-        match is_forgotten {
-            Some(is_forgotten) => outside.replace(REPLICA, is_forgotten),
-            None => outside.cut(Some(REPLICA)),
+        match replacement {
+            Some(old_instance) => outside.replace(REPLICA, old_instance),
+            None => outside.cut_route_to(REPLICA),
         }
 
         sleep(seconds(20)).await;
         rig.append(RollbackRequested::default().into(), 2).await;
-        let stream = ended_within(&rig, 15).await;
+        let stream = ended_within_minutes(&rig, 15).await;
         assert_eq!(types(&rig), [OLD, OLD, OLD, NEW], "{stream}");
         assert_eq!(stream.verdict(), "cancelled", "{stream}");
         assert_eq!(truth.check()[REPLICA], 1, "{stream}");
-        assert_left_out(&stream, if is_forgotten.is_some() { "replaced" } else { "unreachable" });
+        assert_left_out(&stream, if replacement.is_some() { "replaced" } else { "unreachable" });
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_without_capacity_abandons_no_node_beside_an_unreachable_replica() {
     let (rig, outside) = Outside::around(Rig::new(quick_world(772)));
-    outside.cut(Some(REPLICA));
+    outside.cut_route_to(REPLICA);
     rig.world.with(|w| [OLD, NEW].map(|sold_out| w.sell_out(sold_out, true)));
     let _running = start(&rig, json!({})).await;
+
+    // Neither type can be started until five minutes into the rollback.
     rig.until("UpdateParked", 1).await;
     rig.append(RollbackRequested::default().into(), 2).await;
     sleep(seconds(300)).await;
     rig.world.with(|w| w.sell_out(OLD, false));
-    let stream = ended_within(&rig, 10).await;
+
+    let stream = ended_within_minutes(&rig, 10).await;
     assert!(rig.world.with(|w| (0..4).all(|n| w.live(n))), "{stream}");
 }
 
@@ -172,15 +188,15 @@ async fn no_voter_is_stopped_while_one_is_unreachable() {
         if is_planned {
             rig.until("InstanceStopped", 1).await;
         }
-        outside.cut(Some(last_follower(&rig)));
+        outside.cut_route_to(last_follower(&rig));
 
         sleep(seconds(200)).await;
         let stream = rig.read().await;
         assert_eq!(truth.stops()[..3], [0; 3], "{stream}");
         assert_contains(stream.status(), &["cannot reach 10.0.1."]);
 
-        outside.cut(None);
-        assert_eq!(ended_within(&rig, 10).await.verdict(), if is_planned { "completed" } else { "rejected" });
+        outside.restore_route();
+        assert_eq!(ended_within_minutes(&rig, 10).await.verdict(), if is_planned { "completed" } else { "rejected" });
     }
 }
 
@@ -189,24 +205,26 @@ async fn no_voter_is_stopped_while_one_is_unreachable() {
 async fn an_unreachable_leader_raises_an_alert_while_a_node_returns() {
     let (rig, outside) = Outside::around(Rig::new(quick_world(777)));
     let _running = start(&rig, json!({})).await;
+
     rig.until("InstanceStopped", 1).await;
-    outside.cut(rig.world.with(|w| w.leader()));
+    outside.cut_route_to(rig.world.with(|w| w.leader()).unwrap());
     sleep(seconds(11 * 60)).await;
     assert_contains(&rig.read().await.status()["notices"][0], &["alert", "cannot reach 10.0.1."]);
 
-    outside.cut(None);
-    assert_eq!(ended_within(&rig, 10).await.verdict(), "completed");
+    outside.restore_route();
+    assert_eq!(ended_within_minutes(&rig, 10).await.verdict(), "completed");
 }
 
 /// Replaces a voter's instance while no worker runs, and follows the advice.
-async fn replace_a_voter(after: &str, is_forgotten: bool) {
+async fn replace_a_voter(after: &str, old_instance: OldInstance) {
     let (rig, outside) = Outside::around(sized(3, 0, quick_world(774)));
     let (shell, worker) = start(&rig, json!({ "dwellSeconds": 20 })).await;
 
+    // The replaced voter is the one that the update has stopped, or else a follower.
     rig.until(after, 1).await;
     drop(worker);
-    let current = rig.world.with(|w| (0..3).find(|n| w.instance_state(*n) != InstanceState::Running));
-    outside.replace(current.unwrap_or_else(|| last_follower(&rig)), is_forgotten);
+    let stopped = rig.world.with(|w| (0..3).find(|n| w.instance_state(*n) != InstanceState::Running));
+    outside.replace(stopped.unwrap_or_else(|| last_follower(&rig)), old_instance);
     sleep(seconds(400)).await;
     let _worker = shell.worker(&rig, 1, &["drain", "refill"]);
     sleep(seconds(240)).await;
@@ -214,30 +232,32 @@ async fn replace_a_voter(after: &str, is_forgotten: bool) {
     let status = rig.read().await.status();
     assert_contains(&status, &["serves on another instance", "`esdb-rollout apply`"]);
 
-    if current.is_none() {
+    if stopped.is_none() {
         assert_contains(&status["notices"][0]["remedy"], &[&format!("`esdb-rollout cancel {}`", rig.update)]);
         rig.append(CancelRequested::default().into(), 2).await;
     }
 
-    let status = ended_within(&rig, 1).await.status();
-    assert!(status["notRunning"][0].is_null() && !status.to_string().contains("replace th"), "{status}");
+    let status = ended_within_minutes(&rig, 1).await.status();
+    assert!(status["notRunning"][0].is_null(), "{status}");
+    assert!(!status.to_string().contains("replace th"), "{status}");
 
+    // A new update finishes the resize.
     let next = Rig { update: esdb_rollout_core::domain::ids::UpdateId(uuid::Uuid::max()), ..rig };
     next.append(esdb_rollout_rig::request(NEW).into(), 3).await;
-    assert_eq!(ended_within(&next, 10).await.verdict(), "completed");
+    assert_eq!(ended_within_minutes(&next, 10).await.verdict(), "completed");
     assert_eq!(types(&next), [NEW; 3]);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_replaced_voter_is_not_called_down() {
-    replace_a_voter("NodeUpdated", false).await;
-    replace_a_voter("InstanceStopped", false).await;
+    replace_a_voter("NodeUpdated", OldInstance::StillListed).await;
+    replace_a_voter("InstanceStopped", OldInstance::StillListed).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_does_not_wait_for_an_instance_that_ec2_has_forgotten() {
-    replace_a_voter("NodeUpdated", true).await;
-    replace_a_voter("InstanceStopped", true).await;
+    replace_a_voter("NodeUpdated", OldInstance::Forgotten).await;
+    replace_a_voter("InstanceStopped", OldInstance::Forgotten).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -249,13 +269,14 @@ async fn after_node_waits_for_the_command_of_a_terminated_instance() {
 
     shell.until("patch", 1).await;
     rig.world.with(|w| terminate(w, REPLICA));
-    sleep(TAKES - seconds(1)).await;
+    sleep(RUN_TIME - seconds(1)).await;
     let stream = rig.read().await;
     assert!(shell.runs("refill").is_empty(), "{stream}");
     assert_eq!(stream.status()["notices"][0]["code"], "instanceTerminated", "{stream}");
 
-    let stream = ended_within(&rig, 2).await;
-    assert_eq!((stream.verdict(), shell.drained()), ("failed", vec![]), "{stream}");
+    let stream = ended_within_minutes(&rig, 2).await;
+    assert_eq!(stream.verdict(), "failed", "{stream}");
+    assert!(shell.drained().is_empty(), "{stream}");
 }
 
 /// The status of an update that has tagged its first node, given the state that each node reports. The last one's
@@ -283,6 +304,7 @@ async fn an_election_is_not_shown_as_an_outage() {
     use NodeState::*;
     let status = status_with([Unknown, PreLeader, PreReplica, ReadOnlyLeaderless].map(Some)).await;
     assert_eq!(status.headline.unwrap(), "prod: 4 of 4 nodes up, electing a leader");
+
     let status = status_with([Some(Unknown), None, None, Some(ReadOnlyLeaderless)]).await;
     assert_eq!(status.headline.unwrap(), "prod: 0 of 4 nodes in service, NO LEADER");
 }

@@ -3,22 +3,19 @@
 use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::instance::FENCE_TAG;
 use esdb_rollout_core::domain::scavenge::Scavenge;
-use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::{PauseRequested, ResumeRequested};
 use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{LIMIT, Shell, append, seconds};
+use super::{LIMIT, REPLICA, Shell, append_request, seconds};
 
+/// The hooks that take a node out of a proxy before its update, and put it back afterwards.
 const PROXY: &[&str] = &["drain", "refill"];
-
-/// The read-only replica, which goes first.
-const FIRST: usize = 3;
 
 async fn request(rig: &Rig, mut data: Value) {
     data["cluster"] = json!("prod");
-    append(rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", data).await;
+    append_request(rig, data).await;
 }
 
 fn slow_scavenge() -> Value {
@@ -28,7 +25,7 @@ fn slow_scavenge() -> Value {
     data
 }
 
-fn codes(status: &Value) -> Vec<&str> {
+fn notice_codes(status: &Value) -> Vec<&str> {
     status["notices"].as_array().unwrap().iter().map(|notice| notice["code"].as_str().unwrap()).collect()
 }
 
@@ -41,27 +38,35 @@ async fn a_pause_before_the_stop_undoes_the_drain_and_the_reservation_until_the_
     let _worker = shell.worker(&rig, 0, PROXY);
 
     rig.until("NodeSelected", 1).await;
-    assert!(codes(&rig.read().await.status()).contains(&"capacityReserved"));
+    assert!(notice_codes(&rig.read().await.status()).contains(&"capacityReserved"));
 
     rig.append(PauseRequested::default().into(), 2).await;
     sleep(seconds(120)).await;
     let stream = rig.read().await;
-    let reserved = || rig.world.with(|w| w.reservations().len());
-    assert_eq!((truth.stops(), shell.drained(), reserved()), (vec![0; 4], vec![], 0), "{stream}");
+    let reservations = || rig.world.with(|w| w.reservations().len());
+    assert_eq!(truth.stops(), [0; 4], "{stream}");
+    assert!(shell.drained().is_empty(), "{stream}");
+    assert_eq!(reservations(), 0, "{stream}");
+
+    // The node stays selected.
     let status = stream.status();
     assert_eq!(status["inHand"], json!("esdb-4"), "{status}");
-    assert_eq!(codes(&status), vec!["paused", "nodeKept"], "{status}");
+    assert_eq!(notice_codes(&status), vec!["paused", "nodeKept"], "{status}");
 
     rig.append(ResumeRequested::default().into(), 3).await;
     rig.until("InstanceStopRequested", 1).await;
-    assert!(shell.drained() == ["esdb-4"] && reserved() > 0, "{}", rig.read().await);
+    assert_eq!(shell.drained(), ["esdb-4"], "{}", rig.read().await);
+    assert!(reservations() > 0, "{}", rig.read().await);
 
     let stream = rig.until_end(LIMIT).await;
-    let drains = shell.runs("drain");
     assert_eq!(stream.verdict(), "completed");
     assert_eq!(stream.count("NodeSelected"), 1);
     assert_eq!(truth.check(), vec![0, 0, 0, 1]);
-    assert_eq!((drains.len(), shell.drained(), reserved()), (2, vec![], 0), "{stream}");
+    assert!(shell.drained().is_empty(), "{stream}");
+    assert_eq!(reservations(), 0, "{stream}");
+
+    let drains = shell.runs("drain");
+    assert_eq!(drains.len(), 2, "{stream}");
     assert_ne!(drains[0].id, drains[1].id, "a receiver may ignore a repeated id");
 }
 
@@ -77,6 +82,7 @@ async fn a_scavenge_that_waits_leaves_its_node_undrained_and_tagged() {
         let shell = Shell::new(&rig);
         let _worker = shell.worker(&rig, 0, PROXY);
 
+        // The scavenge waits either because its window closes, or because of a pause.
         rig.until("ScavengeStarted", 1).await;
         if !has_window {
             rig.append(PauseRequested::default().into(), 2).await;
@@ -84,8 +90,9 @@ async fn a_scavenge_that_waits_leaves_its_node_undrained_and_tagged() {
         sleep(seconds(150)).await;
 
         let stream = rig.read().await;
-        let is_tagged = rig.world.with(|w| w.facts().instances[FIRST].details.tags.contains_key(FENCE_TAG));
-        assert_eq!((shell.drained(), is_tagged), (vec![], true), "{stream}");
+        let is_tagged = rig.world.with(|w| w.facts().instances[REPLICA].details.tags.contains_key(FENCE_TAG));
+        assert!(shell.drained().is_empty(), "{stream}");
+        assert!(is_tagged, "{stream}");
         assert!(stream.status().to_string().contains("esdb-4 stays selected and keeps its tag"), "{stream}");
 
         if !has_window {

@@ -23,24 +23,38 @@ async fn resize(rig: &Rig) -> Process {
     Shell::new(rig).worker(rig, 0, &[])
 }
 
+/// Returns the names in a message of the form `problem: names; remedy`.
+fn names_in(message: &str) -> Option<&str> {
+    let (_problem, rest) = message.split_once(": ")?;
+    let (names, _remedy) = rest.split_once(';')?;
+    Some(names)
+}
+
 /// The verdict, followed by the notices about workloads without their remedies.
 async fn result(rig: &Rig) -> Vec<String> {
     let stream = rig.until_end(LIMIT).await;
     let account = Account::in_history(rig.update, &stream, &Heard::default(), rig.clock.wall());
-    let notices = account.status.notices.iter().filter_map(|notice| match notice.code.as_str() {
-        "projectionsStopped" | "projectionsMissing" | "consumersMissing" => {
-            assert!(account.progress.warnings.iter().any(|warning| warning.message == notice.message));
-            Some(format!("{}: {}", notice.code, notice.message.split_once(": ")?.1.split_once(';')?.0))
+
+    let mut result = vec![stream.verdict().to_owned()];
+    for notice in &account.status.notices {
+        match notice.code.as_str() {
+            "projectionsStopped" | "projectionsMissing" | "consumersMissing" => {
+                assert!(account.progress.warnings.iter().any(|warning| warning.message == notice.message));
+                if let Some(names) = names_in(&notice.message) {
+                    result.push(format!("{}: {names}", notice.code));
+                }
+            }
+            "workloadsNotVerified" => result.push(notice.message.clone()),
+            _ => {}
         }
-        "workloadsNotVerified" => Some(notice.message.clone()),
-        _ => None,
-    });
-    [stream.verdict().to_owned()].into_iter().chain(notices).collect()
+    }
+    result
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_completion_waits_only_while_a_consumer_is_missing_and_then_names_its_group() {
-    for (billing, waits, expected) in [
+    // The consumer, the time from the leader change to the end, and the result.
+    for (billing, expected_seconds, expected) in [
         (Consumer::Resubscribes(seconds(1)), 0..25, &["completed"][..]),
         (Consumer::Resubscribes(seconds(45)), 42..50, &["completed"]),
         (Consumer::UntilElection, 59..65, &["completed", "consumersMissing: orders::billing"]),
@@ -52,7 +66,7 @@ async fn a_completion_waits_only_while_a_consumer_is_missing_and_then_names_its_
         let changed = rig.clock.now();
         assert_eq!(result(&rig).await, expected);
         let waited = rig.clock.now().since(changed).as_secs();
-        assert!(waits.contains(&waited), "{billing:?}: {waited} s");
+        assert!(expected_seconds.contains(&waited), "{billing:?}: {waited} s");
     }
 }
 
@@ -61,6 +75,7 @@ async fn projections_that_vanish_are_named_by_a_worker_that_never_saw_them() {
     let rig = cluster(Consumer::Absent);
     rig.world.with(|w| w.lose_projections_at_next_election());
     let first = resize(&rig).await;
+
     rig.until("LeadershipTransferred", 1).await;
     drop(first);
     let _second = Shell::new(&rig).worker(&rig, 1, &[]);
@@ -71,6 +86,7 @@ async fn projections_that_vanish_are_named_by_a_worker_that_never_saw_them() {
 async fn a_consumer_that_returned_and_left_is_not_named_after_a_takeover() {
     let rig = cluster(Consumer::UntilElection);
     let first = resize(&rig).await;
+
     rig.until("NodeUpdated", 4).await;
     drop(first);
     rig.world.with(|w| w.set_consumer("$all::audit", Consumer::Absent));
@@ -85,9 +101,11 @@ async fn the_leader_changes_of_a_canary_and_of_a_scavenge_are_checked() {
         json!({ "cluster": "prod", "strategy": "Scavenge" }),
     ] {
         let rig = cluster(Consumer::UntilElection);
+        // This projection stops at the next election.
         rig.world.with(|w| w.run_projection("totals", true));
-        append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+        append_request(&rig, request).await;
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+
         let expected = ["completed", "projectionsStopped: totals", "consumersMissing: orders::billing"];
         assert_eq!(result(&rig).await, expected);
     }
@@ -103,18 +121,22 @@ async fn a_new_leader_that_ignores_requests_for_projections_is_reported_whatever
     ] {
         let rig = cluster(Consumer::Absent);
         let old = rig.world.until(|w| w.leader()).await;
-        for n in (0..3).filter(|n| if *n == old { is_old_stuck } else { is_new_stuck }) {
-            rig.world.with(|w| w.stick_projections(n));
+        for n in 0..3 {
+            let is_stuck = if n == old { is_old_stuck } else { is_new_stuck };
+            if is_stuck {
+                rig.world.with(|w| w.stick_projections(n));
+            }
         }
 
         let request = json!({ "cluster": "prod", "strategy": "Scavenge" });
-        append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+        append_request(&rig, request).await;
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
 
         rig.until("LeadershipTransferred", 1).await;
         let changed = rig.clock.now();
         assert_eq!(result(&rig).await, expected, "{is_old_stuck} {is_new_stuck}");
-        assert_eq!(rig.clock.now().since(changed) >= seconds(59), is_new_stuck);
+        let has_waited_a_minute = rig.clock.now().since(changed) >= seconds(59);
+        assert_eq!(has_waited_a_minute, is_new_stuck);
     }
 }
 
@@ -128,7 +150,8 @@ async fn a_list_that_cannot_be_read_before_or_after_the_resignation_is_not_verif
         rig.world.with(|w| w.deny_subscription_groups());
         let [verdict, note] = result(&rig).await.try_into().unwrap();
         assert_eq!(verdict, "completed");
-        assert!(note.starts_with("subscription groups were not verified") && note.contains("401"), "{note}");
+        assert!(note.starts_with("subscription groups were not verified"), "{note}");
+        assert!(note.contains("401"), "{note}");
     }
 }
 
@@ -145,7 +168,8 @@ async fn a_cancellation_and_a_pause_end_the_wait() {
         rig.until_end(seconds(3)).await;
         let [verdict, note] = result(&rig).await.try_into().unwrap();
         assert_eq!(verdict, expected);
-        assert!(note.contains("not verified") && note.ends_with("check orders::billing"), "{note}");
+        assert!(note.contains("not verified"), "{note}");
+        assert!(note.ends_with("check orders::billing"), "{note}");
     }
 }
 
@@ -154,6 +178,8 @@ async fn the_record_and_the_warning_are_bounded() {
     let rig = cluster(Consumer::Absent);
     rig.world.with(|w| (0..500).for_each(|n| w.set_consumer(&format!("s::{n:0>500}"), Consumer::UntilElection)));
     let _worker = resize(&rig).await;
+
+    // Only 191 of these names of 500 characters fit into the record (`NAMES_BYTES_MAX`).
     let [_, warning, note] = result(&rig).await.try_into().unwrap();
     assert!(warning.ends_with(" and 170 more"), "{warning}");
     assert!(note.contains("501 were active, and only 191 were checked"), "{note}");
