@@ -10,6 +10,10 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+fn dead_voter(w: &World) -> usize {
+    (0..3).find(|n| !w.live(*n)).unwrap()
+}
+
 impl Resize {
     /// A resize that waits for an approval after the replica, while a follower's process is gone.
     async fn with_a_dead_follower() -> Self {
@@ -23,17 +27,19 @@ impl Resize {
     }
 
     /// Requests a resize of the dead follower.
-    async fn then(&self, number: u128, target: &str, supersedes: Option<UpdateId>) -> Self {
-        self.then_with(number, UpdateRequested { supersedes, ..esdb_rollout_rig::request(target) }).await
+    async fn submit_resize(&self, number: u128, target: &str, supersedes: Option<UpdateId>) -> Self {
+        self.submit_next(number, UpdateRequested { supersedes, ..esdb_rollout_rig::request(target) }).await
     }
 
+    /// A request that supersedes this update.
     fn successor(&self) -> UpdateRequested {
         UpdateRequested { supersedes: Some(self.rig.update), ..esdb_rollout_rig::request("m6i.xlarge") }
     }
 
-    async fn then_with(&self, number: u128, request: UpdateRequested) -> Self {
+    /// Appends `request` as another update, limited to the dead follower. The same worker runs it.
+    async fn submit_next(&self, number: u128, request: UpdateRequested) -> Self {
         let rig = Rig { update: UpdateId(uuid::Uuid::from_u128(number)), ..self.rig.share() };
-        let dead = self.rig.world.with(|w| (0..3).find(|n| !w.live(*n))).unwrap();
+        let dead = self.rig.world.with(|w| dead_voter(w));
         let nodes = Some(vec![format!("esdb-{}", dead + 1).as_str().into()]);
         rig.append(UpdateRequested { nodes, ..request }.into(), number).await;
         Self { rig, _stop: self._stop.clone() }
@@ -48,7 +54,7 @@ async fn a_superseded_update_ends_at_once_and_its_successor_resumes_the_group() 
             old.rig.append(CancelRequested::default().into(), 2).await;
             sleep(MINUTE).await;
         }
-        let new = old.then(7, "m6i.xlarge", Some(old.rig.update)).await;
+        let new = old.submit_resize(7, "m6i.xlarge", Some(old.rig.update)).await;
 
         old.rig.until_end(15 * SECOND).await;
         let stream = old.rig.read().await;
@@ -64,13 +70,20 @@ async fn a_superseded_update_ends_at_once_and_its_successor_resumes_the_group() 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_update_but_the_successor_resumes_a_group_that_was_left_suspended() {
     let old = Resize::with_a_dead_follower().await;
-    old.then(7, "m6i.nonesuch", Some(old.rig.update)).await.expect(2 * MINUTE, "rejected", 1, &OURS).await;
-    old.then(8, "m6i.xlarge", Some(old.rig.update)).await.expect(5 * MINUTE, "completed", 2, &OURS).await;
+
+    // The successor is rejected, so it resumes nothing.
+    let successor = old.submit_resize(7, "m6i.nonesuch", Some(old.rig.update)).await;
+    successor.expect(2 * MINUTE, "rejected", 1, &OURS).await;
+
+    // The old update has ended, so this one is not its successor.
+    let later = old.submit_resize(8, "m6i.xlarge", Some(old.rig.update)).await;
+    later.expect(5 * MINUTE, "completed", 2, &OURS).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_lift_is_undone_without_a_quorum_and_recorded_afterwards() {
+    // The worker's access to the group, and the seconds from the loss of the quorum to the lift.
     let cases = [
         (GroupAccess::Suspend, 0),
         (GroupAccess::Suspend, 1),
@@ -84,6 +97,7 @@ async fn a_lift_is_undone_without_a_quorum_and_recorded_afterwards() {
         let resize = Resize::start(access, |w| suspend(w, if may_suspend { &[] } else { &BY_OWNER })).await;
         let world = &resize.rig.world;
 
+        // The other follower dies while the first is stopped. The voters' indices add up to 3.
         let stopped = world.until(|w| (0..3).find(|n| w.instance_state(*n) != InstanceState::Running)).await;
         let killed = world.with(|w| 3 - stopped - w.leader().unwrap());
         world.with(|w| w.shutdown(killed));
@@ -96,14 +110,18 @@ async fn a_lift_is_undone_without_a_quorum_and_recorded_afterwards() {
             continue;
         }
 
-        let found = world.with(|w| (w.terminated_by_groups().to_vec(), w.live(stopped), group(w).suspended.len()));
-        assert_eq!(found, (vec![], true, OURS.len()), "lifted after {lifted_after} s");
+        let context = format!("lifted after {lifted_after} s");
+        let terminated = world.with(|w| w.terminated_by_groups().to_vec());
+        assert!(terminated.is_empty(), "{context}: {terminated:?}");
+        assert!(world.with(|w| w.live(stopped)), "{context}");
+        assert_eq!(world.with(|w| group(w).suspended.len()), OURS.len(), "{context}");
 
         let stream = resize.rig.read().await;
         assert_eq!(stream.count("GroupSuspensionLifted"), 1, "{stream}");
         assert_eq!(stream.count("GroupSuspensionRestored"), 1, "{stream}");
         assert!(stream.lines().contains("groupSuspensionLifted"), "{stream}");
 
+        // Once every member is healthy, the end of the update resumes the group.
         world.with(|w| {
             w.reboot_instance(&w.instance_of(killed).clone()).unwrap();
             (0..4).for_each(|n| w.set_member_health(n, true));
@@ -118,9 +136,10 @@ async fn a_lift_is_undone_without_a_quorum_and_recorded_afterwards() {
 async fn a_successor_guards_the_suspension_while_it_waits_for_its_window() {
     let old = Resize::with_a_dead_follower().await;
     let world = &old.rig.world;
-    world.with(|w| w.stop_instances(&[w.instance_of((0..3).find(|n| !w.live(*n)).unwrap()).clone()]).unwrap());
+    world.with(|w| w.stop_instances(&[w.instance_of(dead_voter(w)).clone()]).unwrap());
+
     let window = Some(Window { cron: "0 2 * * SAT".into(), minutes: 60, time_zone: "UTC".into() });
-    let new = old.then_with(7, UpdateRequested { window, ..old.successor() }).await;
+    let new = old.submit_next(7, UpdateRequested { window, ..old.successor() }).await;
     new.rig.until("UpdatePlanned", 1).await;
     sleep(MINUTE).await;
 
@@ -143,13 +162,13 @@ async fn what_is_still_suspended_is_adopted_through_unplanned_updates() {
     let mut last = Resize::with_a_dead_follower().await;
     for number in [7, 8] {
         let not_before = Some(last.rig.clock.wall() + 600 * MINUTE);
-        last = last.then_with(number, UpdateRequested { not_before, ..last.successor() }).await;
+        last = last.submit_next(number, UpdateRequested { not_before, ..last.successor() }).await;
         sleep(MINUTE / 2).await;
     }
 
     // The owner resumes one process before the plan, and has a reason of their own to suspend it afterwards.
     last.rig.world.with(|w| group(w).suspended.remove("InstanceRefresh"));
-    let last = last.then_with(9, last.successor()).await;
+    let last = last.submit_next(9, last.successor()).await;
     last.rig.until("UpdatePlanned", 1).await;
     last.rig.world.with(|w| group(w).suspended.insert("InstanceRefresh".into()));
     last.expect(5 * MINUTE, "completed", 2, &["AZRebalance", "InstanceRefresh"]).await;
@@ -161,11 +180,13 @@ async fn the_end_waits_for_no_replica_that_was_left_out_unless_it_is_back() {
         let resize = Resize::start(GroupAccess::Suspend, |_| ()).await;
         let rig = &resize.rig;
 
+        // The replica dies after its update, and a retry continues without it.
         rig.until("InstanceStopRequested", 2).await;
         rig.world.with(|w| w.shutdown(3));
         rig.until("UpdateParked", 1).await;
         resize.retry().await;
         rig.until("InstanceStopRequested", 3).await;
+
         if is_back {
             rig.world.with(|w| w.reboot_instance(&w.instance_of(3).clone()).unwrap());
         }
@@ -190,7 +211,8 @@ async fn a_cancelled_update_without_a_node_says_that_it_waits_for_its_group() {
         details += &esdb_rollout_views::why::why(rig.update, stream.state(), rig.clock.wall()).unwrap().detail;
         sleep(SECOND).await;
     }
-    assert!(details.contains(GROUP) && !details.contains("current node"), "{details}");
+    assert!(details.contains(GROUP), "{details}");
+    assert!(!details.contains("current node"), "{details}");
 }
 
 /// A scavenge's preflight checks do not need the group.

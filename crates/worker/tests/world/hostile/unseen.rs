@@ -28,11 +28,14 @@ pub fn look(history: &[Recorded], state: &State, reported: Option<InstanceState>
     let seen = |member: &PlannedMember, reported| {
         let instance = instance::instance(member.instance.clone(), member.old_type.clone(), reported);
         let first = InstanceSeen::first(instance, now);
+        // EC2 has reported this state often enough to confirm it.
         (member.instance.clone(), InstanceSeen { state_since: Moment::default(), times: 3, ..first })
     };
 
-    let instances: BTreeMap<InstanceId, InstanceSeen> =
-        reported.map(|reported| members.clone().map(|m| seen(m, reported)).collect()).unwrap_or_default();
+    let instances: BTreeMap<InstanceId, InstanceSeen> = match reported {
+        Some(reported) => members.clone().map(|member| seen(member, reported)).collect(),
+        None => BTreeMap::new(),
+    };
     let watch = ClusterWatch::new(members.map(|m| m.node.clone()));
     let observed = Observed {
         me: state.holder.as_ref().map_or(Incarnation(Uuid::nil()), |h| h.incarnation),

@@ -3,6 +3,7 @@
 
 use super::*;
 
+/// Denies an EC2 action to the worker.
 fn deny(w: &mut World, action: &str) {
     w.facts_mut().denied.insert(action.into());
 }
@@ -24,10 +25,10 @@ fn in_a_week(s: &mut Scenario, extra: serde_json::Value) {
     s.world = |w| instance(w).events = vec![event("2026-01-08T12:00:00Z", "")];
 }
 
-fn without_data_of(ahead: i64, mut view: View) -> View {
+fn replica_behind_by(bytes: i64, mut view: View) -> View {
     the_replica(&mut view, |m| {
-        m.writer -= ahead;
-        m.last_commit -= ahead;
+        m.writer -= bytes;
+        m.last_commit -= bytes;
     });
     view
 }
@@ -35,24 +36,29 @@ fn without_data_of(ahead: i64, mut view: View) -> View {
 /// Makes every voter claim to be the leader.
 fn two_leaders(mut view: View) -> View {
     let server = view.server.clone();
-    let own = view.members.iter_mut().find(|m| m.address == server && !m.is_read_only_replica);
-    own.into_iter().for_each(|m| m.state = NodeState::Leader);
+    let own_entry = view.members.iter_mut().find(|m| m.address == server && !m.is_read_only_replica);
+    if let Some(voter) = own_entry {
+        voter.state = NodeState::Leader;
+    }
     view
 }
 
+/// Makes every follower report a position near the start of the log.
 fn voters_behind(mut view: View) -> View {
-    let own = view.server.clone();
-    let mut followers = view.members.iter_mut().filter(|m| m.address == own && m.state == NodeState::Follower);
-    followers.by_ref().for_each(|m| {
-        m.writer = 1000;
-        m.last_commit = 1000;
-    });
+    for member in &mut view.members {
+        if member.address == view.server && member.state == NodeState::Follower {
+            member.writer = 1000;
+            member.last_commit = 1000;
+        }
+    }
     view
 }
 
 type Row = (&'static str, CheckOutcome, Severity, Mutation);
 
-/// Each row has a check, and a fault that only this check reports.
+/// Each row has a check's code, the outcome and severity of its finding, and a fault that only this check reports.
+/// Node 3 is the replica, `esdb-4`, whose instance is the one that `instance`, `of_instance` and `tag` alter. The
+/// clock starts on 2026-01-01.
 const TABLE: &[Row] = &[
     ("unknownNode", Failed, Refuse, |s| s.request.nodes = Some(vec!["esdb-1".into(), "esdb-9".into()])),
     ("priorityLeftLowered", Failed, Refuse, |s| {
@@ -79,7 +85,7 @@ const TABLE: &[Row] = &[
         s.handle = |h| name(h, Some(Address::new("10.0.1.9", 2113)), "i-0000000000000000f")
     }),
     ("memberDown", Failed, Warn, |s| s.world = |w| w.freeze(3)),
-    ("notCaughtUp", Failed, Warn, |s| s.view = |v| without_data_of(5_000_000, v)),
+    ("notCaughtUp", Failed, Warn, |s| s.view = |v| replica_behind_by(5_000_000, v)),
     ("leaderNotAgreed", Failed, Refuse, |s| s.view = two_leaders),
     ("mixedVersions", Failed, Warn, |s| {
         s.view = |mut v| {
@@ -385,9 +391,11 @@ const ELSEWHERE: &[(&str, &str)] = &[
 fn documented_checks(page: &str) -> Vec<(String, &str, &str)> {
     let mut checks = Vec::new();
     for (heading, body) in page.split("\n## ").skip(1).filter_map(|section| section.split_once('\n')) {
+        // An item has the form "- `code`, `code` (severity): description".
         for (label, _) in body.lines().filter_map(|line| line.strip_prefix("- ")?.split_once(": ")) {
             let severity = label.rsplit('`').next().unwrap().trim();
-            checks.extend(label.split('`').skip(1).step_by(2).map(|code| (heading.to_owned(), code, severity)));
+            let codes = label.split('`').skip(1).step_by(2);
+            checks.extend(codes.map(|code| (heading.to_owned(), code, severity)));
         }
     }
     checks
@@ -397,6 +405,7 @@ fn documented_checks(page: &str) -> Vec<(String, &str, &str)> {
 fn the_checks_page_matches_the_catalogue_and_checks_tested_elsewhere_exist() {
     let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     let page = std::fs::read_to_string(root.join("docs/reference/checks.md")).unwrap();
+
     let mut documented = documented_checks(&page);
     for check in CATALOGUE {
         let severity = match check.severity {
@@ -406,8 +415,8 @@ fn the_checks_page_matches_the_catalogue_and_checks_tested_elsewhere_exist() {
             Severity::Info => "(note)",
         };
         let entry = (check.theme.to_string(), check.code, severity);
-        let found = documented.iter().position(|documented| *documented == entry);
-        documented.remove(found.unwrap_or_else(|| panic!("docs/reference/checks.md lacks {entry:?}")));
+        let position = documented.iter().position(|documented| *documented == entry);
+        documented.remove(position.unwrap_or_else(|| panic!("docs/reference/checks.md lacks {entry:?}")));
     }
     assert!(documented.is_empty(), "docs/reference/checks.md has stale entries: {documented:?}");
 
@@ -418,9 +427,10 @@ fn the_checks_page_matches_the_catalogue_and_checks_tested_elsewhere_exist() {
 
     let codes: BTreeSet<&str> = CATALOGUE.iter().map(|c| c.code).collect();
     assert_eq!(codes.len(), CATALOGUE.len(), "codes are unique");
-    let held: BTreeSet<&str> = CATALOGUE.iter().map(|c| c.holds).collect();
-    assert_eq!(held.len(), CATALOGUE.len(), "pass messages are unique");
-    assert!(CATALOGUE.iter().all(|c| !c.again || c.severity == Refuse), "only rejecting checks are repeated");
+    let pass_messages: BTreeSet<&str> = CATALOGUE.iter().map(|c| c.holds).collect();
+    assert_eq!(pass_messages.len(), CATALOGUE.len(), "pass messages are unique");
+    let mut repeated = CATALOGUE.iter().filter(|c| c.again);
+    assert!(repeated.all(|c| c.severity == Refuse), "only rejecting checks are repeated");
 }
 
 /// Returns the source address that this machine would use for outgoing traffic.
@@ -433,82 +443,136 @@ fn own_address() -> Address {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
-    let found = Scenario::healthy().assess().await;
-    assert_eq!(findings(&found), Vec::<&PlannedCheck>::new());
-    assert_eq!((found.missing.as_slice(), found.reasons.as_slice()), (&[][..], &[][..]));
-    let passed: BTreeSet<&str> =
-        found.checks.iter().filter(|c| c.outcome == Some(CheckOutcome::Passed)).map(|c| c.code.as_str()).collect();
-    assert_well_formed(&found, "the healthy scenario");
+    let healthy = Scenario::healthy().assess().await;
+    assert_nothing_objects(&healthy);
+    assert_describes_the_healthy_cluster(&healthy);
 
-    let protection = found.checks.iter().find(|c| c.code == "stopProtection").unwrap();
-    assert!(protection.found.starts_with("esdb-1, esdb-2, esdb-3, esdb-4: "), "{protection:?}");
-    assert!(found.checks.iter().any(|c| c.code == "terminateOnShutdown" && c.found.ends_with("esdb-4: stop")));
+    assert_an_unreported_disk_is_only_a_note().await;
+    for (n, row) in TABLE.iter().enumerate() {
+        assert_only_its_check_reports(n, row).await;
+    }
+    for (codes, mutate) in TOGETHER {
+        assert_exactly_these_checks_report(codes, *mutate).await;
+    }
+
+    assert_every_check_is_tested(&healthy);
+}
+
+fn passed_codes(assessment: &Assessment) -> BTreeSet<&str> {
+    assessment.checks.iter().filter(|c| c.outcome == Some(CheckOutcome::Passed)).map(|c| c.code.as_str()).collect()
+}
+
+fn finding_codes(assessment: &Assessment) -> BTreeSet<&str> {
+    findings(assessment).iter().map(|c| c.code.as_str()).collect()
+}
+
+fn assert_nothing_objects(healthy: &Assessment) {
+    assert_eq!(findings(healthy), Vec::<&PlannedCheck>::new());
+    assert!(healthy.missing.is_empty(), "{:?}", healthy.missing);
+    assert!(healthy.reasons.is_empty(), "{:?}", healthy.reasons);
+    assert_well_formed(healthy, "the healthy scenario");
+
+    let passed = passed_codes(healthy);
     for code in DISCOVERY_CHECKS {
         assert!(passed.contains(code), "{code} passes in the healthy scenario");
     }
+}
 
-    let reported: Vec<&str> =
-        found.checks.iter().filter(|c| c.severity == Some(Severity::Info)).map(|c| &*c.code).collect();
-    assert_eq!(reported, ["diskUnknown", "restartPolicy", "vcpuQuota", "exposure"]);
-    assert!(found.checks.iter().all(|c| c.code != "diskUnknown" || c.node.is_none()), "{:?}", found.checks);
+fn assert_describes_the_healthy_cluster(healthy: &Assessment) {
+    let checks = &healthy.checks;
+    let protection = checks.iter().find(|c| c.code == "stopProtection").unwrap();
+    assert!(protection.found.starts_with("esdb-1, esdb-2, esdb-3, esdb-4: "), "{protection:?}");
+    assert!(checks.iter().any(|c| c.code == "terminateOnShutdown" && c.found.ends_with("esdb-4: stop")));
 
-    let silent = Scenario { world: |w| w.hide_disk(3), ..Scenario::healthy() }.assess().await;
-    let unreported = silent.checks.iter().find(|c| c.code == "diskUnknown" && c.outcome == Some(Unknown));
-    let unreported = unreported.map(|c| (c.severity, c.found.as_str()));
-    assert_eq!(unreported, Some((Some(Severity::Info), "the server does not report its database disk")));
-    assert!(silent.warnings().next().is_none() && silent.reasons.is_empty(), "the finding is only informational");
-    let elections: Vec<u32> = found.steps.iter().map(|s| s.elections).collect();
+    let notes: Vec<&str> = checks.iter().filter(|c| c.severity == Some(Severity::Info)).map(|c| &*c.code).collect();
+    assert_eq!(notes, ["diskUnknown", "restartPolicy", "vcpuQuota", "exposure"]);
+    assert!(checks.iter().filter(|c| c.code == "diskUnknown").all(|c| c.node.is_none()), "{checks:?}");
+
+    // Only the leader, which goes last, needs an election.
+    let elections: Vec<u32> = healthy.steps.iter().map(|step| step.elections).collect();
     assert_eq!(elections, [0, 0, 0, 1]);
+}
 
-    for (n, (code, outcome, severity, mutate)) in TABLE.iter().enumerate() {
-        let mut scenario = Scenario::healthy();
-        mutate(&mut scenario);
-        if *code == "ownMachine" && scenario.config.addresses[3].host == "127.0.0.1" {
+async fn assert_an_unreported_disk_is_only_a_note() {
+    let assessment = Scenario { world: |w| w.hide_disk(3), ..Scenario::healthy() }.assess().await;
+
+    let note = assessment.checks.iter().find(|c| c.code == "diskUnknown" && c.outcome == Some(Unknown)).unwrap();
+    assert_eq!(note.severity, Some(Severity::Info));
+    assert_eq!(note.found, "the server does not report its database disk");
+    assert!(assessment.warnings().next().is_none(), "the finding is only informational");
+    assert!(assessment.reasons.is_empty(), "the finding is only informational");
+}
+
+/// The checks that may report the fault of a row for the check `code`.
+fn allowed_findings(code: &str) -> BTreeSet<&str> {
+    match code {
+        // A node whose instance is stopped is down.
+        "instanceState" => ["instanceState", "memberDown", "licensedMachineChanges"].into(),
+        // A node that claims to be the leader does not count as a caught-up follower.
+        "leaderNotAgreed" => ["leaderNotAgreed", "notCaughtUp", "quorumMargin"].into(),
+        // A frozen node reports neither its options, its license nor its scavenges.
+        "memberDown" => ["memberDown", "inMemoryDatabase", "licensedMachineChanges", "scavengeRunning"].into(),
+        // An overloaded leader replicates late. One row advances only the world's clock.
+        "typeTooSmall" => ["typeTooSmall", "notCaughtUp", "quorumMargin", "clockDiffers"].into(),
+        code => [code].into(),
+    }
+}
+
+/// Checks row `n` of [`TABLE`].
+async fn assert_only_its_check_reports(n: usize, row: &Row) {
+    let (code, outcome, severity, mutate) = *row;
+    let mut scenario = Scenario::healthy();
+    mutate(&mut scenario);
+    if code == "ownMachine" && scenario.config.addresses[3].host == "127.0.0.1" {
+        // This machine has no route, see `own_address`.
+        return;
+    }
+
+    let assessment = scenario.assess().await;
+    let findings = findings(&assessment);
+    let codes = finding_codes(&assessment);
+    assert!(codes.contains(code), "{code}: {findings:#?}");
+    assert!(codes.is_subset(&allowed_findings(code)), "{code}: {findings:#?}");
+
+    let finding = findings.iter().find(|c| c.code == code).unwrap();
+    assert_eq!(finding.outcome, Some(outcome), "{code}, row {n}: {finding:?}");
+    assert_eq!(finding.severity, Some(severity), "{code}, row {n}: {finding:?}");
+    assert_well_formed(&assessment, code);
+
+    let is_refused = assessment.reasons.iter().any(|reason| reason.code == code);
+    let is_warning = assessment.warnings().any(|c| c.code == code);
+    assert_eq!(is_refused, severity == Refuse, "{code}: {:?}", assessment.reasons);
+    assert_eq!(is_warning, severity == Warn, "{code}");
+}
+
+/// Checks a row of [`TOGETHER`].
+async fn assert_exactly_these_checks_report(codes: &[&str], mutate: Mutation) {
+    let mut scenario = Scenario::healthy();
+    mutate(&mut scenario);
+
+    let assessment = scenario.assess().await;
+    assert_eq!(finding_codes(&assessment), codes.iter().copied().collect(), "{:#?}", findings(&assessment));
+}
+
+/// Every check in the catalogue fails in some test, and every unconditional check passes in the healthy scenario.
+fn assert_every_check_is_tested(healthy: &Assessment) {
+    const NOTES: [&str; 3] = ["diskUnknown", "restartPolicy", "exposure"];
+    const NEED_A_REQUEST_FIELD: [&str; 4] = ["unknownNode", "priorityLeftLowered", "planDigestDiffers", "rebootDenied"];
+
+    let passed = passed_codes(healthy);
+    for code in CATALOGUE.iter().map(|check| check.code) {
+        let is_tested_elsewhere = ELSEWHERE.iter().any(|(tested, _)| *tested == code);
+        if is_tested_elsewhere || NOTES.contains(&code) {
             continue;
         }
 
-        let found = scenario.assess().await;
-        let findings = findings(&found);
-        let codes: BTreeSet<&str> = findings.iter().map(|c| c.code.as_str()).collect();
+        let fails_alone = TABLE.iter().any(|(tested, ..)| *tested == code);
+        let fails_with_others = TOGETHER.iter().any(|(tested, _)| tested.contains(&code));
+        assert!(fails_alone || fails_with_others, "{code}");
 
-        let allowed: BTreeSet<&str> = match *code {
-            // A node whose instance is stopped is down.
-            "instanceState" => ["instanceState", "memberDown", "licensedMachineChanges"].into(),
-            // A node that claims to be the leader does not count as a caught-up follower.
-            "leaderNotAgreed" => ["leaderNotAgreed", "notCaughtUp", "quorumMargin"].into(),
-            // A frozen node reports neither its options, its license nor its scavenges.
-            "memberDown" => ["memberDown", "inMemoryDatabase", "licensedMachineChanges", "scavengeRunning"].into(),
-            // An overloaded leader replicates late. One row advances only the world's clock.
-            "typeTooSmall" => ["typeTooSmall", "notCaughtUp", "quorumMargin", "clockDiffers"].into(),
-            code => [code].into(),
-        };
-        assert!(codes.contains(code) && codes.is_subset(&allowed), "{code}: {findings:#?}");
-
-        let of_it = findings.iter().find(|c| c.code == *code).unwrap();
-        assert_eq!(of_it.outcome, Some(*outcome), "{code}, row {n}: {of_it:?}");
-        assert_eq!(of_it.severity, Some(*severity), "{code}, row {n}: {of_it:?}");
-        assert_well_formed(&found, code);
-        assert_eq!(found.reasons.iter().any(|r| r.code == *code), *severity == Refuse, "{code}: {:?}", found.reasons);
-        assert_eq!(found.warnings().any(|c| c.code == *code), *severity == Warn, "{code}");
-    }
-
-    for (wanted, mutate) in TOGETHER {
-        let mut scenario = Scenario::healthy();
-        mutate(&mut scenario);
-        let found = scenario.assess().await;
-        let codes: BTreeSet<&str> = findings(&found).iter().map(|c| c.code.as_str()).collect();
-        assert_eq!(codes, wanted.iter().copied().collect(), "{:#?}", findings(&found));
-    }
-
-    // Every check in the catalogue fails in some test, and every unconditional check passes in the healthy scenario.
-    let info = ["diskUnknown", "restartPolicy", "exposure"];
-    for check in CATALOGUE {
-        let rows = TABLE.iter().map(|r| r.0).chain(TOGETHER.iter().flat_map(|r| r.0.iter().copied()));
-        let elsewhere = ELSEWHERE.iter().any(|(code, _)| *code == check.code);
-        assert!(rows.clone().any(|c| c == check.code) || elsewhere || info.contains(&check.code), "{}", check.code);
-        let request = ["unknownNode", "priorityLeftLowered", "planDigestDiffers", "rebootDenied"];
-        let asked = elsewhere || request.contains(&check.code) || info.contains(&check.code);
-        assert!(passed.contains(check.code) || asked, "{} passes in the healthy scenario", check.code);
+        if !NEED_A_REQUEST_FIELD.contains(&code) {
+            assert!(passed.contains(code), "{code} passes in the healthy scenario");
+        }
     }
 }
 
@@ -569,7 +633,10 @@ async fn harmless_variants_pass_every_check() {
             s.handle = |h| {
                 let inner = h.fleet.clone();
                 let asked = Arc::default();
-                let of_present = |n| (n < 3).then(|| Err(failed("DescribeInstanceTypes", "RequestLimitExceeded")));
+                let of_present = |lookup| match lookup {
+                    0..3 => Some(Err(failed("DescribeInstanceTypes", "RequestLimitExceeded"))),
+                    _ => None,
+                };
                 h.fleet = Arc::new(ScriptedEc2 { of_present, ..ScriptedEc2::new(inner, asked) });
             };
         },
@@ -669,8 +736,8 @@ async fn harmless_variants_pass_every_check() {
     for (n, mutate) in table.iter().enumerate() {
         let mut scenario = Scenario::healthy();
         mutate(&mut scenario);
-        let found = scenario.assess().await;
-        assert_eq!(findings(&found), Vec::<&PlannedCheck>::new(), "variant {n}");
+        let assessment = scenario.assess().await;
+        assert_eq!(findings(&assessment), Vec::<&PlannedCheck>::new(), "variant {n}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! The plan digest hashes reworded findings in their released wording, so that a released digest still matches.
 
+use esdb_rollout_core::update::event::UpdatePlanned;
 use sha2::{Digest, Sha256};
 
 use super::*;
@@ -129,6 +130,20 @@ const RELEASED: &[(Mutation, &str)] = &[
     ),
 ];
 
+/// Computes the digest of a plan for `esdb-4` as the release did, from the released text of its findings.
+fn released_digest(operation: &str, plan: &UpdatePlanned, findings: &str) -> String {
+    let mut lines = vec![operation.to_owned()];
+    lines.extend(plan.members.iter().map(|m| {
+        let version = m.version.as_deref().unwrap_or("-");
+        format!("{} {} {} {} {} {} {version}", m.node, m.address, m.role, m.instance, m.old_type, m.new_type)
+    }));
+    lines.push(plan.order[0].to_string());
+    lines.push(findings.replace("{id}", plan.members[3].instance.as_str()));
+
+    let hash = Sha256::digest(lines.join("\n") + "\n");
+    hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn reworded_findings_keep_their_released_digest() {
     let mut different = Vec::new();
@@ -139,15 +154,7 @@ async fn reworded_findings_keep_their_released_digest() {
         let operation = if scenario.request.target_instance_type.is_some() { "type" } else { "restart" };
         let plan = scenario.assess().await.plan.expect("a plan");
 
-        let mut hashed = vec![operation.to_owned()];
-        hashed.extend(plan.members.iter().map(|m| {
-            let version = m.version.as_deref().unwrap_or("-");
-            format!("{} {} {} {} {} {} {version}", m.node, m.address, m.role, m.instance, m.old_type, m.new_type)
-        }));
-        hashed.push(plan.order[0].to_string());
-        hashed.push(findings.replace("{id}", plan.members[3].instance.as_str()));
-        let hash = Sha256::digest(hashed.join("\n") + "\n");
-        if plan.digest != hash[..8].iter().map(|byte| format!("{byte:02x}")).collect::<String>() {
+        if plan.digest != released_digest(operation, &plan, findings) {
             let failed = plan.checks.iter().filter(|check| check.outcome == Some(Failed));
             different.push((findings, failed.map(|check| check.found.clone()).collect::<Vec<_>>()));
         }
@@ -164,7 +171,8 @@ async fn only_lasting_findings_change_the_digest() {
         scenario.assess().await.plan.expect("a plan").digest
     };
     let healthy = digest(|_| {}).await;
-    assert_eq!(healthy, digest(|s| s.world = |w| _ = w.facts_mut().scavenges.insert(3, "9cd55be2".into())).await);
+    let scavenging = digest(|s| s.world = |w| _ = w.facts_mut().scavenges.insert(3, "9cd55be2".into())).await;
+    assert_eq!(healthy, scavenging);
 
     let one = digest(|s| s.world = |w| instance(w).auto_scaling_group = Some("one".into())).await;
     let other = digest(|s| s.world = |w| instance(w).auto_scaling_group = Some("other".into())).await;
@@ -198,37 +206,41 @@ async fn estimates_use_past_updates_and_the_digest_is_stable_until_the_cluster_c
         async move { preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment }
     };
     let exposure = |checks: &[PlannedCheck]| checks.iter().find(|c| c.code == "exposure").unwrap().outcome;
+
     assert_eq!(exposure(&assess(request("m6i.xlarge")).await.checks), Some(CheckOutcome::Unknown), "no past updates");
 
+    // After an update, each node's estimate is the time that it took then.
     let stream = rig.run_to_end(request("r6i.large"), Duration::from_secs(3600)).await.assert_completed();
-    let found = assess(request("m6i.xlarge")).await;
-    assert_eq!(exposure(&found.checks), Some(CheckOutcome::Passed), "{:?}", found.checks);
+    let assessment = assess(request("m6i.xlarge")).await;
+    assert_eq!(exposure(&assessment.checks), Some(CheckOutcome::Passed), "{:?}", assessment.checks);
 
-    for step in &found.steps {
+    for step in &assessment.steps {
         let phases = &stream.state().phases[&step.node];
-        let was = phases.stop + phases.modify + phases.start + phases.rejoin + phases.catch_up;
-        assert!((step.out_of_service.unwrap() - was).abs() < 0.01, "{step:?}");
-        assert!(was > 7.0, "the world takes 7 s to stop and start");
+        let measured = phases.stop + phases.modify + phases.start + phases.rejoin + phases.catch_up;
+        assert!((step.out_of_service.unwrap() - measured).abs() < 0.01, "{step:?}");
+        assert!(measured > 7.0, "the world takes 7 s to stop and start");
     }
 
-    let plan = found.plan.unwrap();
-    let each = found.steps.iter().filter_map(|step| step.out_of_service).sum::<f64>() / found.steps.len() as f64;
-    assert!((foretold(&plan).unwrap() - each).abs() < 1.0, "the plan records the estimate: {each}");
+    let plan = assessment.plan.unwrap();
+    let mean_estimate =
+        assessment.steps.iter().filter_map(|step| step.out_of_service).sum::<f64>() / assessment.steps.len() as f64;
+    assert!((foretold(&plan).unwrap() - mean_estimate).abs() < 1.0, "the plan records the estimate: {mean_estimate}");
 
     let digest = plan.digest;
     tokio::time::sleep(Duration::from_secs(600)).await;
-    let mut wanted = request("m6i.xlarge");
-    wanted.plan_digest = Some(digest.clone());
-    assert_eq!(assess(wanted.clone()).await.reasons, vec![], "the digest excludes lag and time");
+    let mut reviewed_request = request("m6i.xlarge");
+    reviewed_request.plan_digest = Some(digest.clone());
+    assert_eq!(assess(reviewed_request.clone()).await.reasons, vec![], "the digest excludes lag and time");
 
+    // A new lasting finding changes the digest.
     rig.world.with(|w| of_instance(w).placement_group = Some("near".into()));
-    let found = assess(wanted.clone()).await;
-    assert_eq!(found.reasons[0].code, "planDigestDiffers");
-    assert!(found.reasons[0].found.contains(&digest));
+    let assessment = assess(reviewed_request.clone()).await;
+    assert_eq!(assessment.reasons[0].code, "planDigestDiffers");
+    assert!(assessment.reasons[0].found.contains(&digest));
 
     // The worker also rejects the stale digest.
     let next = Rig { update: UpdateId(Uuid::from_u128(78)), ..rig.share() };
-    let next_stream = next.run_to_end_as(2, wanted, Duration::from_secs(600)).await;
+    let next_stream = next.run_to_end_as(2, reviewed_request, Duration::from_secs(600)).await;
     let end = next_stream.expect_rejected();
     assert_eq!(end.reasons[0].code, "planDigestDiffers");
 }

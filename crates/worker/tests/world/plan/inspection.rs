@@ -1,5 +1,7 @@
 //! What the plan makes of EC2's inspection of the instances.
 
+use std::ops::RangeInclusive;
+
 use super::*;
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -16,15 +18,16 @@ async fn every_kms_key_of_a_nodes_volumes_is_listed() {
             v.throughput = None;
         });
     };
-    let found = scenario.assess().await;
-    let [check] = findings(&found)[..] else { panic!("{:?}", findings(&found)) };
+
+    let assessment = scenario.assess().await;
+    let [check] = findings(&assessment)[..] else { panic!("{:?}", findings(&assessment)) };
     assert_eq!(check.found, "volumes are encrypted: vol-2 with key/a, vol-1 and vol-4 with key/b");
 
     let remedy = check.remedy.as_deref().unwrap();
     let page = include_str!("../../../../../docs/how-to/aws-permissions.md");
     assert!(remedy.contains("docs/how-to/aws-permissions.md"), "{remedy}");
-    for right in ["CreateGrant", "Decrypt", "DescribeKey", "GenerateDataKeyWithoutPlaintext", "ReEncrypt*"] {
-        assert!(page.contains(&format!("kms:{right}")), "{right}");
+    for permission in ["CreateGrant", "Decrypt", "DescribeKey", "GenerateDataKeyWithoutPlaintext", "ReEncrypt*"] {
+        assert!(page.contains(&format!("kms:{permission}")), "{permission}");
     }
 }
 
@@ -39,61 +42,53 @@ async fn a_throttled_inspection_is_retried_then_unknown_and_a_denied_one_rejects
         i.volumes = Some(Err(error("DescribeVolumes")));
         i.rights.insert(IamAction::Stop, error("StopInstances").into());
     }
-    type Script = fn(u32, &mut Inspection);
 
-    let table: [(Script, &[&str], &str); 4] = [
+    /// Alters the result of the inspection with this number, counted from zero.
+    type Script = fn(u32, &mut Inspection);
+    let throttled_once: Script = |number, i| {
+        if number == 0 {
+            throttled(i)
+        }
+    };
+    let always_throttled: Script = |_, i| throttled(i);
+    let stop_denied: Script =
+        |_, i| _ = i.rights.insert(IamAction::Stop, error("StopInstances", "AccessDenied").into());
+    let token_expired: Script =
+        |_, i| _ = i.rights.insert(IamAction::Start, error("StartInstances", "ExpiredToken").into());
+
+    // The script, the checks that do not pass, the end of the update, and the number of inspections.
+    let table: [(Script, &[&str], &str, RangeInclusive<u32>); 4] = [
+        // The plan takes two inspections, and each node but the first takes one.
+        (throttled_once, &[], "completed", 5..=5),
         (
-            |n, i| {
-                if n == 0 {
-                    throttled(i)
-                }
-            },
-            &[],
-            "completed",
-        ),
-        (
-            |_, i| throttled(i),
+            always_throttled,
             &["stopProtection", "scheduledEvent", "encryptedVolumes", "ebsIopsShrink", "stopDenied"],
             "completed",
+            11..=u32::MAX,
         ),
-        (
-            |_, i| _ = i.rights.insert(IamAction::Stop, error("StopInstances", "AccessDenied").into()),
-            &["stopDenied"],
-            "rejected",
-        ),
-        (
-            |_, i| _ = i.rights.insert(IamAction::Start, error("StartInstances", "ExpiredToken").into()),
-            &["startDenied"],
-            "rejected",
-        ),
+        (stop_denied, &["stopDenied"], "rejected", 1..=1),
+        (token_expired, &["startDenied"], "rejected", 1..=1),
     ];
 
-    for (script, objects, end) in table {
+    for (script, expected_codes, end, expected_inspections) in table {
         let rig = Rig::new(healthy());
         let asked = Arc::new(AtomicU32::new(0));
         let scripted = Arc::new(ScriptedEc2 { script, ..ScriptedEc2::new(rig.fleet.clone(), asked.clone()) });
         let rig = Rig { fleet: scripted, ..rig.share() };
-        let stream = rig.run_to_end(request("r6i.large"), Duration::from_secs(3600)).await;
-        let codes = |codes: Vec<&str>| codes.into_iter().map(str::to_owned).collect::<BTreeSet<_>>();
+        let stream = rig.run_to_end(request("r6i.large"), Duration::from_secs(3600)).await.assert_verdict(end);
 
-        let found = match &stream.state().end {
-            Some(End::Completed(_)) if end == "completed" => {
-                let plan = stream.state().plan.as_ref().unwrap();
-                let objects =
-                    |c: &&PlannedCheck| c.outcome != Some(CheckOutcome::Passed) && c.severity != Some(Severity::Info);
-                assert!(plan.checks.iter().filter(objects).all(|c| c.outcome == Some(CheckOutcome::Unknown)));
-                codes(plan.checks.iter().filter(objects).map(|c| c.code.as_str()).collect())
-            }
-            Some(End::Rejected(e)) if end == "rejected" => codes(e.reasons.iter().map(|r| r.code.as_str()).collect()),
-            _ => panic!("{stream}"),
+        let codes: BTreeSet<&str> = if end == "completed" {
+            let checks = &stream.state().plan.as_ref().unwrap().checks;
+            let is_finding =
+                |c: &&PlannedCheck| c.outcome != Some(CheckOutcome::Passed) && c.severity != Some(Severity::Info);
+            assert!(checks.iter().filter(is_finding).all(|c| c.outcome == Some(CheckOutcome::Unknown)));
+            checks.iter().filter(is_finding).map(|c| c.code.as_str()).collect()
+        } else {
+            stream.expect_rejected().reasons.iter().map(|reason| reason.code.as_str()).collect()
         };
-        assert_eq!(found, codes(objects.to_vec()));
+        assert_eq!(codes, expected_codes.iter().copied().collect());
 
-        let again = asked.load(SeqCst);
-        assert!(
-            // One retry for the plan, and one inspection for each node but the first.
-            if objects.len() > 1 { again > 10 } else { again == if end == "completed" { 5 } else { 1 } },
-            "{again}"
-        );
+        let inspections = asked.load(SeqCst);
+        assert!(expected_inspections.contains(&inspections), "{inspections}");
     }
 }

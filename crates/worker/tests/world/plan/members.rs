@@ -6,13 +6,14 @@ use super::*;
 async fn member_checks_are_omitted_if_no_node_responds() {
     let mut scenario = Scenario::healthy();
     scenario.world = |w| (0..4).for_each(|n| w.freeze(n));
-    let found = scenario.assess().await;
-    let of_survey: Vec<&str> =
-        found.checks.iter().map(|c| c.code.as_str()).filter(|c| DISCOVERY_CHECKS.contains(c)).collect();
-    assert_eq!(of_survey, Vec::<&str>::new());
-    assert_eq!(findings(&found), Vec::<&PlannedCheck>::new());
-    assert!(found.checks.iter().all(|c| c.code != "leaderNotAgreed"), "{:?}", found.checks);
-    assert!(found.plan.is_none() && !found.missing.is_empty(), "{found:?}");
+    let assessment = scenario.assess().await;
+    let discovery_checks: Vec<&str> =
+        assessment.checks.iter().map(|c| c.code.as_str()).filter(|c| DISCOVERY_CHECKS.contains(c)).collect();
+    assert_eq!(discovery_checks, Vec::<&str>::new());
+    assert_eq!(findings(&assessment), Vec::<&PlannedCheck>::new());
+    assert!(assessment.checks.iter().all(|c| c.code != "leaderNotAgreed"), "{:?}", assessment.checks);
+    assert!(assessment.plan.is_none(), "{assessment:?}");
+    assert!(!assessment.missing.is_empty(), "{assessment:?}");
 }
 
 /// A discovery failure is reported once.
@@ -22,47 +23,49 @@ async fn other_checks_still_run_after_a_discovery_failure() {
     scenario.handle = |h| {
         let seeds = h.seeds.clone();
         // Swap the instances of two nodes.
-        for (n, of) in [(0, 1), (1, 0)] {
-            let instance = InstanceId(format!("i-{:017x}", 10 + of));
+        for (n, other) in [(0, 1), (1, 0)] {
+            // The simulator numbers its instances from 10.
+            let instance = InstanceId(format!("i-{:017x}", 10 + other));
             let mapping = NodeMapping { instance, address: Some(seeds[n].clone()), address_translated: false };
             h.nodes.insert(format!("n{n}").as_str().into(), mapping);
         }
     };
-    let found = scenario.assess().await;
-    assert_well_formed(&found, "two swapped instances");
+    let assessment = scenario.assess().await;
+    assert_well_formed(&assessment, "two swapped instances");
 
-    let refused: BTreeSet<&str> = found.reasons.iter().map(|r| r.code.as_str()).collect();
+    let refused: BTreeSet<&str> = assessment.reasons.iter().map(|r| r.code.as_str()).collect();
     assert_eq!(refused, ["instanceAddressDiffers"].into());
     let passed: Vec<&str> =
-        found.checks.iter().filter(|c| c.outcome == Some(CheckOutcome::Passed)).map(|c| c.code.as_str()).collect();
-    assert!(passed.contains(&"votersUnknown") && passed.contains(&"publicAddress"), "{passed:?}");
+        assessment.checks.iter().filter(|c| c.outcome == Some(CheckOutcome::Passed)).map(|c| c.code.as_str()).collect();
+    assert!(passed.contains(&"votersUnknown"), "{passed:?}");
+    assert!(passed.contains(&"publicAddress"), "{passed:?}");
     assert!(!passed.contains(&"instanceAddressDiffers"));
 }
 
 /// If the only voter is down, no node can report the leader. If any other node is down, the rest can.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn leader_agreement_is_checked_whenever_a_node_can_report_the_leader() {
-    let assess = |voters: usize, down: usize| async move {
+    let agreement = |voters: usize, world: fn(&mut World)| async move {
         let mut scenario = Scenario::healthy();
         scenario.config.voters = voters;
         scenario.config.replicas = 4 - voters;
         scenario.request.accept_downtime = Some(true);
-        scenario.world = match down {
-            0 => |w| w.freeze(0),
-            _ => |w| w.freeze(3),
-        };
-        let found = scenario.assess().await;
-        found.checks.into_iter().find(|c| c.code == "leaderNotAgreed").map(|c| c.found)
+        scenario.world = world;
+        let assessment = scenario.assess().await;
+        assessment.checks.into_iter().find(|c| c.code == "leaderNotAgreed").map(|c| c.found)
     };
+    let freeze_first_voter = |w: &mut World| w.freeze(0);
+    let freeze_replica = |w: &mut World| w.freeze(3);
 
-    assert_eq!(assess(1, 0).await, None);
-    assert_eq!(assess(1, 3).await.as_deref(), Some("all nodes agree on esdb-1"));
+    assert_eq!(agreement(1, freeze_first_voter).await, None);
+    assert_eq!(agreement(1, freeze_replica).await.as_deref(), Some("all nodes agree on esdb-1"));
 
-    let found = Scenario::healthy().assess().await;
-    let leader = found.plan.iter().flat_map(|p| &p.members).find(|m| m.role == Role::Leader).unwrap().node.clone();
-    let names = format!("all nodes agree on {leader}");
-    assert!(found.checks.iter().any(|c| c.code == "leaderNotAgreed" && c.found == names), "{:?}", found.checks);
-    assert_eq!(assess(3, 3).await, Some(names));
+    let assessment = Scenario::healthy().assess().await;
+    let leader = assessment.plan.iter().flat_map(|p| &p.members).find(|m| m.role == Role::Leader).unwrap().node.clone();
+    let agreed = format!("all nodes agree on {leader}");
+    let checks = &assessment.checks;
+    assert!(checks.iter().any(|c| c.code == "leaderNotAgreed" && c.found == agreed), "{checks:?}");
+    assert_eq!(agreement(3, freeze_replica).await, Some(agreed));
 }
 
 /// All nodes report a leader that is not a known member. Waiting cannot resolve that, so the check fails.
@@ -70,20 +73,21 @@ async fn leader_agreement_is_checked_whenever_a_node_can_report_the_leader() {
 async fn an_unknown_leader_fails_the_leader_agreement_check() {
     let mut scenario = Scenario::healthy();
     scenario.view = |view| {
-        let members = view.members.len();
+        let known_count = view.members.len();
         let mut view = a_newcomer(view);
-        for m in view.members.iter_mut().filter(|m| m.state == NodeState::Leader).take(members) {
-            m.state = NodeState::Follower;
+        for leader in view.members.iter_mut().filter(|m| m.state == NodeState::Leader).take(known_count) {
+            leader.state = NodeState::Follower;
         }
-        view.members[members..].iter_mut().for_each(|m| {
-            m.state = NodeState::Leader;
-            m.is_alive = true;
-        });
+        for newcomer in &mut view.members[known_count..] {
+            newcomer.state = NodeState::Leader;
+            newcomer.is_alive = true;
+        }
         view
     };
-    let found = scenario.assess().await;
-    let refused: Vec<&str> = found.reasons.iter().map(|r| r.code.as_str()).collect();
-    assert!(refused.contains(&"leaderNotAgreed"), "{refused:?} {:?}", found.missing);
+
+    let assessment = scenario.assess().await;
+    let refused: Vec<&str> = assessment.reasons.iter().map(|r| r.code.as_str()).collect();
+    assert!(refused.contains(&"leaderNotAgreed"), "{refused:?} {:?}", assessment.missing);
 }
 
 /// The only voter is stopped while it is the leader.
@@ -93,13 +97,13 @@ async fn a_single_voter_cluster_needs_no_election() {
     scenario.config.voters = 1;
     scenario.config.replicas = 3;
     scenario.request.accept_downtime = Some(true);
-    let found = scenario.assess().await;
-    assert_eq!(found.steps.iter().map(|s| s.elections).collect::<Vec<_>>(), [0; 4]);
+    let assessment = scenario.assess().await;
+    assert_eq!(assessment.steps.iter().map(|s| s.elections).collect::<Vec<_>>(), [0; 4]);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unhealthy_voter_fails_the_quorum_check_only_if_the_request_excludes_it() {
-    let mutate = |nodes: Option<Vec<&str>>| {
+    let with_a_frozen_follower = |nodes: Option<Vec<&str>>| {
         let mut scenario = Scenario::healthy();
         scenario.request.nodes = nodes.map(|n| n.into_iter().map(Into::into).collect());
         scenario.world = |w| {
@@ -108,13 +112,15 @@ async fn an_unhealthy_voter_fails_the_quorum_check_only_if_the_request_excludes_
         };
         scenario
     };
-    let found = mutate(None).assess().await;
-    assert_eq!(found.reasons, vec![]);
 
-    let down = found.warnings().find(|c| c.code == "memberDown").and_then(|c| c.node.clone()).expect("a node is down");
+    let assessment = with_a_frozen_follower(None).assess().await;
+    assert_eq!(assessment.reasons, vec![]);
+
+    let down =
+        assessment.warnings().find(|c| c.code == "memberDown").and_then(|c| c.node.clone()).expect("a node is down");
     let others: Vec<&str> = ["esdb-1", "esdb-2", "esdb-3"].into_iter().filter(|n| *n != down.as_str()).collect();
-    let found = mutate(Some(others)).assess().await;
-    assert_eq!(found.reasons.iter().map(|r| r.code.as_str()).collect::<Vec<_>>(), ["quorumMargin"]);
+    let assessment = with_a_frozen_follower(Some(others)).assess().await;
+    assert_eq!(assessment.reasons.iter().map(|r| r.code.as_str()).collect::<Vec<_>>(), ["quorumMargin"]);
 }
 
 /// Most voters are down, and the target type is the fix. There is no quorum left to protect.
@@ -124,20 +130,18 @@ async fn without_a_quorum_the_remedy_lists_the_manual_commands() {
         let mut scenario = Scenario::healthy();
         scenario.request.nodes = Some(["esdb-1", "esdb-3"].map(Into::into).to_vec());
         scenario.world = if by_hand { |w| (1..3).for_each(|n| w.freeze(n)) } else { |w| w.freeze(1) };
-        let found = scenario.assess().await;
-        let refused = found.reasons.iter().find(|r| r.code == "quorumMargin").expect("the check fails");
-        let ids = |nodes: std::ops::Range<usize>| -> Vec<String> {
-            let members =
-                |n: &usize| found.plan.iter().flat_map(|p| &p.members).nth(*n).map(|m| m.instance.to_string());
-            nodes.filter_map(|n| members(&n)).collect()
-        };
+        let assessment = scenario.assess().await;
+        let refused = assessment.reasons.iter().find(|r| r.code == "quorumMargin").expect("the check fails");
 
-        let all = ids(down).join(" ");
-        let last = ids(2..3).join(" ");
+        let members = &assessment.plan.as_ref().expect("a plan").members;
+        let all = members[down].iter().map(|m| m.instance.as_str()).collect::<Vec<_>>().join(" ");
+        // The request selects esdb-3 but not esdb-2, so only esdb-3 gets the new type.
+        let selected = &members[2].instance;
         let calls = format!(
             "aws ec2 stop-instances --region eu-west-1 --instance-ids {all} && \
              aws ec2 wait instance-stopped --region eu-west-1 --instance-ids {all} && \
-             aws ec2 modify-instance-attribute --region eu-west-1 --instance-id {last} --instance-type Value=r6i.large && \
+             aws ec2 modify-instance-attribute --region eu-west-1 --instance-id {selected} \
+             --instance-type Value=r6i.large && \
              aws ec2 start-instances --region eu-west-1 --instance-ids {all}"
         );
         assert_eq!(refused.remedy.ends_with(&format!("`{calls}`")), by_hand, "{refused}");
@@ -153,30 +157,30 @@ async fn an_extra_voter_is_reported_and_not_accepted() {
     scenario.config.replicas = 0;
     scenario.handle = |h| h.voters = Some(Voters(3));
     scenario.cluster_size = Some(3);
-    let found = scenario.assess().await;
-    let refused = found.reasons.iter().find(|r| r.code == "votersDiffer").expect("the check fails");
-    assert!(
-        refused.remedy.contains("10.0.1.4:2113") && refused.remedy.contains("before you restart any node"),
-        "{refused}"
-    );
+
+    let assessment = scenario.assess().await;
+    let refused = assessment.reasons.iter().find(|r| r.code == "votersDiffer").expect("the check fails");
+    assert!(refused.remedy.contains("10.0.1.4:2113"), "{refused}");
+    assert!(refused.remedy.contains("before you restart any node"), "{refused}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn replicas_that_hang_block_no_plan() {
-    let assess = |nodes: &'static [&'static str], replicas: usize| async move {
+    // Returns the refusals of a request for `nodes`, in a cluster of four nodes whose replicas all hang.
+    let refusals = |nodes: &'static [&'static str], replicas: usize| async move {
         let mut scenario = Scenario::healthy();
         scenario.config.voters = 4 - replicas;
         scenario.config.replicas = replicas;
         scenario.request.accept_downtime = Some(true);
         scenario.request.nodes = Some(nodes.iter().copied().map(Into::into).collect());
         scenario.world = if replicas == 1 { |w| w.freeze(3) } else { |w| (2..4).for_each(|n| w.freeze(n)) };
-        let found = scenario.assess().await;
-        found.reasons.iter().map(|r| r.code.clone()).collect::<Vec<_>>()
+        let assessment = scenario.assess().await;
+        assessment.reasons.iter().map(|r| r.code.clone()).collect::<Vec<_>>()
     };
 
-    assert_eq!(assess(&["esdb-1", "esdb-4"], 1).await, Vec::<String>::new());
-    assert_eq!(assess(&["esdb-1", "esdb-2"], 1).await, Vec::<String>::new());
-    assert_eq!(assess(&["esdb-1", "esdb-3", "esdb-4"], 2).await, ["tooFewVoters"], "two voters are their own store");
+    assert_eq!(refusals(&["esdb-1", "esdb-4"], 1).await, Vec::<String>::new());
+    assert_eq!(refusals(&["esdb-1", "esdb-2"], 1).await, Vec::<String>::new());
+    assert_eq!(refusals(&["esdb-1", "esdb-3", "esdb-4"], 2).await, ["tooFewVoters"], "two voters are their own store");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -9,14 +9,15 @@ async fn a_check_that_fails_between_nodes_blocks_the_next_node() {
     /// Injects the fault (`true`) or removes it (`false`).
     type Change = fn(&mut World, bool);
 
-    let retires: Change = |w, is_so| {
-        let next = w.facts_mut().instances.iter_mut().take(3);
-        next.for_each(|i| i.events = if is_so { vec![event("2026-01-01T02:00:00Z", "")] } else { vec![] });
+    let retires: Change = |w, has_fault| {
+        let voters = w.facts_mut().instances.iter_mut().take(3);
+        voters.for_each(|i| i.events = if has_fault { vec![event("2026-01-01T02:00:00Z", "")] } else { vec![] });
     };
 
-    let denies: Change = |w, is_so| {
-        w.facts_mut().denied = if is_so { ["StartInstances".to_owned()].into() } else { BTreeSet::new() };
+    let denies: Change = |w, has_fault| {
+        w.facts_mut().denied = if has_fault { ["StartInstances".to_owned()].into() } else { BTreeSet::new() };
     };
+
     for (change, code) in [(retires, "scheduledEvent"), (denies, "startDenied")] {
         let rig = Rig::new(healthy());
         rig.append(request("r6i.large").into(), 1).await;
@@ -29,11 +30,11 @@ async fn a_check_that_fails_between_nodes_blocks_the_next_node() {
         tokio::time::sleep(Duration::from_secs(300)).await;
 
         let stream = rig.read().await;
-        let so_far = stream.outline();
-        let count = |fact: &str| so_far.lines().filter(|line| line.starts_with(fact)).count();
-        assert_eq!(count("NodeUpdated"), 1, "{so_far}");
-        assert_eq!(count("NodeSelected"), 1, "{so_far}");
-        assert_eq!(count("UpdateParked"), 1, "{so_far}");
+        let outline = stream.outline();
+        let count = |fact: &str| outline.lines().filter(|line| line.starts_with(fact)).count();
+        assert_eq!(count("NodeUpdated"), 1, "{outline}");
+        assert_eq!(count("NodeSelected"), 1, "{outline}");
+        assert_eq!(count("UpdateParked"), 1, "{outline}");
         let parked = stream.state().parked.as_ref().expect("the update is parked");
         assert_eq!(parked.code, code, "{parked:?}");
 
@@ -81,8 +82,8 @@ async fn a_scheduled_update_that_is_cancelled_ends_as_cancelled_and_frees_the_cl
     rig.until("WorkerAssigned", 1).await;
     rig.append(CancelRequested { by: Some("ada".into()), ..CancelRequested::default() }.into(), 3).await;
     let stream = rig.until_end(Duration::from_secs(30)).await;
-    let is_cancelled = matches!(&stream.state().end, Some(End::Cancelled(end)) if end.by.as_deref() == Some("ada"));
-    assert!(is_cancelled && stream.state().broken.is_none(), "{stream}");
+    assert_eq!(stream.expect_cancelled().by.as_deref(), Some("ada"), "{stream}");
+    assert!(stream.state().broken.is_none(), "{stream}");
 
     let next = Rig { update: UpdateId(Uuid::from_u128(78)), ..rig.share() };
     next.append(request("m6i.xlarge").into(), 4).await;

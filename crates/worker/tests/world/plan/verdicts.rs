@@ -14,15 +14,16 @@ async fn objection(scenario: Scenario, code: &str) -> Option<(CheckOutcome, Seve
     objection_in(&scenario.assess().await, code)
 }
 
-fn objection_in(found: &Assessment, code: &str) -> Option<(CheckOutcome, Severity)> {
-    assert!(found.checks.iter().any(|check| check.code == code), "{code} did not run: {:?}", found.reasons);
-    findings(found).iter().find(|check| check.code == code).and_then(|check| check.outcome.zip(check.severity))
+fn objection_in(assessment: &Assessment, code: &str) -> Option<(CheckOutcome, Severity)> {
+    assert!(assessment.checks.iter().any(|check| check.code == code), "{code} did not run: {:?}", assessment.reasons);
+    findings(assessment).iter().find(|check| check.code == code).and_then(|check| check.outcome.zip(check.severity))
 }
 
 fn in_world(world: fn(&mut World)) -> Scenario {
     Scenario { world, ..Scenario::healthy() }
 }
 
+/// The code of a check, and a change of the world that it reports.
 type Fault = (&'static str, fn(&mut World));
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -13,10 +13,11 @@ async fn a_tag_is_stale_only_on_the_node_for_which_it_is_waived() {
         w.facts_mut().instances[0].stop_protected = true;
     };
     scenario.waivers = vec![waiver("fence", Some("esdb-4"), None), waiver("stopProtection", None, None)];
+
     let plan = scenario.assess().await.plan.expect("a plan");
-    let left: Vec<(&str, Option<&str>)> =
+    let stale_tags: Vec<(&str, Option<&str>)> =
         plan.members.iter().map(|m| (m.node.as_str(), m.stale_fence.as_deref())).collect();
-    assert_eq!(left, [("esdb-1", None), ("esdb-2", None), ("esdb-3", None), ("esdb-4", Some("another@7"))]);
+    assert_eq!(stale_tags, [("esdb-1", None), ("esdb-2", None), ("esdb-3", None), ("esdb-4", Some("another@7"))]);
 }
 
 fn waiver(check: &str, node: Option<&str>, until: Option<&str>) -> Waiver {
@@ -28,6 +29,7 @@ fn waiver(check: &str, node: Option<&str>, until: Option<&str>) -> Waiver {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waiver_applies_only_to_its_check_and_node_until_it_expires() {
+    // Each waiver, and whether it covers the stop protection of esdb-4 on 2026-01-01.
     let table = [
         (waiver("stopProtection", None, None), true),
         (waiver("stopProtection", Some("esdb-4"), None), true),
@@ -42,13 +44,14 @@ async fn a_waiver_applies_only_to_its_check_and_node_until_it_expires() {
         let mut scenario = Scenario::healthy();
         scenario.world = |w| instance(w).stop_protected = true;
         scenario.waivers = vec![waiver.clone()];
-        let found = scenario.assess().await;
-        assert_eq!(found.reasons.is_empty(), applies, "{waiver:?}");
-        let check = found.checks.iter().find(|c| c.code == "stopProtection").unwrap();
+
+        let assessment = scenario.assess().await;
+        assert_eq!(assessment.reasons.is_empty(), applies, "{waiver:?}");
+        let check = assessment.checks.iter().find(|c| c.code == "stopProtection").unwrap();
         assert_eq!(check.waived_by.as_deref(), applies.then_some("ada"), "{waiver:?}");
         assert_eq!(check.until, if applies { waiver.until } else { None });
 
-        digests.insert(found.plan.unwrap().digest);
+        digests.insert(assessment.plan.unwrap().digest);
     }
     assert_eq!(digests.len(), 1, "a waiver does not change the digest");
 
@@ -59,6 +62,7 @@ async fn a_waiver_applies_only_to_its_check_and_node_until_it_expires() {
     assert_eq!(scenario.assess().await.reasons[0].code, "votersDiffer");
 }
 
+/// The revision of each refused command, and the code of the first reason.
 fn refusals(stream: &Snapshot) -> Vec<(u64, String)> {
     let refusals = stream.events().filter_map(|event| match event {
         Event::CommandRefused(refused) => Some((refused.command.revision.0, refused.reasons[0].code.clone())),
@@ -73,6 +77,8 @@ async fn a_worker_applies_valid_waivers_before_planning_and_refuses_the_others()
     rig.world.with(|w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]);
     rig.append(request("r6i.large").into(), 1).await;
 
+    // These get the revisions 1 to 5. Only the first is valid. The 0 is the request's revision, which a waiver must
+    // answer.
     let commands = [
         waived("scheduledEvent", 0, Some("the event requires a stop")),
         waived("votersDiffer", 0, Some("x")),
@@ -91,11 +97,12 @@ async fn a_worker_applies_valid_waivers_before_planning_and_refuses_the_others()
 
     let stream = rig.until_end(Duration::from_secs(3600)).await.assert_completed();
     worker.abort();
+
     let mut refused = refusals(&stream);
-    let late = refused.pop().unwrap();
+    let (_, code_of_late_waiver) = refused.pop().unwrap();
     let expected = [(2, "notWaivable"), (3, "unknownCheck"), (4, "notSupported"), (5, "whyMissing")];
-    assert_eq!(refused, expected.map(|(r, c)| (r, c.to_owned())));
-    assert_eq!(late.1, "planned");
+    assert_eq!(refused, expected.map(|(revision, code)| (revision, code.to_owned())));
+    assert_eq!(code_of_late_waiver, "planned");
     assert!(stream.state().unanswered.is_empty());
 
     let plan = stream.state().plan.as_ref().unwrap();

@@ -45,8 +45,13 @@ pub struct Scripts {
 
 impl Scripts {
     pub fn new(rig: &Rig, has_hooks: bool) -> Arc<Self> {
-        let (runs, drained, scavenge) = Default::default();
-        Arc::new(Self { world: rig.world.clone(), has_hooks, runs, drained, scavenge })
+        Arc::new(Self {
+            world: rig.world.clone(),
+            has_hooks,
+            runs: Mutex::default(),
+            drained: Mutex::default(),
+            scavenge: Mutex::default(),
+        })
     }
 
     /// Returns whether the command succeeded.
@@ -86,36 +91,43 @@ impl Commands for Scripts {
 
     async fn run(&self, job: Job) -> RunResult {
         let succeeded = self.execute(&job.run.command, job.node, job.instance, job.id).await;
-        RunResult::new((!succeeded).then(|| "exit code 3".to_owned()), vec![])
+        let failure = if succeeded { None } else { Some("exit code 3".to_owned()) };
+        RunResult::new(failure, vec![])
     }
 }
 
 /// Recreates the state of the event store and the world after the worker had written `events` and made their calls.
 pub async fn replay(rig: &Rig, scripts: &Arc<Scripts>, events: &[StoredEvent]) {
     let records_hooks = events.iter().any(|event| event.event_type == "HookStarted");
-    let mut last = None;
+    let mut last_revision = None;
+
+    // Events with the same timestamp are appended together.
     for batch in events.chunk_by(|a, b| written_at(a) == written_at(b)) {
         sleep(written_at(&batch[0]).duration_since(rig.clock.wall()).try_into().unwrap_or_default()).await;
         if batch[0].event_type == "WorkerAssigned" && batch[0].data["reason"] == "admitted" {
             admit(rig).await;
         }
 
-        let mut new = Vec::new();
+        let mut new_events = Vec::new();
         for event in batch {
             let mut data = in_this_world(rig, event).await;
             if let Some(id) = data.get_mut("scavengeId") {
                 *id = json!(*scripts.scavenge.lock().unwrap());
             }
-            new.push(NewEvent {
+            new_events.push(NewEvent {
                 id: event.id,
                 event_type: event.event_type.clone(),
                 data,
                 metadata: event.metadata.clone(),
             });
         }
+
         let stream = rig.update.stream();
-        eventually("an append", async || rig.log.append(&stream, Expected::after(last), new.clone()).await.ok()).await;
-        last = batch.last().map(|event| event.revision);
+        eventually("an append", async || {
+            rig.log.append(&stream, Expected::after(last_revision), new_events.clone()).await.ok()
+        })
+        .await;
+        last_revision = batch.last().map(|event| event.revision);
 
         for event in batch {
             perform(rig, scripts, event, records_hooks).await;
@@ -150,19 +162,22 @@ fn index_of(world: &World, node: &Value) -> Option<usize> {
 async fn in_this_world(rig: &Rig, event: &StoredEvent) -> Value {
     let mut data = event.data.clone();
     let Some(n) = rig.world.with(|w| index_of(w, &data["node"])) else { return data };
+
     // An election's winner is random, so elections are held until the recorded canary leads.
     while event.event_type == "CanaryStarted" && rig.world.with(|w| w.leader()) != Some(n) {
         rig.world.with(|w| w.leader().into_iter().for_each(|leader| w.resign(leader)));
         sleep(Duration::from_secs(5)).await;
     }
-    let is_true = |w: &mut World| match event.event_type.as_str() {
+
+    let matches_the_event = |w: &mut World| match event.event_type.as_str() {
         "InstanceStopped" | "InstanceStarted" => json!(w.instance_state(n)) == event.data["ec2"]["state"],
         "LeadershipTransferred" => w.leader().is_some_and(|leader| leader != n),
         "RestartSeen" | "NodeRejoined" | "CaughtUp" => w.own_writer(n).is_some(),
         "ScavengeEnded" => w.facts().scavenges.is_empty(),
         _ => true,
     };
-    eventually(&event.event_type, async || rig.world.with(is_true).then_some(())).await;
+    eventually(&event.event_type, async || rig.world.with(matches_the_event).then_some(())).await;
+
     for field in ["process", "instanceIdOfProcess", "from"] {
         if let Some(process) = data.get_mut(field) {
             *process = json!(rig.world.with(|w| w.process_id(n)));
@@ -184,6 +199,7 @@ async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent, records
     });
 
     let Some(n) = rig.world.with(|w| index_of(w, &data["node"])) else { return };
+    // The release whose scavenge was one call recorded no disk.
     let is_single_run = data.get("disk").is_none();
     let node = NodeName(text("node"));
     let instance = rig.world.with(|w| w.instance_of(n).clone());

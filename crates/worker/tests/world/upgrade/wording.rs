@@ -18,9 +18,13 @@ use uuid::Uuid;
 use super::LIMIT;
 use super::replay::{Scripts, recorded_world, replay};
 
+/// A change of the world that makes the update fail.
 type Obstruction = fn(&mut World);
+
+/// A change of an event's data.
 type Edit = fn(&mut Value);
 
+/// Waits for the update to fail, and returns its remedy.
 async fn remedy(rig: &Rig) -> String {
     rig.until_end(LIMIT).await.expect_failed().remedy.clone()
 }
@@ -41,6 +45,7 @@ async fn record(after: &str, obstruct: Obstruction, until: &str) -> (Vec<StoredE
     (events, remedy)
 }
 
+/// Returns a copy in which the last event is edited.
 fn edited(events: &[StoredEvent], edit: Edit) -> Vec<StoredEvent> {
     let mut events = events.to_vec();
     edit(&mut events.last_mut().unwrap().data);
@@ -68,6 +73,7 @@ async fn a_refusal_needs_either_its_fields_or_its_text() {
         w.create_tags(&[instance], &[(FENCE_TAG.into(), "11111111-2222-4333-8444-555555555555@8".into())]).unwrap();
     }
 
+    // The event after which the obstruction happens, the obstruction, and a part of the remedy.
     let rows: [(&str, Obstruction, &str); 2] = [
         ("NodeSelected", tag_the_leader, "`aws ec2 delete-tags --region eu-west-1 --resources i-0"),
         (
@@ -81,10 +87,10 @@ async fn a_refusal_needs_either_its_fields_or_its_text() {
         let (events, original) = record(after, obstruct, "ForeignChangeSeen").await;
         assert!(original.contains(advice), "{original}");
 
-        let row = |history: History| Line::in_history(history.recorded().last().unwrap(), &history).essence;
+        let last_row = |history: History| Line::in_history(history.recorded().last().unwrap(), &history).essence;
         for edit in [without_text, without_fields] {
             let changed = edited(&events, edit);
-            assert_eq!(row(history(&changed)), row(history(&events)));
+            assert_eq!(last_row(history(&changed)), last_row(history(&events)));
 
             let rig = recorded_world();
             replay(&rig, &Scripts::new(&rig, false), &changed).await;
@@ -98,6 +104,7 @@ async fn a_refusal_needs_either_its_fields_or_its_text() {
 async fn the_disk_before_a_stop_needs_either_its_field_or_its_text() {
     let (events, _) = record("InstanceStopped", |w| w.unmount(0), "InstanceStopRequested").await;
     let mount = |events: &[StoredEvent]| history(events).update().disk_before().map(|(_, disk)| disk.mount.clone());
+
     for edit in [without_text, without_fields] {
         assert_eq!(mount(&edited(&events, edit)).as_deref(), Some("/var/lib/eventstore"));
     }
@@ -121,6 +128,7 @@ async fn a_freeze_is_recognised_by_its_revision_and_not_by_its_text() {
     rig.until("StepDelayed", 1).await;
     let events = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
 
+    // The next worker records a second delay only if it takes the freeze for a new one.
     let rows: [(Edit, usize); 2] =
         [(|delay| delay["detail"] = "reworded".into(), 1), (|delay| delay["freezeRevision"] = 7.into(), 2)];
     for (edit, delays) in rows {

@@ -19,21 +19,28 @@ async fn a_heartbeat_that_arrives_long_after_the_previous_one_does_not_show_a_li
         sleep(Duration::from_secs(12)).await;
         worker.abort();
         sleep(Duration::from_secs(60)).await;
-        let (died, name) = heartbeats.standing_worker().unwrap();
+        let (last_alive, name) = heartbeats.standing_worker().unwrap();
 
-        let alive_after_another = async || {
+        // Appends a copy of the last heartbeat, and returns when the worker is last known to have been alive.
+        let repeat_heartbeat = async || {
             let last = rig.log.read_last(&name.stream()).await.unwrap().unwrap();
-            let kind = last.event_type.clone();
-            let data = last.data.clone();
-            let metadata = last.metadata.clone();
-            let event = NewEvent { id: Uuid::from_u128(last.revision.0.into()), event_type: kind, data, metadata };
+            let event = NewEvent {
+                id: Uuid::from_u128(last.revision.0.into()),
+                event_type: last.event_type.clone(),
+                data: last.data.clone(),
+                metadata: last.metadata.clone(),
+            };
             rig.log.append(&name.stream(), Expected::after(Some(last.revision)), vec![event]).await.unwrap();
+
             sleep(Duration::from_secs(5)).await;
-            heartbeats.standing_worker().unwrap().0
+            let (alive_at, _) = heartbeats.standing_worker().unwrap();
+            alive_at
         };
 
-        assert_eq!(alive_after_another().await, died, "a frozen event store may have delayed this one");
-        assert!(rig.clock.now().since(alive_after_another().await) < Duration::from_secs(20));
+        assert_eq!(repeat_heartbeat().await, last_alive, "a frozen event store may have delayed this one");
+
+        // The next one follows within seconds, so it counts.
+        assert!(rig.clock.now().since(repeat_heartbeat().await) < Duration::from_secs(20));
     };
 
     tokio::select! {
@@ -48,7 +55,10 @@ async fn a_worker_is_awaited_only_if_it_is_expected_or_has_sent_a_heartbeat() {
         let rig = Rig::new(quick_world(78));
         let worker = has_run.then(|| rig.spawn(0));
         sleep(Duration::from_secs(12)).await;
-        worker.iter().for_each(|(worker, _)| worker.abort());
+        if let Some((task, _)) = &worker {
+            task.abort();
+        }
+
         let heartbeats = Heartbeats::new(Some("prod".into()), rig.clock.now()).expecting_a_worker(is_expected);
         tokio::time::timeout(Duration::from_secs(2), heartbeats.monitor(&*rig.log, &*rig.clock)).await.unwrap_err();
         assert_eq!(heartbeats.is_listening(rig.clock.now()), is_expected || has_run);

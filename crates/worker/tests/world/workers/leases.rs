@@ -22,11 +22,13 @@ async fn no_takeover_relies_on_an_observation_from_before_a_failed_read() {
     rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
     rig.until("NodeSelected", 1).await;
 
+    // To the other worker the lease seems to expire, but it cannot append a takeover.
     let (store_faults, _other) = fleet.spawn_with_faults("w1", 1);
     *store_faults.denied.lock().unwrap() = Some("clusterUpdate-");
     *store_faults.hidden.lock().unwrap() = Some("updateWorker-w0");
     tokio::time::sleep(Duration::from_secs(60)).await;
 
+    // It can append again, but its reads of the heartbeats now fail.
     *store_faults.unavailable.lock().unwrap() = Some("updateWorker-w0");
     *store_faults.denied.lock().unwrap() = None;
     tokio::time::sleep(Duration::from_secs(30)).await;
@@ -55,20 +57,20 @@ async fn a_stopping_worker_hands_over_without_waiting_for_lease_expiry() {
                 None => (first, None),
             };
             leaver.shut_down().await;
-            let left = fleet.rigs[0].clock.now();
+            let left_at = fleet.rigs[0].clock.now();
 
             // A restart under the same name supersedes the heartbeat that announced the handover.
             let _next = same_name.then(|| fleet.spawn("w0", 2, Limits::default()));
             fleet.rigs[0].until("WorkerAssigned", 2).await;
-            let waited = fleet.rigs[0].clock.now().since(left);
+            let waited = fleet.rigs[0].clock.now().since(left_at);
             assert!(waited < Duration::from_secs(8), "{fact}, {same_name}: {waited:?}");
 
             let stream = fleet.until_end(0).await;
-            let shown = format!("after {fact}, same name: {same_name}\n{stream}");
-            assert_eq!(stream.verdict(), "completed", "{shown}");
+            let context = format!("after {fact}, same name: {same_name}\n{stream}");
+            assert_eq!(stream.verdict(), "completed", "{context}");
             let reasons: Vec<AssignedBecause> = assigned(&stream).iter().map(|a| a.reason).collect();
-            assert_eq!(reasons, [AssignedBecause::Admitted, AssignedBecause::HandedOver], "{shown}");
-            assert_eq!(truth.check(), [1, 1, 1, 1], "{shown}");
+            assert_eq!(reasons, [AssignedBecause::Admitted, AssignedBecause::HandedOver], "{context}");
+            assert_eq!(truth.check(), [1, 1, 1, 1], "{context}");
         }
     }
 }
@@ -95,7 +97,7 @@ impl Fleet {
 }
 
 /// Returns the code of each `UpdateParked` event.
-fn parked(stream: &Snapshot) -> Vec<String> {
+fn park_codes(stream: &Snapshot) -> Vec<String> {
     let codes = stream.events().filter_map(|event| match event {
         Event::UpdateParked(parked) => Some(parked.code.clone()),
         _ => None,
@@ -108,12 +110,13 @@ fn parked(stream: &Snapshot) -> Vec<String> {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_worker_never_stops_its_own_instance_and_another_worker_continues() {
     use AssignedBecause::{Admitted, HandedOver};
-    // Each row gives the number of workers on the next node's instance, and the event after which the first worker
-    // stops.
+
+    // Each row has a seed, the number of workers on the second node's instance, and the event and its count after which
+    // the first worker stops.
     for (seed, colocated, fact, times) in
         [(3, 1, "NodeUpdated", 1), (4, 1, "TagRequested", 3), (5, 2, "NodeUpdated", 1)]
     {
-        for another in [true, false] {
+        for has_worker_elsewhere in [true, false] {
             let fleet = Fleet::new(seed, 1, vec![]);
             let rig = &fleet.rigs[0];
             let truth = rig.watch_truth();
@@ -123,34 +126,35 @@ async fn a_worker_never_stops_its_own_instance_and_another_worker_continues() {
             rig.until(fact, times).await;
 
             let plan = rig.read().await.state().plan.clone().unwrap();
-            let next = plan.members.iter().find(|m| m.node == plan.order[1]).unwrap().instance.clone();
+            let next_instance = plan.members.iter().find(|m| m.node == plan.order[1]).unwrap().instance.clone();
             let _colocated: Vec<RunningWorker> =
-                (0..colocated).map(|n| fleet.spawn_on(&format!("w1{n}"), 10 + n, &next)).collect();
-            let elsewhere = another.then(|| fleet.spawn("w2", 2, MANY));
+                (0..colocated).map(|n| fleet.spawn_on(&format!("w1{n}"), 10 + n, &next_instance)).collect();
+            let elsewhere = has_worker_elsewhere.then(|| fleet.spawn("w2", 2, MANY));
             first.shut_down().await;
 
-            if !another {
+            // The update parks, and each of the workers on that instance gets it once at most.
+            if !has_worker_elsewhere {
                 rig.until("UpdateParked", 1).await;
                 tokio::time::sleep(Duration::from_secs(60)).await;
-                let index = (0..4).find(|n| rig.world.with(|w| w.instance_of(*n).clone()) == next).unwrap();
+                let index = (0..4).find(|n| rig.world.with(|w| w.instance_of(*n).clone()) == next_instance).unwrap();
                 let stream = rig.read().await;
                 assert_eq!(truth.stops()[index], 0, "{stream}");
-                assert_eq!(parked(&stream), ["ownMachine"], "{stream}");
+                assert_eq!(park_codes(&stream), ["ownMachine"], "{stream}");
                 assert!(assigned(&stream).len() <= 1 + colocated as usize, "{stream}");
             }
 
             let _elsewhere = elsewhere.unwrap_or_else(|| fleet.spawn("w2", 2, MANY));
             let stream = fleet.until_end(0).await;
-            let shown = format!("seed {seed}, {colocated} on it, another: {another}\n{stream}");
-            assert_eq!(stream.verdict(), "completed", "{shown}");
+            let context = format!("seed {seed}, {colocated} on it, one elsewhere: {has_worker_elsewhere}\n{stream}");
+            assert_eq!(stream.verdict(), "completed", "{context}");
 
             let reasons: Vec<AssignedBecause> = assigned(&stream).iter().map(|a| a.reason).collect();
-            assert_eq!(reasons[0], Admitted, "{shown}");
-            assert!(reasons.len() <= 2 + colocated as usize, "{shown}");
-            assert!(reasons[1..].iter().all(|reason| *reason == HandedOver), "{shown}");
-            assert_eq!(assigned(&stream).last().unwrap().worker, "w2".into(), "{shown}");
-            assert_eq!(parked(&stream).is_empty(), another, "{shown}");
-            assert_eq!(truth.check(), [1, 1, 1, 1], "{shown}");
+            assert_eq!(reasons[0], Admitted, "{context}");
+            assert!(reasons.len() <= 2 + colocated as usize, "{context}");
+            assert!(reasons[1..].iter().all(|reason| *reason == HandedOver), "{context}");
+            assert_eq!(assigned(&stream).last().unwrap().worker, "w2".into(), "{context}");
+            assert_eq!(park_codes(&stream).is_empty(), has_worker_elsewhere, "{context}");
+            assert_eq!(truth.check(), [1, 1, 1, 1], "{context}");
         }
     }
 }
@@ -160,10 +164,11 @@ async fn a_second_worker_with_the_same_name_exits_and_takes_nothing_over() {
     let rig = Rig::new(quick_world(9));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (first, stop) = rig.spawn(0);
+
     rig.until("NodeSelected", 1).await;
     let (newcomer, _stop) = rig.spawn(1);
-    let left = tokio::time::timeout(Duration::from_secs(20), newcomer).await.expect("it exits before lease expiry");
-    assert!(matches!(left.unwrap(), Err(WorkerError::NamesakeAlive(_))));
+    let exit = tokio::time::timeout(Duration::from_secs(20), newcomer).await.expect("it exits before lease expiry");
+    assert!(matches!(exit.unwrap(), Err(WorkerError::NamesakeAlive(_))));
 
     let stream = rig.until_end(LIMIT).await;
     assert_eq!(stream.count("WorkerAssigned"), 1, "{stream}");
@@ -174,38 +179,39 @@ async fn a_second_worker_with_the_same_name_exits_and_takes_nothing_over() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exits() {
-    for (nodes, deleted) in [(1, true), (2, true), (2, false), (4, false)] {
+    // The number of stops after which the heartbeats fail, and whether their stream is deleted or denied.
+    for (stops, is_deleted) in [(1, true), (2, true), (2, false), (4, false)] {
         let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(90), ..quick_world(16) });
         let truth = rig.watch_truth();
         rig.append(request("m6i.xlarge").into(), 1).await;
-        let denies = std::sync::Arc::new(Denies {
+        let denies = Arc::new(Denies {
             on: false.into(),
-            calls: &[(esdb_rollout_rig::tap::Kind::Append, "updateWorker-")],
+            calls: &[(Kind::Append, "updateWorker-")],
             clock: rig.clock.clone(),
             until: Duration::MAX,
         });
-        let denied = esdb_rollout_rig::tap::tapped(&rig, denies.clone());
+        let denied = tapped(&rig, denies.clone());
         let (worker, _stop) = denied.spawn(0);
 
-        rig.until("InstanceStopRequested", nodes).await;
-        if deleted {
+        rig.until("InstanceStopRequested", stops).await;
+        if is_deleted {
             rig.tombstone("updateWorker-w1").await;
         } else {
-            denies.on.store(true, std::sync::atomic::Ordering::SeqCst);
+            denies.on.store(true, Ordering::SeqCst);
         }
 
-        let left = tokio::time::timeout(LIMIT, worker).await.expect("the worker exits").unwrap();
+        let exit = tokio::time::timeout(LIMIT, worker).await.expect("the worker exits").unwrap();
         let stream = rig.read().await;
         let states = rig.world.with(|w| (0..4).map(|n| w.instance_state(n)).collect::<Vec<_>>());
-        assert_eq!(states, [InstanceState::Running; 4], "{left:?}\n{stream}");
-        assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
-        assert_eq!(stream.count("CaughtUp"), nodes, "{stream}");
+        assert_eq!(states, [InstanceState::Running; 4], "{exit:?}\n{stream}");
+        assert!(matches!(exit, Err(WorkerError::NoHeartbeat(_))), "{exit:?}");
+        assert_eq!(stream.count("CaughtUp"), stops, "{stream}");
 
         // A second worker with the same name is also denied its heartbeat stream. Without a heartbeat it cannot prove
         // that a lease has expired, so it takes over no update.
         let (same_name, _stop) = denied.spawn(1);
-        let left = tokio::time::timeout(LIMIT, same_name).await.expect("the worker exits").unwrap();
-        assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
+        let exit = tokio::time::timeout(LIMIT, same_name).await.expect("the worker exits").unwrap();
+        assert!(matches!(exit, Err(WorkerError::NoHeartbeat(_))), "{exit:?}");
         assert_eq!(rig.read().await.count("WorkerAssigned"), 1);
 
         // A worker with another name takes over once the first worker's lease has expired.

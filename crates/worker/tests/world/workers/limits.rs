@@ -22,10 +22,12 @@ impl Fleet {
     }
 }
 
+/// A request that takes a slot, and keeps it while it waits for its start time.
 fn scheduled_restart() -> Value {
     json!({ "strategy": "Ec2InstanceRestart", "notBefore": "2026-01-03T00:00:00Z" })
 }
 
+/// Waits ten seconds, and returns whether a worker is assigned to the update.
 async fn has_started(rig: &Rig) -> bool {
     tokio::time::sleep(Duration::from_secs(10)).await;
     !assigned(&rig.read().await).is_empty()
@@ -35,18 +37,23 @@ async fn has_started(rig: &Rig) -> bool {
 async fn an_undo_passes_the_queue_and_the_other_requests_keep_their_order() {
     let fleet = Fleet::new(21, 4, vec![]);
     let _worker = fleet.spawn("w0", 0, Limits::default());
-    let mut request = fleet.resize(0).await;
+    let mut undo_request = fleet.resize(0).await;
+
+    // The first restart takes the only slot, and the second is queued.
     let first = fleet.submit(1, 0x81, scheduled_restart()).await;
     let second = fleet.submit(2, 0x82, scheduled_restart()).await;
-    assert!(has_started(&first).await && !has_started(&second).await);
+    assert!(has_started(&first).await);
+    assert!(!has_started(&second).await);
 
-    request["gates"] = json!(["afterFirst"]);
-    let undo = fleet.submit(0, 0x80, request).await;
+    // The undo starts anyway, and stays active at its gate.
+    undo_request["gates"] = json!(["afterFirst"]);
+    let undo = fleet.submit(0, 0x80, undo_request).await;
     assert!(has_started(&undo).await, "the undo is queued");
     let third = fleet.submit(3, 0x83, scheduled_restart()).await;
     undo.until("ApprovalAwaited", 1).await;
     assert_eq!(undo.world.with(|w| w.instance_type(3).to_owned()), "m6i.large");
 
+    // The free slot goes to the oldest queued request.
     first.append(CancelRequested::default().into(), 0x91).await;
     assert!(has_started(&second).await, "the undo has taken the slot of an earlier request");
     assert!(!has_started(&third).await);
@@ -56,12 +63,14 @@ async fn an_undo_passes_the_queue_and_the_other_requests_keep_their_order() {
 async fn an_undo_with_a_window_is_queued() {
     let fleet = Fleet::new(22, 2, vec![]);
     let _worker = fleet.spawn("w0", 0, Limits::default());
-    let mut request = fleet.resize(0).await;
+    let mut undo_request = fleet.resize(0).await;
     let restart = fleet.submit(1, 0x81, scheduled_restart()).await;
-    request["window"] = json!({ "cron": "0 2 * * *", "minutes": 180, "timeZone": "UTC" });
-    let undo = fleet.submit(0, 0x80, request).await;
+
+    undo_request["window"] = json!({ "cron": "0 2 * * *", "minutes": 180, "timeZone": "UTC" });
+    let undo = fleet.submit(0, 0x80, undo_request).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert_eq!(undo.read().await.recorded().len(), 1, "{}", undo.read().await);
+
     restart.append(CancelRequested::default().into(), 0x91).await;
     assert!(has_started(&undo).await);
 }
@@ -71,13 +80,13 @@ async fn an_undo_runs_after_consecutive_failures_and_does_not_replace_their_revi
     let fails = Fault::StartFails { instance_type: "m6i.xlarge".into(), code: "Unsupported".into(), times: u32::MAX };
     let fleet = Fleet::new(23, 3, vec![fails]);
     let _worker = fleet.spawn("w0", 0, Limits { failures: Some(1), ..MANY });
-    let request = fleet.resize(1).await;
+    let undo_request = fleet.resize(1).await;
     fleet.request(0).await;
 
     fleet.until_end(0).await.assert_verdict("failed");
     tokio::time::sleep(Duration::from_secs(5)).await;
     fleet.request(2).await;
 
-    fleet.submit(1, 0x80, request).await.until_end(LIMIT).await.assert_completed();
+    fleet.submit(1, 0x80, undo_request).await.until_end(LIMIT).await.assert_completed();
     assert!(!has_started(&fleet.rigs[2]).await, "nobody has reviewed the failure");
 }

@@ -20,11 +20,14 @@ use tokio::time::sleep;
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_neither_gossip_nor_a_plan_lists_is_down() {
     let rig = Rig::new(quick_world(78));
+
+    // One voter is stopped. The other nodes then restart, so their gossip no longer lists it.
     let stopped = rig.world.with(|w| w.instance_of(2).clone());
     rig.world.with(|w| w.stop_instances(&[stopped])).unwrap();
     sleep(Duration::from_secs(30)).await;
     rig.world.with(|w| [0, 1, 3].map(|n| w.kill(n)));
     sleep(Duration::from_secs(60)).await;
+
     let mut handle = rig.worker(0).clusters[&"prod".into()].clone();
     handle.voters = None;
     let ending = MemberCheck::new("prod".into(), &handle).confirm(&History::default(), &*rig.clock).await;
@@ -46,10 +49,17 @@ impl AdminWrapper for Partitioned {
         let mut view = self.nodes.gossip(node).await?;
         let is_cut_off = *node == self.voter;
         for member in &mut view.members {
-            member.is_alive = (member.address == self.voter) == is_cut_off;
-            member.state = if is_cut_off { NodeState::Unknown } else { member.state };
+            // Each side of the partition sees only its own members as alive.
+            let is_member_cut_off = member.address == self.voter;
+            member.is_alive = is_member_cut_off == is_cut_off;
+            if is_cut_off {
+                member.state = NodeState::Unknown;
+            }
         }
-        view.members.retain(|member| member.is_alive || !(is_cut_off && self.has_dropped_its_peers));
+        if is_cut_off && self.has_dropped_its_peers {
+            view.members.retain(|member| member.is_alive);
+        }
+
         sleep(Duration::from_millis(if is_cut_off { 300 } else { 400 })).await;
         Ok(view)
     }
@@ -63,6 +73,7 @@ async fn a_partitioned_voter_that_responds_first_does_not_hide_the_majority() {
         let mut handle = rig.worker(0).clusters[&"prod".into()].clone();
         handle.admin = Arc::new(Partitioned { nodes: rig.admin.clone(), voter, has_dropped_its_peers });
         handle.voters = None;
+
         let poll = ClusterPoller::of_handle(&handle).poll(&[], &*rig.clock).await.clone();
         let status = Status::of(&"prod".into(), Some(&poll), &History::default(), rig.clock.wall());
         let serving = status.members.iter().filter(|member| member.voter && member.serves).count();
@@ -71,23 +82,27 @@ async fn a_partitioned_voter_that_responds_first_does_not_hide_the_majority() {
     }
 }
 
-/// These nodes respond to `/info/options` with 503.
-struct WithoutOptions(Arc<dyn ClusterAdmin>, Vec<Address>);
+/// The `failing` nodes respond to `/info/options` with 503.
+struct WithoutOptions {
+    nodes: Arc<dyn ClusterAdmin>,
+    failing: Vec<Address>,
+}
 
 impl AdminWrapper for WithoutOptions {
     fn inner(&self) -> &dyn ClusterAdmin {
-        &*self.0
+        &*self.nodes
     }
     async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
-        if self.1.contains(node) {
+        if self.failing.contains(node) {
             return Err(NodeError::Status { node: node.clone(), what: "/info/options".into(), status: 503 });
         }
-        self.0.cluster_size(node).await
+        self.nodes.cluster_size(node).await
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_number_of_voters_comes_from_any_node_or_else_from_the_configuration() {
+    // The number of nodes that do not report it, the configured number, and the result.
     for (failing, voters, expected) in [
         (1, None, Ending::Completed),
         (4, Some(3), Ending::Completed),
@@ -97,25 +112,29 @@ async fn the_number_of_voters_comes_from_any_node_or_else_from_the_configuration
         let rig = Rig::new(quick_world(80));
         let addresses = rig.world.with(|w| (0..failing).map(|n| w.address(n).clone()).collect());
         let mut handle = rig.worker(0).clusters[&"prod".into()].clone();
-        handle.admin = Arc::new(WithoutOptions(rig.admin.clone(), addresses));
+        handle.admin = Arc::new(WithoutOptions { nodes: rig.admin.clone(), failing: addresses });
         handle.voters = voters.map(Voters);
+
         let ending = MemberCheck::new("prod".into(), &handle).confirm(&History::default(), &*rig.clock).await;
         assert_eq!(ending, expected, "{failing} nodes fail, {voters:?}");
     }
 }
 
 /// Finds every instance in this state, with the reason of a stop a month ago.
-struct StoppedLastMonth(Arc<dyn Fleet>, InstanceState);
+struct StoppedLastMonth {
+    inner: Arc<dyn Fleet>,
+    state: InstanceState,
+}
 
 impl FleetWrapper for StoppedLastMonth {
     fn inner(&self) -> &dyn Fleet {
-        &*self.0
+        &*self.inner
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
-        let mut instances = self.0.find(wanted).await?;
+        let mut instances = self.inner.find(wanted).await?;
         for instance in &mut instances {
-            instance.state = self.1;
+            instance.state = self.state;
             instance.transition_reason = Some("User initiated (2025-12-01 12:00:00 GMT)".into());
         }
         Ok(instances)
@@ -132,7 +151,7 @@ async fn an_unresponsive_node_is_down_since_its_last_stop_only_if_its_instance_i
 
         let mut poller = ClusterPoller::of_handle(&rig.worker(0).clusters[&"prod".into()]);
         poller.poll(&[], &*rig.clock).await;
-        poller.describe_silent(&[], &StoppedLastMonth(rig.fleet.clone(), state)).await.unwrap();
+        poller.describe_silent(&[], &StoppedLastMonth { inner: rig.fleet.clone(), state }).await.unwrap();
 
         let down_since = Vec::from_iter(poller.latest().nodes.iter().filter_map(|node| node.silent_since));
         assert_eq!(down_since, expected, "{state}");

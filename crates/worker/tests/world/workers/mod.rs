@@ -51,6 +51,7 @@ impl Drop for Fleet {
 }
 
 impl Fleet {
+    /// `faults` affect only the first cluster.
     fn new(seed: u64, clusters: u64, faults: Vec<Fault>) -> Fleet {
         let mut rigs: Vec<Rig> = Vec::new();
         for n in 0..clusters {
@@ -82,6 +83,7 @@ impl Fleet {
         RunningWorker { task, stop }
     }
 
+    /// Requests a resize of cluster `n`.
     async fn request(&self, n: usize) {
         let request = json!({ "cluster": format!("c{n}"), "targetInstanceType": "m6i.xlarge" });
         self.rigs[n].append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1 + n as u128).await;
@@ -109,6 +111,7 @@ fn span(stream: &Snapshot) -> (jiff::Timestamp, jiff::Timestamp) {
     (stream.times_of("WorkerAssigned")[0], stream.recorded().last().unwrap().at)
 }
 
+/// Limits that no test reaches.
 const MANY: Limits = Limits { own: 10, fleet: 10, failures: None };
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -132,9 +135,10 @@ async fn updates_run_one_at_a_time_across_clusters_and_workers_oldest_first() {
 
         let order: Vec<usize> = spans.values().copied().collect();
         assert_eq!(order, [2, 0, 3, 1], "seed {seed}: the oldest first");
+
         let times: Vec<(jiff::Timestamp, jiff::Timestamp)> = spans.keys().copied().collect();
-        for pair in times.windows(2) {
-            assert!(pair[0].1 <= pair[1].0, "seed {seed}: two ran at a time: {times:?}");
+        for ((_, ended), (next_assigned, _)) in times.iter().zip(&times[1..]) {
+            assert!(ended <= next_assigned, "seed {seed}: two ran at a time: {times:?}");
         }
     }
 }
@@ -149,7 +153,7 @@ impl Fleet {
     }
 }
 
-fn refused(state: &State) -> &str {
+fn rejection_code(state: &State) -> &str {
     match &state.end {
         Some(End::Rejected(end)) => &end.reasons[0].code,
         other => panic!("{other:?}"),
@@ -167,7 +171,7 @@ async fn an_unwritable_admission_stream_blocks_only_its_own_cluster() {
     let _worker = fleet.spawn("w0", 0, Limits::default());
 
     let stream = fleet.rigs[0].until_end(LIMIT).await;
-    assert_eq!(refused(stream.state()), "admissionRefused");
+    assert_eq!(rejection_code(stream.state()), "admissionRefused");
 
     // An update that ends but cannot be released does not block other clusters either.
     fleet.rigs[1].until("NodeUpdated", 1).await;
@@ -184,17 +188,19 @@ async fn an_update_whose_stream_was_deleted_blocks_only_its_own_cluster() {
     let fleet = Fleet::new(11, 2, vec![]);
     let deleted = &fleet.rigs[0];
     let _workers = [0, 1].map(|w| fleet.spawn(&format!("w{w}"), w, Limits::default()));
+
     fleet.request(0).await;
     deleted.until("InstanceStopped", 1).await;
     deleted.tombstone(deleted.update.stream().as_str()).await;
     fleet.request(1).await;
 
     fleet.completed(1).await;
+
     // A new worker, which never saw the update, does not release the cluster either.
     let _next = fleet.spawn("w2", 2, Limits::default());
     tokio::time::sleep(Duration::from_secs(300)).await;
     let stream = fleet.request_again(0, 0x70).await.until_end(LIMIT).await;
-    assert_eq!(refused(stream.state()), "clusterBusy");
+    assert_eq!(rejection_code(stream.state()), "clusterBusy");
 }
 
 /// An operator unlocks a cluster by deleting its admission stream.
@@ -210,6 +216,8 @@ async fn a_deleted_admission_stream_is_read_again() {
     for n in [0, 1] {
         fleet.completed(n).await;
     }
+
+    // The cluster admits its next update.
     fleet.request_again(0, 0x73).await.until_end(LIMIT).await.assert_completed();
 }
 
@@ -219,11 +227,12 @@ struct StoreFaults {
     hidden: Mutex<Option<&'static str>>,
     unavailable: Mutex<Option<&'static str>>,
     denied: Mutex<Option<&'static str>>,
+    /// The number of appends that the worker has tried.
     appends: AtomicUsize,
 }
 
-fn is_of(names: &Mutex<Option<&'static str>>, stream: &str) -> bool {
-    names.lock().unwrap().is_some_and(|name| stream.starts_with(name))
+fn has_prefix(prefix: &Mutex<Option<&'static str>>, stream: &str) -> bool {
+    prefix.lock().unwrap().is_some_and(|prefix| stream.starts_with(prefix))
 }
 
 #[async_trait]
@@ -233,13 +242,13 @@ impl Tap for StoreFaults {
     }
     async fn after(&self, _: usize) {}
     fn hides(&self, stream: &str) -> bool {
-        is_of(&self.hidden, stream)
+        has_prefix(&self.hidden, stream)
     }
     fn is_away(&self, stream: &str) -> bool {
-        is_of(&self.unavailable, stream)
+        has_prefix(&self.unavailable, stream)
     }
     fn denies(&self, kind: Kind, stream: &str) -> bool {
-        kind == Kind::Append && is_of(&self.denied, stream)
+        kind == Kind::Append && has_prefix(&self.denied, stream)
     }
 }
 
@@ -260,9 +269,13 @@ async fn conflicts_with_an_uncommitted_event_do_not_cause_a_busy_loop() {
 
     fleet.completed(0).await;
     first.shut_down().await;
+
+    // The next worker cannot see the first update's admission.
     let (store_faults, _other) = fleet.spawn_with_faults("w1", 1);
     *store_faults.hidden.lock().unwrap() = Some("updatedCluster-");
     tokio::time::sleep(Duration::from_secs(10)).await;
+
+    // It keeps trying to admit a new request, but only a few times a second at most.
     let before = store_faults.appends.load(Ordering::Relaxed);
     let again = fleet.request_again(0, 0x74).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
@@ -283,6 +296,8 @@ async fn a_request_waits_for_the_release_of_an_update_that_has_ended() {
     fleet.rigs[0].until("NodeUpdated", 3).await;
     *store_faults.denied.lock().unwrap() = Some("updatedCluster-");
     fleet.completed(0).await;
+
+    // The release is denied, so the next request is neither admitted nor rejected.
     let again = fleet.request_again(0, 0x75).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(again.read().await.recorded().len(), 1, "{}", again.read().await);
@@ -298,6 +313,7 @@ async fn a_worker_at_its_limit_starts_no_update_but_still_takes_one_over() {
     let first_worker = fleet.spawn("w0", 0, one_slot);
     fleet.request(0).await;
     fleet.rigs[0].until("WorkerAssigned", 1).await;
+
     let other = fleet.spawn("w1", 1, one_slot);
     fleet.request(1).await;
     fleet.rigs[1].until("InstanceStopRequested", 1).await;
@@ -331,6 +347,7 @@ async fn after_consecutive_failures_no_update_starts_until_an_operator_reviews_t
     fleet.rigs[2].append(CancelRequested::default().into(), 77).await;
     fleet.until_end(2).await.expect_cancelled();
 
+    // The review releases the queued request.
     let reviewed = NewEvent {
         id: Uuid::from_u128(0xfa11),
         event_type: REVIEWED.into(),
@@ -364,6 +381,7 @@ async fn a_request_is_rejected_while_metadata_hides_the_admission_of_the_active_
             stream.expect_rejected().reasons[0].clone()
         };
 
+        // The metadata hides the admission once the update is running.
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (worker, _stop) = rig.spawn(0);
         rig.until("UpdatePlanned", 1).await;
@@ -371,10 +389,14 @@ async fn a_request_is_rejected_while_metadata_hides_the_admission_of_the_active_
         tokio::time::sleep(Duration::from_secs(10)).await;
 
         let reason = rejection_of(2).await;
-        assert!(reason.code == "admissionRefused" && reason.found.contains(key), "{reason}");
+        assert_eq!(reason.code, "admissionRefused", "{reason}");
+        assert!(reason.found.contains(key), "{reason}");
         assert!(reason.remedy.contains(key), "{reason}");
+
+        // Without the metadata, the admission is visible again.
         set_metadata(json!({}), Some(Revision(0))).await;
         assert_eq!(rejection_of(3).await.code, "clusterBusy");
+
         worker.abort();
         rig.world.stop();
     }
