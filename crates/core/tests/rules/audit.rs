@@ -64,10 +64,15 @@ const UPDATE: UpdateId = UpdateId(Uuid::from_u128(9));
 const OTHER: UpdateId = UpdateId(Uuid::from_u128(10));
 const NOW: Moment = Moment(Duration::from_secs(20_000));
 
+/// Indices of nodes. esdb-1 (0) is the follower that most tests update, and esdb-3 (2) is the other follower.
+const LEADER: usize = 1;
+const REPLICA: usize = 3;
+
 fn ago(seconds: u64) -> Moment {
     Moment(NOW.0 - Duration::from_secs(seconds))
 }
 
+/// The value of the fencing tag that `update` wrote for its intent at `revision`.
 fn tag(update: UpdateId, revision: u64) -> String {
     format!("{update}@{revision}")
 }
@@ -75,12 +80,29 @@ fn tag(update: UpdateId, revision: u64) -> String {
 /// Mutates a scenario.
 type Mutation = Box<dyn Fn(&mut Scenario)>;
 
+/// What gossip reports about a node.
+#[derive(Clone, Copy)]
+struct NodeStatus {
+    state: NodeState,
+    epoch: i32,
+    /// The writer position.
+    writer: i64,
+}
+
+impl NodeStatus {
+    /// A node with the epoch and the position that all nodes have in [`valid`].
+    fn up_to_date(state: NodeState) -> Self {
+        Self { state, epoch: 1, writer: 500 }
+    }
+}
+
 /// All inputs of a decision or an audit.
 #[derive(Clone)]
 struct Scenario {
+    /// The type and data of each event. The index is the revision.
     events: Vec<(&'static str, Value)>,
-    /// The state, epoch and writer position of each node. The replica is last.
-    nodes: Vec<(NodeState, i32, i64)>,
+    /// The replica is last.
+    nodes: Vec<NodeStatus>,
     /// The leader's priority.
     priority: i32,
     /// The priority of all other nodes.
@@ -91,6 +113,7 @@ struct Scenario {
     gossiping: bool,
     /// Incorrect gossip entries: the reporting node, the node reported on, and the reported state.
     wrong_entries: Vec<(usize, usize, NodeState)>,
+    /// The nodes that gossip lists as read-only replicas.
     replicas: std::ops::Range<usize>,
     /// A node whose index is far behind its log.
     unindexed: Option<usize>,
@@ -100,8 +123,10 @@ struct Scenario {
     unexpected_member: Option<NodeState>,
     /// A node that restarted three polls ago.
     restarted: Option<usize>,
-    /// Each node's reported uptime in seconds, and whether the update started its process.
-    ages: Vec<(u64, bool)>,
+    /// Each node's reported uptime, in seconds.
+    uptimes: Vec<u64>,
+    /// A node whose process the update started.
+    started_by_update: Option<usize>,
     /// The number of polls, one per second, ending at [`NOW`].
     polls: u64,
     /// The last poll in which the gossip entries were refreshed.
@@ -112,18 +137,22 @@ struct Scenario {
     /// The fencing tags on the first node's instance and on the leader's.
     tags: [Option<String>; 2],
     /// The age of EC2's description, in seconds.
-    described: u64,
+    description_age: u64,
+    /// Whether fencing is enabled.
     fence: bool,
     intent: Option<IntentInHand>,
     store: StoreSeen,
     me: Incarnation,
+    /// The instance that this worker runs on.
     own_instance: Option<InstanceId>,
     took_over_at: Option<Moment>,
+    /// Whether the node has run since its stop, which ends the permission for a recovery start.
     ticket_spent: bool,
     /// The instance type that EC2 reports.
-    has: &'static str,
+    instance_type: &'static str,
     /// How long appends have been failing, in seconds.
     appends_fail: Option<u64>,
+    /// The action to audit. Its node is the current node.
     action: Action,
 }
 
@@ -152,6 +181,7 @@ fn stop(n: usize) -> Call {
     Call::StopInstance { instance: id(n) }
 }
 
+/// A resize that is about to stop esdb-1, in a healthy cluster of three voters and a replica. No rule forbids the stop.
 fn valid() -> Scenario {
     let member = |n: usize, role: &str| {
         json!({ "node": name(n), "address": { "host": "10.0.0.1", "port": n }, "role": role, "instance": id(n), "oldType": "a.old",
@@ -172,15 +202,10 @@ fn valid() -> Scenario {
         ),
     ];
 
-    let voter = |state| (state, 1, 500);
+    let states = [NodeState::Follower, NodeState::Leader, NodeState::Follower, NodeState::ReadOnlyReplica];
     Scenario {
         events,
-        nodes: vec![
-            voter(NodeState::Follower),
-            voter(NodeState::Leader),
-            voter(NodeState::Follower),
-            voter(NodeState::ReadOnlyReplica),
-        ],
+        nodes: states.map(NodeStatus::up_to_date).into(),
         priority: 0,
         others_priority: 0,
         silent: vec![],
@@ -191,13 +216,14 @@ fn valid() -> Scenario {
         unhealthy: false,
         unexpected_member: None,
         restarted: None,
-        ages: vec![],
+        uptimes: vec![],
+        started_by_update: None,
         polls: 5,
         refreshed: u64::MAX,
         instance_state: InstanceState::Running,
         pending_seen: false,
         tags: [Some(tag(UPDATE, 4)), None],
-        described: 0,
+        description_age: 0,
         fence: true,
         intent: Some(IntentInHand {
             revision: Revision(5),
@@ -211,12 +237,23 @@ fn valid() -> Scenario {
         took_over_at: None,
         ticket_spent: false,
         appends_fail: None,
-        has: "a.old",
+        instance_type: "a.old",
         action: Action { node: name(0), call: stop(0), warrant: Warrant::Intent(Revision(5)) },
     }
 }
 
 impl Scenario {
+    /// The data of `UpdateRequested`.
+    fn request_mut(&mut self) -> &mut Value {
+        &mut self.events[0].1
+    }
+
+    /// The data of `UpdatePlanned`.
+    fn plan_mut(&mut self) -> &mut Value {
+        &mut self.events[3].1
+    }
+
+    /// The events as they are read. Each was first seen a second ago.
     fn history(&self) -> Vec<Recorded> {
         self.events
             .iter()
@@ -228,7 +265,7 @@ impl Scenario {
             .collect()
     }
 
-    /// The index of the current node.
+    /// The index of the current node, which must be esdb-1 or the leader.
     fn current_node(&self) -> usize {
         usize::from(self.action.node == name(1))
     }
@@ -239,7 +276,7 @@ impl Scenario {
         let polls = (1..=self.polls).map(|poll| (poll, ago(self.polls - poll)));
         for (poll, at) in before.map(|at| (0, at)).into_iter().chain(polls) {
             // Poll the leader first, so that the others' lag is measured against its latest position.
-            let leader_first = [1, 0].into_iter().chain(2..self.nodes.len());
+            let leader_first = [LEADER, 0].into_iter().chain(2..self.nodes.len());
             for n in leader_first.filter(|n| *n < self.nodes.len()) {
                 if !self.silent.contains(&n) {
                     watch.absorb(&name(n), at, Answer::View { view: self.view(n, poll), live: Some(!self.unhealthy) });
@@ -247,9 +284,10 @@ impl Scenario {
             }
         }
 
-        for (n, (age, is_ours)) in self.ages.iter().enumerate() {
+        for (n, uptime) in self.uptimes.iter().enumerate() {
             let process = ProcessId(Uuid::from_u128(n as u128 + 1));
-            watch.absorb_age(&name(n), process, NOW, Duration::from_secs(*age), *is_ours);
+            let is_ours = self.started_by_update == Some(n);
+            watch.absorb_age(&name(n), process, NOW, Duration::from_secs(*uptime), is_ours);
         }
         watch
     }
@@ -263,56 +301,60 @@ impl Scenario {
         watch
     }
 
-    fn view(&self, of: usize, poll: u64) -> View {
-        let entry = |n: usize, (state, epoch, writer): (NodeState, i32, i64), is_alive: bool| MemberEntry {
-            process: ProcessId(Uuid::from_u128(match self.restarted {
-                Some(restarted) if restarted == n && poll + 3 < self.polls => 50,
-                Some(_) | None => n as u128 + 1,
-            })),
+    /// The gossip that node `reporter` returns at this poll.
+    fn view(&self, reporter: usize, poll: u64) -> View {
+        let mut members = Vec::new();
+        for (n, status) in self.nodes.iter().enumerate() {
+            let wrong_entry = self.wrong_entries.iter().find(|(by, about, _)| (*by, *about) == (reporter, n));
+            let state = wrong_entry.map_or(status.state, |(.., reported)| *reported);
+            let is_alive = self.gossiping || !self.silent.contains(&n);
+            members.push(MemberEntry { state, is_alive, ..self.entry(n, *status, poll) });
+        }
+
+        if let Some(state) = self.unexpected_member {
+            members.push(self.entry(9, NodeStatus::up_to_date(state), poll));
+        }
+        View { server: address(reporter as u16), members }
+    }
+
+    /// The gossip entry of the live node `n` at this poll.
+    fn entry(&self, n: usize, status: NodeStatus, poll: u64) -> MemberEntry {
+        let is_before_its_restart = self.restarted == Some(n) && poll + 3 < self.polls;
+        let process = if is_before_its_restart { 50 } else { n as u128 + 1 };
+
+        MemberEntry {
+            process: ProcessId(Uuid::from_u128(process)),
             time_stamp: poll.min(self.refreshed).to_string(),
-            state,
-            is_alive,
+            state: status.state,
+            is_alive: true,
             address: address(n as u16),
             replication: address(n as u16 + 1000),
-            last_commit: if self.unindexed == Some(n) { 100 } else { writer },
-            writer,
-            chaser: writer,
+            last_commit: if self.unindexed == Some(n) { 100 } else { status.writer },
+            writer: status.writer,
+            chaser: status.writer,
             epoch_position: 0,
-            epoch,
+            epoch: status.epoch,
             epoch_id: Uuid::nil(),
-            priority: if n == 1 { self.priority } else { self.others_priority },
+            priority: if n == LEADER { self.priority } else { self.others_priority },
             is_read_only_replica: self.replicas.contains(&n),
             version: None,
-        };
-
-        let members = (0..self.nodes.len()).map(|n| {
-            let (state, epoch, writer) = self.nodes[n];
-            let state = self
-                .wrong_entries
-                .iter()
-                .find(|(by, who, _)| (*by, *who) == (of, n))
-                .map_or(state, |(.., reported)| *reported);
-            entry(n, (state, epoch, writer), self.gossiping || !self.silent.contains(&n))
-        });
-
-        let unexpected_member = self.unexpected_member.map(|state| entry(9, (state, 1, 500), true));
-        let members = members.chain(unexpected_member).collect();
-        View { server: address(of as u16), members }
+        }
     }
 
     /// The audit rules that the action violates.
     fn violations(&self) -> Vec<&'static str> {
         self.evaluate(|state, observed| match audit(&self.action, state, observed, NOW) {
             Ok(()) => vec![],
-            Err(found) => found.into_iter().map(|v| v.rule).collect(),
+            Err(violations) => violations.into_iter().map(|violation| violation.rule).collect(),
         })
     }
 
     /// The pre-stop blockers of the first node.
     fn blockers(&self) -> Vec<Blocker> {
-        self.judge(|scenario| safety::stop_blockers(scenario, &name(0)))
+        self.judge(|scene| safety::stop_blockers(scene, &name(0)))
     }
 
+    /// Calls `judge` with the inputs of the pre-stop checks.
     fn judge<T>(&self, judge: impl FnOnce(&safety::Scene<'_>) -> T) -> T {
         self.evaluate(|state, observed| {
             let max_delay = observed.policy.max_replication_delay;
@@ -335,6 +377,7 @@ impl Scenario {
         self.evaluate_with(&state, watch, |state, observed| react(state, observed, NOW))
     }
 
+    /// Calls `evaluate` with the folded history and the observations of this scenario.
     fn evaluate<T>(&self, evaluate: impl FnOnce(&State, &Observed<'_>) -> T) -> T {
         let state = fold(&self.history());
         let watch = self.watch(&self.observations(None), ago(self.polls - 1));
@@ -342,6 +385,7 @@ impl Scenario {
         self.evaluate_with(&state, &watch, evaluate)
     }
 
+    /// Like [`Self::evaluate`], with another state and other polls. EC2 describes only esdb-1 and the leader.
     fn evaluate_with<T>(
         &self,
         state: &State,
@@ -351,19 +395,25 @@ impl Scenario {
         let described = |n: usize, tag: &Option<String>| {
             let tags = tag.iter().map(|t| (FENCE_TAG.to_owned(), t.clone())).collect();
             let details = InstanceDetails { tags, ..InstanceDetails::default() };
-            Instance { details, ..instance::instance(id(n), InstanceType::from(self.has), self.instance_state) }
+            Instance {
+                details,
+                ..instance::instance(id(n), InstanceType::from(self.instance_type), self.instance_state)
+            }
         };
 
-        let at = ago(self.described);
-        let [mine, leaders] = &self.tags;
-        let instance = described(0, mine);
-        let leaders = described(1, leaders);
-        let seen = InstanceSeen { times: 2, pending_seen: self.pending_seen, ..InstanceSeen::first(instance, at) };
+        let [first_tag, leaders_tag] = &self.tags;
+        let first = InstanceSeen {
+            times: 2,
+            pending_seen: self.pending_seen,
+            ..InstanceSeen::first(described(0, first_tag), ago(self.description_age))
+        };
+        let leaders = InstanceSeen::first(described(LEADER, leaders_tag), NOW);
+
         let observed = Observed {
             me: self.me,
             update: UPDATE,
             watch,
-            instances: &BTreeMap::from([(id(0), seen), (id(1), InstanceSeen::first(leaders, NOW))]),
+            instances: &BTreeMap::from([(id(0), first), (id(LEADER), leaders)]),
             fleet_trouble: None,
             intent: self.intent.as_ref(),
             ticket_called: None,
@@ -387,6 +437,16 @@ impl Scenario {
     }
 }
 
+/// Asserts that the action violates the `expected` rule, possibly among others. With `None`, it must violate no rule.
+#[track_caller]
+fn assert_audit(scenario: &Scenario, expected: Option<&str>, what: &str) {
+    let violated = scenario.violations();
+    match expected {
+        None => assert_eq!(violated, Vec::<&str>::new(), "{what}"),
+        Some(rule) => assert!(violated.contains(&rule), "{what}: expected {rule}, found {violated:?}"),
+    }
+}
+
 /// The pause or cancellation arrives between the stop intent and its call.
 #[test]
 fn a_pause_or_cancellation_aborts_a_pending_stop() {
@@ -394,10 +454,13 @@ fn a_pause_or_cancellation_aborts_a_pending_stop() {
     let unfenced = || Scenario { fence: false, ..valid() };
     let mut s = unfenced();
     assert!(stops(&s), "{:?}", s.next());
+
     s.events.push(("PauseRequested", json!({})));
     assert!(matches!(s.next(), Next::Record(f) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
+
     s.events.push(("UpdatePaused", json!({})));
     assert!(matches!(s.next(), Next::Wait(w) if w.code == "stopCalledOff"), "{:?}", s.next());
+
     let mut s = unfenced();
     s.events.push(("CancelRequested", json!({})));
     assert!(matches!(s.next(), Next::Wait(w) if w.code == "stopCalledOff"), "{:?}", s.next());
@@ -406,46 +469,45 @@ fn a_pause_or_cancellation_aborts_a_pending_stop() {
 /// The node was unresponsive before and the call was never made, so no operator is needed.
 #[test]
 fn an_expired_stop_intent_is_retried_or_aborted_even_if_the_node_is_unresponsive() {
-    let mut s = Scenario { silent: vec![0], polls: 11, fence: false, ..valid() };
-    let intent = |at| IntentInHand { revision: Revision(5), first_sent: at, acknowledged: Some(at), called: None };
-    s.intent = Some(intent(ago(6)));
-    let asks_anew = |next| matches!(next, Next::Record(f) if matches!(f[..], [Event::InstanceStopRequested(_)]));
-    assert!(asks_anew(s.next()), "{:?}", s.next());
+    let mut s = Scenario { silent: vec![0], polls: DOWN, fence: false, ..valid() };
+    let expired = IntentInHand { revision: Revision(5), first_sent: ago(6), acknowledged: Some(ago(6)), called: None };
+    s.intent = Some(expired);
+    let is_retried = |next| matches!(next, Next::Record(f) if matches!(f[..], [Event::InstanceStopRequested(_)]));
+    assert!(is_retried(s.next()), "{:?}", s.next());
 
     s.events.push(("CancelRequested", json!({})));
-    let given_up = |next: Next| match next {
+    let is_aborted = |next: Next| match next {
         Next::Record(facts) => {
             matches!(&facts[..], [Event::ForeignChangeSeen(f)] if (&*f.what, &*f.found) == (STOP_NOT_DONE, TURNED_BACK))
         }
         Next::Act(_) | Next::Wait(_) | Next::Done(_) => false,
     };
-    assert!(given_up(s.next()), "{:?}", s.next());
+    assert!(is_aborted(s.next()), "{:?}", s.next());
 }
 
 /// The failure of a previous start does not apply to a start whose intent is not acknowledged yet.
 #[test]
 fn a_start_that_was_not_called_has_not_failed() {
     let mut s = valid();
-    let of = |more| {
-        let mut data = json!({ "node": name(0), "attempt": 1, "instance": id(0), "type": "a.old", "observed": [] });
-        data.as_object_mut().unwrap().extend(more);
-        data
-    };
-
-    let stopped = serde_json::Map::from_iter([("ec2".to_owned(), json!({ "state": "stopped" }))]);
-    s.events.push(("InstanceStopped", of(stopped)));
-    s.events.push(("InstanceStartRequested", of(serde_json::Map::new())));
+    let start = json!({ "node": name(0), "attempt": 1, "instance": id(0), "type": "a.old", "observed": [] });
+    let mut stopped = start.clone();
+    stopped["ec2"] = json!({ "state": "stopped" });
+    s.events.push(("InstanceStopped", stopped));
+    s.events.push(("InstanceStartRequested", start));
     s.instance_state = InstanceState::Stopped;
     s.silent = vec![0];
     s.pending_seen = true;
+
     let read_back = |at| IntentInHand { revision: Revision(7), first_sent: at, acknowledged: None, called: None };
     s.intent = Some(read_back(ago(2)));
     assert!(matches!(s.next(), Next::Wait(w) if w.code == "storeAwaited"), "{:?}", s.next());
-    s.intent = Some(read_back(ago(6)));
 
-    // The slow event store is also reported.
-    let asks_anew = |next| matches!(next, Next::Record(f) if matches!(f[..], [Event::TypeModificationRequested(_), Event::StepDelayed(_)]));
-    assert!(asks_anew(s.next()), "{:?}", s.next());
+    // An expired intent is retried. The slow event store is also reported.
+    s.intent = Some(read_back(ago(6)));
+    let Next::Record(facts) = s.next() else { panic!("{:?}", s.next()) };
+    assert!(matches!(facts[..], [Event::TypeModificationRequested(_), Event::StepDelayed(_)]), "{facts:?}");
+
+    // The same description after a call does show a failure.
     s.intent.as_mut().unwrap().called = Some((ago(1), None));
     assert!(matches!(s.next(), Next::Record(f) if matches!(f[..], [Event::InstanceStartFailed(_)])), "{:?}", s.next());
 }
@@ -455,7 +517,7 @@ fn planning_waits_for_not_before() {
     for (second, code) in [(1, "notBefore"), (0, "surveying")] {
         let mut s = valid();
         s.events.truncate(2);
-        s.events[0].1["notBefore"] = json!(jiff::Timestamp::from_second(second).unwrap());
+        s.request_mut()["notBefore"] = json!(jiff::Timestamp::from_second(second).unwrap());
         let Next::Wait(waiting) = s.next() else { panic!("{:?}", s.next()) };
         assert_eq!(waiting.code, code, "{second} s in the future");
     }
@@ -477,6 +539,7 @@ fn node_recovery_comes_before_acknowledging_commands() {
         s.next()
     );
 
+    // Without a leader of the event store, the worker makes a recovery start.
     s.store = StoreSeen { away_since: Some(Moment::default()), leader_reported: Some(false), ..StoreSeen::default() };
     let starts = |next: Next| match next {
         Next::Act(a) => {
@@ -498,6 +561,9 @@ const SAFETY: &str = "safety";
 #[test]
 fn each_unsafe_stop_violates_its_rule() {
     assert_eq!(valid().violations(), Vec::<&str>::new(), "the valid scenario");
+    assert_eq!(valid().blockers(), []);
+
+    // The violated rule, the situation, and the mutation that leads to it.
     let table: [(&str, &str, Mutation); 31] = [
         ("S9", "this worker runs on it", Box::new(|s| s.own_instance = Some(id(0)))),
         ("S4", "another worker holds the lease", Box::new(|s| s.me = Incarnation(Uuid::from_u128(8)))),
@@ -521,8 +587,8 @@ fn each_unsafe_stop_violates_its_rule() {
             "the tag only shares a prefix with this update's",
             Box::new(|s| s.tags[0] = Some(format!("{UPDATE}0@4"))),
         ),
-        ("S9", "the description is stale", Box::new(|s| s.described = 6)),
-        ("S2", "it is the leader", Box::new(|s| s.nodes.swap(0, 1))),
+        ("S9", "the description is stale", Box::new(|s| s.description_age = 6)),
+        ("S2", "it is the leader", Box::new(|s| s.nodes.swap(0, LEADER))),
         (
             "S2",
             "it also reports that it is the leader",
@@ -535,30 +601,29 @@ fn each_unsafe_stop_violates_its_rule() {
             Box::new(|s| s.wrong_entries = vec![(2, 2, NodeState::Leader)]),
         ),
         (SAFETY, "most voters report it as the leader", Box::new(|s| *s = taken_for_leader())),
-        ("S2", "another voter is in an older epoch", Box::new(|s| s.nodes[2].1 = 0)),
-        ("S2", "there is no leader", Box::new(|s| s.nodes[1].0 = NodeState::Unknown)),
+        ("S2", "another voter is in an older epoch", Box::new(|s| s.nodes[2].epoch = 0)),
+        ("S2", "there is no leader", Box::new(|s| s.nodes[LEADER].state = NodeState::Unknown)),
         (SAFETY, "the replica is unresponsive", Box::new(|s| s.silent = vec![3])),
         ("S3", "another voter is unresponsive", Box::new(|s| s.silent = vec![2])),
-        ("S3", "another voter is catching up", Box::new(|s| s.nodes[2].0 = NodeState::CatchingUp)),
-        ("S3", "another voter is far behind", Box::new(|s| s.nodes[2].2 = 100)),
+        ("S3", "another voter is catching up", Box::new(|s| s.nodes[2].state = NodeState::CatchingUp)),
+        ("S3", "another voter is far behind", Box::new(|s| s.nodes[2].writer = 100)),
         ("S3", "another voter's index is far behind", Box::new(|s| s.unindexed = Some(2))),
         (SAFETY, "an unexpected live member", Box::new(|s| s.unexpected_member = Some(NodeState::Follower))),
         (
             "S2",
             "an unexpected member is the leader",
             Box::new(|s| {
-                s.nodes[1].0 = NodeState::Follower;
+                s.nodes[LEADER].state = NodeState::Follower;
                 s.unexpected_member = Some(NodeState::Leader);
             }),
         ),
-        ("S3", "more voters are configured", Box::new(|s| s.events[3].1["voters"] = json!(5))),
+        ("S3", "more voters are configured", Box::new(|s| s.plan_mut()["voters"] = json!(5))),
         (
             "S6",
             "the original type is not the last fallback",
             Box::new(|s| s.events[5].1["returnTypes"] = json!(["a.old", "a.new"])),
         ),
     ];
-    assert_eq!(valid().blockers(), []);
 
     // For a node that has never responded, the plan determines whether it is a voter.
     let unheard = Scenario { silent: vec![2, 3], ..valid() };
@@ -567,23 +632,26 @@ fn each_unsafe_stop_violates_its_rule() {
     assert_eq!(waits_for, [name(2)]);
 
     // One lost response does not mean that a node is down. A node that is down need not agree on the leader.
-    let silent = |polls| Scenario { silent: vec![0], polls, ..valid() }.blockers();
-    assert!(matches!(silent(valid().polls)[..], [Blocker::NoAgreement(_)]), "{:?}", silent(valid().polls));
-    assert_eq!(silent(11), []);
+    let blockers_after = |failed_polls| Scenario { silent: vec![0], polls: failed_polls, ..valid() }.blockers();
+    let briefly_unresponsive = blockers_after(valid().polls);
+    assert!(matches!(briefly_unresponsive[..], [Blocker::NoAgreement(_)]), "{briefly_unresponsive:?}");
+    assert_eq!(blockers_after(DOWN), []);
 
     for (rule, what, mutate) in table {
         // Accepting downtime makes no difference with three voters.
-        for accepts in [false, true] {
+        for accepts_downtime in [false, true] {
             let mut scenario = valid();
-            scenario.events[0].1["acceptDowntime"] = json!(accepts);
+            scenario.request_mut()["acceptDowntime"] = json!(accepts_downtime);
             mutate(&mut scenario);
-            let found = scenario.violations();
-            assert!(rule == SAFETY || found.contains(&rule), "{what}: expected {rule}, found {found:?}");
+            let violated = scenario.violations();
+            assert!(rule == SAFETY || violated.contains(&rule), "{what}: expected {rule}, found {violated:?}");
 
             // The pre-stop checks also block it, independently of the audit.
-            let waits =
-                !scenario.blockers().is_empty() || scenario.judge(|s| safety::restarted_beside(s, &name(0))).is_some();
-            assert!(!matches!(rule, "S2" | "S3" | SAFETY) || waits, "{what}: nothing blocks the stop");
+            let is_blocked = !scenario.blockers().is_empty()
+                || scenario.judge(|scene| safety::restarted_beside(scene, &name(0))).is_some();
+            if matches!(rule, "S2" | "S3" | SAFETY) {
+                assert!(is_blocked, "{what}: nothing blocks the stop");
+            }
         }
     }
 }
@@ -611,7 +679,7 @@ fn tagging() -> Scenario {
 /// A scenario in which the first node responds again, but has not caught up.
 fn catching_up() -> Scenario {
     let mut scenario = calling(stop(0), 0, &folding::done_upto("NodeRejoined"));
-    scenario.nodes[0].0 = NodeState::CatchingUp;
+    scenario.nodes[0].state = NodeState::CatchingUp;
     scenario
 }
 
@@ -620,19 +688,19 @@ fn catching_up() -> Scenario {
 fn a_node_that_was_down_for_long_is_given_time_to_catch_up() {
     let scenario = catching_up();
     let watch = scenario.observations(Some(ago(700)));
-    for (rejoined, stands_still) in [(1, false), (700, true)] {
-        let next = scenario.next_after(rejoined, &watch);
-        assert_eq!(matches!(next, Next::Record(_)), stands_still, "{rejoined} s after it rejoined: {next:?}");
+    for (seconds_since_rejoin, is_stalled) in [(1, false), (700, true)] {
+        let next = scenario.next_after(seconds_since_rejoin, &watch);
+        assert_eq!(matches!(next, Next::Record(_)), is_stalled, "{seconds_since_rejoin} s after it rejoined: {next:?}");
     }
 }
 
 #[test]
 fn a_slow_catch_up_parks_after_the_node_timeout() {
-    for (rejoined, limit, parks) in [(700, 800, false), (700, 300, true), (400, 300, false)] {
+    for (seconds_since_rejoin, limit, parks) in [(700, 800, false), (700, 300, true), (400, 300, false)] {
         let mut scenario = catching_up();
-        scenario.events[0].1["nodeTimeoutSeconds"] = json!(limit);
-        let next = scenario.next_after(rejoined, &scenario.observations(None));
-        assert_eq!(matches!(next, Next::Record(_)), parks, "{rejoined} s of {limit}: {next:?}");
+        scenario.request_mut()["nodeTimeoutSeconds"] = json!(limit);
+        let next = scenario.next_after(seconds_since_rejoin, &scenario.observations(None));
+        assert_eq!(matches!(next, Next::Record(_)), parks, "{seconds_since_rejoin} s of {limit}: {next:?}");
     }
 }
 
@@ -641,14 +709,16 @@ fn a_slow_catch_up_parks_after_the_node_timeout() {
 fn a_replica_that_is_down_is_selected_first() {
     let mut scenario = valid();
     scenario.events.truncate(4);
-    let (_, plan) = &mut scenario.events[3];
-    let mut another = plan["members"][3].clone();
+
+    // Add a second replica, and update only the two replicas.
+    let plan = scenario.plan_mut();
+    let mut another = plan["members"][REPLICA].clone();
     another["node"] = json!(name(4));
     another["instance"] = json!(id(4));
     another["address"]["port"] = json!(4);
     plan["members"].as_array_mut().unwrap().push(another);
     plan["order"] = json!([name(3), name(4)]);
-    scenario.nodes.push((NodeState::ReadOnlyReplica, 1, 500));
+    scenario.nodes.push(NodeStatus::up_to_date(NodeState::ReadOnlyReplica));
     scenario.polls = DOWN;
 
     for down in [3, 4] {
@@ -658,6 +728,7 @@ fn a_replica_that_is_down_is_selected_first() {
             instances.extend([3, 4].map(|n| (id(n), instances[&id(0)].clone())));
             react(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
         });
+
         let Next::Record(facts) = &next else { panic!("{next:?}") };
         assert!(matches!(&facts[..], [Event::NodeSelected(selected)] if selected.node == name(down)), "{next:?}");
     }
@@ -674,6 +745,7 @@ fn a_crash_looping_node_parks_the_update() {
             view.members[0].process = ProcessId(Uuid::from_u128(100 + u128::from(start)));
             watch.absorb(&name(0), NOW, Answer::View { view, live: Some(true) });
         }
+
         let next = scenario.next_after(1, &watch);
         assert_eq!(matches!(next, Next::Record(_)), parks, "{starts} starts: {next:?}");
     }
@@ -689,11 +761,12 @@ fn a_restored_priority_needs_a_refreshed_gossip_entry() {
         ("PriorityRestorationRequested", json!({ "priority": 3 })),
     ];
 
-    for (refreshed, is_given_back) in [(5, true), (4, false)] {
-        let restoring = calling(Call::SetPriority { address: address(1), priority: 3 }, 1, &facts);
+    // The call is made at poll 4 of 5, so only the last refresh follows it.
+    for (refreshed, is_restored) in [(5, true), (4, false)] {
+        let restoring = calling(Call::SetPriority { address: address(1), priority: 3 }, LEADER, &facts);
         let mut scenario = Scenario { refreshed, priority: 3, ..restoring };
         scenario.intent.as_mut().unwrap().called = Some((ago(1), None));
-        assert_eq!(matches!(scenario.next(), Next::Record(_)), is_given_back, "{:?}", scenario.next());
+        assert_eq!(matches!(scenario.next(), Next::Record(_)), is_restored, "{:?}", scenario.next());
     }
 }
 
@@ -701,7 +774,9 @@ fn a_restored_priority_needs_a_refreshed_gossip_entry() {
 fn a_tag_is_confirmed_by_two_recent_descriptions() {
     let mut scenario = tagging();
     scenario.tags[0] = Some(tag(UPDATE, 5));
-    for (times, apart, age, stands) in [(2, 1, 3, true), (1, 1, 3, false), (2, 0, 3, false), (2, 1, 4, false)] {
+
+    // How often EC2 has reported the tag, the seconds between the first and the last report, and the age of the last.
+    for (times, apart, age, is_confirmed) in [(2, 1, 3, true), (1, 1, 3, false), (2, 0, 3, false), (2, 1, 4, false)] {
         let next = scenario.evaluate(|state, observed| {
             let mut instances = observed.instances.clone();
             let seen = instances.get_mut(&id(0)).unwrap();
@@ -710,7 +785,11 @@ fn a_tag_is_confirmed_by_two_recent_descriptions() {
             seen.fence_times = times;
             react(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
         });
-        assert_eq!(matches!(next, Next::Record(_)), stands, "{times} times, {apart} s apart, {age} s ago: {next:?}");
+        assert_eq!(
+            matches!(next, Next::Record(_)),
+            is_confirmed,
+            "{times} times, {apart} s apart, {age} s ago: {next:?}"
+        );
     }
 }
 
@@ -731,31 +810,32 @@ fn untagging() -> Scenario {
 
 #[test]
 fn each_unsafe_tag_call_violates_its_rule() {
-    let stale = |s: &mut Scenario| {
+    let declare_stale = |s: &mut Scenario| {
         s.tags[0] = Some(tag(OTHER, 4));
-        s.events[3].1["members"][0]["staleFence"] = json!(tag(OTHER, 4));
+        s.plan_mut()["members"][0]["staleFence"] = json!(tag(OTHER, 4));
     };
-    let call = |value: String| Call::Tag { instance: id(0), value };
+    let write_tag = |value: String| Call::Tag { instance: id(0), value };
 
+    // The violated rule, if any, the situation, and the mutation that leads to it.
     let table: [(Option<&str>, &str, Mutation); 15] = [
         (None, "none", Box::new(|_| ())),
         (None, "the instance has this update's tag", Box::new(|s| s.tags[0] = Some(tag(UPDATE, 3)))),
-        (None, "another update's tag that was declared stale", Box::new(stale)),
+        (None, "another update's tag that was declared stale", Box::new(declare_stale)),
         (
             Some("S9"),
             "a value other than the one declared stale",
             Box::new(move |s| {
-                stale(s);
+                declare_stale(s);
                 s.tags[0] = Some(tag(OTHER, 5));
             }),
         ),
         (Some("S9"), "another update's tag", Box::new(|s| s.tags[0] = Some(tag(OTHER, 4)))),
         (Some("S9"), "a tag that names no update", Box::new(|s| s.tags[0] = Some(String::new()))),
         (Some("S9"), "another update's tag on another instance", Box::new(|s| s.tags[1] = Some(tag(OTHER, 4)))),
-        (Some("S9"), "the description is stale", Box::new(|s| s.described = 6)),
+        (Some("S9"), "the description is stale", Box::new(|s| s.description_age = 6)),
         (Some("S4"), "fencing is disabled", Box::new(|s| s.fence = false)),
-        (Some("S4"), "the value is another intent's", Box::new(move |s| s.action.call = call(tag(UPDATE, 4)))),
-        (Some("S4"), "the value is another update's", Box::new(move |s| s.action.call = call(tag(OTHER, 5)))),
+        (Some("S4"), "the value is another intent's", Box::new(move |s| s.action.call = write_tag(tag(UPDATE, 4)))),
+        (Some("S4"), "the value is another update's", Box::new(move |s| s.action.call = write_tag(tag(OTHER, 5)))),
         (Some("S4"), "the intent is another worker's", Box::new(|s| s.intent = None)),
         (Some("S4"), "the takeover was too recent", Box::new(|s| s.took_over_at = Some(ago(9)))),
         (Some("S4"), "the intent is a stop intent", Box::new(|s| s.events[5] = valid().events.remove(5))),
@@ -766,20 +846,13 @@ fn each_unsafe_tag_call_violates_its_rule() {
         ),
     ];
 
-    let judge = |scenario: Scenario, rule: Option<&str>, what: &str| {
-        let found = scenario.violations();
-        match rule {
-            None => assert_eq!(found, Vec::<&str>::new(), "{what}"),
-            Some(rule) => assert!(found.contains(&rule), "{what}: expected {rule}, found {found:?}"),
-        }
-    };
-
     for (rule, what, mutate) in table {
         let mut scenario = tagging();
         mutate(&mut scenario);
-        judge(scenario, rule, what);
+        assert_audit(&scenario, rule, what);
     }
 
+    // The same for the removal of the tag.
     let untag = |n: usize, value: String| Call::Untag { instance: id(n), value };
     let table: [(Option<&str>, &str, Mutation); 6] = [
         (None, "none", Box::new(|_| ())),
@@ -793,109 +866,114 @@ fn each_unsafe_tag_call_violates_its_rule() {
     for (rule, what, mutate) in table {
         let mut scenario = untagging();
         mutate(&mut scenario);
-        judge(scenario, rule, what);
+        assert_audit(&scenario, rule, what);
     }
 }
 
 #[test]
 fn a_recovery_start_authorizes_only_the_start() {
-    let away = |seconds: u64, leader: Option<bool>| StoreSeen {
+    let start = |n: usize| Call::StartInstance { instance: id(n) };
+    let away = |seconds: u64, leader_reported: Option<bool>| StoreSeen {
         away_since: Some(ago(seconds)),
-        leader_reported: leader,
+        leader_reported,
         voters: 3,
         folded_from_majority: false,
     };
 
-    let ticket = |call: Call, store: StoreSeen, state: InstanceState| Scenario {
+    // The instance is stopped, and the event store has had no leader for ten seconds.
+    let recovering_with = |call: Call| Scenario {
         action: Action { node: name(0), call, warrant: Warrant::ReturnTicket(Revision(5)) },
-        instance_state: state,
+        instance_state: InstanceState::Stopped,
         silent: vec![0, 1, 2],
         intent: None,
-        store,
+        store: away(10, Some(false)),
         ..valid()
     };
+    let allowed = || recovering_with(start(0));
+    let with_store = |store: StoreSeen| Scenario { store, ..allowed() };
+    let failing_appends = |seconds| Scenario { appends_fail: Some(seconds), ..with_store(StoreSeen::default()) };
+    let running = |scenario: Scenario| Scenario { instance_state: InstanceState::Running, ..scenario };
+    let tagged_by_another = || Scenario { tags: [Some(tag(OTHER, 4)), None], ..allowed() };
+    let modify = Call::ModifyType { instance: id(0), to: InstanceType::from("a.old") };
 
-    let start = || Call::StartInstance { instance: id(0) };
-    let modify = |to: &str| Call::ModifyType { instance: id(0), to: InstanceType::from(to) };
-    let stopped = InstanceState::Stopped;
-    let open = || ticket(start(), away(10, Some(false)), stopped);
-    let leads = |seconds| Scenario { appends_fail: Some(seconds), ..ticket(start(), StoreSeen::default(), stopped) };
+    // The situation, its scenario, and the violated rule, if any.
     let table = [
-        (open(), None),
-        (Scenario { ticket_spent: true, ..open() }, Some("S4")),
-        (Scenario { described: 6, ..open() }, Some("S6")),
-        (Scenario { tags: [Some(tag(OTHER, 4)), None], ..open() }, Some("S9")),
-        (Scenario { tags: [Some(tag(OTHER, 4)), None], fence: false, ..open() }, None),
-        (Scenario { tags: [None, None], ..open() }, None),
-        (ticket(start(), away(9, Some(false)), stopped), Some("S4")),
-        (ticket(start(), away(10, Some(true)), stopped), Some("S4")),
-        (ticket(start(), away(10, None), stopped), Some("S4")),
-        (ticket(start(), StoreSeen::default(), stopped), Some("S4")),
-        // The event store has a leader, but accepts no writes.
-        (leads(60), None),
-        (leads(59), Some("S4")),
-        (ticket(modify("a.old"), away(10, Some(false)), stopped), Some("S4")),
-        (ticket(start(), away(10, Some(false)), InstanceState::Running), Some("S6")),
-        (ticket(stop(0), away(10, Some(false)), InstanceState::Running), Some("S4")),
-        (ticket(Call::StartInstance { instance: id(2) }, away(10, Some(false)), stopped), Some("S5")),
+        ("the store has no leader", allowed(), None),
+        ("the node has run since its stop", Scenario { ticket_spent: true, ..allowed() }, Some("S4")),
+        ("the description is stale", Scenario { description_age: 6, ..allowed() }, Some("S6")),
+        ("the instance has another update's tag", tagged_by_another(), Some("S9")),
+        ("the same, with fencing disabled", Scenario { fence: false, ..tagged_by_another() }, None),
+        ("the instance has no tag", Scenario { tags: [None, None], ..allowed() }, None),
+        ("the store has been unavailable for only 9 s", with_store(away(9, Some(false))), Some("S4")),
+        ("the store reports a leader", with_store(away(10, Some(true))), Some("S4")),
+        ("it is unknown whether the store has a leader", with_store(away(10, None)), Some("S4")),
+        ("the store is available", with_store(StoreSeen::default()), Some("S4")),
+        ("the store has a leader, but has accepted no writes for a minute", failing_appends(60), None),
+        ("the same, for less than a minute", failing_appends(59), Some("S4")),
+        ("a type change", recovering_with(modify), Some("S4")),
+        ("the instance is running", running(allowed()), Some("S6")),
+        ("a stop", running(recovering_with(stop(0))), Some("S4")),
+        ("another node's instance", recovering_with(start(2)), Some("S5")),
     ];
 
-    for (i, (scenario, rule)) in table.into_iter().enumerate() {
-        let found = scenario.violations();
-        match rule {
-            None => assert_eq!(found, Vec::<&str>::new(), "line {i}"),
-            Some(rule) => assert!(found.contains(&rule), "line {i}: expected {rule}, found {found:?}"),
-        }
+    for (what, scenario, rule) in table {
+        assert_audit(&scenario, rule, what);
     }
 }
 
 #[test]
 fn a_worker_without_the_lease_waits_longer_and_starts_the_instance_unchanged() {
     let state = fold(&valid().history());
-    let judge = |call: Call, revision: u64, away: u64, times: u32| {
+    let start = |n: usize| Call::StartInstance { instance: id(n) };
+    let modify = Call::ModifyType { instance: id(0), to: InstanceType::from("a.old") };
+
+    // The situation, the call, the revision of the intent that it refers to, the seconds for which the event store has
+    // been unavailable, how often EC2 has reported `stopped`, and whether the call is allowed.
+    let table = [
+        ("every condition is met", start(0), 5, 60, 2, true),
+        ("the store has been unavailable for less than a minute", start(0), 5, 59, 2, false),
+        ("EC2 has reported the stop only once", start(0), 5, 60, 1, false),
+        ("not the last stop intent", start(0), 4, 60, 2, false),
+        ("not the current node's instance", start(1), 5, 60, 2, false),
+        ("a stop", stop(0), 5, 60, 2, false),
+        ("a type change", modify, 5, 60, 2, false),
+    ];
+
+    for (what, call, revision, away_seconds, stopped_times, expected) in table {
         let action = Action { node: name(0), call, warrant: Warrant::ReturnTicket(Revision(revision)) };
-        let scenario = Stranded {
-            away_for: Duration::from_secs(away),
-            stopped_times: times,
+        let is_allowed = |stranded: &Stranded| audit_rescue(&action, &state, stranded).is_ok();
+        let leaderless = Stranded {
+            away_for: Duration::from_secs(away_seconds),
+            stopped_times,
             stopped_for: Duration::from_secs(5),
             leads: false,
             anothers: false,
         };
-        let led = |stopped| Stranded { leads: true, stopped_for: Duration::from_secs(stopped), ..scenario };
-        assert!(
-            audit_rescue(&action, &state, &led(59)).is_err(),
-            "the event store has a leader, so the lease holder may be active"
-        );
-        let long = audit_rescue(&action, &state, &led(60)).is_ok();
-        assert_eq!(
-            long,
-            audit_rescue(&action, &state, &scenario).is_ok(),
-            "the lease holder has not acted for a minute"
-        );
-        let anothers = Stranded { anothers: true, ..scenario };
-        assert!(audit_rescue(&action, &state, &anothers).is_err(), "the instance has another update's tag");
-        audit_rescue(&action, &state, &scenario).is_ok()
-    };
+        assert_eq!(is_allowed(&leaderless), expected, "{what}");
 
-    let start = |n: usize| Call::StartInstance { instance: id(n) };
-    assert!(judge(start(0), 5, 60, 2));
-    assert!(!judge(start(0), 5, 59, 2), "a minute");
-    assert!(!judge(start(0), 5, 60, 1), "twice");
-    assert!(!judge(start(0), 4, 60, 2), "the last stop intent");
-    assert!(!judge(start(1), 5, 60, 2), "the current node's instance");
-    assert!(!judge(stop(0), 5, 60, 2), "a start");
-    assert!(!judge(Call::ModifyType { instance: id(0), to: InstanceType::from("a.old") }, 5, 60, 2), "unchanged");
+        // If the event store has a leader, the instance must also have been stopped for a minute.
+        let with_a_leader = |seconds| Stranded { leads: true, stopped_for: Duration::from_secs(seconds), ..leaderless };
+        assert!(!is_allowed(&with_a_leader(59)), "{what}: the lease holder may be active");
+        assert_eq!(is_allowed(&with_a_leader(60)), expected, "{what}: the lease holder has not acted for a minute");
+
+        let tagged_by_another = Stranded { anothers: true, ..leaderless };
+        assert!(!is_allowed(&tagged_by_another), "{what}: the instance has another update's tag");
+    }
 }
 
-/// A valid scenario for `call` on node `of`, whose history ends with `facts`.
-fn calling(call: Call, of: usize, facts: &[(&'static str, Value)]) -> Scenario {
+/// A valid scenario for `call` on node `n`, in which `facts` follow that node's selection. The last is its intent.
+fn calling(call: Call, n: usize, facts: &[(&'static str, Value)]) -> Scenario {
     let mut s = valid();
     s.events.truncate(5);
-    s.events[4].1["node"] = json!(name(of));
+    let (_, selection) = &mut s.events[4];
+    selection["node"] = json!(name(n));
+
+    // A fact gets each of these fields that it lacks.
+    let defaults =
+        json!({ "node": name(n), "attempt": 1, "instance": id(n), "type": "a.old", "ec2": { "state": "stopped" } });
     for (event_type, data) in facts {
         let mut data = data.clone();
-        let always = json!({ "node": name(of), "attempt": 1, "instance": id(of), "type": "a.old", "ec2": { "state": "stopped" } });
-        for (key, value) in always.as_object().unwrap() {
+        for (key, value) in defaults.as_object().unwrap() {
             data.as_object_mut().unwrap().entry(key).or_insert(value.clone());
         }
         s.events.push((event_type, data));
@@ -903,7 +981,7 @@ fn calling(call: Call, of: usize, facts: &[(&'static str, Value)]) -> Scenario {
 
     let revision = Revision(s.events.len() as u64 - 1);
     s.intent = Some(IntentInHand { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called: None });
-    s.action = Action { node: name(of), call, warrant: Warrant::Intent(revision) };
+    s.action = Action { node: name(n), call, warrant: Warrant::Intent(revision) };
     s
 }
 
@@ -911,11 +989,13 @@ fn address(n: u16) -> Address {
     Address::new("10.0.0.1", n)
 }
 
+/// A call that sets the leader's `priority`, after an intent to lower it from 3 to -1.
 fn lowering(priority: i32) -> Scenario {
     let facts = [("PriorityLoweringRequested", json!({ "original": 3, "priority": -1 }))];
-    calling(Call::SetPriority { address: address(1), priority }, 1, &facts)
+    calling(Call::SetPriority { address: address(1), priority }, LEADER, &facts)
 }
 
+/// The resignation of the leader, whose priority has been lowered.
 fn resigning() -> Scenario {
     let lowered = json!({ "original": 0, "priority": -1 });
     let facts = [
@@ -923,7 +1003,7 @@ fn resigning() -> Scenario {
         ("PriorityLowered", lowered),
         ("ResignationRequested", json!({ "from": Uuid::from_u128(2) })),
     ];
-    calling(Call::Resign { address: address(1) }, 1, &facts)
+    calling(Call::Resign { address: address(1) }, LEADER, &facts)
 }
 
 /// A scenario in which the node is stopped, and `intent` is the latest intent.
@@ -937,6 +1017,7 @@ fn modifying(to: &str) -> Scenario {
     stopped("TypeModificationRequested", Call::ModifyType { instance: id(0), to: to.into() })
 }
 
+/// The reboot of esdb-1, which has not responded since its start.
 fn rebooting() -> Scenario {
     let stop = json!({ "returnTypes": ["a.new", "a.old"], "baseline": null, "process": null });
     let facts = [
@@ -947,18 +1028,20 @@ fn rebooting() -> Scenario {
         ("InstanceRebootRequested", json!({})),
     ];
     let mut s = calling(Call::RebootInstance { instance: id(0) }, 0, &facts);
-    s.events[0].1["onSilentNode"] = json!("reboot");
+    s.request_mut()["onSilentNode"] = json!("reboot");
     Scenario { silent: vec![0], polls: 10, ..s }
 }
 
 /// A stop in a cluster with this many voters, where the request accepts downtime.
-fn few(voters: usize) -> Scenario {
+fn small_cluster(voters: usize) -> Scenario {
     let mut s = valid();
-    s.events[0].1["acceptDowntime"] = json!(true);
-    s.events[3].1["voters"] = json!(voters);
-    s.events[3].1["members"].as_array_mut().unwrap().truncate(voters);
+    s.request_mut()["acceptDowntime"] = json!(true);
+    s.plan_mut()["voters"] = json!(voters);
+    s.plan_mut()["members"].as_array_mut().unwrap().truncate(voters);
+
+    // A sole voter is the leader.
     if voters == 1 {
-        s.nodes.swap(0, 1);
+        s.nodes.swap(0, LEADER);
     }
     s.nodes.truncate(voters);
     s
@@ -968,13 +1051,15 @@ fn few(voters: usize) -> Scenario {
 fn taken_for_leader() -> Scenario {
     let mut s = valid();
     s.replicas = 9..9;
-    s.nodes = vec![(NodeState::Follower, 1, 500); 5];
-    s.nodes[1].0 = NodeState::Leader;
+    s.nodes = vec![NodeStatus::up_to_date(NodeState::Follower); 5];
+    s.nodes[LEADER].state = NodeState::Leader;
     s.wrong_entries = (2..5).flat_map(|n| [(n, 0, NodeState::Leader), (n, 1, NodeState::Follower)]).collect();
-    s.events[3].1["voters"] = json!(5);
-    let members = s.events[3].1["members"].as_array_mut().unwrap();
-    members[3]["role"] = json!("Follower");
-    let mut fifth = members[3].clone();
+
+    // In the plan, the replica becomes a voter, and a fifth is added.
+    s.plan_mut()["voters"] = json!(5);
+    let members = s.plan_mut()["members"].as_array_mut().unwrap();
+    members[REPLICA]["role"] = json!("Follower");
+    let mut fifth = members[REPLICA].clone();
     fifth["node"] = json!(name(4));
     fifth["address"]["port"] = json!(4);
     fifth["instance"] = json!(id(4));
@@ -984,28 +1069,29 @@ fn taken_for_leader() -> Scenario {
 
 #[test]
 fn each_other_unsafe_call_violates_its_rule() {
-    let late = |s: &mut Scenario, ms: u64| {
+    let age_the_intent = |s: &mut Scenario, ms: u64| {
         let intent = s.intent.as_mut().unwrap();
         intent.first_sent = Moment(NOW.0 - Duration::from_millis(ms));
     };
+    let call_instead = |call: Call| move |s: &mut Scenario| s.action.call = call.clone();
+    let recent_takeover = |s: &mut Scenario| s.took_over_at = Some(ago(9));
 
-    let another = |call: Call| move |s: &mut Scenario| s.action.call = call.clone();
-    let quiet = |s: &mut Scenario| s.took_over_at = Some(ago(9));
+    // The situation, a scenario and its mutation, and the violated rule, if any.
     let rows: Vec<(&str, Scenario, Mutation, Option<&str>)> = vec![
-        ("the window's last moment", valid(), Box::new(move |s| late(s, 5_000)), None),
+        ("the window's last moment", valid(), Box::new(move |s| age_the_intent(s, 5_000)), None),
         (
             "the quiet period after a takeover is over",
             valid(),
             Box::new(|s| s.took_over_at = Some(Moment(NOW.0 - TAKE_OVER_QUIET))),
             None,
         ),
-        ("past the window", valid(), Box::new(move |s| late(s, 5_001)), Some("S4")),
+        ("past the window", valid(), Box::new(move |s| age_the_intent(s, 5_001)), Some("S4")),
         (
             "stops a node that is already down",
             valid(),
             Box::new(|s| {
                 s.silent = vec![0];
-                s.polls = 11;
+                s.polls = DOWN;
             }),
             None,
         ),
@@ -1015,18 +1101,18 @@ fn each_other_unsafe_call_violates_its_rule() {
         (
             "lowers another node's priority",
             lowering(-1),
-            Box::new(another(Call::SetPriority { address: address(0), priority: -1 })),
+            Box::new(call_instead(Call::SetPriority { address: address(0), priority: -1 })),
             Some("S5"),
         ),
-        ("lowers after a takeover", lowering(-1), Box::new(quiet), Some("S4")),
+        ("lowers after a takeover", lowering(-1), Box::new(recent_takeover), Some("S4")),
         ("resigns", resigning(), Box::new(|_| ()), None),
-        ("another resigns", resigning(), Box::new(another(Call::Resign { address: address(0) })), Some("S5")),
-        ("a follower resigns", resigning(), Box::new(|s| s.nodes.swap(0, 1)), Some("S2")),
-        ("resigns after a takeover", resigning(), Box::new(quiet), Some("S4")),
+        ("another resigns", resigning(), Box::new(call_instead(Call::Resign { address: address(0) })), Some("S5")),
+        ("a follower resigns", resigning(), Box::new(|s| s.nodes.swap(0, LEADER)), Some("S2")),
+        ("resigns after a takeover", resigning(), Box::new(recent_takeover), Some("S4")),
         ("resigns while another voter is unresponsive", resigning(), Box::new(|s| s.silent = vec![2]), Some("S3")),
-        ("resigns while another voter lags", resigning(), Box::new(|s| s.nodes[2].2 = 100), Some("S3")),
+        ("resigns while another voter lags", resigning(), Box::new(|s| s.nodes[2].writer = 100), Some("S3")),
         ("stops on another intent", stopped("TypeModificationRequested", stop(0)), Box::new(|_| ()), Some("S6")),
-        ("changes the type, even after a takeover", modifying("a.new"), Box::new(quiet), None),
+        ("changes the type, even after a takeover", modifying("a.new"), Box::new(recent_takeover), None),
         ("changes to a type that the stop intent does not list", modifying("a.huge"), Box::new(|_| ()), Some("S6")),
         (
             "changes the type of a running instance",
@@ -1037,13 +1123,13 @@ fn each_other_unsafe_call_violates_its_rule() {
         (
             "changes another instance's type",
             modifying("a.new"),
-            Box::new(another(Call::ModifyType { instance: id(1), to: "a.new".into() })),
+            Box::new(call_instead(Call::ModifyType { instance: id(1), to: "a.new".into() })),
             Some("S5"),
         ),
         (
             "starts, even after a takeover",
             stopped("InstanceStartRequested", Call::StartInstance { instance: id(0) }),
-            Box::new(quiet),
+            Box::new(recent_takeover),
             None,
         ),
         (
@@ -1056,7 +1142,7 @@ fn each_other_unsafe_call_violates_its_rule() {
         (
             "reboots without permission",
             rebooting(),
-            Box::new(|s| s.events[0].1["onSilentNode"] = json!("hold")),
+            Box::new(|s| s.request_mut()["onSilentNode"] = json!("hold")),
             Some("S6"),
         ),
         ("reboots a responsive node", rebooting(), Box::new(|s| s.silent = vec![]), Some("S6")),
@@ -1069,57 +1155,63 @@ fn each_other_unsafe_call_violates_its_rule() {
             Box::new(|s| s.instance_state = InstanceState::Stopped),
             Some("S6"),
         ),
-        ("reboots another", rebooting(), Box::new(another(Call::RebootInstance { instance: id(1) })), Some("S5")),
+        ("reboots another", rebooting(), Box::new(call_instead(Call::RebootInstance { instance: id(1) })), Some("S5")),
         ("reboots its own machine", rebooting(), Box::new(|s| s.own_instance = Some(id(0))), Some("S9")),
-        ("reboots after a takeover", rebooting(), Box::new(quiet), Some("S4")),
-        ("stops the only voter, which is the leader", few(1), Box::new(|_| ()), None),
-        ("the same, not accepted", few(1), Box::new(|s| s.events[0].1["acceptDowntime"] = json!(false)), Some("S2")),
-        ("stops one of two", few(2), Box::new(|_| ()), None),
-        ("the same, not accepted", few(2), Box::new(|s| s.events[0].1["acceptDowntime"] = json!(false)), Some("S3")),
-        ("stops the leader of two", few(2), Box::new(|s| s.nodes.swap(0, 1)), Some("S2")),
-        ("the other of two is unresponsive", few(2), Box::new(|s| s.silent = vec![1]), Some("S3")),
+        ("reboots after a takeover", rebooting(), Box::new(recent_takeover), Some("S4")),
+        ("stops the only voter, which is the leader", small_cluster(1), Box::new(|_| ()), None),
+        (
+            "the same, not accepted",
+            small_cluster(1),
+            Box::new(|s| s.request_mut()["acceptDowntime"] = json!(false)),
+            Some("S2"),
+        ),
+        ("stops one of two", small_cluster(2), Box::new(|_| ()), None),
+        (
+            "the same, not accepted",
+            small_cluster(2),
+            Box::new(|s| s.request_mut()["acceptDowntime"] = json!(false)),
+            Some("S3"),
+        ),
+        ("stops the leader of two", small_cluster(2), Box::new(|s| s.nodes.swap(0, LEADER)), Some("S2")),
+        ("the other of two is unresponsive", small_cluster(2), Box::new(|s| s.silent = vec![1]), Some("S3")),
     ];
 
     for (what, mut scenario, mutate, rule) in rows {
         mutate(&mut scenario);
-        let found = scenario.violations();
-        match rule {
-            None => assert_eq!(found, Vec::<&str>::new(), "{what}"),
-            Some(rule) => assert!(found.contains(&rule), "{what}: {rule} is wanted, found {found:?}"),
-        }
+        assert_audit(&scenario, rule, what);
     }
 }
 
 #[test]
 fn a_stop_needs_a_free_reservation_for_each_type() {
-    let reservation_in = |zone: Option<&str>, t: &str, is_free| {
-        Reservation::new("cr-1".into(), t.into(), zone.map(str::to_owned), is_free, tag(UPDATE, 4))
+    let reservation = |zone: Option<&str>, instance_type: &str, is_free| {
+        Reservation::new("cr-1".into(), instance_type.into(), zone.map(str::to_owned), is_free, tag(UPDATE, 4))
     };
-    let reservation = |t: &str, is_free| reservation_in(None, t, is_free);
-    let both = vec![reservation("a.old", false), reservation("a.old", true), reservation("a.new", true)];
-    let taken = vec![reservation("a.old", false), reservation("a.new", true)];
-    let elsewhere = vec![reservation("a.old", true), reservation_in(Some("b"), "a.new", true)];
+    let free = |instance_type: &str| reservation(None, instance_type, true);
+    let taken = |instance_type: &str| reservation(None, instance_type, false);
+    let both_free = vec![taken("a.old"), free("a.old"), free("a.new")];
+    let one_taken = vec![taken("a.old"), free("a.new")];
+    let one_elsewhere = vec![free("a.old"), reservation(Some("b"), "a.new", true)];
     let scenario = valid();
 
-    let violations = |reported: Option<(u64, &[Reservation])>, scenario: &Scenario| {
-        let reported = reported.map(|(age, there)| (ago(age), there));
-        scenario
-            .evaluate(|state, _| audit_capacity(&scenario.action, state, reported, NOW))
-            .err()
-            .map_or(0, |found| found.len())
+    let count_violations = |reported: Option<(u64, &[Reservation])>, scenario: &Scenario| {
+        let reported = reported.map(|(age, reservations)| (ago(age), reservations));
+        let audited = scenario.evaluate(|state, _| audit_capacity(&scenario.action, state, reported, NOW));
+        audited.err().map_or(0, |violations| violations.len())
     };
 
+    // The age in seconds and the content of EC2's list, and the number of types that lack a reservation.
     for (reported, expected) in [
-        (Some((2, &*both)), 0),
-        (Some((9, &*both)), 2),
-        (Some((2, &*taken)), 1),
-        (Some((2, &*elsewhere)), 1),
+        (Some((2, &*both_free)), 0),
+        (Some((9, &*both_free)), 2),
+        (Some((2, &*one_taken)), 1),
+        (Some((2, &*one_elsewhere)), 1),
         (None, 2),
     ] {
-        assert_eq!(violations(reported, &scenario), expected, "{reported:?}");
+        assert_eq!(count_violations(reported, &scenario), expected, "{reported:?}");
     }
 
     let start = Call::StartInstance { instance: id(0) };
     let starts = Scenario { action: Action { call: start, ..scenario.action.clone() }, ..scenario };
-    assert_eq!(violations(None, &starts), 0, "recovering a node needs no reservation");
+    assert_eq!(count_violations(None, &starts), 0, "recovering a node needs no reservation");
 }

@@ -23,8 +23,12 @@ fn assert_texts(step: &str, rows: Vec<(&str, Later, Phrase)>) {
     for (situation, later, phrase) in rows {
         let decision = later.decision();
         let text = format!("{decision:?}");
+        if outline(&decision) != step {
+            differences.push(format!("{situation}: the next step is not `{step}`: {text}"));
+            continue;
+        }
+
         let difference = match phrase {
-            _ if outline(&decision) != step => format!("the next step is not `{step}`"),
             Says(phrase) if !text.contains(phrase) => format!("`{phrase}` is missing"),
             Omits(phrase) if text.contains(phrase) => format!("`{phrase}` does not apply"),
             Says(_) | Omits(_) => continue,
@@ -40,7 +44,8 @@ fn the_alert_about_an_unresponsive_node_gives_advice_that_applies() {
     const ROLL_BACK: &str = "esdb-rollout rollback";
     let started = unresponsive_after_its_start;
     let beside_a_voter = |scenario: Scenario| Scenario { unexpected_member: Some(NodeState::Follower), ..scenario };
-    let replica = Scenario { has: "a.new", ..after(REPLICA, &until(REPLICA, "InstanceStarted")) }.down_for(REPLICA, 10);
+    let replica =
+        Scenario { instance_type: "a.new", ..after(REPLICA, &until(REPLICA, "InstanceStarted")) }.down_for(REPLICA, 10);
     let unsafe_stop = json!([{ "code": "recoveryStopUnsafe", "node": name(0), "found": "" }]);
     let refused = || {
         started().then(&[cancel(), stop_intent(2, &["a.old"]), external_change(STOP_NOT_DONE, "UnauthorizedOperation")])

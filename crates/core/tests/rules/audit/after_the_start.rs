@@ -80,7 +80,7 @@ fn a_node_that_has_caught_up_counts_as_intact_only_with_evidence() {
     let later = |scenario: Scenario| scenario.later(30).with_nothing_sent();
     let after_many_writes = || {
         let mut scenario = rejoined();
-        scenario.nodes.iter_mut().for_each(|(.., writer)| *writer = 1_000_000);
+        scenario.nodes.iter_mut().for_each(|node| node.writer = 1_000_000);
         scenario
     };
     let first_without_data = rejoined()
@@ -118,6 +118,7 @@ fn a_node_that_kept_running_through_its_task_has_kept_its_data() {
 
 #[test]
 fn the_outcome_of_a_node_has_its_real_type_and_the_reason_for_it() {
+    // The events after the start, without the result.
     let returned = &done_of(0)[until(0, "InstanceStarted").len()..until(0, "Untagged").len()];
     let caught_up = |while_stopped: &[Fact], started_as: &str| {
         let stopped = after(0, &until(0, "InstanceStopped")).then(while_stopped);
@@ -144,7 +145,7 @@ fn the_outcome_of_a_node_has_its_real_type_and_the_reason_for_it() {
 #[test]
 fn a_cancelled_replica_is_not_given_up_if_its_peers_report_it_alive() {
     let replica = || {
-        Scenario { has: "a.new", ..after(REPLICA, &untagged(until(REPLICA, "InstanceStarted"))) }
+        Scenario { instance_type: "a.new", ..after(REPLICA, &untagged(until(REPLICA, "InstanceStarted"))) }
             .with_field("NodeSelected", "role", json!("ReadOnlyReplica"))
             .with_field(STOP, "baseline", Value::Null)
             .then(&[cancel()])

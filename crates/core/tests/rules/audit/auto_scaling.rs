@@ -47,7 +47,7 @@ pub(super) fn about_to_reboot() -> Case {
 /// The last node is updated, so only the group's resume precedes the end.
 pub(super) fn about_to_resume() -> Case {
     let mut case = suspended();
-    case.scenario.events[3].1["order"] = json!([name(0)]);
+    case.scenario.plan_mut()["order"] = json!([name(0)]);
     case.finish_the_node();
     case
 }
@@ -156,7 +156,8 @@ fn a_pause_is_acknowledged_while_a_reboot_only_waits_for_the_group() {
     let mut case = suspended();
     let rebooting = rebooting();
     let (_reboot_intent, until_the_start) = rebooting.events[4..].split_last().unwrap();
-    case.request(rebooting.events[0].1.clone());
+    let (_, request) = &rebooting.events[0];
+    case.request(request.clone());
     case.record(until_the_start);
     case.scenario.silent = vec![0];
     case.scenario.polls = DOWN;
@@ -279,7 +280,10 @@ fn a_recovery_suspension_needs_a_recent_read_of_an_unprotected_group() {
 fn a_worker_that_is_cut_off_suspends_a_group_only_for_its_own_stopped_node() {
     let permit = permit_while_the_node_is_stopped();
 
+    // None of the three voters responds, and so none reports a leader.
+    let responses = (0, 3);
+    let leader_reported = false;
     let stopped = |n| [instance::instance(id(n), "a.old".into(), InstanceState::Stopped)];
-    assert!(permit.has_no_leader((0, 3), false, &stopped(0)));
-    assert!(!permit.has_no_leader((0, 3), false, &stopped(2)));
+    assert!(permit.has_no_leader(responses, leader_reported, &stopped(0)));
+    assert!(!permit.has_no_leader(responses, leader_reported, &stopped(2)));
 }

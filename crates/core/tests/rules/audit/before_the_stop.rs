@@ -32,7 +32,7 @@ fn a_selected_node_is_stopped_only_when_that_is_safe() {
 
 #[test]
 fn a_waiver_covers_only_a_restart_from_before_the_plan() {
-    let mut scenario = Scenario { ages: vec![(900, false), (900, false), (60, false)], ..with_a_follower_selected() };
+    let mut scenario = Scenario { uptimes: vec![900, 900, 60], ..with_a_follower_selected() };
     scenario.events.insert(1, ("CheckWaived", json!({ "answers": 0, "check": "voterRestarted", "why": "known" })));
     let planned_before = |seconds| Later { wall: jiff::Timestamp::from_second(seconds).unwrap(), ..scenario.later(1) };
 
@@ -74,7 +74,8 @@ fn a_leader_needs_one_approval_unless_it_is_being_rolled_back() {
         ("ApprovalGranted", json!({ "answers": 5 })),
         ("UpdateResumed", json!({})),
     ];
-    let rolling_back = Scenario { has: "a.new", ..gated(&done_of(LEADER)).then(&[rollback(), selected(LEADER)]) };
+    let rolling_back =
+        Scenario { instance_type: "a.new", ..gated(&done_of(LEADER)).then(&[rollback(), selected(LEADER)]) };
 
     assert_next_steps(vec![
         ("a selected follower was elected", gated(&[selected(LEADER)]).later(1), "ApprovalAwaited"),
@@ -160,19 +161,18 @@ fn no_leader_resigns_for_a_canary_in_the_quiet_period_after_a_takeover() {
 /// Only a new process starts with its configured priority.
 #[test]
 fn a_lowered_priority_does_not_count_as_restored_while_the_same_process_runs() {
+    const STOPPED_PROCESS: u128 = 50;
     let caught_up_in = |process: u128| {
         let mut facts = untagged(until(0, "CaughtUp"));
         facts.splice(1..1, lowering());
-        let scenario = after(0, &facts).with_field(STOP, "process", json!(Uuid::from_u128(50))).with_field(
-            "CaughtUp",
-            "instanceIdOfProcess",
-            json!(Uuid::from_u128(process)),
-        );
-        Scenario { has: "a.new", ..scenario }.later(1)
+        let scenario = after(0, &facts)
+            .with_field(STOP, "process", json!(Uuid::from_u128(STOPPED_PROCESS)))
+            .with_field("CaughtUp", "instanceIdOfProcess", json!(Uuid::from_u128(process)));
+        Scenario { instance_type: "a.new", ..scenario }.later(1)
     };
 
     assert_next_steps(vec![
         ("a new process", caught_up_in(1), "PriorityRestored, NodeUpdated"),
-        ("the same process", caught_up_in(50), "wait priorityAwaited"),
+        ("the same process", caught_up_in(STOPPED_PROCESS), "wait priorityAwaited"),
     ]);
 }

@@ -13,7 +13,8 @@ fn after_a_failure() -> Scenario {
 
 #[test]
 fn a_node_that_needs_no_change_is_skipped_only_while_the_cluster_agrees_on_its_leader() {
-    let resized = || Scenario { has: "a.new", ..after(0, &[]) }.only_of(0).planned_with(0, "oldType", json!("a.new"));
+    let resized =
+        || Scenario { instance_type: "a.new", ..after(0, &[]) }.only_of(0).planned_with(0, "oldType", json!("a.new"));
 
     assert_next_steps(vec![
         ("the cluster is healthy", resized().later(1), "NodeSkipped"),
@@ -65,7 +66,7 @@ fn an_update_that_is_resumed_beside_a_stopped_voter_names_it_and_then_parks() {
 #[test]
 fn a_replaced_member_parks_only_an_update_that_still_needs_it() {
     const PARK: &str = "UpdateParked otherInstanceTerminated";
-    let replica_updated = || Scenario { has: "a.new", ..after(REPLICA, &done_of(REPLICA)) };
+    let replica_updated = || Scenario { instance_type: "a.new", ..after(REPLICA, &done_of(REPLICA)) };
 
     assert_next_steps(vec![
         ("an updated voter was replaced", after_the_first_node().later(1).replaced(0), PARK),

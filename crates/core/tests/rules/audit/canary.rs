@@ -42,7 +42,7 @@ fn resized(node_update: &[Fact]) -> Case {
     let mut case = Case::planned();
     case.request(json!({ "cluster": "prod", "targetInstanceType": "a.new", "canary": { "seconds": 10 } }));
     case.record(node_update);
-    case.scenario.has = "a.new";
+    case.scenario.instance_type = "a.new";
     case.signals.probe.status = ProbeStatus::Writing;
     case
 }
@@ -81,14 +81,14 @@ pub(super) fn with_baseline() -> Case {
 fn leading() -> Case {
     let mut case = with_baseline();
     case.record(&[("CanaryStarted", json!({ "process": Uuid::from_u128(1), "epoch": 1 }))]);
-    case.scenario.nodes.swap(0, 1);
+    case.scenario.nodes.swap(0, LEADER);
     case.signals.canary.observe_leader(&case.scenario.observations(None), ago(60));
     case
 }
 
 fn elect_the_third_node(case: &mut Case) {
-    case.scenario.nodes[1..].iter_mut().for_each(|(_, epoch, _)| *epoch = 2);
-    case.scenario.nodes[2].0 = NodeState::Leader;
+    case.scenario.nodes[1..].iter_mut().for_each(|node| node.epoch = 2);
+    case.scenario.nodes[2].state = NodeState::Leader;
 }
 
 /// Records an intent whose call returned as soon as the worker saw the event, `seconds` ago.
@@ -115,7 +115,7 @@ fn a_voter_with_a_fallback_type_is_tried_but_one_with_its_old_type_is_not() {
             }
         }
         let mut case = resized(&node_update);
-        case.scenario.events[3].1["members"][1]["oldType"] = json!("a.other");
+        case.scenario.plan_mut()["members"][1]["oldType"] = json!("a.other");
 
         assert_eq!(case.fold().due_canary(), is_tried.then_some(&name(0)), "{instance_type}");
     }
@@ -145,7 +145,7 @@ fn a_probe_that_cannot_write_parks_the_canary_after_two_minutes() {
 #[test]
 fn the_election_for_a_baseline_favours_a_voter_of_another_type() {
     let mut case = selected();
-    case.scenario.nodes.swap(0, 1);
+    case.scenario.nodes.swap(0, LEADER);
     assert_eq!(step(&mut case), "ElectionPriorityRequested esdb-2 1");
 
     case.scenario.priority = 1;
@@ -153,7 +153,7 @@ fn the_election_for_a_baseline_favours_a_voter_of_another_type() {
 
     // Every voter has the canary's type, so none can be its baseline.
     let mut alike = resized(&[]);
-    alike.scenario.has = "a.old";
+    alike.scenario.instance_type = "a.old";
     alike.record(&[("CanarySelected", json!({ "node": name(1), "type": "a.old", "resignUrl": "" }))]);
     assert_eq!(step(&mut alike), "UpdateParked canaryNotElected");
 }
@@ -173,6 +173,8 @@ fn a_canary_that_loses_six_elections_parks_the_update() {
 #[test]
 fn an_election_without_a_winner_ends_after_the_timeout_of_its_cause() {
     let refused = CallOutcome::Refused { code: "401".into(), message: "not in $ops".into(), again: Again::Never };
+
+    // The call's outcome, the leader's state, the last second of the wait, and the step that follows it.
     for (outcome, leader_state, last_wait, expected) in [
         (refused, NodeState::Leader, 4, "ElectionEnded Failed: not in $ops"),
         (accepted(), NodeState::Leader, 15, "ElectionEnded Failed: it did not resign"),
@@ -181,7 +183,7 @@ fn an_election_without_a_winner_ends_after_the_timeout_of_its_cause() {
         let step_after = |seconds| {
             let mut case = with_baseline();
             record_call(&mut case, resignation_intent(1), seconds, outcome.clone());
-            case.scenario.nodes[1].0 = leader_state;
+            case.scenario.nodes[LEADER].state = leader_state;
             step(&mut case)
         };
 
@@ -243,7 +245,7 @@ fn a_restoration_that_had_no_effect_is_repeated_after_five_seconds() {
 /// A priority is held in memory, so it ends with the process.
 #[test]
 fn the_priority_of_a_stopped_instance_counts_as_restored() {
-    for (instance_state, described, expected) in [
+    for (instance_state, age, expected) in [
         (InstanceState::Running, 0, RESTORING),
         (InstanceState::Stopped, 0, "ElectionPriorityRestored"),
         (InstanceState::Stopped, 3, RESTORING),
@@ -252,9 +254,9 @@ fn the_priority_of_a_stopped_instance_counts_as_restored() {
         record_call(&mut case, priority_intent(1), 2, accepted());
         case.scenario.silent = vec![0];
         case.scenario.instance_state = instance_state;
-        case.scenario.described = described;
+        case.scenario.description_age = age;
 
-        assert_eq!(step(&mut case), expected, "{instance_state}, described {described} s ago");
+        assert_eq!(step(&mut case), expected, "{instance_state}, described {age} s ago");
     }
 }
 
@@ -263,7 +265,7 @@ fn a_canary_fails_when_it_steps_down_or_another_voter_is_elected() {
     assert_eq!(step(&mut leading()), MEASURING);
 
     let mut stepped_down = leading();
-    stepped_down.scenario.nodes[0].0 = NodeState::Unknown;
+    stepped_down.scenario.nodes[0].state = NodeState::Unknown;
     assert_eq!(step(&mut stepped_down), "CanaryFailed LostLeadership");
 
     // The canary still reports itself as the leader of the previous epoch.
@@ -278,7 +280,7 @@ fn a_canary_that_was_replaced_during_a_pause_fails_only_if_it_is_unresponsive() 
     let mut case = leading();
     case.record(&["PauseRequested", "UpdatePaused", "ResumeRequested", "UpdateResumed"].map(|fact| (fact, json!({}))));
     elect_the_third_node(&mut case);
-    case.scenario.nodes[0] = (NodeState::Follower, 2, 500);
+    case.scenario.nodes[0] = NodeStatus { state: NodeState::Follower, epoch: 2, writer: 500 };
     case.scenario.polls = DOWN;
     assert_eq!(step(&mut case), "ElectionPriorityRequested esdb-1 1");
 
@@ -347,7 +349,7 @@ fn a_canary_fails_if_it_restarts_even_if_it_is_elected_again() {
     let mut case = leading();
     let (_, started) = case.scenario.events.last_mut().unwrap();
     started["process"] = json!(Uuid::from_u128(100));
-    case.scenario.nodes.iter_mut().for_each(|(_, epoch, _)| *epoch = 2);
+    case.scenario.nodes.iter_mut().for_each(|node| node.epoch = 2);
 
     assert_eq!(step(&mut case), "CanaryFailed Restarted");
 }
@@ -371,7 +373,7 @@ fn a_canary_does_not_pass_with_a_write_gap_that_is_not_recorded_yet() {
 fn a_worker_without_the_health_check_does_not_pass_the_canary() {
     let mut case = leading();
     case.record(&[measurement(0)]);
-    case.scenario.events[3].1["hooks"] = json!({ "whileOut": "alarm" });
+    case.scenario.plan_mut()["hooks"] = json!({ "whileOut": "alarm" });
 
     assert_eq!(step(&mut case), "StepDelayed hooksMissing", "the canary is judged without its health check");
 }
@@ -404,6 +406,7 @@ fn the_priority_of_an_unresponsive_canary_does_not_block_a_cancellation() {
 /// Two such failures end the resignations, and blame a closed replication port.
 #[test]
 fn a_restarted_voter_counts_as_a_failed_failover_only_if_the_leader_was_elected_again() {
+    // The situation, the node that leads, its epoch, and the next step.
     let rows = [
         ("the leader has not resigned yet", 1, 1, ELECTING),
         ("another voter was elected", 2, 2, ELECTING),
@@ -417,7 +420,7 @@ fn a_restarted_voter_counts_as_a_failed_failover_only_if_the_leader_was_elected_
         let mut case = with_baseline();
         record_call(&mut case, (fact, resignation), 1, accepted());
         case.scenario.nodes.swap(1, leader);
-        case.scenario.nodes.iter_mut().for_each(|node| node.1 = epoch);
+        case.scenario.nodes.iter_mut().for_each(|node| node.epoch = epoch);
         assert_eq!(step(&mut case), expected, "esdb-1 has restarted, and {what}");
     }
 }
@@ -426,7 +429,7 @@ fn a_restarted_voter_counts_as_a_failed_failover_only_if_the_leader_was_elected_
 #[test]
 fn a_canary_that_leads_is_recorded_as_started_before_it_is_measured() {
     let mut case = with_baseline();
-    case.scenario.nodes.swap(0, 1);
+    case.scenario.nodes.swap(0, LEADER);
     assert_eq!(step(&mut case), "CanaryStarted");
 }
 

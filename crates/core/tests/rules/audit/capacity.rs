@@ -39,6 +39,7 @@ fn releasing(attempts: u32) -> Case {
 
 #[test]
 fn a_throttled_request_is_repeated_after_five_seconds_and_a_refused_one_after_a_minute() {
+    // Whether the failure is transient, the seconds since it, and the next step.
     let steps = [
         (true, 4, "wait capacityNotHeld"),
         (true, 5, "CapacityRequested"),

@@ -22,6 +22,7 @@ pub(super) struct Case {
     pub(super) signals: Signals,
     pub(super) survey: Survey,
     pub(super) environment: Environment,
+    /// Whether EC2 describes the instances as members of [`GROUP`].
     pub(super) is_in_group: bool,
     /// When the worker first saw each event. An event without an entry was seen a second ago.
     pub(super) seen: Vec<Moment>,
@@ -32,9 +33,9 @@ impl Case {
     pub(super) fn planned() -> Self {
         let mut scenario = Scenario { fence: false, tags: [None, None], intent: None, ..valid() };
         scenario.events.truncate(4);
-        scenario.events[3].1["order"] = json!([name(0), name(2)]);
+        scenario.plan_mut()["order"] = json!([name(0), name(2)]);
         // A plan's added fields are read only if it has this one.
-        scenario.events[3].1["hooks"] = json!({});
+        scenario.plan_mut()["hooks"] = json!({});
 
         let survey = Survey {
             voters: Some(Voters(3)),
@@ -77,8 +78,9 @@ impl Case {
 
     /// Replaces the request, both as it was submitted and as it was accepted.
     pub(super) fn request(&mut self, request: Value) {
-        self.scenario.events[2].1["request"] = request.clone();
-        self.scenario.events[0].1 = request;
+        let (_, accepted) = &mut self.scenario.events[2];
+        accepted["request"] = request.clone();
+        *self.scenario.request_mut() = request;
     }
 
     /// Records the update of esdb-1 up to its stop.
@@ -92,7 +94,7 @@ impl Case {
 
     pub(super) fn finish_the_node(&mut self) {
         self.record(&done_of(0));
-        self.scenario.has = "a.new";
+        self.scenario.instance_type = "a.new";
     }
 
     pub(super) fn configure(&mut self, hook: Hook, command: &str) {
@@ -182,6 +184,7 @@ impl Case {
         self.with_adjusted_inputs(adjust, |update, inputs| update.decide(inputs, NOW).decision)
     }
 
+    /// Calls `evaluate` with the folded update and the inputs of its next decision.
     pub(super) fn with_inputs<T>(&mut self, evaluate: impl FnOnce(&Update, &Inputs<'_>) -> T) -> T {
         self.with_adjusted_inputs(|_, _| {}, evaluate)
     }
@@ -207,6 +210,7 @@ impl Case {
                 (id(n), seen)
             };
             let mut instances = (0..4).map(described).collect();
+
             let mut watch = watch.clone();
             adjust(&mut watch, &mut instances);
 

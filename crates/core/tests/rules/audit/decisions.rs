@@ -15,8 +15,15 @@ use crate::golden::golden;
 /// Slightly more than the longest wait, in seconds.
 const LONGEST: u64 = 4 * 60 * 60 + 60;
 
+/// The number of polls in a situation, one per second.
+const POLLS: u64 = 16;
+
 /// The id of the process that was stopped.
-const BEFORE: Uuid = Uuid::from_u128(100);
+const STOPPED_PROCESS: Uuid = Uuid::from_u128(100);
+
+/// The index of the follower that is updated, and of the other follower.
+const FOLLOWER: usize = 0;
+const OTHER_VOTER: usize = 2;
 
 /// The status of the call for the latest intent.
 #[derive(Clone)]
@@ -65,24 +72,34 @@ enum Ec2Report {
     Omitted,
 }
 
+/// The condition of the event store.
+#[derive(Clone, Copy, PartialEq)]
+enum Store {
+    Available,
+    Leaderless,
+    /// It has a leader, but accepts no writes.
+    NotWritable,
+}
+
 /// A situation that has not changed since the last event.
 #[derive(Clone)]
 struct Situation {
     scenario: Scenario,
     call_status: CallStatus,
     reported: Ec2Report,
-    /// The state and the tag of another voter's instance.
-    other: (InstanceState, Option<String>),
+    /// The state of the other voter's instance.
+    other_state: InstanceState,
+    /// The fencing tag on the other voter's instance.
+    other_tag: Option<String>,
     /// Whether the nodes' positions have been unchanged since the last event.
     unmoved: bool,
     /// How long after the last event this worker started polling the nodes, in seconds.
     unwatched: u64,
     /// Whether this worker took over at the time of the last event.
     took_over: bool,
-    /// Whether the event store has no leader, and whether it has one but accepts no writes.
-    store: [bool; 2],
+    store: Store,
     /// Whether a recovery start was made at the time of the last event.
-    ticket_called: bool,
+    recovery_started: bool,
     /// Whether the history contains an illegal event.
     broken: bool,
 }
@@ -99,36 +116,31 @@ impl Situation {
     fn timeline(&self) -> String {
         let mut history = self.scenario.history();
         let observations = self.scenario.observations(None);
-        let mut next = |ms: u64, told: &RecordedEvents| {
+        let mut decide_at = |ms: u64, while_waiting: &RecordedEvents| {
             let since = Moment(NOW.0 - Duration::from_millis(ms));
             history.iter_mut().for_each(|recorded| recorded.seen = since);
             let mut state = fold(&history);
             assert_eq!(state.broken.is_some(), self.broken, "{:?}", state.broken);
-            for (at, fact) in told {
+
+            for (at, fact) in while_waiting {
                 fold_on(&mut state, since.after(Duration::from_millis(*at)), fact);
             }
             self.next(&state, &observations, since)
         };
 
+        let mut while_waiting = RecordedEvents::new();
+        let (mut text, mut decision) = record_due_events(0, &mut while_waiting, &mut decide_at);
+
         // The decision changes about once between two of these times. Bisection finds each change.
         let seconds =
             [1, 3, 6, 9, 12, 16, 20, 25, 31, 40, 46, 61, 90, 121, 181, 301, 601, 901, 1_201, 1_801, 3_601, LONGEST];
-        let mut told = RecordedEvents::new();
-        let (mut text, mut outcomes) = record_due_events(0, &mut told, &mut next);
         let mut at = 0;
         for ms in seconds.map(|s| s * 1_000) {
-            while outline(&next(ms, &told)) != outline(&outcomes) {
-                // Find the first millisecond with a different decision.
-                let mut low = at;
-                let mut high = ms;
-                while high - low > 1 {
-                    let middle = low.midpoint(high);
-                    if outline(&next(middle, &told)) == outline(&outcomes) { low = middle } else { high = middle }
-                }
-                at = high;
-                let (then, next) = record_due_events(high, &mut told, &mut next);
-                write!(text, "; {} s: {then}", high as f64 / 1e3).unwrap();
-                outcomes = next;
+            while outline(&decide_at(ms, &while_waiting)) != outline(&decision) {
+                at = first_change(at, ms, |middle| outline(&decide_at(middle, &while_waiting)) != outline(&decision));
+                let (outlines, next) = record_due_events(at, &mut while_waiting, &mut decide_at);
+                write!(text, "; {} s: {outlines}", at as f64 / 1e3).unwrap();
+                decision = next;
             }
             at = ms;
         }
@@ -137,78 +149,38 @@ impl Situation {
 
     /// The next step, if nothing has changed after `since`.
     fn next(&self, state: &State, observations: &ClusterWatch, since: Moment) -> Next {
-        let revision = self.scenario.intent.as_ref().unwrap().revision;
-        let unmoved =
-            (self.unmoved && NOW.since(since).as_secs() > 16).then(|| self.scenario.observations(Some(since)));
+        // A poll at `since` shows for how long the positions have been unchanged, if it precedes the regular polls.
+        let needs_an_earlier_poll = self.unmoved && NOW.since(since).as_secs() > POLLS;
+        let observations = if needs_an_earlier_poll { &self.scenario.observations(Some(since)) } else { observations };
         let watched = since.after(Duration::from_secs(self.unwatched)).min(NOW);
-        let observations = unmoved.as_ref().unwrap_or(observations);
         // Copying the observations takes longer than the decision.
         let watch =
             if self.scenario.silent.is_empty() { observations } else { &self.scenario.watch(observations, watched) };
 
-        let intent = |acknowledged, called| IntentInHand { revision, first_sent: since, acknowledged, called };
-        let intent = match &self.call_status {
-            CallStatus::ReadBack => None,
-            CallStatus::Unacknowledged => Some(intent(None, None)),
-            CallStatus::Announced => Some(intent(Some(since), None)),
-            CallStatus::Made(outcome) => Some(intent(Some(since), Some((since, outcome.clone())))),
+        let intent = self.intent(since);
+        let trouble = FleetTrouble { why: "throttled".into(), since };
+        let is_leaderless = self.store == Store::Leaderless;
+        let store = StoreSeen {
+            away_since: is_leaderless.then_some(since),
+            leader_reported: Some(!is_leaderless),
+            voters: 3,
+            folded_from_majority: is_leaderless,
         };
 
-        let trouble = FleetTrouble { why: "throttled".into(), since };
         self.scenario.evaluate_with(state, watch, |state, observed| {
-            let current = self.scenario.current_node();
-            let described = |n: usize| {
-                let mut seen = if n == current {
-                    observed.instances[&id(n)].clone()
-                } else {
-                    let (state, tag) = if n == 2 { self.other.clone() } else { (InstanceState::Running, None) };
-                    let mut instance = instance::instance(id(n), "a.old".into(), state);
-                    instance.details.tags.extend(tag.map(|tag| (FENCE_TAG.to_owned(), tag)));
-                    InstanceSeen::first(instance, NOW)
-                };
-                seen.state_since = since;
-                seen.fence_since = since;
-                seen.times = 2;
-                seen.fence_times = 2;
-                match self.reported {
-                    Ec2Report::Once if n == current => {
-                        seen.state_since = NOW;
-                        seen.fence_since = NOW;
-                        seen.times = 1;
-                        seen.fence_times = 1;
-                    }
-                    Ec2Report::NotPolled | Ec2Report::Unavailable => {
-                        seen.at = since;
-                        // Descriptions from before a call do not show its outcome.
-                        if matches!(self.call_status, CallStatus::Made(_)) {
-                            seen.times = 0;
-                            seen.fence_times = 0;
-                        }
-                    }
-                    Ec2Report::Stable | Ec2Report::Once | Ec2Report::Omitted => {}
-                }
-                (id(n), seen)
-            };
-            let [away, takes_nothing] = self.store;
-            let store = StoreSeen {
-                away_since: away.then_some(since),
-                leader_reported: Some(!away),
-                voters: 3,
-                folded_from_majority: away,
-            };
-            let forgotten = |n: &usize| *n == current && self.reported == Ec2Report::Omitted;
             let observed = Observed {
-                instances: &(0..4).filter(|n| !forgotten(n)).map(described).collect(),
+                instances: &self.instances(observed, since),
                 store: &store,
-                appends_fail_since: takes_nothing.then_some(since),
+                appends_fail_since: (self.store == Store::NotWritable).then_some(since),
                 intent: intent.as_ref(),
                 fleet_trouble: (self.reported == Ec2Report::Unavailable).then_some(&trouble),
                 took_over_at: self.took_over.then_some(since),
-                ticket_called: self.ticket_called.then_some(since),
+                ticket_called: self.recovery_started.then_some(since),
                 wall: jiff::Timestamp::UNIX_EPOCH + Duration::from_secs(100),
                 ..observed.clone()
             };
             let next = react(state, &observed, NOW);
+
             if let Next::Record(facts) = &next {
                 // Once the events are applied the decision must change, or they would be recorded forever.
                 let mut written = state.clone();
@@ -219,88 +191,158 @@ impl Situation {
             next
         })
     }
+
+    /// What this worker knows of the latest intent, which was sent at `since`.
+    fn intent(&self, since: Moment) -> Option<IntentInHand> {
+        let revision = self.scenario.intent.as_ref().unwrap().revision;
+        let sent = IntentInHand { revision, first_sent: since, acknowledged: None, called: None };
+        match &self.call_status {
+            CallStatus::ReadBack => None,
+            CallStatus::Unacknowledged => Some(sent),
+            CallStatus::Announced => Some(IntentInHand { acknowledged: Some(since), ..sent }),
+            CallStatus::Made(outcome) => {
+                Some(IntentInHand { acknowledged: Some(since), called: Some((since, outcome.clone())), ..sent })
+            }
+        }
+    }
+
+    /// EC2's descriptions of all instances. `observed` has that of the current node's instance.
+    fn instances(&self, observed: &Observed<'_>, since: Moment) -> BTreeMap<InstanceId, InstanceSeen> {
+        let current = self.scenario.current_node();
+        let mut instances = BTreeMap::new();
+        for n in 0..4 {
+            let mut seen = if n == current { observed.instances[&id(n)].clone() } else { self.other_instance(n) };
+            seen.state_since = since;
+            seen.fence_since = since;
+            seen.times = 2;
+            seen.fence_times = 2;
+
+            match self.reported {
+                Ec2Report::Omitted if n == current => continue,
+                Ec2Report::Once if n == current => {
+                    seen.state_since = NOW;
+                    seen.fence_since = NOW;
+                    seen.times = 1;
+                    seen.fence_times = 1;
+                }
+                Ec2Report::NotPolled | Ec2Report::Unavailable => {
+                    seen.at = since;
+                    // Descriptions from before a call do not show its outcome.
+                    if matches!(self.call_status, CallStatus::Made(_)) {
+                        seen.times = 0;
+                        seen.fence_times = 0;
+                    }
+                }
+                Ec2Report::Stable | Ec2Report::Once | Ec2Report::Omitted => {}
+            }
+            instances.insert(id(n), seen);
+        }
+        instances
+    }
+
+    /// The first description of the instance of node `n`, which is not the current node.
+    fn other_instance(&self, n: usize) -> InstanceSeen {
+        let (state, tag) =
+            if n == OTHER_VOTER { (self.other_state, self.other_tag.clone()) } else { (InstanceState::Running, None) };
+        let mut instance = instance::instance(id(n), "a.old".into(), state);
+        instance.details.tags.extend(tag.map(|tag| (FENCE_TAG.to_owned(), tag)));
+        InstanceSeen::first(instance, NOW)
+    }
 }
 
+/// Applies one more event to `state`.
 fn fold_on(state: &mut State, seen: Moment, fact: &Event) {
     let revision = state.last_revision().unwrap().next();
     state.evolve(&recorded(revision.0, seen, fact.clone()));
 }
 
+/// Bisects for the first millisecond after `low` at which `has_changed` is true. It must be true at `high`.
+fn first_change(mut low: u64, mut high: u64, mut has_changed: impl FnMut(u64) -> bool) -> u64 {
+    while high - low > 1 {
+        let middle = low.midpoint(high);
+        if has_changed(middle) { high = middle } else { low = middle }
+    }
+    high
+}
+
 /// Records every delay and park that is due at `ms`. Returns their outline, and the decision that follows them.
 fn record_due_events(
     ms: u64,
-    told: &mut RecordedEvents,
-    next: &mut impl FnMut(u64, &RecordedEvents) -> Next,
+    while_waiting: &mut RecordedEvents,
+    decide_at: &mut impl FnMut(u64, &RecordedEvents) -> Next,
 ) -> (String, Next) {
     let mut text = String::new();
     loop {
-        let next = next(ms, told);
-        let fact = match &next {
-            Next::Wait(w) if w.delay => Some(
-                StepDelayed {
-                    node: w.node.clone(),
-                    step: w.step.clone(),
-                    reason: w.code.to_owned(),
-                    detail: String::new(),
-                    numbers: vec![],
-                }
-                .into(),
-            ),
-            Next::Record(facts) => match &facts[..] {
-                [Event::UpdateParked(p)] => {
-                    // A start that fails for another cause parks again, with another remedy.
-                    let remedy = if p.code == "instanceWillNotStart" { p.remedy.clone() } else { String::new() };
-                    Some(UpdateParked { code: p.code.clone(), found: String::new(), remedy }.into())
-                }
-                _ => None,
-            },
-            Next::Wait(_) | Next::Act(_) | Next::Done(_) => None,
-        };
+        let next = decide_at(ms, while_waiting);
+        let is_new = |fact: &Event| !while_waiting.iter().any(|(_, known)| known == fact);
 
-        let is_news = fact.filter(|fact| !told.iter().any(|(_, known)| known == fact));
-        if is_news.is_none() || matches!(next, Next::Record(_)) {
+        let Some(fact) = delay_or_park(&next).filter(is_new) else {
             text += &outline(&next);
-        }
-
-        let Some(fact) = is_news else {
-            if let Next::Wait(waiting) = &next {
-                let left = waiting.numbers.iter().find(|number| number.name == "seconds left");
-                left.iter().for_each(|left| write!(text, " {} s", left.value).unwrap());
+            if let Next::Wait(waiting) = &next
+                && let Some(left) = waiting.numbers.iter().find(|number| number.name == "seconds left")
+            {
+                write!(text, " {} s", left.value).unwrap();
             }
             return (text, next);
         };
 
-        told.push((ms, fact));
+        // Only a park is listed. A delay shows in the outline of its wait.
         if matches!(next, Next::Record(_)) {
-            text += ", ";
+            write!(text, "{}, ", outline(&next)).unwrap();
         }
+        while_waiting.push((ms, fact));
     }
 }
 
+/// The delay or the park that a decision records, without the texts that change as time passes.
+fn delay_or_park(next: &Next) -> Option<Event> {
+    match next {
+        Next::Wait(waiting) if waiting.delay => {
+            let delayed = StepDelayed {
+                node: waiting.node.clone(),
+                step: waiting.step.clone(),
+                reason: waiting.code.to_owned(),
+                detail: String::new(),
+                numbers: vec![],
+            };
+            Some(delayed.into())
+        }
+        Next::Record(facts) => {
+            let [Event::UpdateParked(parked)] = &facts[..] else { return None };
+            // A start that fails for another cause parks again, with another remedy.
+            let remedy = if parked.code == "instanceWillNotStart" { parked.remedy.clone() } else { String::new() };
+            Some(UpdateParked { code: parked.code.clone(), found: String::new(), remedy }.into())
+        }
+        Next::Wait(_) | Next::Act(_) | Next::Done(_) => None,
+    }
+}
+
+/// A decision as the tables show it.
 fn outline(next: &Next) -> String {
     match next {
         Next::Act(Action { call, warrant: Warrant::Intent(_), .. }) => call.to_string(),
         Next::Act(Action { call, warrant: Warrant::ReturnTicket(_), .. }) => format!("{call} as a recovery start"),
-        Next::Record(facts) => facts.iter().map(fact).collect::<Vec<_>>().join(" + "),
+        Next::Record(facts) => facts.iter().map(event_outline).collect::<Vec<_>>().join(" + "),
         Next::Wait(w) => {
             // Omit durations, which change every second.
             let numbers = w.numbers.iter().filter(|number| !number.name.starts_with("seconds"));
             let numbers: String = numbers.map(|number| format!(", {} {}", number.name, number.value)).collect();
-            let marks = [(w.delay, ", recorded"), (w.for_another, ", offered to another worker")];
-            let marks: String = marks.iter().filter(|(is, _)| *is).map(|(_, mark)| *mark).collect();
-            format!("wait {}{numbers}{marks}", w.code)
+            let recorded = if w.delay { ", recorded" } else { "" };
+            let offered = if w.for_another { ", offered to another worker" } else { "" };
+            format!("wait {}{numbers}{recorded}{offered}", w.code)
         }
         Next::Done(verdict) => format!("{verdict:?}"),
     }
 }
 
 /// Formats an event with the fields that distinguish its variants.
-fn fact(event: &Event) -> String {
+fn event_outline(event: &Event) -> String {
     let data = serde_json::to_value(event).unwrap()["data"].take();
+
     // Only selections need the node's name. Other events are about the current node.
-    let whose = if matches!(event, Event::NodeSelected(_) | Event::NodeSkipped(_)) { "node" } else { "attempt" };
-    let telling = [
-        whose,
+    let subject = if matches!(event, Event::NodeSelected(_) | Event::NodeSkipped(_)) { "node" } else { "attempt" };
+    let keys = [
+        subject,
         "type",
         "original",
         "priority",
@@ -315,7 +357,7 @@ fn fact(event: &Event) -> String {
         "seconds",
     ];
 
-    let mut telling: Vec<String> = telling
+    let mut details: Vec<String> = keys
         .iter()
         .filter_map(|key| match data.get(key)? {
             Value::Bool(false) | Value::Null | Value::Object(_) => None,
@@ -327,38 +369,50 @@ fn fact(event: &Event) -> String {
         })
         .collect();
 
-    let texts = |of: &str, key: &str| -> Vec<String> {
-        let all = data[of].as_array().into_iter().flatten();
-        all.map(|value| value[key].as_str().unwrap_or_default().to_owned()).collect()
+    // The field `key` of each element of the event's array `list`.
+    let texts = |list: &str, key: &str| -> Vec<String> {
+        let elements = data[list].as_array().into_iter().flatten();
+        elements.map(|element| element[key].as_str().unwrap_or_default().to_owned()).collect()
     };
-    telling.extend(texts("reasons", "code"));
+    details.extend(texts("reasons", "code"));
 
     // Every instance event must keep EC2's description as evidence.
     let evidence = texts("observed", "what");
-    let of_an_instance = ["Instance", "Type", "Tag"].iter().any(|of| event.type_name().starts_with(of));
-    assert!(!of_an_instance || !evidence.is_empty(), "{event:?}");
+    if ["Instance", "Type", "Tag"].iter().any(|prefix| event.type_name().starts_with(prefix)) {
+        assert!(!evidence.is_empty(), "{event:?}");
+    }
 
     // EC2's descriptions do not show who made a change, so the evidence points to CloudTrail.
-    telling.extend(evidence.iter().any(|what| what.contains("CloudTrail")).then(|| "see CloudTrail".into()));
-    telling.extend(data["dataKept"]["kept"].as_str().map(|kept| format!("data kept: {kept}")));
-    if event.ends_the_update() {
-        telling.extend(texts("nodes", "node").iter().zip(texts("nodes", "result")).map(|(n, r)| format!("{n} {r}")));
-        telling.extend(data["notRunning"].as_array().unwrap().iter().map(|n| format!("{} off", n.as_str().unwrap())));
+    if evidence.iter().any(|what| what.contains("CloudTrail")) {
+        details.push("see CloudTrail".into());
     }
-    format!("{}({})", event.type_name(), telling.join(", "))
+    if let Some(kept) = data["dataKept"]["kept"].as_str() {
+        details.push(format!("data kept: {kept}"));
+    }
+
+    if event.ends_the_update() {
+        for (node, result) in texts("nodes", "node").iter().zip(texts("nodes", "result")) {
+            details.push(format!("{node} {result}"));
+        }
+        for node in data["notRunning"].as_array().unwrap() {
+            details.push(format!("{} off", node.as_str().unwrap()));
+        }
+    }
+    format!("{}({})", event.type_name(), details.join(", "))
 }
 
 /// An event's type and data.
 pub(super) type Fact = (&'static str, Value);
 
-/// The events of one node's resize, each with the step that it leads to.
-fn node_update(leads: bool, [from, to]: [&str; 2]) -> Vec<(&'static str, &'static str, Value)> {
-    let tag =
-        |remove: bool| json!({ "value": tag(UPDATE, 5), "remove": remove, "type": if remove { to } else { from } });
-    let process = Uuid::from_u128(1 + u128::from(leads));
+/// The resize of the follower or the leader `n`: each step, with the type and data of the event that leads to it.
+fn node_update(n: usize, [from, to]: [&str; 2]) -> Vec<(&'static str, &'static str, Value)> {
+    let tag_written = || json!({ "value": tag(UPDATE, 5), "remove": false, "type": from });
+    let tag_removed = || json!({ "value": tag(UPDATE, 5), "remove": true, "type": to });
+    let process = Uuid::from_u128(n as u128 + 1);
     let lowered = || json!({ "original": 3, "priority": -1 });
+
     let mut facts = Vec::new();
-    if leads {
+    if n == LEADER {
         facts.extend([
             ("lowering priority", "PriorityLoweringRequested", lowered()),
             ("priority lowered", "PriorityLowered", lowered()),
@@ -368,28 +422,29 @@ fn node_update(leads: bool, [from, to]: [&str; 2]) -> Vec<(&'static str, &'stati
     }
 
     let positions = json!({ "nodeWriter": 500, "nodeCommit": 500, "leaderWriter": 500, "leaderCommit": 500 });
-    let stop = json!({ "returnTypes": [to, from], "baseline": positions, "process": BEFORE, "type": from });
-    let back = json!({ "instanceIdOfProcess": process, "state": "Follower", "epoch": 1, "writer": 500, "commit": 500 });
-    let level = json!({ "instanceIdOfProcess": process, "state": "Follower", "epoch": 1, "delaySeconds": 0.0, "indexDelaySeconds": 0.0,
-                        "samples": [], "dataKept": { "kept": "yes", "how": "" } });
+    let stop = json!({ "returnTypes": [to, from], "baseline": positions, "process": STOPPED_PROCESS, "type": from });
+    let rejoined =
+        json!({ "instanceIdOfProcess": process, "state": "Follower", "epoch": 1, "writer": 500, "commit": 500 });
+    let caught_up = json!({ "instanceIdOfProcess": process, "state": "Follower", "epoch": 1, "delaySeconds": 0.0,
+                            "indexDelaySeconds": 0.0, "samples": [], "dataKept": { "kept": "yes", "how": "" } });
     facts.extend([
-        ("tagging", "TagRequested", tag(false)),
-        ("tagged", "Tagged", tag(false)),
+        ("tagging", "TagRequested", tag_written()),
+        ("tagged", "Tagged", tag_written()),
         ("stopping", "InstanceStopRequested", stop),
         ("stopped", "InstanceStopped", json!({ "type": from })),
         ("changing type", "TypeModificationRequested", json!({ "type": to })),
         ("type changed", "TypeModified", json!({ "type": to })),
         ("starting", "InstanceStartRequested", json!({ "type": to })),
         ("booting", "InstanceStarted", json!({ "type": to, "ec2": { "state": "running" } })),
-        ("catching up", "NodeRejoined", back),
-        ("caught up", "CaughtUp", level),
+        ("catching up", "NodeRejoined", rejoined),
+        ("caught up", "CaughtUp", caught_up),
     ]);
 
-    if leads {
+    if n == LEADER {
         facts.push(("its priority restored", "PriorityRestored", json!({ "priority": 3, "by": "restart" })));
     }
 
-    facts.extend([("removing the tag", "TagRequested", tag(true)), ("without its tag", "Untagged", tag(true))]);
+    facts.extend([("removing the tag", "TagRequested", tag_removed()), ("without its tag", "Untagged", tag_removed())]);
     facts
 }
 
@@ -404,10 +459,13 @@ fn change(change: impl Fn(&mut Situation) + 'static) -> Change {
     Rc::new(change)
 }
 
-/// Repeats the last event, an intent, so that it is at attempt `tries`.
-fn at_try(s: &mut Situation, tries: u64) {
+/// Changes, each with its name in the tables.
+type Variations = Vec<(String, Change)>;
+
+/// Repeats the last event, an intent, so that it is at attempt `attempts`.
+fn repeat_the_intent(s: &mut Situation, attempts: u64) {
     let (fact, data) = s.scenario.events.pop().unwrap();
-    for attempt in 1..=tries {
+    for attempt in 1..=attempts {
         let mut data = data.clone();
         data["attempt"] = json!(attempt);
         s.scenario.events.push((fact, data));
@@ -416,35 +474,47 @@ fn at_try(s: &mut Situation, tries: u64) {
 }
 
 /// The variations of the latest call's status.
-fn call_status_variations() -> Vec<(String, Change)> {
+fn call_status_variations() -> Variations {
     let mut all = Vec::new();
     for (what, call_status) in call_statuses() {
         all.push((what.to_owned(), change(move |s| s.call_status = call_status.clone())));
     }
 
     for (what, call_status) in call_statuses() {
-        let tries: &[u64] = match what {
+        let attempts: &[u64] = match what {
             "read back" | "called" | "accepted" => &[],
             "no response" => &[4, 5, 9, 10],
             _ => &[10],
         };
-        for tries in tries.iter().copied() {
+        for attempt in attempts.iter().copied() {
             let call_status = call_status.clone();
-            let last = change(move |s| {
-                at_try(s, tries);
+            let repeated = change(move |s| {
+                repeat_the_intent(s, attempt);
                 s.call_status = call_status.clone();
             });
-            all.push((format!("{what} at attempt {tries}"), last));
+            all.push((format!("{what} at attempt {attempt}"), repeated));
         }
     }
     all
 }
 
 /// The variations of the environment and of the stream.
-fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
-    let mut all: Vec<(String, Change)> = Vec::new();
+fn environment_variations(healthy: &Situation) -> Variations {
+    [
+        instance_variations(),
+        poll_variations(healthy),
+        cluster_variations(),
+        store_variations(healthy),
+        stream_variations(healthy),
+    ]
+    .concat()
+}
+
+/// The variations of the state and the type of the current node's instance.
+fn instance_variations() -> Variations {
+    let mut all = Variations::new();
     let mut add = |what: &str, change: Change| all.push((what.to_owned(), change));
-    let silent = !healthy.scenario.silent.is_empty();
+
     for state in ["pending", "running", "stopping", "stopped", "shutting-down", "terminated", "some-day"] {
         let state: InstanceState = serde_json::from_value(json!(state)).unwrap();
         add(&format!("EC2 reports {state}"), change(move |s| s.scenario.instance_state = state));
@@ -457,23 +527,33 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
 
     add(
         "EC2 reports the other type",
-        change(|s| s.scenario.has = if s.scenario.has == "a.old" { "a.new" } else { "a.old" }),
+        change(|s| s.scenario.instance_type = if s.scenario.instance_type == "a.old" { "a.new" } else { "a.old" }),
     );
-    add("EC2 reports an unexpected type", change(|s| s.scenario.has = "a.strange"));
+    add("EC2 reports an unexpected type", change(|s| s.scenario.instance_type = "a.strange"));
 
     add(
         "EC2 reports a fallback type",
         change(|s| {
-            s.scenario.events[0].1["fallbackTypes"] = json!(["a.spare"]);
+            s.scenario.request_mut()["fallbackTypes"] = json!(["a.spare"]);
             let stops = s.scenario.events.iter_mut().filter(|(fact, _)| *fact == "InstanceStopRequested");
             stops.for_each(|(_, data)| data["returnTypes"].as_array_mut().unwrap().insert(1, json!("a.spare")));
-            s.scenario.has = "a.spare";
+            s.scenario.instance_type = "a.spare";
         }),
     );
-    let silence = if silent { "the node responds" } else { "the node is unresponsive" };
-    let other =
-        move |s: &mut Situation| s.scenario.silent = if silent { vec![] } else { vec![s.scenario.current_node()] };
-    add(silence, change(other));
+    all
+}
+
+/// The variations of what responds to the worker's polls.
+fn poll_variations(healthy: &Situation) -> Variations {
+    let mut all = Variations::new();
+    let mut add = |what: &str, change: Change| all.push((what.to_owned(), change));
+
+    // The node does the opposite of what it does in a healthy update at this step.
+    let is_silent = !healthy.scenario.silent.is_empty();
+    let opposite = if is_silent { "the node responds" } else { "the node is unresponsive" };
+    let do_the_opposite =
+        move |s: &mut Situation| s.scenario.silent = if is_silent { vec![] } else { vec![s.scenario.current_node()] };
+    add(opposite, change(do_the_opposite));
 
     for (what, reported) in [
         ("EC2 was not polled since", Ec2Report::NotPolled),
@@ -483,19 +563,31 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
         add(what, change(move |s| s.reported = reported));
         let both = change(move |s| {
             s.reported = reported;
-            other(s);
+            do_the_opposite(s);
         });
-        add(&format!("{what}, and {silence}"), both);
+        add(&format!("{what}, and {opposite}"), both);
     }
 
     add("EC2 reported pending in between", change(|s| s.scenario.pending_seen = true));
     add("polling of the nodes started late", change(|s| s.unwatched = 5));
+    all
+}
+
+/// The variations of the nodes' gossip, of the fencing tags, and of the other voter.
+fn cluster_variations() -> Variations {
+    let mut all = Variations::new();
+    let mut add = |what: &str, change: Change| all.push((what.to_owned(), change));
+
     let another_leads = |s: &mut Situation| {
         let nodes = &mut s.scenario.nodes;
-        if s.scenario.action.node == name(1) { nodes.swap(1, 2) } else { nodes.swap(0, 1) }
+        if s.scenario.action.node == name(LEADER) {
+            nodes.swap(LEADER, OTHER_VOTER)
+        } else {
+            nodes.swap(FOLLOWER, LEADER)
+        }
     };
-
     add("another node is the leader", change(another_leads));
+
     for (what, state, writer) in [
         ("it catches up", NodeState::CatchingUp, 500),
         ("it is far behind", NodeState::Follower, 100),
@@ -505,8 +597,8 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
             let n = s.scenario.current_node();
             s.unmoved = true;
             s.scenario.silent.retain(|silent| *silent != n);
-            s.scenario.nodes[n].0 = state;
-            s.scenario.nodes[n].2 = writer;
+            s.scenario.nodes[n].state = state;
+            s.scenario.nodes[n].writer = writer;
         });
         add(what, behind);
     }
@@ -524,57 +616,69 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
         add(what, change(move |s| s.scenario.tags[s.scenario.current_node()] = tag.clone()));
     }
 
-    add("another update's tag on another instance", change(|s| s.other.1 = Some(tag(OTHER, 4))));
-    add("another voter is unresponsive", change(|s| s.scenario.silent.push(2)));
-    add("another voter catches up", change(|s| s.scenario.nodes[2].0 = NodeState::CatchingUp));
+    add("another update's tag on another instance", change(|s| s.other_tag = Some(tag(OTHER, 4))));
+    add("another voter is unresponsive", change(|s| s.scenario.silent.push(OTHER_VOTER)));
+    add("another voter catches up", change(|s| s.scenario.nodes[OTHER_VOTER].state = NodeState::CatchingUp));
     for state in [InstanceState::Stopped, InstanceState::Terminated] {
         let off = change(move |s| {
-            s.scenario.silent.push(2);
-            s.other.0 = state;
+            s.scenario.silent.push(OTHER_VOTER);
+            s.other_state = state;
         });
         add(&format!("another voter's instance is {state}"), off);
     }
 
     add("on this worker's machine", change(|s| s.scenario.own_instance = Some(id(s.scenario.current_node()))));
-    let away = |s: &mut Situation| s.store = [true, false];
-    add("the store accepts no writes", change(|s| s.store = [false, true]));
-    add("the store has no leader", change(away));
+    all
+}
 
-    if silent {
+/// The variations of the event store. For a node that is down, they include the conditions of a recovery start.
+fn store_variations(healthy: &Situation) -> Variations {
+    let mut all = Variations::new();
+    let mut add = |what: &str, change: Change| all.push((what.to_owned(), change));
+
+    add("the store accepts no writes", change(|s| s.store = Store::NotWritable));
+    add("the store has no leader", change(|s| s.store = Store::Leaderless));
+
+    if !healthy.scenario.silent.is_empty() {
         for (what, more) in [
             ("EC2 has reported the state only once", change(|s| s.reported = Ec2Report::Once)),
             ("EC2 was not polled since", change(|s| s.reported = Ec2Report::NotPolled)),
             ("it has another update's tag", change(|s| s.scenario.tags[0] = Some(tag(OTHER, 4)))),
-            ("a recovery start was made", change(|s| s.ticket_called = true)),
+            ("a recovery start was made", change(|s| s.recovery_started = true)),
         ] {
             let both = change(move |s| {
-                away(s);
+                s.store = Store::Leaderless;
                 more(s);
             });
             add(&format!("the store has no leader, and {what}"), both);
         }
     }
+    all
+}
 
-    let shut = json!({ "cron": "0 0 1 7 *", "minutes": 60, "timeZone": "UTC" });
-    add("the window is closed", change(move |s| s.scenario.events[0].1["window"] = shut.clone()));
+/// The variations of the request and of the latest events.
+fn stream_variations(healthy: &Situation) -> Variations {
+    let mut all = Variations::new();
+    let mut add = |what: &str, change: Change| all.push((what.to_owned(), change));
+
+    let closed = json!({ "cron": "0 0 1 7 *", "minutes": 60, "timeZone": "UTC" });
+    add("the window is closed", change(move |s| s.scenario.request_mut()["window"] = closed.clone()));
+
     let last = healthy.scenario.events.len() - 1;
-    let told = |reason: &str| json!({ "step": "", "reason": reason, "detail": "", "numbers": [] });
-    let parked = || json!({ "code": "longAgo", "found": "", "remedy": "" });
-    let request = healthy.scenario.events[0].1.clone();
-    let accepted = || ("UpdateAccepted", json!({ "request": request, "clusterId": "c" }));
-    let retried = |answers: usize| vec![("RetryRequested", json!({ "answers": answers }))];
+    let (_, request) = &healthy.scenario.events[0];
+    let delayed = || ("StepDelayed", json!({ "step": "", "reason": "windowClosed", "detail": "", "numbers": [] }));
+    let parked = || ("UpdateParked", json!({ "code": "longAgo", "found": "", "remedy": "" }));
+    let retry = |answers: usize| ("RetryRequested", json!({ "answers": answers }));
     let paused = || vec![("PauseRequested", json!({})), ("UpdatePaused", json!({}))];
-
-    let and = |mut facts: Vec<Fact>, more: Fact| {
-        facts.push(more);
-        facts
-    };
-
+    let paused_and = |command: Fact| [paused(), vec![command]].concat();
+    // A second acceptance makes the history invalid.
+    let accepted = || ("UpdateAccepted", json!({ "request": request, "clusterId": "c" }));
     let invalid_and_cancelled = || vec![accepted(), ("CancelRequested", json!({}))];
+
     for (what, facts) in [
         ("paused", paused()),
-        ("paused twice", and(paused(), ("PauseRequested", json!({})))),
-        ("paused, and resume requested", and(paused(), ("ResumeRequested", json!({})))),
+        ("paused twice", paused_and(("PauseRequested", json!({})))),
+        ("paused, and resume requested", paused_and(("ResumeRequested", json!({})))),
         ("resume requested", vec![("ResumeRequested", json!({}))]),
         ("cancelled", vec![("CancelRequested", json!({}))]),
         ("rollback requested", vec![("RollbackRequested", json!({}))]),
@@ -583,72 +687,71 @@ fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
             vec![("RollbackRequested", json!({})), ("RollbackRequested", json!({ "why": "" }))],
         ),
         ("a check is waived", vec![("CheckWaived", json!({ "answers": 0, "check": "fence", "why": "it is" }))]),
-        ("a retry refers to the last event", retried(last)),
-        ("a retry refers to the event before the last", retried(last - 1)),
-        ("parked, and retry requested", and(vec![("UpdateParked", parked())], retried(last + 1).remove(0))),
-        ("parked for another reason", vec![("UpdateParked", parked())]),
-        ("the window was closed", vec![("StepDelayed", told("windowClosed"))]),
+        ("a retry refers to the last event", vec![retry(last)]),
+        ("a retry refers to the event before the last", vec![retry(last - 1)]),
+        ("parked, and retry requested", vec![parked(), retry(last + 1)]),
+        ("parked for another reason", vec![parked()]),
+        ("the window was closed", vec![delayed()]),
         ("100 commands are pending", vec![("PauseRequested", json!({})); 100]),
         ("101 commands are pending", vec![("PauseRequested", json!({})); 101]),
         ("the history is invalid", vec![accepted()]),
         ("the history is invalid, and it is cancelled", invalid_and_cancelled()),
     ] {
-        let broken = what.starts_with("the history is invalid");
         // These events cannot follow the final event.
-        if healthy.has_ended()
-            && facts.iter().any(|(fact, _)| ["UpdatePaused", "UpdateParked", "StepDelayed"].contains(fact))
-        {
+        let needs_an_open_update =
+            facts.iter().any(|(fact, _)| ["UpdatePaused", "UpdateParked", "StepDelayed"].contains(fact));
+        if needs_an_open_update && healthy.has_ended() {
             continue;
         }
 
-        let then = change(move |s| {
+        let broken = what.starts_with("the history is invalid");
+        let append = change(move |s| {
             s.scenario.events.extend(facts.clone());
             s.broken = broken;
         });
-        add(what, then);
+        add(what, append);
     }
 
-    let forgotten = invalid_and_cancelled();
-    let forgotten = change(move |s| {
-        s.scenario.events.extend(forgotten.clone());
+    let facts = invalid_and_cancelled();
+    let omitted = change(move |s| {
+        s.scenario.events.extend(facts.clone());
         s.broken = true;
         s.reported = Ec2Report::Omitted;
     });
+    add("the history is invalid, it is cancelled, and EC2 omits the instance", omitted);
 
-    add("the history is invalid, it is cancelled, and EC2 omits the instance", forgotten);
-    let before = [("UpdateParked", parked()), ("StepDelayed", told("windowClosed"))];
-    let called_before = change(move |s| {
+    let inserted = [parked(), delayed()];
+    let parked_earlier = change(move |s| {
         let last = s.scenario.events.len() - 1;
-        s.scenario.events.splice(last..last, before.clone());
+        s.scenario.events.splice(last..last, inserted.clone());
         s.scenario.intent.as_mut().unwrap().revision = Revision(last as u64 + 2);
     });
-
-    add("parked before the last event", called_before);
+    add("parked before the last event", parked_earlier);
     all
 }
 
 /// All variations of a situation. Each is one deviation from a healthy update, or a pair of them.
-fn changes(healthy: &Situation) -> Vec<(String, Change)> {
+fn changes(healthy: &Situation) -> Variations {
     let mut all = vec![("healthy".to_owned(), change(|_| ()))];
-    let (fact, _) = healthy.scenario.events.last().unwrap();
-    let intent = fact.ends_with("Requested");
-    if intent {
+    let (last_fact, _) = healthy.scenario.events.last().unwrap();
+    let ends_with_an_intent = last_fact.ends_with("Requested");
+    if ends_with_an_intent {
         all.extend(call_status_variations());
     }
 
-    for (what, of_the_world) in environment_variations(healthy) {
-        all.push((what.clone(), of_the_world.clone()));
-        if intent {
-            for (fated, call_status) in [
+    for (what, change_environment) in environment_variations(healthy) {
+        all.push((what.clone(), change_environment.clone()));
+        if ends_with_an_intent {
+            for (status_name, call_status) in [
                 ("not called yet", CallStatus::Announced),
                 ("no credentials", refused("ExpiredToken", Again::AfterMending)),
             ] {
-                let of_the_world = of_the_world.clone();
+                let change_environment = change_environment.clone();
                 let both = change(move |s| {
-                    of_the_world(s);
+                    change_environment(s);
                     s.call_status = call_status.clone();
                 });
-                all.push((format!("{what}, and {fated}"), both));
+                all.push((format!("{what}, and {status_name}"), both));
             }
         }
     }
@@ -658,9 +761,9 @@ fn changes(healthy: &Situation) -> Vec<(String, Change)> {
     }
 
     for (what, store) in [
-        ("taken over", [false; 2]),
-        ("taken over, and the store has no leader", [true, false]),
-        ("taken over, and the store accepts no writes", [false, true]),
+        ("taken over", Store::Available),
+        ("taken over, and the store has no leader", Store::Leaderless),
+        ("taken over, and the store accepts no writes", Store::NotWritable),
     ] {
         let assigned = json!({ "worker": "w", "incarnation": ME, "reason": "silent" });
         let taken_over = change(move |s| {
@@ -674,45 +777,52 @@ fn changes(healthy: &Situation) -> Vec<(String, Change)> {
     all
 }
 
-/// The healthy situation after these events.
-fn after(leads: bool, facts: &[Fact], request: &Value) -> Situation {
-    let of = usize::from(leads);
-    let mut scenario = calling(stop(of), of, facts);
+/// The healthy situation after these events, which follow the selection of node `n`. `request` has additional fields.
+fn after(n: usize, facts: &[Fact], request: &Value) -> Situation {
+    let mut scenario = calling(stop(n), n, facts);
     for (key, value) in request.as_object().unwrap() {
-        scenario.events[0].1[key] = value.clone();
+        scenario.request_mut()[key] = value.clone();
     }
 
-    let node_update = facts.iter().rposition(|(fact, _)| *fact == "NodeSelected").map_or(0, |at| at + 1);
-    let told = |fact: &str| facts[node_update..].iter().any(|(told, _)| *told == fact);
-    let is_stopped = told("InstanceStopped") && !told("InstanceStarted");
+    // Only the events since the last selection are about the current node.
+    let since_selection = facts.iter().rposition(|(fact, _)| *fact == "NodeSelected").map_or(0, |at| at + 1);
+    let is_recorded = |event_type: &str| facts[since_selection..].iter().any(|(fact, _)| *fact == event_type);
+
+    // What EC2 reports.
+    let is_stopped = is_recorded("InstanceStopped") && !is_recorded("InstanceStarted");
     scenario.instance_state = if is_stopped { InstanceState::Stopped } else { InstanceState::Running };
-    let given = facts.iter().rfind(|(fact, _)| *fact == "TypeModified");
-    let given = given.and_then(|(_, data)| ["a.new", "a.spare"].into_iter().find(|known| data["type"] == *known));
-    scenario.has = given.unwrap_or("a.old");
-    scenario.tags[of] = (told("Tagged") && !told("Untagged")).then(|| tag(UPDATE, 5));
-    if told("InstanceStopped") && !told("NodeRejoined") {
-        scenario.silent = vec![of];
-    }
+    let last_change = facts.iter().rfind(|(fact, _)| *fact == "TypeModified");
+    scenario.instance_type = match last_change.and_then(|(_, data)| data["type"].as_str()) {
+        Some("a.new") => "a.new",
+        Some("a.spare") => "a.spare",
+        _ => "a.old",
+    };
+    let is_tagged = is_recorded("Tagged") && !is_recorded("Untagged");
+    scenario.tags[n] = is_tagged.then(|| tag(UPDATE, 5));
 
-    if told("PriorityLowered") && !told("InstanceStopped") {
+    // What the nodes report.
+    if is_recorded("InstanceStopped") && !is_recorded("NodeRejoined") {
+        scenario.silent = vec![n];
+    }
+    if is_recorded("PriorityLowered") && !is_recorded("InstanceStopped") {
         scenario.priority = -1;
     }
-
-    if told("LeadershipTransferred") {
-        scenario.nodes.swap(1, 2);
+    if is_recorded("LeadershipTransferred") {
+        scenario.nodes.swap(LEADER, OTHER_VOTER);
     }
 
-    scenario.polls = 16;
+    scenario.polls = POLLS;
     Situation {
         scenario,
         call_status: CallStatus::Made(None),
         reported: Ec2Report::Stable,
-        other: (InstanceState::Running, None),
+        other_state: InstanceState::Running,
+        other_tag: None,
         unmoved: false,
         unwatched: 0,
         took_over: false,
-        store: [false; 2],
-        ticket_called: false,
+        store: Store::Available,
+        recovery_started: false,
         broken: false,
     }
 }
@@ -722,86 +832,107 @@ fn steps() -> Vec<(String, Situation)> {
     let plain = json!({});
     let gated = json!({ "gates": ["beforeLeader"] });
     let resumed =
-        json!({ "resumes": [{ "node": name(1), "done": false, "originalPriority": 3, "spentSeconds": 100.0 }] });
+        json!({ "resumes": [{ "node": name(LEADER), "done": false, "originalPriority": 3, "spentSeconds": 100.0 }] });
     let mut all = vec![
-        ("selected".to_owned(), after(false, &[], &plain)),
-        ("selected, with the beforeLeader gate".to_owned(), after(false, &[], &gated)),
-        ("selected, as the leader, resumed from another update".to_owned(), after(true, &[], &resumed)),
+        ("selected".to_owned(), after(FOLLOWER, &[], &plain)),
+        ("selected, with the beforeLeader gate".to_owned(), after(FOLLOWER, &[], &gated)),
+        ("selected, as the leader, resumed from another update".to_owned(), after(LEADER, &[], &resumed)),
     ];
 
-    for leads in [false, true] {
+    for n in [FOLLOWER, LEADER] {
         let mut facts = Vec::new();
-        for (step, fact, data) in node_update(leads, ["a.old", "a.new"]) {
+        for (step, fact, data) in node_update(n, ["a.old", "a.new"]) {
             facts.push((fact, data));
-            let and = |more: &[Fact]| [&facts[..], more].concat();
-            let mut add = |step: &str, facts: &[Fact], request: &Value| {
-                if !all.iter().any(|(known, _)| known == step) {
-                    all.push((step.to_owned(), after(leads, facts, request)));
-                }
-            };
+            let mut situations = vec![(step.to_owned(), after(n, &facts, &plain))];
+            situations.extend(branches(n, step, &facts));
 
-            add(step, &facts, &plain);
-            match step {
-                "lowering priority" => {
-                    let given_back = ("PriorityRestorationRequested", json!({ "priority": 3 }));
-                    add("restoring a priority that was never lowered", &and(&[given_back]), &plain);
-                }
-                "follows" => {
-                    let given_back = ("PriorityRestorationRequested", json!({ "priority": 3 }));
-                    add("restoring priority", &and(&[given_back]), &plain);
-                }
-                "starting" => {
-                    let failed = |instance_type: &str, code: &str, again: bool| {
-                        ("InstanceStartFailed", json!({ "type": instance_type, "code": code, "again": again }))
-                    };
-                    let lacking = "InsufficientInstanceCapacity";
-                    let busy = "RequestLimitExceeded";
-                    add("start failed, temporarily", &and(&[failed("a.new", lacking, true)]), &plain);
-                    add("start failed, permanently", &and(&[failed("a.new", "Unsupported", false)]), &plain);
-                    let start = |instance_type: &str| ("InstanceStartRequested", json!({ "type": instance_type }));
-                    let spares = [
-                        failed("a.new", "Unsupported", false),
-                        start("a.old"),
-                        failed("a.old", lacking, true),
-                        start("a.old"),
-                        failed("a.old", lacking, true),
-                    ];
-                    add("start failed permanently, and twice with its original type", &and(&spares), &plain);
-                    for (what, instance_type, code, times) in [
-                        ("start failed twice, temporarily", "a.new", lacking, 2),
-                        ("start failed nine times", "a.new", busy, 9),
-                        ("start failed ten times", "a.new", busy, 10),
-                        ("start failed with its original type", "a.old", lacking, 1),
-                    ] {
-                        let tries = vec![[failed(instance_type, code, true), start(instance_type)]; times].concat();
-                        add(what, &and(&tries[..tries.len() - 1]), &plain);
-                    }
-                }
-                "catching up" => {
-                    for (what, state) in [("", "CatchingUp"), (", while initializing", "Initializing")] {
-                        let mut facts = facts.clone();
-                        let (_, rejoined) = facts.last_mut().unwrap();
-                        rejoined["epoch"] = json!(-1);
-                        rejoined["state"] = json!(state);
-                        add(&format!("catching up, at first without an epoch{what}"), &facts, &plain);
-                    }
-                }
-                "booting" => {
-                    let reboots = json!({ "onSilentNode": "reboot" });
-                    add("booting, to be rebooted if it stays unresponsive", &facts, &reboots);
-                    let reboot = ("InstanceRebootRequested", json!({ "type": "a.new" }));
-                    add("rebooting", &and(&[reboot]), &reboots);
-                }
-                _ => {}
-            }
+            // The steps that the leader shares with the follower are listed once.
+            situations.retain(|(what, _)| !all.iter().any(|(known, _)| known == what));
+            all.extend(situations);
         }
     }
 
-    let mut more: Vec<(String, Situation)> = Vec::new();
+    all.extend(with_other_observations(&all));
+    all.extend(with_the_original_type());
+    all
+}
+
+/// The situations that branch off a successful update of node `n` at `step`. `facts` are the events up to that step.
+fn branches(n: usize, step: &str, facts: &[Fact]) -> Vec<(String, Situation)> {
+    let plain = json!({});
+    let and = |more: &[Fact]| [facts, more].concat();
+    let restoration = ("PriorityRestorationRequested", json!({ "priority": 3 }));
+
+    let mut all = Vec::new();
+    let mut add = |what: &str, facts: &[Fact], request: &Value| all.push((what.to_owned(), after(n, facts, request)));
+    match step {
+        "lowering priority" => add("restoring a priority that was never lowered", &and(&[restoration]), &plain),
+        "follows" => add("restoring priority", &and(&[restoration]), &plain),
+        "starting" => {
+            for (what, failures) in start_failures() {
+                add(what, &and(&failures), &plain);
+            }
+        }
+        "catching up" => {
+            for (what, state) in [("", "CatchingUp"), (", while initializing", "Initializing")] {
+                let mut facts = facts.to_vec();
+                let (_, rejoined) = facts.last_mut().unwrap();
+                rejoined["epoch"] = json!(-1);
+                rejoined["state"] = json!(state);
+                add(&format!("catching up, at first without an epoch{what}"), &facts, &plain);
+            }
+        }
+        "booting" => {
+            let reboots = json!({ "onSilentNode": "reboot" });
+            add("booting, to be rebooted if it stays unresponsive", facts, &reboots);
+            let reboot = ("InstanceRebootRequested", json!({ "type": "a.new" }));
+            add("rebooting", &and(&[reboot]), &reboots);
+        }
+        _ => {}
+    }
+    all
+}
+
+/// Sequences of events that follow the first start intent, and end with a failed start.
+fn start_failures() -> Vec<(&'static str, Vec<Fact>)> {
+    let lacking = "InsufficientInstanceCapacity";
+    let throttled = "RequestLimitExceeded";
+    let start = |instance_type: &str| ("InstanceStartRequested", json!({ "type": instance_type }));
+    let temporary = |instance_type: &str, code: &str| {
+        ("InstanceStartFailed", json!({ "type": instance_type, "code": code, "again": true }))
+    };
+    let permanent = || ("InstanceStartFailed", json!({ "type": "a.new", "code": "Unsupported", "again": false }));
+
+    let mut all = vec![
+        ("start failed, temporarily", vec![temporary("a.new", lacking)]),
+        ("start failed, permanently", vec![permanent()]),
+        (
+            "start failed permanently, and twice with its original type",
+            vec![permanent(), start("a.old"), temporary("a.old", lacking), start("a.old"), temporary("a.old", lacking)],
+        ),
+    ];
+
+    for (what, instance_type, code, times) in [
+        ("start failed twice, temporarily", "a.new", lacking, 2),
+        ("start failed nine times", "a.new", throttled, 9),
+        ("start failed ten times", "a.new", throttled, 10),
+        ("start failed with its original type", "a.old", lacking, 1),
+    ] {
+        // Each failure except the last is followed by another start.
+        let mut attempts = vec![[temporary(instance_type, code), start(instance_type)]; times].concat();
+        attempts.pop();
+        all.push((what, attempts));
+    }
+    all
+}
+
+/// Copies of some of these `steps`, in which the worker observes something unusual.
+fn with_other_observations(steps: &[(String, Situation)]) -> Vec<(String, Situation)> {
+    let mut all = Vec::new();
     let mut as_in = |step: &str, but: &str, change: &dyn Fn(&mut Situation)| {
-        let (_, mut situation) = all.iter().find(|(known, _)| known == step).unwrap().clone();
+        let (_, mut situation) = steps.iter().find(|(known, _)| known == step).unwrap().clone();
         change(&mut situation);
-        more.push((format!("{step}, {but}"), situation));
+        all.push((format!("{step}, {but}"), situation));
     };
 
     as_in("selected, as the leader, resumed from another update", "where others have lower priorities", &|s| {
@@ -809,19 +940,19 @@ fn steps() -> Vec<(String, Situation)> {
     });
 
     as_in("resigning", "and another node is the leader", &|s| {
-        s.scenario.nodes.swap(1, 2);
-        s.scenario.nodes[1].0 = NodeState::PreReplica;
+        s.scenario.nodes.swap(LEADER, OTHER_VOTER);
+        s.scenario.nodes[LEADER].state = NodeState::PreReplica;
     });
     as_in("starting", "and EC2 reports the state from before the stop", &|s| {
         s.scenario.instance_state = InstanceState::Running;
-        s.scenario.has = "a.old";
+        s.scenario.instance_type = "a.old";
     });
     as_in(
         "start failed with its original type",
         "and then the type was changed externally, and another voter is unresponsive",
         &|s| {
-            s.scenario.has = "a.strange";
-            s.scenario.silent.push(2);
+            s.scenario.instance_type = "a.strange";
+            s.scenario.silent.push(OTHER_VOTER);
         },
     );
     as_in("booting, to be rebooted if it stays unresponsive", "and no node responds", &|s| {
@@ -832,29 +963,33 @@ fn steps() -> Vec<(String, Situation)> {
     });
 
     as_in("without its tag", "and EC2 reports the previous type once", &|s| {
-        s.scenario.has = "a.old";
+        s.scenario.instance_type = "a.old";
         s.reported = Ec2Report::Once;
     });
-    all.extend(more);
+    all
+}
+
+/// The situations of a node that keeps its original type, or is rolled back to it.
+fn with_the_original_type() -> Vec<(String, Situation)> {
+    let plain = json!({});
+    let mut all = Vec::new();
 
     // The node was started with its original type, because another voter failed or the change was no longer wanted.
-    let mut kept = facts_of(node_update(false, ["a.old", "a.new"]));
+    let mut kept = facts_of(node_update(FOLLOWER, ["a.old", "a.new"]));
     kept.retain(|(fact, _)| !fact.starts_with("TypeModif"));
     let starts = kept.iter_mut().filter(|(fact, _)| fact.starts_with("InstanceStart"));
     starts.for_each(|(_, data)| data["type"] = json!("a.old"));
-    all.push(("without its tag, with its original type".to_owned(), after(false, &kept, &plain)));
+    all.push(("without its tag, with its original type".to_owned(), after(FOLLOWER, &kept, &plain)));
 
     // Rollbacks: one requested by an operator, and one after a failure.
-    let done = done();
-    let failed = failed_later();
-    let wanted = [&done[..], &[("RollbackRequested", json!({}))]].concat();
+    let requested = [&done()[..], &[("RollbackRequested", json!({}))]].concat();
     for (why, before, request) in
-        [("", wanted, plain), (" after a failure", failed, json!({ "onFailure": "rollBackAll" }))]
+        [("", requested, plain), (" after a failure", failed_later(), json!({ "onFailure": "rollBackAll" }))]
     {
         let mut facts = [&before[..], &[selected(0)]].concat();
-        all.push((format!("selected for rollback{why}"), after(false, &facts, &request)));
-        facts.extend(facts_of(node_update(false, ["a.new", "a.old"])));
-        all.push((format!("rolled back{why}"), after(false, &facts, &request)));
+        all.push((format!("selected for rollback{why}"), after(FOLLOWER, &facts, &request)));
+        facts.extend(facts_of(node_update(FOLLOWER, ["a.new", "a.old"])));
+        all.push((format!("rolled back{why}"), after(FOLLOWER, &facts, &request)));
     }
     all
 }
@@ -867,7 +1002,7 @@ pub(super) fn selected(n: usize) -> Fact {
 pub(super) fn done() -> Vec<Fact> {
     let seconds = json!({ "catchUp": 1, "modify": 1, "prepare": 1, "rejoin": 1, "start": 1, "stop": 1, "total": 6 });
     let updated = ("NodeUpdated", json!({ "type": "a.new", "seconds": seconds }));
-    [&facts_of(node_update(false, ["a.old", "a.new"]))[..], &[updated]].concat()
+    [&facts_of(node_update(FOLLOWER, ["a.old", "a.new"]))[..], &[updated]].concat()
 }
 
 /// The events of a successful update of node `n`, including its selection.
@@ -896,14 +1031,10 @@ fn failed_later() -> Vec<Fact> {
     [&done()[..], &[selected(2), failed(2, "stopRefused")]].concat()
 }
 
-/// Situations without a current node: before the first, after a success, after a failure, and after the end.
-fn between() -> Vec<(String, Situation)> {
-    let done = done();
-    let and = |more: &[Fact]| [&done[..], more].concat();
-
-    // The target type lacked capacity, so the node got a fallback type.
-    let mut spare = done.clone();
-    for (fact, data) in &mut spare {
+/// A successful node update in which the target type lacked capacity, so that the node got a fallback type.
+fn done_with_a_fallback_type() -> Vec<Fact> {
+    let mut facts = done();
+    for (fact, data) in &mut facts {
         match *fact {
             "InstanceStopRequested" => data["returnTypes"] = json!(["a.new", "a.spare", "a.old"]),
             "TypeModificationRequested"
@@ -917,26 +1048,32 @@ fn between() -> Vec<(String, Situation)> {
         }
     }
 
-    let at = spare.iter().position(|(fact, _)| *fact == "InstanceStopped").unwrap() + 1;
+    let at = facts.iter().position(|(fact, _)| *fact == "InstanceStopped").unwrap() + 1;
     let lacking = json!({ "type": "a.new", "code": "InsufficientInstanceCapacity", "again": true });
-    spare.splice(at..at, [("InstanceStartRequested", json!({ "type": "a.new" })), ("InstanceStartFailed", lacking)]);
-    let changed = json!({ "node": name(2), "what": "instanceType", "found": "a.strange", "expected": "a.old" });
-    let changed = and(&[("ForeignChangeSeen", changed)]);
-    let accepted = json!({ "node": name(0), "what": "instanceType", "found": "a.strange", "expected": "a.new" });
+    facts.splice(at..at, [("InstanceStartRequested", json!({ "type": "a.new" })), ("InstanceStartFailed", lacking)]);
+    facts
+}
 
+/// Situations without a current node: before the first, after a success, after a failure, and after the end.
+fn between() -> Vec<(String, Situation)> {
+    let done = done();
+    let and = |more: &[Fact]| [&done[..], more].concat();
+    let spare = done_with_a_fallback_type();
+    let end = || json!({ "seconds": 1.0, "nodes": [], "elections": 0, "notRunning": [] });
+
+    let external_change = |n: usize, expected: &str| {
+        let data = json!({ "node": name(n), "what": "instanceType", "found": "a.strange", "expected": expected });
+        ("ForeignChangeSeen", data)
+    };
+    let changed = and(&[external_change(OTHER_VOTER, "a.old")]);
     let accepted = and(&[
-        ("ForeignChangeSeen", accepted),
+        external_change(FOLLOWER, "a.new"),
         ("UpdatePaused", json!({})),
         ("ResumeRequested", json!({})),
         ("UpdateResumed", json!({})),
     ]);
 
-    let end = |more: Value| {
-        let mut end = json!({ "seconds": 1.0, "nodes": [], "elections": 0, "notRunning": [] });
-        end.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        end
-    };
-
+    // The name of the situation, the events after the first selection, and the additional fields of the request.
     let plain = json!({});
     let rows = [
         ("before the first node", vec![], plain.clone()),
@@ -965,44 +1102,43 @@ fn between() -> Vec<(String, Situation)> {
             and(&[&done_of(2)[..], &[("RollbackRequested", json!({})), selected(2), failed(2, "stopRefused")]].concat()),
             plain.clone(),
         ),
-        ("after the end", and(&[("UpdateCompleted", end(json!({})))]), plain.clone()),
+        ("after the end", and(&[("UpdateCompleted", end())]), plain.clone()),
         (
             "after a cancellation has finished",
-            and(&[("CancelRequested", plain.clone()), ("UpdateCancelled", end(json!({})))]),
+            and(&[("CancelRequested", plain.clone()), ("UpdateCancelled", end())]),
             plain.clone(),
         ),
     ];
 
-    let mut all: Vec<(String, Situation)> = rows
-        .into_iter()
-        .map(|(what, facts, request)| {
-            let mut situation = after(false, &facts, &request);
-            let events = &mut situation.scenario.events;
-            events[3].1["order"] = json!([name(0), name(2), name(1)]);
-            if facts.is_empty() {
-                events.pop();
-            }
-            if what.ends_with("changed externally and resumed") {
-                situation.scenario.has = "a.strange";
-            }
-            (what.to_owned(), situation)
-        })
-        .collect();
+    let mut all = Vec::new();
+    for (what, facts, request) in rows {
+        let mut situation = after(FOLLOWER, &facts, &request);
+        situation.scenario.plan_mut()["order"] = json!([name(FOLLOWER), name(OTHER_VOTER), name(LEADER)]);
+        if facts.is_empty() {
+            // Remove the selection of the first node.
+            situation.scenario.events.pop();
+        }
+        if what.ends_with("changed externally and resumed") {
+            situation.scenario.instance_type = "a.strange";
+        }
+        all.push((what.to_owned(), situation));
+    }
 
-    let find = |what: &str| all.iter().find(|(known, _)| known == what).unwrap().1.clone();
-    let mut wanted = find("before the first node");
-    wanted.scenario.has = "a.new";
-    let mut replica = find("after the first node, which may have lost its data");
-    replica.scenario.events[3].1["order"] = json!([name(0), name(3), name(2), name(1)]);
-    let mut called = wanted.clone();
-    called.scenario.wrong_entries = vec![(2, 0, NodeState::Leader)];
-    all.push(("before the first node, which already has the target type".to_owned(), wanted));
+    // Three more situations differ from a row only in their observations or their plan.
+    let copy_of = |what: &str| all.iter().find(|(known, _)| known == what).unwrap().1.clone();
+    let mut already_resized = copy_of("before the first node");
+    already_resized.scenario.instance_type = "a.new";
+    let mut called_leader = already_resized.clone();
+    called_leader.scenario.wrong_entries = vec![(OTHER_VOTER, FOLLOWER, NodeState::Leader)];
+    let mut replica_next = copy_of("after the first node, which may have lost its data");
+    replica_next.scenario.plan_mut()["order"] = json!([name(FOLLOWER), name(REPLICA), name(OTHER_VOTER), name(LEADER)]);
 
+    all.push(("before the first node, which already has the target type".to_owned(), already_resized));
     all.push((
         "before the first node, which already has the target type, and is the leader in another node's view".to_owned(),
-        called,
+        called_leader,
     ));
-    all.push(("after the first node, which may have lost its data, and before a replica".to_owned(), replica));
+    all.push(("after the first node, which may have lost its data, and before a replica".to_owned(), replica_next));
     all
 }
 
@@ -1018,9 +1154,9 @@ Each outcome gives the immediate decision, then the decisions after the given se
 /// The outcome of one variation at one step.
 struct Outcome {
     change: String,
-    then: String,
-    /// Whether the outcome differs from that of each part of a combined variation.
-    is_news: bool,
+    timeline: String,
+    /// Whether this is a combined variation, and one of its parts alone has the same outcome.
+    is_redundant: bool,
 }
 
 /// The outcomes at one step, with the healthy case first.
@@ -1035,102 +1171,137 @@ struct Row {
 const NODE_TIMEOUT_THRESHOLD: f64 = 10_000.0;
 
 impl Row {
-    fn of(step: String, healthy: &Situation) -> Row {
-        let outcomes = changes(healthy).into_iter().map(|(change, apply)| {
+    fn new(step: String, healthy: &Situation) -> Row {
+        let mut timelines = Vec::new();
+        for (change, apply) in changes(healthy) {
             let mut changed = healthy.clone();
             apply(&mut changed);
-            (change, changed.timeline())
-        });
-        let outcomes: Vec<(String, String)> = outcomes.collect();
-        let is_late = |last: &str| {
-            last.split_once(" s: ").is_some_and(|(s, _)| s.parse().is_ok_and(|s: f64| s > NODE_TIMEOUT_THRESHOLD))
-        };
-        let limit =
-            outcomes[0].1.rsplit_once("; ").map(|(_, last)| last).filter(|last| is_late(last)).map(str::to_owned);
+            timelines.push((change, changed.timeline()));
+        }
 
-        let without_limit = |then: &str| {
-            let Some(limit) = &limit else { return then.to_owned() };
-            let ended = then.strip_suffix(limit.as_str()).and_then(|then| then.strip_suffix("; "));
-            let last = then.rsplit("; ").next().unwrap_or_default();
-            let waits = last.split_once(" s: ").map_or(last, |(_, last)| last).contains("wait ");
-            ended.map_or_else(|| format!("{then}{}", if waits { "; no limit" } else { "" }), str::to_owned)
-        };
+        let (_, healthy_timeline) = &timelines[0];
+        let limit = node_timeout_of(healthy_timeline);
 
-        let alone = |part: &str, of_it: &str| outcomes.iter().any(|(change, then)| change == part && then == of_it);
-        let is_news = |change: &str, then: &str| {
-            !change.rsplit_once(", and ").is_some_and(|(one, other)| alone(one, then) || alone(other, then))
-        };
-        let outcomes = outcomes.iter().map(|(change, then)| Outcome {
+        let outcomes = timelines.iter().map(|(change, timeline)| Outcome {
             change: change.clone(),
-            then: without_limit(then),
-            is_news: is_news(change, then),
+            timeline: without_node_timeout(timeline, limit),
+            is_redundant: is_redundant(change, timeline, &timelines),
         });
-        Row { outcomes: outcomes.collect(), step, limit }
+        Row { step, limit: limit.map(str::to_owned), outcomes: outcomes.collect() }
     }
 
-    fn rule(&self) -> &str {
-        &self.outcomes[0].then
+    /// The timeline of the healthy case.
+    fn default_timeline(&self) -> &str {
+        &self.outcomes[0].timeline
     }
+
+    /// Whether this row lists `outcome` if no other list has its variation.
+    fn must_list(&self, outcome: &Outcome) -> bool {
+        !outcome.is_redundant && outcome.timeline != self.default_timeline()
+    }
+}
+
+/// The last entry of a timeline, if it is due to the node timeout.
+fn node_timeout_of(timeline: &str) -> Option<&str> {
+    let (_, last_entry) = timeline.rsplit_once("; ")?;
+    let (seconds, _) = last_entry.split_once(" s: ")?;
+    let seconds: f64 = seconds.parse().ok()?;
+    (seconds > NODE_TIMEOUT_THRESHOLD).then_some(last_entry)
+}
+
+/// Removes the step's node timeout, `limit`, from the end of a timeline. Marks a final wait that it does not end.
+fn without_node_timeout(timeline: &str, limit: Option<&str>) -> String {
+    let Some(limit) = limit else { return timeline.to_owned() };
+    if let Some(before_the_limit) = timeline.strip_suffix(&format!("; {limit}")) {
+        return before_the_limit.to_owned();
+    }
+
+    let last_entry = timeline.rsplit("; ").next().unwrap_or_default();
+    let last_decision = last_entry.split_once(" s: ").map_or(last_entry, |(_, decision)| decision);
+    if last_decision.contains("wait ") { format!("{timeline}; no limit") } else { timeline.to_owned() }
+}
+
+/// Whether `change` combines two variations, of which one alone has the same `timeline` in `timelines`.
+fn is_redundant(change: &str, timeline: &str, timelines: &[(String, String)]) -> bool {
+    let Some((first, second)) = change.rsplit_once(", and ") else { return false };
+    timelines.iter().any(|(part, part_timeline)| (part == first || part == second) && part_timeline == timeline)
 }
 
 /// The outcomes that a variation has at so many steps that listing the exceptions is shorter.
 fn usual(rows: &[Row]) -> Vec<(&str, &str)> {
+    // `changes` keeps the order in which the variations first occur.
     let mut changes: Vec<&str> = Vec::new();
     let mut by_change: BTreeMap<&str, Vec<(&Row, &Outcome)>> = BTreeMap::new();
-    for (row, c) in rows.iter().flat_map(|row| row.outcomes.iter().skip(1).map(move |c| (row, c))) {
-        let of_it = by_change.entry(&c.change).or_default();
-        if of_it.is_empty() {
-            changes.push(&c.change);
+    for row in rows {
+        for outcome in &row.outcomes[1..] {
+            let occurrences = by_change.entry(&outcome.change).or_default();
+            if occurrences.is_empty() {
+                changes.push(&outcome.change);
+            }
+            occurrences.push((row, outcome));
         }
-        of_it.push((row, c));
     }
 
-    let of_most = |change: &'_ &str| {
-        let of_it = &by_change[*change];
-        let is_told = |(row, c): &(&Row, &Outcome)| c.is_news && c.then != row.rule();
-        let spared = |then: &str| of_it.iter().filter(|at| is_told(at) && at.1.then == then).count();
-        let then = of_it.iter().map(|(_, c)| c.then.as_str()).max_by_key(|then| spared(then))?;
-        let added = of_it.iter().filter(|at| !is_told(at) && at.1.then != then).count();
-        (spared(then) > added + 1).then_some(then)
+    changes.into_iter().filter_map(|change| Some((change, usual_timeline(&by_change[change])?))).collect()
+}
+
+/// The timeline to list once for all `occurrences` of a variation, if that saves more entries than it adds.
+fn usual_timeline<'a>(occurrences: &[(&Row, &'a Outcome)]) -> Option<&'a str> {
+    let entries_saved = |timeline: &str| {
+        occurrences.iter().filter(|(row, outcome)| row.must_list(outcome) && outcome.timeline == timeline).count()
     };
-    changes.iter().filter_map(|change| Some((*change, of_most(change)?))).collect()
+    let timelines = occurrences.iter().map(|(_, outcome)| outcome.timeline.as_str());
+    let best = timelines.max_by_key(|timeline| entries_saved(timeline))?;
+
+    // The common list gains an entry, and so does each row that becomes an exception.
+    let exceptions = occurrences.iter().filter(|(row, outcome)| !row.must_list(outcome) && outcome.timeline != best);
+    let entries_added = exceptions.count() + 1;
+    (entries_saved(best) > entries_added).then_some(best)
 }
 
 /// The variations, grouped by outcome.
 type ByOutcome<'a> = Vec<(&'a str, Vec<&'a str>)>;
 
 fn by_outcome<'a>(outcomes: impl Iterator<Item = (&'a str, &'a str)>) -> ByOutcome<'a> {
-    let mut by = ByOutcome::new();
-    for (change, then) in outcomes {
-        match by.iter_mut().find(|(known, _)| *known == then) {
+    let mut groups = ByOutcome::new();
+    for (change, timeline) in outcomes {
+        match groups.iter_mut().find(|(known, _)| *known == timeline) {
             Some((_, changes)) => changes.push(change),
-            None => by.push((then, vec![change])),
+            None => groups.push((timeline, vec![change])),
         }
     }
-    by
+    groups
 }
 
-fn write_lines(text: &mut String, by: &ByOutcome<'_>) {
-    for (then, changes) in by {
-        writeln!(text, "    {}\n        {then}", changes.join("; ")).unwrap();
+fn write_lines(text: &mut String, groups: &ByOutcome<'_>) {
+    for (timeline, changes) in groups {
+        writeln!(text, "    {}\n        {timeline}", changes.join("; ")).unwrap();
     }
 }
 
-/// The outcomes of `row` that differ from those of the similar step `like`, if any, and from the common list.
-fn differs<'a>(row: &'a Row, like: Option<&Row>, usual: &BTreeMap<&str, &str>) -> ByOutcome<'a> {
-    let there: BTreeMap<&str, &str> =
-        like.iter().flat_map(|row| &row.outcomes).map(|c| (&*c.change, &*c.then)).collect();
-    let is_told = |c: &&Outcome| match there.get(&*c.change).or(usual.get(&*c.change)) {
-        Some(found) => c.then != **found,
-        None => c.is_news && c.then != row.rule(),
-    };
-    let then = |c: &'a Outcome| if c.then == row.rule() { "default" } else { &*c.then };
-    by_outcome(row.outcomes.iter().skip(1).filter(is_told).map(|c| (&*c.change, then(c))))
+/// The outcomes of `row` that differ from those of the `similar` step, if any, and from the common list.
+fn differences<'a>(row: &'a Row, similar: Option<&Row>, usual: &BTreeMap<&str, &str>) -> ByOutcome<'a> {
+    let at_similar_step: BTreeMap<&str, &str> =
+        similar.iter().flat_map(|row| &row.outcomes).map(|outcome| (&*outcome.change, &*outcome.timeline)).collect();
+
+    let mut listed = Vec::new();
+    for outcome in &row.outcomes[1..] {
+        let change = outcome.change.as_str();
+        let is_listed = match at_similar_step.get(change).or(usual.get(change)) {
+            Some(listed_elsewhere) => outcome.timeline != **listed_elsewhere,
+            None => row.must_list(outcome),
+        };
+        if is_listed {
+            let timeline = if outcome.timeline == row.default_timeline() { "default" } else { &*outcome.timeline };
+            listed.push((change, timeline));
+        }
+    }
+    by_outcome(listed.into_iter())
 }
 
 /// Computes the rows in parallel, because the tables take longer than all other tests of this binary.
 fn rows(situations: Vec<(String, Situation)>) -> Vec<Row> {
-    let spawn = |(step, healthy)| thread::spawn(move || Row::of(step, &healthy));
+    let spawn = |(step, healthy)| thread::spawn(move || Row::new(step, &healthy));
     let threads: Vec<_> = situations.into_iter().map(spawn).collect();
     threads.into_iter().map(|thread| thread.join().unwrap()).collect()
 }
@@ -1143,35 +1314,36 @@ fn table(situations: Vec<(String, Situation)>) -> String {
 
     let usual: BTreeMap<&str, &str> = usual.into_iter().collect();
     for (n, row) in rows.iter().enumerate() {
-        writeln!(text, "\n{}\n    default\n        {}", row.step, row.rule()).unwrap();
+        writeln!(text, "\n{}\n    default\n        {}", row.step, row.default_timeline()).unwrap();
         if let Some(limit) = &row.limit {
             writeln!(text, "    node timeout\n        {limit}").unwrap();
         }
 
-        let mut shortest = (None, differs(row, None, &usual));
-        for like in &rows[..n] {
-            let by = differs(row, Some(like), &usual);
-            if by.len() + 1 < shortest.1.len() {
-                shortest = (Some(like), by);
+        // Refer to the earlier step that leaves the fewest groups to list. The reference itself counts as one.
+        let mut most_similar = None;
+        let mut shortest = differences(row, None, &usual);
+        for earlier in &rows[..n] {
+            let groups = differences(row, Some(earlier), &usual);
+            if groups.len() + 1 < shortest.len() {
+                most_similar = Some(earlier);
+                shortest = groups;
             }
         }
 
-        if let Some(like) = shortest.0 {
-            writeln!(text, "    otherwise as at the step\n        {}", like.step).unwrap();
+        if let Some(similar) = most_similar {
+            writeln!(text, "    otherwise as at the step\n        {}", similar.step).unwrap();
         }
-        write_lines(&mut text, &shortest.1);
+        write_lines(&mut text, &shortest);
     }
     text
 }
 
 #[test]
 fn decisions_during_a_node_update_match_the_table() {
-    let found = table(steps());
-    golden("what-comes-next.txt", &found);
+    golden("what-comes-next.txt", &table(steps()));
 }
 
 #[test]
 fn decisions_between_nodes_match_the_table() {
-    let found = table(between());
-    golden("what-comes-next-between-nodes.txt", &found);
+    golden("what-comes-next-between-nodes.txt", &table(between()));
 }

@@ -49,10 +49,10 @@ fn an_effect_needs_the_lease_and_a_due_intent() {
 #[test]
 fn a_resignation_for_a_canary_needs_every_voter_to_follow_in_the_epoch_of_the_intent() {
     let changes: [Change; 4] = [
-        ("another voter leads", |case| case.scenario.nodes.swap(0, 1)),
-        ("a voter is catching up", |case| case.scenario.nodes[2].0 = NodeState::CatchingUp),
+        ("another voter leads", |case| case.scenario.nodes.swap(0, LEADER)),
+        ("a voter is catching up", |case| case.scenario.nodes[2].state = NodeState::CatchingUp),
         ("a voter is unresponsive", |case| case.scenario.silent = vec![2]),
-        ("the leader was elected again", |case| case.scenario.nodes.iter_mut().for_each(|(_, epoch, _)| *epoch = 2)),
+        ("the leader was elected again", |case| case.scenario.nodes.iter_mut().for_each(|node| node.epoch = 2)),
     ];
 
     for (what, change) in changes {
@@ -70,6 +70,7 @@ fn a_stop_needs_a_read_after_its_intent_that_shows_the_group_suspended() {
     let mut case = about_to_stop();
     let stop = safe_decision(&mut case, &stop(0).to_string());
 
+    // The suspended processes, and when they were read. The intent was sent a second ago.
     for (suspended, sent, is_safe) in [
         (&REQUIRED_PROCESSES[..], ago(1), true),
         (&REQUIRED_PROCESSES[..], ago(2), false),

@@ -38,20 +38,24 @@ fn the_node_timeout_is_suspended_while_waiting_for_an_operator_or_a_window() {
     let plain = |fact: &'static str| (fact, json!({}));
     let delayed = |reason: &str| ("StepDelayed", json!({ "step": "", "reason": reason, "detail": "", "numbers": [] }));
     let awaited = ("ApprovalAwaited", json!({ "gate": "beforeLeader", "detail": "" }));
+
+    // The events that start a wait, and those that end it.
     let waits = [
         (vec![plain("PauseRequested"), plain("UpdatePaused")], vec![plain("ResumeRequested"), plain("UpdateResumed")]),
         (vec![awaited], vec![("ApprovalGranted", json!({ "answers": 5 }))]),
         (vec![delayed("windowClosed")], vec![delayed("throttled")]),
     ];
 
-    for (begins, ends) in waits {
-        let mut history = calling(stop(0), 0, &and(&begins, &ends)).history();
-        let goes_on = history.len() - ends.len();
-        history[..goes_on].iter_mut().for_each(|recorded| recorded.seen = ago(300));
-        history[goes_on..].iter_mut().for_each(|recorded| recorded.seen = ago(200));
+    for (start, end) in waits {
+        let mut history = calling(stop(0), 0, &and(&start, &end)).history();
+        let end_of_wait = history.len() - end.len();
+        history[..end_of_wait].iter_mut().for_each(|recorded| recorded.seen = ago(300));
+        history[end_of_wait..].iter_mut().for_each(|recorded| recorded.seen = ago(200));
+
+        // The node was selected 300 s ago. The wait of 100 s moves that time forward.
         let state = fold(&history);
-        assert_eq!(state.in_hand.unwrap().selected_seen, ago(200), "{begins:?}");
-        assert_eq!(state.broken, None, "{begins:?}");
+        assert_eq!(state.in_hand.unwrap().selected_seen, ago(200), "{start:?}");
+        assert_eq!(state.broken, None, "{start:?}");
     }
 }
 
@@ -60,12 +64,13 @@ fn the_node_timeout_is_suspended_while_waiting_for_an_operator_or_a_window() {
 fn an_externally_changed_node_is_selected_again_after_a_resume() {
     let changed = json!({ "what": "instanceType", "found": "a.strange", "expected": "a.old" });
     let seconds = json!({ "catchUp": 0, "modify": 0, "prepare": 1, "rejoin": 0, "start": 0, "stop": 0, "total": 1 });
-    let left = json!({ "type": "a.strange", "seconds": seconds, "code": "foreignChange", "remedy": "" });
-    let left = [("ForeignChangeSeen", changed), ("NodeRolledBack", left)];
+    let result = json!({ "type": "a.strange", "seconds": seconds, "code": "foreignChange", "remedy": "" });
+    let left_changed = [("ForeignChangeSeen", changed), ("NodeRolledBack", result)];
     let resumed = [("ResumeRequested", json!({})), ("UpdateResumed", json!({}))];
-    for (before, is_left) in [(vec![], false), (vec![("RollbackRequested", json!({}))], true)] {
-        let state = after(&[&left[..], &before, &resumed].concat());
-        assert_eq!(state.results.contains_key(&name(0)), is_left, "{before:?}");
+
+    for (before, keeps_its_result) in [(vec![], false), (vec![("RollbackRequested", json!({}))], true)] {
+        let state = after(&[&left_changed[..], &before, &resumed].concat());
+        assert_eq!(state.results.contains_key(&name(0)), keeps_its_result, "{before:?}");
         assert_eq!(state.broken, None, "{before:?}");
     }
 }
@@ -122,25 +127,32 @@ fn a_change_to_a_type_that_the_stop_intent_does_not_list_is_illegal() {
 #[test]
 fn an_invalid_history_only_lets_a_stopped_node_recover() {
     let (_, accepted) = valid().events[2].clone();
-    let twice = [("UpdateAccepted", accepted)];
+    let second_acceptance = [("UpdateAccepted", accepted)];
     let lowering = ("PriorityLoweringRequested", json!({ "original": 3, "priority": -1 }));
     let stopped = ("InstanceStopped", json!({}));
-    for (before, then, counts) in [(vec![], lowering, false), (done_upto("InstanceStopRequested"), stopped, true)] {
-        let broken = and(&before, &twice);
-        let state = after(&broken);
-        let went_on = after(&and(&broken, &[then]));
+
+    // The events before the illegal one, the event after it, and whether that event is applied.
+    for (before, next, is_applied) in [(vec![], lowering, false), (done_upto("InstanceStopRequested"), stopped, true)] {
+        let invalid = and(&before, &second_acceptance);
+        let state = after(&invalid);
+        let continued = after(&and(&invalid, &[next]));
+
         assert!(state.broken.is_some());
-        assert_eq!(went_on.in_hand != state.in_hand, counts, "{:?}", went_on.in_hand);
+        assert_eq!(continued.in_hand != state.in_hand, is_applied, "{:?}", continued.in_hand);
     }
 }
 
 /// A rollback restores the type that was set externally before the node was selected.
 #[test]
 fn an_externally_set_type_becomes_the_original_type() {
-    for (what, found, had) in [("instanceType", "a.strange", "a.strange"), ("instanceStopped", "by ada", "a.old")] {
+    for (what, found, original_type) in
+        [("instanceType", "a.strange", "a.strange"), ("instanceStopped", "by ada", "a.old")]
+    {
         let changed = json!({ "node": name(2), "what": what, "found": found, "expected": "" });
         let state = after(&and(&done(), &[("ForeignChangeSeen", changed), selected(2)]));
-        assert_eq!((state.in_hand.unwrap().old_type, state.broken), (had.into(), None), "{what}");
+
+        assert_eq!(state.in_hand.unwrap().old_type, InstanceType::from(original_type), "{what}");
+        assert_eq!(state.broken, None, "{what}");
     }
 }
 
@@ -151,32 +163,37 @@ fn an_approval_does_not_cover_later_possible_data_loss() {
     let answers = 5 + facts.len();
     facts.push(("ApprovalAwaited", json!({ "gate": "dataUnknown", "node": name(2), "detail": "" })));
     facts.extend(in_doubt(done_of(2)));
-    let in_doubt = |state: State| state.data_unknown.into_iter().map(|(_, node)| node).collect::<Vec<_>>();
-    assert_eq!(in_doubt(after(&facts)), [name(0), name(2)]);
+
+    let nodes_in_doubt = |state: State| state.data_unknown.into_iter().map(|(_, node)| node).collect::<Vec<_>>();
+    assert_eq!(nodes_in_doubt(after(&facts)), [name(0), name(2)]);
+
     facts.push(("ApprovalGranted", json!({ "answers": answers })));
-    assert_eq!(in_doubt(after(&facts)), [name(2)]);
+    assert_eq!(nodes_in_doubt(after(&facts)), [name(2)]);
 }
 
 #[test]
 fn a_capacity_shortage_is_recorded_per_zone() {
     let start = ("InstanceStartRequested", json!({ "type": "a.new" }));
     let failed = |code: &str| ("InstanceStartFailed", json!({ "type": "a.new", "code": code, "again": true }));
-    let busy = and(&done_upto("InstanceStartRequested"), &[failed("RequestLimitExceeded")]);
-    assert_eq!(after(&busy).lacked.len(), 0);
 
-    let mut scenario = calling(stop(0), 0, &and(&busy, &[start.clone(), failed("InsufficientInstanceCapacity")]));
+    // Throttling does not count as a shortage.
+    let throttled = and(&done_upto("InstanceStartRequested"), &[failed("RequestLimitExceeded")]);
+    assert_eq!(after(&throttled).lacked.len(), 0);
+
+    let mut scenario = calling(stop(0), 0, &and(&throttled, &[start.clone(), failed("InsufficientInstanceCapacity")]));
     for n in 0..4 {
-        scenario.events[3].1["members"][n]["zone"] = json!(format!("zone {n}"));
+        scenario.plan_mut()["members"][n]["zone"] = json!(format!("zone {n}"));
     }
 
     let state = fold(&scenario.history());
     let lacked: Vec<_> = state.lacked.into_keys().collect();
-    assert_eq!((lacked, state.broken), (vec![("a.new".into(), Some("zone 0".to_owned()))], None));
+    assert_eq!(lacked, vec![("a.new".into(), Some("zone 0".to_owned()))]);
+    assert_eq!(state.broken, None);
 
     // A later successful start clears the record.
     let started = ("InstanceStarted", json!({ "type": "a.new", "ec2": { "state": "running" } }));
-    let came = [start.clone(), failed("InsufficientInstanceCapacity"), start, started];
-    let state = after(&and(&busy, &came));
+    let lacking_then_started = [start.clone(), failed("InsufficientInstanceCapacity"), start, started];
+    let state = after(&and(&throttled, &lacking_then_started));
     assert_eq!(state.lacked.len(), 0);
     assert_eq!(state.broken, None);
 }
@@ -202,5 +219,6 @@ fn only_a_permanent_error_counts_as_a_refused_reboot() {
 #[test]
 fn an_update_that_needs_attention_has_the_verdict_parked() {
     let parked = ("UpdateParked", json!({ "code": "x", "found": "", "remedy": "" }));
-    assert_eq!([after(&[]), after(&[parked])].map(|state| verdict_word(&state)), ["running", "parked"]);
+    assert_eq!(verdict_word(&after(&[])), "running");
+    assert_eq!(verdict_word(&after(&[parked])), "parked");
 }

@@ -36,7 +36,7 @@ fn partial_resize() -> Case {
 /// A resize that was planned after [`partial_resize`].
 fn later_resize() -> Case {
     let mut case = Case::planned();
-    case.scenario.events[3].1["members"][0]["oldType"] = json!("a.new");
+    case.scenario.plan_mut()["members"][0]["oldType"] = json!("a.new");
     case
 }
 
@@ -65,12 +65,12 @@ fn a_retry_continues_a_later_update_only_if_that_one_still_does_the_same() {
         let mut later = later_resize();
         change(&mut later);
 
-        let found = match meaning(Verb::Retry(UPDATE), &[&partial_resize(), &later]) {
+        let outcome = match meaning(Verb::Retry(UPDATE), &[&partial_resize(), &later]) {
             Meaning::Continue { update: OTHER, .. } => "continues it",
             Meaning::Submit(_) => "is a new request",
             other => panic!("the later update {what}: {other:?}"),
         };
-        assert_eq!(found, expected, "the later update {what}");
+        assert_eq!(outcome, expected, "the later update {what}");
     }
 }
 
@@ -112,7 +112,7 @@ fn a_repeated_rollback_continues_its_undo_unless_that_is_ending_or_has_completed
     assert_eq!(rollback(&being_cancelled), Meaning::Refuse(Refusal::UndoIsEnding(OTHER)));
 
     let mut done = undo_after(&[completed()]);
-    done.scenario.events[3].1["order"] = json!([]);
+    done.scenario.plan_mut()["order"] = json!([]);
     assert_eq!(rollback(&done), Meaning::Refuse(Refusal::AlreadyRolledBack));
 }
 
@@ -124,6 +124,7 @@ fn the_nodes_that_a_rollback_kept_are_no_longer_reported_after_a_later_resize() 
     let updates = [partial_resize().fold(), rolled_back.fold(), later_resize().fold()];
     let recent = with_ids(&updates);
 
+    // The nodes that the rollback kept, if only the first `known` updates exist.
     let kept = |known: usize| Recent(&recent[..known]).kept_after(recent[1]).map(|kept| kept.types);
     assert_eq!(kept(2), Some(vec![(name(0), "a.new".into())]));
     assert_eq!(kept(3), None, "esdb-1 is reported, although a later resize wants its type");

@@ -42,14 +42,14 @@ fn interrupt(signals: &mut Signals) {
 fn a_recovery_before_a_superseding_request_does_not_wait_for_a_node_that_cannot_start() {
     let mut case = Case::planned();
     case.stop_the_node();
-    let decision =
-        |case: &Case, supersedes| directive(case, Goal::Recover, |signals| signals.supersedes = supersedes).decision;
-    assert_eq!(decision(&case, true), Decision::Pause(Reason::Recovering));
+    let superseding: Change = |signals| signals.supersedes = true;
+    let not_superseding: Change = |signals| signals.supersedes = false;
+    assert_eq!(directive(&case, Goal::Recover, superseding).decision, Decision::Pause(Reason::Recovering));
 
     let failure = json!({ "code": "InsufficientInstanceCapacity", "again": true });
     case.record(&[("InstanceStartRequested", json!({})), ("InstanceStartFailed", failure)]);
-    assert_eq!(decision(&case, true), Decision::Exit(Ending::Completed));
-    assert_eq!(decision(&case, false), Decision::Pause(Reason::Recovering));
+    assert_eq!(directive(&case, Goal::Recover, superseding).decision, Decision::Exit(Ending::Completed));
+    assert_eq!(directive(&case, Goal::Recover, not_superseding).decision, Decision::Pause(Reason::Recovering));
 }
 
 /// A standing worker would continue the update.
@@ -72,21 +72,20 @@ fn an_interrupted_command_pauses_only_after_it_has_listened_for_a_standing_worke
 fn a_recovery_pauses_a_parked_update_only_if_a_standing_worker_holds_it() {
     let mut case = Case::planned();
     case.record(&[park()]);
-    let held_by_another = |is_standing| {
-        let hear_the_holder = |signals: &mut Signals| {
+
+    for (is_standing, expected) in [(true, Decision::Pause(Reason::Recovering)), (false, Decision::StopWorker)] {
+        let held_by_another = |signals: &mut Signals| {
             signals.worker.incarnations.clear();
             signals.holder = Some(HolderHeartbeat { is_standing, offers_the_lease: false, alive_at: Some(NOW) });
         };
-        directive(&case, Goal::Recover, hear_the_holder).decision
-    };
-
-    assert_eq!(held_by_another(true), Decision::Pause(Reason::Recovering));
-    assert_eq!(held_by_another(false), Decision::StopWorker);
+        assert_eq!(directive(&case, Goal::Recover, held_by_another).decision, expected, "standing: {is_standing}");
+    }
 }
 
 /// A repeated `apply` would otherwise lift its own pause, and continue an update that an operator has paused too.
 #[test]
 fn only_a_pause_by_apply_is_replaced_and_only_by_an_operator() {
+    // Who pauses first, who pauses second, and whose pause is then in effect.
     for (first, second, holder) in [("apply", "bob", "bob"), ("bob", "apply", "bob"), ("ann", "bob", "ann")] {
         for is_acknowledged in [false, true] {
             let mut case = Case::planned();
@@ -99,6 +98,8 @@ fn only_a_pause_by_apply_is_replaced_and_only_by_an_operator() {
             let update = case.fold();
             let pause = update.state().expected_pause().unwrap();
             assert_eq!(pause.by.as_deref(), Some(holder), "{first}, then {second}");
+
+            // The second pause is acknowledged only if it replaces the first.
             if is_acknowledged {
                 let answer = esdb_rollout_core::update::react::answer_command(update.state()).unwrap();
                 assert_eq!(matches!(answer, Event::UpdatePaused(_)), holder == second, "{first}, then {second}");
@@ -227,7 +228,7 @@ fn a_success_needs_a_recent_poll_of_the_members() {
     ];
 
     let mut case = Case::planned();
-    case.scenario.events[3].1["order"] = json!([name(0)]);
+    case.scenario.plan_mut()["order"] = json!([name(0)]);
     case.finish_the_node();
     case.record(&[completed()]);
     for (age, poll, expected) in rows {

@@ -22,7 +22,7 @@ fn check(prepare: fn(&mut Case), rows: &[Row]) {
 }
 
 fn update_only(case: &mut Case, n: usize) {
-    case.scenario.events[3].1["order"] = json!([name(n)]);
+    case.scenario.plan_mut()["order"] = json!([name(n)]);
 }
 
 fn make_it_a_rollback(case: &mut Case) {
@@ -48,7 +48,7 @@ fn the_checks_are_repeated_between_the_selection_and_the_stop() {
 #[test]
 fn a_voter_that_was_just_started_is_awaited_except_by_a_rollback() {
     fn start_the_voter(case: &mut Case) {
-        case.scenario.events[3].1["members"][0]["instanceState"] = json!("stopped");
+        case.scenario.plan_mut()["members"][0]["instanceState"] = json!("stopped");
         case.scenario.silent = vec![0];
         case.scenario.polls = DOWN;
     }
@@ -63,7 +63,7 @@ fn a_voter_that_was_just_started_is_awaited_except_by_a_rollback() {
 fn an_earlier_data_loss_blocks_only_the_other_voters_and_no_later_rollback() {
     fn find_a_data_loss(case: &mut Case) {
         let found_at = jiff::Timestamp::UNIX_EPOCH - Duration::from_secs(60);
-        case.scenario.events[3].1["dataLosses"] = json!([{ "node": name(2), "update": OTHER, "at": found_at }]);
+        case.scenario.plan_mut()["dataLosses"] = json!([{ "node": name(2), "update": OTHER, "at": found_at }]);
     }
 
     check(
@@ -80,7 +80,7 @@ fn an_earlier_data_loss_blocks_only_the_other_voters_and_no_later_rollback() {
 #[test]
 fn another_cluster_size_blocks_only_the_stop_of_a_voter() {
     fn find_it_stopped(case: &mut Case) {
-        case.scenario.events[3].1["members"][0]["instanceState"] = json!("stopped");
+        case.scenario.plan_mut()["members"][0]["instanceState"] = json!("stopped");
         case.scenario.instance_state = InstanceState::Stopped;
         case.scenario.silent = vec![0];
         case.scenario.polls = DOWN;

@@ -47,7 +47,7 @@ fn a_hook_whose_exit_was_not_seen_has_failed() {
 #[test]
 fn an_override_selects_the_node_and_skips_its_missing_hooks_except_after_node() {
     let mut case = Case::planned();
-    case.scenario.events[3].1["hooks"] = json!({ "beforeNode": "drain", "afterNode": "undrain", "whileOut": "alarm" });
+    case.scenario.plan_mut()["hooks"] = json!({ "beforeNode": "drain", "afterNode": "undrain", "whileOut": "alarm" });
     assert_eq!(case.next(), "StepDelayed hooksMissing");
 
     case.override_missing_hooks();
@@ -58,7 +58,7 @@ fn an_override_selects_the_node_and_skips_its_missing_hooks_except_after_node() 
 /// esdb-1 is updated. The update has then waited for `after_node`, which this worker lacks.
 fn lacking_after_node_for(seconds: u64) -> Case {
     let mut case = Case::planned();
-    case.scenario.events[3].1["hooks"] = json!({ "afterNode": "undrain" });
+    case.scenario.plan_mut()["hooks"] = json!({ "afterNode": "undrain" });
     case.finish_the_node();
     case.record(&[delayed("hooksMissing")]);
     case.age_events(seconds);
@@ -78,7 +78,7 @@ fn a_cancelled_update_skips_a_missing_after_node_after_two_minutes() {
 #[test]
 fn an_update_completes_without_a_missing_after_node_only_after_an_override() {
     let mut case = lacking_after_node_for(121);
-    case.scenario.events[3].1["order"] = json!([name(0)]);
+    case.scenario.plan_mut()["order"] = json!([name(0)]);
     assert_eq!(case.next(), "UpdateParked hooksMissing");
 
     case.override_missing_hooks();

@@ -9,19 +9,18 @@ use super::case::Case;
 use super::decisions::{Fact, done_of};
 use super::*;
 
-pub(super) const LEADER: usize = 1;
-pub(super) const REPLICA: usize = 3;
-
 /// An update of node `n` and esdb-3 that has recorded `facts`, and has no intent in progress.
 pub(super) fn after(n: usize, facts: &[Fact]) -> Scenario {
     let mut scenario = Scenario { polls: DOWN, ..Case::planned().scenario };
-    scenario.events[3].1["order"] = json!([name(n), name(2)]);
+    scenario.plan_mut()["order"] = json!([name(n), name(2)]);
     scenario.action.node = name(n);
     append(&mut scenario, n, facts);
     scenario
 }
 
+/// Appends events. Those that name no node are about node `n`.
 pub(super) fn append(scenario: &mut Scenario, n: usize, facts: &[Fact]) {
+    // `calling` adds the common fields, and puts its own five events first.
     scenario.events.extend(calling(stop(n), n, facts).events.into_iter().skip(5));
 }
 
@@ -37,13 +36,16 @@ pub(super) fn untagged(mut facts: Vec<Fact>) -> Vec<Fact> {
     facts
 }
 
+/// The data of the last event of this type.
 pub(super) fn data_of<'a>(events: &'a mut [Fact], event_type: &str) -> &'a mut Value {
     &mut events.iter_mut().rfind(|(fact, _)| *fact == event_type).unwrap().1
 }
 
+/// Sets a field of the request, both as it was submitted and as it was accepted.
 pub(super) fn set_in_request(scenario: &mut Scenario, field: &str, value: Value) {
-    scenario.events[2].1["request"][field] = value.clone();
-    scenario.events[0].1[field] = value;
+    let (_, accepted) = &mut scenario.events[2];
+    accepted["request"][field] = value.clone();
+    scenario.request_mut()[field] = value;
 }
 
 pub(super) fn cancel() -> Fact {
@@ -75,12 +77,20 @@ pub(super) fn stop_intent(attempt: u32, return_types: &[&str]) -> Fact {
     ("InstanceStopRequested", data)
 }
 
+/// A start that lacks capacity.
 pub(super) fn failed_start(instance_type: &str) -> [Fact; 2] {
-    refused_start(instance_type, "InsufficientInstanceCapacity", true)
+    refused_start(instance_type, "InsufficientInstanceCapacity", Refusal::Temporary)
 }
 
-pub(super) fn refused_start(instance_type: &str, code: &str, again: bool) -> [Fact; 2] {
-    let failure = json!({ "type": instance_type, "code": code, "again": again });
+/// Whether a refused start may succeed if it is repeated.
+#[derive(PartialEq)]
+pub(super) enum Refusal {
+    Temporary,
+    Permanent,
+}
+
+pub(super) fn refused_start(instance_type: &str, code: &str, refusal: Refusal) -> [Fact; 2] {
+    let failure = json!({ "type": instance_type, "code": code, "again": refusal == Refusal::Temporary });
     [("InstanceStartRequested", json!({ "type": instance_type })), ("InstanceStartFailed", failure)]
 }
 
@@ -96,17 +106,17 @@ pub(super) fn with_its_instance_stopped() -> Scenario {
 
 /// esdb-1 has been started with its new type, and does not respond.
 pub(super) fn unresponsive_after_its_start() -> Scenario {
-    Scenario { silent: vec![0], has: "a.new", ..after(0, &until(0, "InstanceStarted")) }
+    Scenario { silent: vec![0], instance_type: "a.new", ..after(0, &until(0, "InstanceStarted")) }
 }
 
 /// esdb-1 has responded with its new type, and is not recorded as caught up yet.
 pub(super) fn rejoined() -> Scenario {
-    Scenario { has: "a.new", ..after(0, &until(0, "NodeRejoined")) }
+    Scenario { instance_type: "a.new", ..after(0, &until(0, "NodeRejoined")) }
 }
 
 /// esdb-1 is updated, and no node is selected.
 pub(super) fn after_the_first_node() -> Scenario {
-    Scenario { has: "a.new", ..after(0, &done_of(0)) }
+    Scenario { instance_type: "a.new", ..after(0, &done_of(0)) }
 }
 
 /// esdb-1 is selected for a command.
@@ -152,7 +162,7 @@ impl Scenario {
     }
 
     pub(super) fn with_role(mut self, n: usize, state: NodeState) -> Self {
-        self.nodes[n].0 = state;
+        self.nodes[n].state = state;
         self
     }
 
@@ -169,7 +179,7 @@ impl Scenario {
     /// These `voters` still report esdb-1 as the leader. The cluster gets five voters, because esdb-1 and the leader
     /// report their own states correctly.
     pub(super) fn called_leader_by(mut self, voters: &[usize]) -> Self {
-        self.nodes.splice(3.., [(NodeState::Follower, 1, 500); 2]);
+        self.nodes.splice(3.., [NodeStatus::up_to_date(NodeState::Follower); 2]);
         self.replicas = 0..0;
 
         let plan = data_of(&mut self.events, "UpdatePlanned");
@@ -200,6 +210,7 @@ pub(super) struct Later {
     pub(super) watch: ClusterWatch,
     pub(super) instances: BTreeMap<InstanceId, InstanceSeen>,
     pub(super) fleet_trouble: Option<FleetTrouble>,
+    /// When this worker last made a recovery start.
     pub(super) recovery_start: Option<Moment>,
     pub(super) survey: Option<Survey>,
     /// The wall clock. Every event was recorded at the Unix epoch.
@@ -217,11 +228,14 @@ impl Later {
         assert_eq!(state.broken, None);
 
         let watch = scenario.watch(&scenario.observations(None), ago(scenario.polls - 1));
-        let of_its_node = scenario.evaluate_with(&state, &watch, |_, observed| observed.instances[&id(0)].clone());
+
+        // The scenario's state, type and tag apply to the current node's instance. All others are unchanged.
+        let current = scenario.evaluate_with(&state, &watch, |_, observed| observed.instances[&id(0)].clone());
         let described = |n: usize| {
-            let instance = match name(n) == scenario.action.node {
-                true => Instance { id: id(n), ..of_its_node.instance.clone() },
-                false => instance::instance(id(n), "a.old".into(), InstanceState::Running),
+            let instance = if name(n) == scenario.action.node {
+                Instance { id: id(n), ..current.instance.clone() }
+            } else {
+                instance::instance(id(n), "a.old".into(), InstanceState::Running)
             };
             (id(n), InstanceSeen { at: NOW, times: 2, fence_times: 2, ..InstanceSeen::first(instance, since) })
         };
@@ -327,13 +341,17 @@ pub(super) fn outline(next: &Next) -> String {
 fn event_outline(event: &Event) -> String {
     let data = serde_json::to_value(event).unwrap()["data"].take();
     let type_name = event.type_name();
-    match (data["code"].as_str().or(data["found"].as_str()), data["dataKept"]["kept"].as_str()) {
-        (Some(code), _) => format!("{type_name} {code}"),
-        (None, Some("yes") | None) => type_name.to_owned(),
-        (None, Some(kept)) => format!("{type_name}, data kept: {kept}"),
+    if let Some(code) = data["code"].as_str().or(data["found"].as_str()) {
+        return format!("{type_name} {code}");
+    }
+
+    match data["dataKept"]["kept"].as_str() {
+        Some("yes") | None => type_name.to_owned(),
+        Some(kept) => format!("{type_name}, data kept: {kept}"),
     }
 }
 
+/// The outline of the next step, `seconds` after the last event.
 pub(super) fn next_after(scenario: &Scenario, seconds: u64) -> String {
     Later::new(scenario, seconds).next()
 }
@@ -343,9 +361,9 @@ pub(super) fn next_after(scenario: &Scenario, seconds: u64) -> String {
 pub(super) fn assert_next_steps(rows: Vec<(&str, Later, &str)>) {
     let mut differences = Vec::new();
     for (situation, later, expected) in rows {
-        let found = later.next();
-        if found != expected {
-            differences.push(format!("{situation}: the next step is `{found}` instead of `{expected}`"));
+        let next = later.next();
+        if next != expected {
+            differences.push(format!("{situation}: the next step is `{next}` instead of `{expected}`"));
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));

@@ -13,9 +13,9 @@ fn a_lost_license_pauses_an_update_but_not_its_rollback() {
     caught_up["license"] = json!("invalid");
 
     let mut case = Case::planned();
-    case.scenario.events[3].1["licensed"] = json!([name(0)]);
+    case.scenario.plan_mut()["licensed"] = json!([name(0)]);
     case.record(&until_the_result);
-    case.scenario.has = "a.new";
+    case.scenario.instance_type = "a.new";
     assert_eq!(case.next(), "NodeUpdated, ForeignChangeSeen");
 
     case.record(&[("RollbackRequested", json!({}))]);

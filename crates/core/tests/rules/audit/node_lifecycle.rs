@@ -14,7 +14,7 @@ use super::*;
 /// Only its disk may show that a node with a small database has lost its volume.
 #[test]
 fn a_node_that_reported_its_disk_has_20_seconds_to_report_it_again() {
-    let scenario = Scenario { has: "a.new", ..after(0, &until(0, "NodeRejoined")) };
+    let scenario = Scenario { instance_type: "a.new", ..after(0, &until(0, "NodeRejoined")) };
     let disk = Disk::new("/data", 100, 50).unwrap();
     let rejoined = |seconds| {
         let mut later = scenario.later(seconds).with_nothing_sent();
@@ -31,8 +31,9 @@ fn a_node_that_reported_its_disk_has_20_seconds_to_report_it_again() {
 
 #[test]
 fn a_lasting_lack_of_a_majority_parks_if_a_voter_was_stopped_externally() {
-    let mut scenario = Scenario { has: "a.new", silent: vec![2], ..after(REPLICA, &until(REPLICA, "NodeRejoined")) };
-    scenario.nodes[0].0 = NodeState::CatchingUp;
+    let mut scenario =
+        Scenario { instance_type: "a.new", silent: vec![2], ..after(REPLICA, &until(REPLICA, "NodeRejoined")) };
+    scenario.nodes[0].state = NodeState::CatchingUp;
     let with_a_stopped_voter = |seconds| {
         let mut later = Later::new(&scenario, seconds);
         later.instance(2).state = InstanceState::Stopped;
@@ -41,13 +42,20 @@ fn a_lasting_lack_of_a_majority_parks_if_a_voter_was_stopped_externally() {
 
     assert_eq!(with_a_stopped_voter(LASTING.as_secs()), "wait agreementAwaited");
     assert_eq!(with_a_stopped_voter(LASTING.as_secs() + 1), "UpdateParked otherInstanceOff");
+
+    // A voter whose instance is running only delays the update.
     assert_eq!(next_after(&scenario, LASTING.as_secs() + 1), "delay agreementAwaited");
 }
 
 /// Every view has listed a voter outside the plan as the leader for this long.
 fn with_an_unplanned_leader(mut scenario: Scenario, lasts: Duration) -> Scenario {
-    scenario.nodes[1].0 = NodeState::Follower;
-    Scenario { unexpected_member: Some(NodeState::Leader), polls: lasts.as_secs() + 1, has: "a.new", ..scenario }
+    scenario.nodes[LEADER].state = NodeState::Follower;
+    Scenario {
+        unexpected_member: Some(NodeState::Leader),
+        polls: lasts.as_secs() + 1,
+        instance_type: "a.new",
+        ..scenario
+    }
 }
 
 #[test]
@@ -59,13 +67,14 @@ fn a_returning_node_parks_if_a_voter_outside_the_plan_keeps_leading() {
     assert_eq!(next_after(&led_for(Duration::from_secs(3600)), 3600), "UpdateParked unplannedLeader", "not a stall");
 
     let park = format!("{:?}", Later::new(&led_for(too_long), 120).decision());
-    assert!(park.contains("http://10.0.0.1:9/admin/node/resign") && !park.contains("stop the server"), "{park}");
+    assert!(park.contains("http://10.0.0.1:9/admin/node/resign"), "{park}");
+    assert!(!park.contains("stop the server"), "{park}");
     assert!(park.contains("and esdb-1 has caught up"), "the park outlasts the resignation: {park}");
 
     // Only the returning node's view is outdated.
     let mut outdated = Scenario { wrong_entries: vec![(0, 1, NodeState::Follower)], ..led_for(too_long) };
-    outdated.nodes[0].0 = NodeState::CatchingUp;
-    outdated.nodes[1].0 = NodeState::Leader;
+    outdated.nodes[0].state = NodeState::CatchingUp;
+    outdated.nodes[LEADER].state = NodeState::Leader;
     assert_eq!(next_after(&outdated, 120), "wait catchingUp");
 }
 
@@ -197,10 +206,10 @@ fn a_lasting_delay_gives_up_a_cancelled_replica_only_if_it_was_down_before_its_s
     let mut facts = untagged(until(REPLICA, "InstanceStarted"));
     data_of(&mut facts, "NodeSelected")["role"] = json!("ReadOnlyReplica");
     facts.extend([cancel(), delayed("agreementAwaited")]);
-    let mut scenario = Scenario { silent: vec![REPLICA], has: "a.new", ..after(REPLICA, &facts) };
+    let mut scenario = Scenario { silent: vec![REPLICA], instance_type: "a.new", ..after(REPLICA, &facts) };
 
     // A second leader blocks the stop for the rollback.
-    scenario.nodes[2].0 = NodeState::Leader;
+    scenario.nodes[2].state = NodeState::Leader;
     let limit = DELAY_CALLS_AFTER.as_secs();
     assert_eq!(next_after(&scenario, limit + 1), "UpdateParked agreementAwaited");
 
@@ -236,7 +245,8 @@ fn a_response_without_a_refresh_shows_that_a_stop_had_no_effect_only_in_a_single
     };
     assert_eq!(next(&scenario), "wait stopUnresolved");
 
-    scenario.nodes = vec![(NodeState::Leader, 1, 500)];
+    // The same in a single-node cluster.
+    scenario.nodes = vec![NodeStatus::up_to_date(NodeState::Leader)];
     let plan = data_of(&mut scenario.events, "UpdatePlanned");
     plan["members"].as_array_mut().unwrap().truncate(1);
     plan["voters"] = json!(1);
@@ -261,10 +271,11 @@ fn a_closed_window_parks_only_if_it_never_opens_again() {
 fn a_cancelled_rollback_fails_its_node_only_if_the_original_type_did_not_start() {
     let next = |starts: &[Fact]| {
         let stop = [selected(0), stop_intent(1, &["a.old", "a.new"]), ("InstanceStopped", json!({ "type": "a.new" }))];
+        // The node then starts with the new type, and catches up.
         let mut returns = until(0, "CaughtUp");
         returns.drain(..until(0, "TypeModified").len());
 
-        let mut scenario = Scenario { has: "a.new", ..after(0, &done_of(0)) };
+        let mut scenario = Scenario { instance_type: "a.new", ..after(0, &done_of(0)) };
         for facts in [&[("RollbackRequested", json!({}))][..], &stop, starts, &[cancel()], &returns] {
             append(&mut scenario, 0, facts);
         }
@@ -293,7 +304,7 @@ fn a_leader_that_is_abandoned_because_of_a_new_member_fails_with_that_cause() {
 
 #[test]
 fn an_unresponsive_node_that_has_the_target_type_is_skipped_only_if_it_is_a_replica() {
-    let next = |n: usize| next_after(&Scenario { silent: vec![n], has: "a.new", ..after(n, &[]) }, 1);
+    let next = |n: usize| next_after(&Scenario { silent: vec![n], instance_type: "a.new", ..after(n, &[]) }, 1);
 
     assert_eq!(next(REPLICA), "NodeSkipped");
     assert_eq!(next(0), "delay nodeNotReady");
@@ -302,6 +313,7 @@ fn an_unresponsive_node_that_has_the_target_type_is_skipped_only_if_it_is_a_repl
 /// Every failed start would extend the next node's downtime.
 #[test]
 fn a_node_without_a_fallback_type_is_not_selected_soon_after_a_lack_of_capacity() {
+    // The target type lacked capacity, so esdb-1 got the fallback type.
     let mut facts = done_of(0);
     for (_, data) in facts.iter_mut().filter(|(_, data)| data["type"] == "a.new") {
         data["type"] = json!("a.spare");
@@ -309,10 +321,12 @@ fn a_node_without_a_fallback_type_is_not_selected_soon_after_a_lack_of_capacity(
     data_of(&mut facts, "InstanceStopRequested")["returnTypes"] = json!(["a.new", "a.spare", "a.old"]);
     let stopped = until(0, "InstanceStopped").len();
     facts.splice(stopped..stopped, failed_start("a.new"));
-    let mut scenario = Scenario { has: "a.spare", ..after(0, &facts) };
+
+    // The next node can fall back to that type too.
+    let mut scenario = Scenario { instance_type: "a.spare", ..after(0, &facts) };
     set_in_request(&mut scenario, "fallbackTypes", json!(["a.spare"]));
-    let cools = CAPACITY_COOLS.as_secs();
-    assert_eq!(next_after(&scenario, cools - 1), "NodeSelected");
+    let backoff = CAPACITY_COOLS.as_secs();
+    assert_eq!(next_after(&scenario, backoff - 1), "NodeSelected");
 
     // The next node already has the only fallback type.
     data_of(&mut scenario.events, "UpdatePlanned")["members"][2]["oldType"] = json!("a.spare");
@@ -321,11 +335,11 @@ fn a_node_without_a_fallback_type_is_not_selected_soon_after_a_lack_of_capacity(
         later.instance(2).instance_type = "a.spare".into();
         later.next()
     };
-    assert_eq!(next(cools - 1), "delay capacityAwaited");
-    assert_eq!(next(cools), "NodeSelected");
+    assert_eq!(next(backoff - 1), "delay capacityAwaited");
+    assert_eq!(next(backoff), "NodeSelected");
 
     scenario.silent = vec![2];
-    let stopped = scenario.later(cools - 1).with_type(2, "a.spare").with_state(2, InstanceState::Stopped);
+    let stopped = scenario.later(backoff - 1).with_type(2, "a.spare").with_state(2, InstanceState::Stopped);
     assert_eq!(stopped.next(), "NodeSelected", "waiting extends the downtime of a node that is already stopped");
 }
 
@@ -360,7 +374,7 @@ fn a_denied_removal_of_the_tag_is_recorded_even_if_ec2_does_not_describe_the_ins
     facts.pop();
 
     let next = |outcome| {
-        let mut scenario = Scenario { fence: true, has: "a.new", ..after(0, &facts) };
+        let mut scenario = Scenario { fence: true, instance_type: "a.new", ..after(0, &facts) };
         let revision = Revision(scenario.events.len() as u64 - 1);
         let called = Some((ago(1), outcome));
         scenario.intent = Some(IntentInHand { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called });

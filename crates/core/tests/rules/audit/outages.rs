@@ -5,16 +5,23 @@ use esdb_rollout_core::aggregate::Extension;
 use super::case::Case;
 use super::*;
 
+struct EarlierOutage {
+    was_flapping: bool,
+    /// The time from its end until the next outage.
+    seconds_up: i64,
+}
+
 /// The replica has been down for 20 s. Returns whether its outage is recorded as flapping, given one earlier outage.
-fn flaps_after(was_flapping: bool, seconds_up: i64) -> bool {
+fn flaps_after(earlier: EarlierOutage) -> bool {
+    let EarlierOutage { was_flapping, seconds_up } = earlier;
     let at = |second| jiff::Timestamp::from_second(second).unwrap();
-    let down = json!({ "node": name(3), "since": at(-3600), "flapping": was_flapping });
-    let up = json!({ "node": name(3), "until": at(-20 - seconds_up) });
+    let down = json!({ "node": name(REPLICA), "since": at(-3600), "flapping": was_flapping });
+    let up = json!({ "node": name(REPLICA), "until": at(-20 - seconds_up) });
     let mut case = Case::planned();
     case.record(&[("MemberDown", down), ("MemberUp", up)]);
     case.record(&[("PauseRequested", json!({})), ("UpdatePaused", json!({}))]);
 
-    case.scenario.silent = vec![3];
+    case.scenario.silent = vec![REPLICA];
     case.scenario.polls = 21;
     let watch = case.scenario.watch(&case.scenario.observations(None), ago(20));
     let update = case.fold();
@@ -27,9 +34,9 @@ fn flaps_after(was_flapping: bool, seconds_up: i64) -> bool {
 
 #[test]
 fn a_flapping_member_keeps_that_status_until_it_has_been_up_for_fifteen_minutes() {
-    assert!(flaps_after(true, 899));
-    assert!(!flaps_after(true, 900));
-    assert!(!flaps_after(false, 899));
+    assert!(flaps_after(EarlierOutage { was_flapping: true, seconds_up: 899 }));
+    assert!(!flaps_after(EarlierOutage { was_flapping: true, seconds_up: 900 }));
+    assert!(!flaps_after(EarlierOutage { was_flapping: false, seconds_up: 899 }));
 }
 
 #[test]

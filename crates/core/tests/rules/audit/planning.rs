@@ -112,11 +112,12 @@ fn a_plan_waits_for_a_leader_only_if_enough_voters_are_running() {
 #[test]
 fn a_plan_announces_the_wait_after_a_restart_only_if_another_voter_is_stopped() {
     let finding = |nodes: &[usize]| {
-        let scenario = Scenario { ages: vec![(60, false), (900, false), (900, false)], ..requested_for(nodes) };
+        let scenario = Scenario { uptimes: vec![60, 900, 900], ..requested_for(nodes) };
         failure(&scenario.later(1).assess(resize()), "voterRestarted")
     };
 
-    assert!(finding(&[0, 2]).is_some_and(|found| found.contains("waits up to 240 s")), "{:?}", finding(&[0, 2]));
+    let with_another_voter = finding(&[0, 2]).expect("the wait is announced");
+    assert!(with_another_voter.contains("waits up to 240 s"), "{with_another_voter}");
     assert_eq!(finding(&[0]), None, "only the restarted voter is updated");
 }
 

@@ -54,7 +54,7 @@ fn a_due_start_precedes_recording_a_lifted_suspension() {
 
     let new_type = json!({ "type": "a.new" });
     case.record(&[("TypeModificationRequested", new_type.clone()), ("TypeModified", new_type.clone())]);
-    case.scenario.has = "a.new";
+    case.scenario.instance_type = "a.new";
     case.record_intent(("InstanceStartRequested", new_type));
     assert_eq!(case.next(), Call::StartInstance { instance: id(0) }.to_string());
 }
@@ -129,7 +129,7 @@ fn undraining_a_node_precedes_draining_the_next() {
 #[test]
 fn undraining_the_last_node_precedes_resuming_its_group() {
     let mut case = Case::planned();
-    case.scenario.events[3].1["order"] = json!([name(0)]);
+    case.scenario.plan_mut()["order"] = json!([name(0)]);
     case.join_the_group();
     case.suspend_the_group();
     case.finish_the_node();
@@ -167,7 +167,6 @@ fn a_gate_that_only_reads_precedes_every_preparation() {
     fn freeze(case: &mut Case) {
         case.signals.freeze = Some(Ok(Some(ActiveFreeze::new(Revision(0), "frozen".into()))));
     }
-
     fn expire_the_credentials(case: &mut Case) {
         let at = jiff::Timestamp::UNIX_EPOCH + Duration::from_secs(60);
         case.environment.credentials = CredentialsState::Expiring { at, remedy: String::new() };
@@ -178,10 +177,10 @@ fn a_gate_that_only_reads_precedes_every_preparation() {
     }
     fn find_a_data_loss(case: &mut Case) {
         let loss = json!({ "node": name(2), "update": OTHER, "at": jiff::Timestamp::UNIX_EPOCH });
-        case.scenario.events[3].1["dataLosses"] = json!([loss]);
+        case.scenario.plan_mut()["dataLosses"] = json!([loss]);
     }
     fn lose_the_probe(case: &mut Case) {
-        case.scenario.events[0].1["probe"] = json!({ "maxWriteGapSeconds": 5.0 });
+        case.scenario.request_mut()["probe"] = json!({ "maxWriteGapSeconds": 5.0 });
         case.signals.probe.status = ProbeStatus::Unresponsive { name: "web".into(), duration: Duration::from_secs(60) };
     }
     fn record_a_failing_health_check(case: &mut Case) {
@@ -195,7 +194,7 @@ fn a_gate_that_only_reads_precedes_every_preparation() {
         (fail_a_check, "StepDelayed ec2Denied"),
         (find_a_data_loss, "UpdateParked earlierDataLoss"),
         (|case| case.report_cluster_size(2, 5), "StepDelayed clusterSizeDiffers"),
-        (|case| case.scenario.events[3].1["hooks"] = json!({ "afterNode": "undrain" }), "StepDelayed hooksMissing"),
+        (|case| case.scenario.plan_mut()["hooks"] = json!({ "afterNode": "undrain" }), "StepDelayed hooksMissing"),
         (lose_the_probe, "UpdateParked writeGap"),
         (record_a_failing_health_check, "StepDelayed hookFailed"),
     ];

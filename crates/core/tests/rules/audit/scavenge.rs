@@ -10,6 +10,7 @@ use super::*;
 
 const TIME_LIMIT: u64 = 3600;
 const OUT_OF_TIME: &str = "its time limit of 1 h has passed";
+/// The id of the scavenge that the update starts.
 const RUN: &str = "ours";
 
 fn request() -> Value {
@@ -206,12 +207,13 @@ fn a_scavenge_completes_only_if_each_node_is_known_to_have_reached_a_new_point()
 
     let end_after = |runs: &[Fact]| {
         let mut case = before_a_run();
-        case.scenario.events[3].1["order"] = json!([name(0)]);
+        case.scenario.plan_mut()["order"] = json!([name(0)]);
         case.record(runs);
         case.return_from_the_task("scavenge");
         case.record(std::slice::from_ref(&updated));
         case.next_entries()
     };
+
     let created = ("ScavengeRequested", json!({ "step": "createPoint", "process": Uuid::from_u128(1) }));
     let succeeded = ("ScavengeEnded", json!({ "step": "createPoint", "outcome": "succeeded" }));
 
@@ -261,6 +263,6 @@ fn a_node_that_is_unresponsive_for_ten_minutes_of_its_run_parks_the_update() {
 fn a_node_that_was_elected_during_its_task_gets_its_next_run() {
     let mut case = before_a_run();
     case.report_scavenge(None);
-    case.scenario.nodes.swap(0, 1);
+    case.scenario.nodes.swap(0, LEADER);
     assert_eq!(case.next_step(), "ScavengeRequested", "the leader waits to catch up with itself");
 }

@@ -31,6 +31,7 @@ fn each_condition_refuses_a_call_on_its_own() {
     let of_five = || valid().called_leader_by(&[]);
     let accepted_twice = valid().events.swap_remove(2);
 
+    // The situation, its scenario, and all of its violations.
     let rows: Vec<(&str, Scenario, &[&str])> = vec![
         ("a stop of one of five voters", of_five(), &[]),
         ("the same, while another is down", of_five().down_for(4, 10), &["S3: 3 of 4 other voters are up"]),

@@ -29,7 +29,7 @@ impl Case {
     pub(super) fn selected_for(request: Value) -> Self {
         let mut case = Self::planned();
         case.request(request);
-        for member in case.scenario.events[3].1["members"].as_array_mut().unwrap() {
+        for member in case.scenario.plan_mut()["members"].as_array_mut().unwrap() {
             member["newType"] = json!("a.old");
         }
         case.record(&[selected(0)]);

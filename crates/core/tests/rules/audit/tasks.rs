@@ -27,6 +27,7 @@ fn command_that_restarts(kind: &str) -> Fact {
 
 #[test]
 fn a_node_counts_as_updated_only_if_it_runs_the_expected_version() {
+    // The expected version, the version that the node reports, and the result.
     let verdicts = [
         ("24.10.14", Some("24.10.14"), "NodeUpdated"),
         ("24.10.14", Some("24.10.14.2203"), "NodeUpdated"),
@@ -61,6 +62,7 @@ fn a_node_counts_as_updated_only_if_it_runs_the_expected_version() {
 /// Such a command may stop and start the instance itself. The end of the task lets the worker start the instance.
 #[test]
 fn only_a_command_that_restarts_the_machine_may_keep_its_instance_stopped_for_a_minute() {
+    // What the command restarts, the state of the instance, for how many seconds it has had it, and the next step.
     let steps = [
         ("machine", InstanceState::Stopping, 300, "StepDelayed instanceStopped"),
         ("machine", InstanceState::Stopped, 59, "StepDelayed instanceStopped"),
@@ -120,7 +122,7 @@ fn a_command_that_may_still_run_does_not_park_the_update_after_an_hour() {
     started["timeoutSeconds"] = json!(3 * HOLD_CALLS_AFTER.as_secs());
 
     let mut case = before_a_command();
-    case.scenario.events[0].1["nodeTimeoutSeconds"] = started["timeoutSeconds"].clone();
+    case.scenario.request_mut()["nodeTimeoutSeconds"] = started["timeoutSeconds"].clone();
     case.record(&[(fact, started), delayed("taskRuns")]);
     case.age_events(HOLD_CALLS_AFTER.as_secs() + 1);
     assert_eq!(case.next_step(), "wait taskRuns");
@@ -149,6 +151,8 @@ fn an_overdue_restart_of_an_interrupted_command_parks_only_an_update_that_is_not
 fn a_new_process_proves_a_reboot_only_if_ec2_accepted_it_or_the_node_responded_before() {
     let accepted = CallOutcome::Accepted { request_id: None };
     let lost = CallOutcome::Unknown { message: "timeout".into() };
+
+    // The call's outcome, whether the node responded before the reboot, and the task's outcome.
     let outcomes =
         [(&accepted, false, Outcome::Succeeded), (&lost, true, Outcome::Succeeded), (&lost, false, Outcome::Unknown)];
 
@@ -204,7 +208,7 @@ fn a_cancellation_that_replaces_a_nodes_result_is_the_last_event() {
     returned.retain(|(fact, _)| ["NodeRejoined", "CaughtUp"].contains(fact));
 
     let mut case = Case::selected_for(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
-    case.scenario.events[3].1["members"][0]["version"] = json!("24.10.14");
+    case.scenario.plan_mut()["members"][0]["version"] = json!("24.10.14");
     case.record(&[task_started("reboot"), ("TaskEnded", unknown)]);
     case.record(&returned);
     assert_eq!(case.next(), "NodeFailed, ForeignChangeSeen", "the node's version has changed");

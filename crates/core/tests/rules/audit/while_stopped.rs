@@ -58,7 +58,7 @@ fn a_recovery_start_is_neither_repeated_at_once_nor_used_for_a_later_stop() {
 fn the_hold_tag_keeps_a_node_down_only_while_that_is_safe_and_wanted() {
     let held = |scenario: Scenario, seconds| scenario.later(seconds).with_tag(0, HOLD_TAG, "");
     let stopped = with_its_instance_stopped;
-    let modified = Scenario { has: "a.new", events: after(0, &until(0, "TypeModified")).events, ..stopped() };
+    let modified = Scenario { instance_type: "a.new", events: after(0, &until(0, "TypeModified")).events, ..stopped() };
     let limit = HELD_MAX.as_secs();
 
     assert_next_steps(vec![
@@ -72,15 +72,15 @@ fn the_hold_tag_keeps_a_node_down_only_while_that_is_safe_and_wanted() {
 
 #[test]
 fn a_start_that_was_refused_for_its_caller_waits_for_another_caller() {
-    let refused = |code: &str, again: bool| {
-        with_its_instance_stopped().then(&[cancel()]).then(&refused_start("a.old", code, again))
+    let refused = |code: &str, refusal: Refusal| {
+        with_its_instance_stopped().then(&[cancel()]).then(&refused_start("a.old", code, refusal))
     };
-    let denied = || refused("UnauthorizedOperation", false);
+    let denied = || refused("UnauthorizedOperation", Refusal::Permanent);
 
     assert_next_steps(vec![
         ("the start was denied", denied().later(1), "UpdateParked instanceWillNotStart"),
         ("another worker has taken over since", denied().then(&[takeover()]).later(1), START),
-        ("the credentials expired", refused("ExpiredToken", true).later(1), "delay credentialsRefused"),
+        ("the credentials expired", refused("ExpiredToken", Refusal::Temporary).later(1), "delay credentialsRefused"),
     ]);
 }
 
@@ -98,7 +98,7 @@ fn a_stopped_instance_keeps_its_type_only_after_an_external_change() {
 
 #[test]
 fn the_original_type_and_the_current_one_take_turns_if_neither_works() {
-    let [_, not_changed] = refused_start("a.old", "InvalidParameterValue", false);
+    let [_, not_changed] = refused_start("a.old", "InvalidParameterValue", Refusal::Permanent);
     let cancelled = Scenario { events: after(0, &until(0, "TypeModified")).events, ..with_its_instance_stopped() };
     let unchanged = cancelled.then(&[cancel(), (CHANGE, json!({ "type": "a.old" })), not_changed]);
     let not_started = unchanged.clone().then(&failed_start("a.new"));
@@ -128,7 +128,7 @@ fn a_replica_that_cannot_start_is_left_stopped_only_if_a_cancellation_does_not_h
             .with_field("NodeSelected", "role", json!("ReadOnlyReplica"))
             .with_field(STOP, "baseline", Value::Null)
             .planned_with(REPLICA, "instanceState", json!(planned_as))
-            .then(&refused_start("a.old", "Unsupported", false));
+            .then(&refused_start("a.old", "Unsupported", Refusal::Permanent));
         Scenario { instance_state: InstanceState::Stopped, ..scenario.down_for(REPLICA, 10) }
     };
     const GIVE_UP: &str = "NodeFailed replicaLeftOut";

@@ -46,7 +46,7 @@ fn awaiting(names: &[String], epoch: i32, fact: Fact) -> Fact {
 fn before_the_resignation_of(n: usize) -> Case {
     let lowered = json!({ "node": name(n), "original": 0, "priority": -1 });
     let mut case = Case::planned();
-    case.scenario.events[3].1["order"] = json!([name(n)]);
+    case.scenario.plan_mut()["order"] = json!([name(n)]);
     case.record(&[selected(n), ("PriorityLoweringRequested", lowered.clone()), ("PriorityLowered", lowered)]);
     case
 }
@@ -61,10 +61,13 @@ fn a_new_leader_that_ignores_requests_for_a_minute_is_stuck_even_if_no_projectio
         let transferred = ("LeadershipTransferred", json!({ "newLeader": name(1), "epoch": EPOCH }));
         let mut case = before_the_resignation_of(0);
         case.record(&[resignation(0, EPOCH - 1), transferred]);
+
+        // The rest of the node's update, in which its priority is restored before its result.
         let mut rest = done();
         rest.insert(rest.len() - 1, ("PriorityRestored", json!({ "priority": 0, "by": "restart" })));
         case.record(&rest);
-        case.scenario.has = "a.new";
+        case.scenario.instance_type = "a.new";
+
         case.age_events(65);
         case.report_projections(ago(seconds), Err(WorkloadError { message: "timeout".into(), is_ignored: true }));
         case
@@ -101,7 +104,8 @@ fn a_projection_that_is_already_awaited_counts_once_towards_the_size_limit() {
     assert_eq!(same.unverified, None);
 
     let others = recorded_with(&thousand("b"));
-    assert!(others.names.len() < 2000 && others.unverified.is_some(), "{:?}", others.unverified);
+    assert!(others.names.len() < 2000, "{:?}", others.unverified);
+    assert!(others.unverified.is_some(), "{} names are recorded", others.names.len());
 }
 
 #[test]
