@@ -32,6 +32,8 @@ async fn writer_and_subscriber_survive_a_resignation_and_a_kill() {
     let log = ports.event_log();
     let stream = StreamName::from("clusterUpdate-1");
     let mut feed = log.subscribe(StartFrom::Beginning, &["clusterUpdate-"]).await;
+
+    // Append 100 events, during which the leader resigns and its successor is killed.
     let mut expected = Expected::NoStream;
     for n in 0..100 {
         if n == 30 {
@@ -43,6 +45,8 @@ async fn writer_and_subscriber_survive_a_resignation_and_a_kill() {
         if n == 60 {
             ports.world.with(|w| w.leader().into_iter().for_each(|l| w.kill(l)));
         }
+
+        // An append may fail during an election, and is then repeated.
         let mut appended = log.append(&stream, expected, vec![new_event(n)]).await;
         for _ in 0..5 {
             if !matches!(appended, Err(AppendError::Unavailable { .. } | AppendError::Unknown { .. })) {
@@ -50,10 +54,13 @@ async fn writer_and_subscriber_survive_a_resignation_and_a_kill() {
             }
             appended = log.append(&stream, expected, vec![new_event(n)]).await;
         }
+
         let last = appended.expect("the append eventually succeeds").last;
         assert_eq!(last, Revision(n));
         expected = Expected::Exact(last);
     }
+
+    // The stream has each event once, and rejects an outdated revision.
     assert_eq!(
         log.append(&stream, Expected::Exact(Revision(5)), vec![new_event(1000)]).await,
         Err(AppendError::Conflict { stream: stream.clone() })
@@ -61,14 +68,13 @@ async fn writer_and_subscriber_survive_a_resignation_and_a_kill() {
     let read = log.read(&stream, Revision(10), 1000).await.expect("readable");
     assert_eq!(read.iter().map(|e| e.revision.0).collect::<Vec<_>>(), (10..100).collect::<Vec<_>>());
     assert_eq!(log.read_last(&stream).await.expect("readable").expect("an event").data, json!({ "n": 99 }));
+
+    // The subscriber receives them all.
     let mut next = 0;
     let mut caught_up = false;
     while next < 100 {
-        match timeout(Duration::from_secs(60), feed.recv())
-            .await
-            .expect("a message arrives")
-            .expect("the feed stays open")
-        {
+        let message = timeout(Duration::from_secs(60), feed.recv()).await.expect("a message arrives");
+        match message.expect("the feed stays open") {
             Feed::Event(event) => {
                 assert_eq!(event.revision, Revision(next), "each event once, in order");
                 next += 1;
@@ -79,15 +85,23 @@ async fn writer_and_subscriber_survive_a_resignation_and_a_kill() {
         }
     }
     assert!(caught_up);
-    let (back, looked) = log.read_back(&["clusterUpdate-"], 3, 50).await.expect("readable");
-    assert_eq!((back.len(), looked), (3, 3));
-    assert_eq!(log.end_of_log().await.expect("readable"), back[0].position);
+
+    // A backward read starts at the end of the log.
+    let (newest, scanned) = log.read_back(&["clusterUpdate-"], 3, 50).await.expect("readable");
+    assert_eq!(newest.len(), 3);
+    assert_eq!(scanned, 3);
+    assert_eq!(log.end_of_log().await.expect("readable"), newest[0].position);
+
+    // A maximum count is written once, and hides the older events.
     assert_eq!(log.set_max_count(&stream, 10).await, Ok(true));
     assert_eq!(log.set_max_count(&stream, 10).await, Ok(false));
     assert_eq!(log.read(&stream, Revision(0), 1000).await.expect("readable").len(), 10);
+
+    // The killed voter returns, and every voter has the ten visible events.
     sleep(Duration::from_secs(15)).await;
     let everywhere = log.read_everywhere(&stream).await;
-    assert!(everywhere.len() == 3 && everywhere.iter().all(|l| l.events.len() == 10));
+    let event_counts: Vec<usize> = everywhere.iter().map(|copy| copy.events.len()).collect();
+    assert_eq!(event_counts, [10, 10, 10]);
     assert_eq!(log.probe().await, StoreProbe { voters: 3, answered: 3, leader_reported: true });
 }
 
@@ -100,6 +114,7 @@ async fn run(seed: u64, polls: u32) -> String {
     let mut feed = log.subscribe(StartFrom::Beginning, &["s-"]).await;
     let started = Instant::now();
     let mut trace = String::new();
+
     for poll in 0..polls {
         sleep(Duration::from_millis(500)).await;
         let nodes: Vec<Address> = ports.world.with(|w| (0..4).map(|n| w.address(n).clone()).collect());
@@ -109,10 +124,13 @@ async fn run(seed: u64, polls: u32) -> String {
             }
             trace += &format!("{:?} {:?}\n", started.elapsed(), admin.gossip(node).await);
         }
+
         if poll % 10 == 0 {
-            let expected = Expected::after((poll / 10).checked_sub(1).map(|r| Revision(u64::from(r))));
+            let appended = u64::from(poll / 10);
+            let expected = Expected::after(appended.checked_sub(1).map(Revision));
             trace += &format!("{:?}\n", log.append(&stream, expected, vec![new_event(u64::from(poll))]).await);
         }
+
         while let Ok(event) = feed.try_recv() {
             trace += &format!("{:?} {event:?}\n", started.elapsed());
         }
@@ -137,16 +155,22 @@ async fn calls_fail_within_the_timeout_without_a_quorum() {
     let log = ports.event_log();
     let stream = StreamName::from("s");
     sleep(Duration::from_secs(1)).await;
+
+    // Both followers shut down.
     let leader = ports.world.with(|w| w.leader().expect("the cluster is stable"));
     let others: Vec<NodeIx> = (0..3).filter(|n| *n != leader).collect();
     ports.world.with(|w| others.iter().for_each(|n| w.shutdown(*n)));
     sleep(Duration::from_secs(1)).await;
+
+    // The leader still accepts the first append, but cannot commit it.
     let started = Instant::now();
     assert!(matches!(
         log.append(&stream, Expected::NoStream, vec![new_event(0)]).await,
         Err(AppendError::Unknown { .. })
     ));
     assert!(started.elapsed() <= Duration::from_millis(5100), "{:?}", started.elapsed());
+
+    // After that, the store is unavailable.
     assert!(matches!(
         log.append(&stream, Expected::NoStream, vec![new_event(0)]).await,
         Err(AppendError::Unavailable { .. })
@@ -154,6 +178,8 @@ async fn calls_fail_within_the_timeout_without_a_quorum() {
     assert!(matches!(log.read(&stream, Revision(0), 1).await, Err(ReadError::Unavailable { .. })));
     sleep(Duration::from_secs(5)).await;
     assert_eq!(log.probe().await, StoreProbe { voters: 3, answered: 1, leader_reported: false });
+
+    // A node that is shut down refuses the connection, and a frozen one does not respond.
     let address = ports.world.with(|w| w.address(others[0]).clone());
     assert_eq!(ports.cluster_admin().gossip(&address).await, Err(NodeError::Refused { node: address }));
     ports.world.with(|w| w.freeze(leader));
@@ -169,22 +195,34 @@ async fn an_instance_is_stopped_changed_and_started() {
     let faults = vec![Fault::StartFails { instance_type: "m6i.xlarge".into(), code, times: 1 }];
     let ports = ports(WorldConfig { faults, ..config(13) });
     let fleet = ports.fleet();
+
     let by_tag = Wanted::Tag { key: "Name".into(), values: vec!["node-4".into()] };
-    let found = fleet.find(&by_tag).await.expect("EC2 responds");
-    let id = found[0].id.clone();
+    let tagged = fleet.find(&by_tag).await.expect("EC2 responds");
+    let id = tagged[0].id.clone();
+
+    // The type changes only once the instance is stopped.
     let to = InstanceType::from("m6i.xlarge");
     assert_eq!(fleet.modify_type(&id, &to).await.expect_err("the instance is running").class, CallClass::Wait);
     fleet.stop(&id).await.expect("the instance is running");
     sleep(Duration::from_secs(46)).await;
     fleet.modify_type(&id, &to).await.expect("the instance is stopped");
+
+    // The first start lacks capacity.
     assert_eq!(fleet.start(&id).await.expect_err("no capacity").class, CallClass::Capacity);
     fleet.start(&id).await.expect("capacity is back");
     sleep(Duration::from_secs(26)).await;
-    let now = fleet.describe(&[id, InstanceId::from("i-00000000")]).await.expect("EC2 responds");
-    assert_eq!((now.len(), now[0].state, &now[0].instance_type), (1, InstanceState::Running, &to));
+
+    // A description omits an unknown instance.
+    let described = fleet.describe(&[id, InstanceId::from("i-00000000")]).await.expect("EC2 responds");
+    assert_eq!(described.len(), 1);
+    assert_eq!(described[0].state, InstanceState::Running);
+    assert_eq!(described[0].instance_type, to);
+
     let info = fleet.type_info(&InstanceType::from("m7g.large")).await.expect("EC2 responds").expect("offered");
     assert_eq!(info.architectures, ["arm64"]);
     assert_eq!(fleet.type_info(&InstanceType::from("no.such")).await, Ok(None));
+
+    // The node boots and serves again.
     sleep(Duration::from_secs(30)).await;
     let admin = ports.cluster_admin();
     let node = Address::new("10.0.0.4", 2113);
