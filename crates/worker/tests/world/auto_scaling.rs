@@ -23,14 +23,23 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 const GROUP: &str = "esdb-prod";
-const LEAVING: &str = "Terminating:Wait";
 const MINUTE: Duration = Duration::from_secs(60);
+const REPLICA: usize = 3;
+
+/// The lifecycle state of a member that its group is about to terminate.
+const LEAVING: &str = "Terminating:Wait";
+
+/// The processes that a group's owner suspends, so that the worker need not.
 const BY_OWNER: [&str; 2] = ["HealthCheck", "ReplaceUnhealthy"];
+
+/// The processes that the worker suspends.
+const OURS: [&str; 5] = ["AZRebalance", "HealthCheck", "InstanceRefresh", "ReplaceUnhealthy", "Terminate"];
 
 fn group(w: &mut World) -> &mut GroupSettings {
     w.group_mut(GROUP).unwrap()
 }
 
+/// Replaces the group's suspended processes. An empty list lifts the suspension.
 fn suspend(w: &mut World, processes: &[&str]) {
     group(w).suspended = processes.iter().map(|process| (*process).to_owned()).collect();
 }
@@ -64,11 +73,14 @@ impl Resize {
         Self::of(request(), access, prepare).await
     }
 
+    /// Appends the request `data` and starts a worker. With `GroupAccess::Refuse`, it also waives the group's check.
     async fn of(data: serde_json::Value, access: GroupAccess, prepare: impl FnOnce(&mut World)) -> Self {
         let rig = cluster(prepare);
+
         let id = uuid::Uuid::from_u128(1);
         let event = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
         rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
+
         if access == GroupAccess::Refuse {
             let waiver = CheckWaived {
                 answers: Revision(0),
@@ -89,6 +101,7 @@ impl Resize {
     /// checks that every instance runs.
     async fn expect(&self, wait: Duration, status: &str, resized: usize, suspended: &[&str]) -> Snapshot {
         sleep(wait).await;
+
         let stream = self.rig.read().await;
         let parked = stream.state().parked.as_ref().map(|parked| parked.code.as_str());
         assert_eq!(parked.unwrap_or(stream.verdict()), status);
@@ -109,13 +122,12 @@ impl Resize {
     }
 }
 
-const OURS: [&str; 5] = ["AZRebalance", "HealthCheck", "InstanceRefresh", "ReplaceUnhealthy", "Terminate"];
-
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn only_the_processes_that_the_update_suspended_are_resumed() {
     let by_owner = ["HealthCheck", "ScheduledActions"];
     let resize = Resize::start(GroupAccess::Suspend, |w| suspend(w, &by_owner)).await;
     let stream = resize.expect(10 * MINUTE, "completed", 4, &by_owner).await;
+
     // An older worker treats an unknown event as an invalid history, and then stops no node.
     let position = |name: &str| stream.lines().find(name).unwrap();
     assert!(position("GroupObserved") < position("NodeSelected"));
@@ -142,8 +154,10 @@ async fn a_group_that_its_owner_suspended_needs_only_read_permissions() {
 async fn without_the_permission_to_suspend_no_node_is_stopped_until_the_owner_suspends() {
     let resize = Resize::start(GroupAccess::Suspend, |w| deny(w, "SuspendProcesses")).await;
     resize.expect(3 * MINUTE, "groupNotSuspended", 0, &[]).await;
+
     resize.retry().await;
     resize.expect(3 * MINUTE, "groupNotSuspended", 0, &[]).await;
+
     resize.rig.world.with(|w| suspend(w, &BY_OWNER));
     resize.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
 }
@@ -151,13 +165,14 @@ async fn without_the_permission_to_suspend_no_node_is_stopped_until_the_owner_su
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_lift_while_a_node_is_stopped_is_undone_and_stops_the_update() {
-    let hold = |w: &mut World| _ = w.facts_mut().instances[3].details.tags.insert(HOLD_TAG.into(), "1".into());
-    let resize = Resize::start(GroupAccess::Suspend, hold).await;
+    let keep_replica_stopped =
+        |w: &mut World| _ = w.facts_mut().instances[REPLICA].details.tags.insert(HOLD_TAG.into(), "1".into());
+    let resize = Resize::start(GroupAccess::Suspend, keep_replica_stopped).await;
 
     resize.rig.until("InstanceStopped", 1).await;
     resize.rig.world.with(|w| {
         suspend(w, &[]);
-        w.set_member_health(3, false);
+        w.set_member_health(REPLICA, false);
     });
     resize.expect(3 * MINUTE, "groupSuspensionLifted", 1, &OURS).await;
     resize.retry().await;
@@ -165,7 +180,8 @@ async fn a_lift_while_a_node_is_stopped_is_undone_and_stops_the_update() {
     // Resuming now would terminate the member that was marked.
     let stream = resize.expect(15 * MINUTE, "groupNotResumed", 4, &OURS).await;
     assert!(stream.state().parked.as_ref().unwrap().found.contains("set-instance-health"));
-    resize.rig.world.with(|w| w.set_member_health(3, true));
+
+    resize.rig.world.with(|w| w.set_member_health(REPLICA, true));
     resize.expect(MINUTE, "completed", 4, &[]).await;
 }
 
@@ -174,9 +190,11 @@ async fn the_alert_of_a_lift_stays_open_until_it_is_acknowledged() {
     let mut request = request();
     request["dwellSeconds"] = json!(600);
     let resize = Resize::of(request, GroupAccess::Suspend, |_| {}).await;
+
     resize.rig.until("InstanceStopped", 1).await;
     resize.rig.world.with(|w| suspend(w, &[]));
     resize.expect(3 * MINUTE, "groupSuspensionLifted", 1, &OURS).await;
+
     resize.retry().await;
     resize.expect(MINUTE, "running", 1, &OURS).await;
 }
@@ -194,6 +212,7 @@ async fn a_lift_stops_a_canarys_elections_and_parks_with_the_priority_restored()
 
         resize.rig.world.with(|w| suspend(w, &[]));
         let stream = resize.expect(5 * MINUTE, "groupSuspensionLifted", 2, &OURS).await;
+
         let lines = stream.lines();
         assert!(lines.rfind("ElectionRequested") < lines.rfind("GroupSuspensionLifted"), "{stream}");
         assert!(lines.rfind("ElectionPriorityRestored") < lines.find("UpdateParked"), "{stream}");
@@ -210,9 +229,20 @@ async fn a_second_lift_before_the_new_suspension_is_confirmed_is_undone_too() {
         let mut request = request();
         request["dwellSeconds"] = json!(600);
         let resize = Resize::of(request, GroupAccess::Suspend, |w| group(w).load_balancer = false).await;
+
         resize.rig.until(event, 1).await;
         resize.rig.world.with(|w| suspend(w, &[]));
-        resize.rig.world.until(|w| (!group(w).suspended.is_empty()).then(|| suspend(w, &[]))).await;
+
+        // Lift the suspension again at the moment that the worker restores it.
+        let lift_again = |w: &mut World| {
+            if group(w).suspended.is_empty() {
+                return None;
+            }
+            suspend(w, &[]);
+            Some(())
+        };
+        resize.rig.world.until(lift_again).await;
+
         resize.expect(2 * MINUTE, "groupSuspensionLifted", 1, &OURS).await;
     }
 }
@@ -238,8 +268,9 @@ async fn a_lift_that_the_worker_may_not_undo_alerts_and_stops_no_further_node() 
 async fn a_lift_is_undone_while_the_update_waits_for_an_unhealthy_member() {
     let resize = Resize::start(GroupAccess::Suspend, |_| {}).await;
     resize.rig.until("CaughtUp", 4).await;
-    resize.rig.world.with(|w| w.impair_instance(3, true));
+    resize.rig.world.with(|w| w.impair_instance(REPLICA, true));
     resize.expect(MINUTE, "running", 4, &OURS).await;
+
     resize.rig.world.with(|w| suspend(w, &[]));
     resize.expect(MINUTE, "groupSuspensionLifted", 4, &OURS).await;
 }
@@ -248,8 +279,11 @@ async fn a_lift_is_undone_while_the_update_waits_for_an_unhealthy_member() {
 async fn a_group_can_be_resumed_manually_after_the_alert_that_it_is_still_suspended() {
     let resize = Resize::start(GroupAccess::Suspend, |w| deny(w, "DescribeTargetHealth")).await;
     resize.expect(15 * MINUTE, "groupNotResumed", 4, &OURS).await;
+
+    // The operator's resume counts as a lift, which needs a retry.
     resize.rig.world.with(|w| suspend(w, &[]));
     resize.expect(MINUTE, "groupSuspensionLifted", 4, &[]).await;
+
     resize.retry().await;
     resize.expect(MINUTE, "completed", 4, &[]).await;
 }
@@ -257,14 +291,23 @@ async fn a_group_can_be_resumed_manually_after_the_alert_that_it_is_still_suspen
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lift_just_before_the_stop_prevents_it() {
     let resize = Resize::start(GroupAccess::ReadOnly, |w| suspend(w, &BY_OWNER)).await;
+
     // The stop intent is committed, but its acknowledgement has not reached the worker yet.
-    let is_announced = |w: &mut World| w.committed_from(0).any(|record| record.event_type == "InstanceStopRequested");
-    resize.rig.world.until(|w| is_announced(w).then(|| suspend(w, &[]))).await;
+    let lift_after_the_intent = |w: &mut World| {
+        if !w.committed_from(0).any(|record| record.event_type == "InstanceStopRequested") {
+            return None;
+        }
+        suspend(w, &[]);
+        Some(())
+    };
+    resize.rig.world.until(lift_after_the_intent).await;
+
     let stream = resize.expect(2 * MINUTE, "groupSuspensionLifted", 0, &[]).await;
     assert!(!stream.update().node_is_out_of_service());
 
     resize.retry().await;
     resize.expect(MINUTE, "groupNotSuspended", 0, &[]).await;
+
     resize.rig.world.with(|w| suspend(w, &BY_OWNER));
     resize.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
 }
@@ -273,10 +316,12 @@ async fn a_lift_just_before_the_stop_prevents_it() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
     type Fault = fn(&mut World);
+
+    // The fault, the reason that the warning gives, and how the operator ends the update.
     let faults: [(Fault, &str, &str); 4] = [
-        (|w| w.impair_application(3, true), "application status check", "completed"),
-        (|w| w.impair_instance(3, true), "instance status check", "completed"),
-        (|w| w.freeze(3), "is unhealthy in target group esdb-prod", "cancelled"),
+        (|w| w.impair_application(REPLICA, true), "application status check", "completed"),
+        (|w| w.impair_instance(REPLICA, true), "instance status check", "completed"),
+        (|w| w.freeze(REPLICA), "is unhealthy in target group esdb-prod", "cancelled"),
         (|w| deny(w, "ResumeProcesses"), "AccessDenied", "completed"),
     ];
 
@@ -293,14 +338,16 @@ async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
         resize.rig.world.with(|w| w.facts_mut().denied.remove("DescribeTargetHealth"));
         resize.expect(10 * MINUTE, "groupNotResumed", 4, &OURS).await;
 
-        match verdict {
-            "cancelled" => resize.rig.append(CancelRequested::default().into(), 2).await,
-            _ => resize.retry().await,
+        if verdict == "cancelled" {
+            resize.rig.append(CancelRequested::default().into(), 2).await;
+        } else {
+            resize.retry().await;
         }
 
         let stream = resize.expect(3 * MINUTE, verdict, 4, &OURS).await;
         let [warning] = stream.update().warnings() else { panic!("{:?}", stream.update().warnings()) };
-        assert!(warning.message.contains(reason) && warning.message.ends_with(&(OURS.join(" ") + "`")), "{warning:?}");
+        assert!(warning.message.contains(reason), "{warning:?}");
+        assert!(warning.message.ends_with(&(OURS.join(" ") + "`")), "{warning:?}");
     }
 }
 
@@ -309,16 +356,19 @@ async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
 async fn no_voter_is_stopped_once_another_is_leaving_its_group() {
     for access in [GroupAccess::ReadOnly, GroupAccess::Refuse] {
         let resize = Resize::start(access, |w| suspend(w, &BY_OWNER)).await;
+
         // The replica is done, and the intent to stop the first voter is committed.
         let intents = |w: &World| w.committed_from(0).filter(|e| e.event_type == "InstanceStopRequested").count();
         let leader = resize.rig.world.until(|w| if intents(w) == 2 { w.leader() } else { None });
         let leader = tokio::time::timeout(5 * MINUTE, leader).await.unwrap();
+
         resize.rig.world.with(|w| w.set_lifecycle_state(leader, LEAVING));
         let stream = resize.expect(5 * MINUTE, "autoScalingLeaving", 1, &BY_OWNER).await;
         assert!(!stream.update().node_is_out_of_service());
 
         resize.retry().await;
         resize.expect(5 * MINUTE, "autoScalingLeaving", 1, &BY_OWNER).await;
+
         resize.rig.world.with(|w| w.set_lifecycle_state(leader, "InService"));
         resize.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
     }
@@ -330,14 +380,15 @@ async fn a_leaving_voter_blocks_the_stops_of_a_rollback_but_not_a_start() {
     resize.rig.until("InstanceStopped", 2).await;
     resize.rig.world.with(|w| w.set_lifecycle_state(w.leader().unwrap(), LEAVING));
     resize.expect(5 * MINUTE, "autoScalingLeaving", 2, &BY_OWNER).await;
+
     resize.rig.append(RollbackRequested::default().into(), 2).await;
     sleep(5 * MINUTE).await;
 
     let stream = resize.rig.read().await;
-    let has_new_type = resize.rig.world.with(|w| (0..3).any(|n| w.instance_type(n) == "m6i.xlarge"));
+    let a_voter_has_new_type = resize.rig.world.with(|w| (0..3).any(|n| w.instance_type(n) == "m6i.xlarge"));
     let parked = stream.state().parked.as_ref().map(|parked| parked.code.as_str());
     assert_eq!(parked, Some("autoScalingLeaving"), "{stream}");
-    assert!(has_new_type, "{stream}");
+    assert!(a_voter_has_new_type, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -360,9 +411,10 @@ async fn an_instance_refresh_blocks_the_next_node() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_plan_reports_each_problem_of_a_group() {
     use GroupAccess::{ReadOnly, Refuse, Suspend};
+
     type Change = fn(&mut World);
-    let deletes: Change = |w| w.delete_volume_on_termination(1, true);
-    fn marks(w: &mut World, suspended: &[&str]) {
+    let deletes_volume: Change = |w| w.delete_volume_on_termination(1, true);
+    fn mark_unhealthy(w: &mut World, suspended: &[&str]) {
         suspend(w, suspended);
         w.set_member_health(1, false);
     }
@@ -380,17 +432,26 @@ async fn the_plan_reports_each_problem_of_a_group() {
             "autoScalingLeaving",
             "autoScalingNotSuspended",
         ),
-        (Suspend, |w| marks(w, &["Terminate"]), "", "autoScalingLeaving", "autoScalingHealth"),
-        (ReadOnly, |w| marks(w, &BY_OWNER), "", "", "autoScalingHealth"),
-        (Suspend, |w| _ = (suspend(w, &["HealthCheck"]), w.impair_application(1, true)), "", "", "autoScalingHealth"),
+        (Suspend, |w| mark_unhealthy(w, &["Terminate"]), "", "autoScalingLeaving", "autoScalingHealth"),
+        (ReadOnly, |w| mark_unhealthy(w, &BY_OWNER), "", "", "autoScalingHealth"),
+        (
+            Suspend,
+            |w| {
+                suspend(w, &["HealthCheck"]);
+                w.impair_application(1, true);
+            },
+            "",
+            "",
+            "autoScalingHealth",
+        ),
         (Suspend, |_| {}, "", "", ""),
         (Refuse, |_| {}, "", "autoScalingGroup", "autoScalingNotSuspended"),
         (Refuse, |w| deny(w, "DescribeAutoScalingGroups"), "autoScalingGroup", "", ""),
         (ReadOnly, |w| suspend(w, &["HealthCheck"]), "autoScalingGroup", "autoScalingNotSuspended", ""),
         (Suspend, |w| deny(w, "DescribeAutoScalingGroups"), "autoScalingGroup", "autoScalingUnreadable", ""),
-        (Suspend, deletes, "", "autoScalingVolume", ""),
-        (Suspend, deletes, "autoScalingVolume", "", ""),
-        (Suspend, deletes, "autoScalingGroup", "", ""),
+        (Suspend, deletes_volume, "", "autoScalingVolume", ""),
+        (Suspend, deletes_volume, "autoScalingVolume", "", ""),
+        (Suspend, deletes_volume, "autoScalingGroup", "", ""),
         (Suspend, |w| deny(w, "DescribeVolumes"), "", "autoScalingVolume", ""),
         (Suspend, |w| group(w).refreshes.push(InstanceRefresh::new("r", "InProgress")), "", "autoScalingRefresh", ""),
         (Suspend, |w| group(w).refreshes.push(InstanceRefresh::new("r", "Successful")), "", "", ""),
@@ -401,8 +462,11 @@ async fn the_plan_reports_each_problem_of_a_group() {
         (Suspend, |w| deny(w, "DescribeTargetHealth"), "", "", "autoScalingHealth"),
     ];
 
-    let names =
-        |codes: BTreeSet<&str>| Vec::from_iter(codes.into_iter().filter(|c| c.starts_with("autoScaling"))).join(" ");
+    let group_codes = |codes: BTreeSet<&str>| {
+        let codes: Vec<&str> = codes.into_iter().filter(|code| code.starts_with("autoScaling")).collect();
+        codes.join(" ")
+    };
+
     for (row, (access, change, waived, refusing, warning)) in rows.into_iter().enumerate() {
         let rig = cluster(|w| {
             group(w).launch_type = "m6i.xlarge".into();
@@ -414,15 +478,20 @@ async fn the_plan_reports_each_problem_of_a_group() {
             Waiver { revision: Revision(1), check: waived.into(), node: None, until: None, by: None, why: None };
         let handle = rig.worker(0).clusters[&"prod".into()].clone();
         let request = serde_json::from_value(request()).unwrap();
-        let found = preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[waiver])
+        let assessment = preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[waiver])
             .await
             .assessment;
 
-        let refused = names(found.reasons.iter().map(|reason| reason.code.as_str()).collect());
-        let warned = names(found.warnings().map(|check| check.code.as_str()).collect());
-        assert_eq!((&*refused, &*warned), (refusing, warning), "row {row}: {:#?}", found.checks);
-        let announces =
-            found.checks.iter().any(|c| c.code == "autoScalingSuspension" && c.outcome == Some(CheckOutcome::Unknown));
-        assert_eq!(announces, access == Suspend && refusing != "autoScalingUnreadable", "row {row}");
+        let refused = group_codes(assessment.reasons.iter().map(|reason| reason.code.as_str()).collect());
+        let warned = group_codes(assessment.warnings().map(|check| check.code.as_str()).collect());
+        assert_eq!(refused, refusing, "row {row}: {:#?}", assessment.checks);
+        assert_eq!(warned, warning, "row {row}: {:#?}", assessment.checks);
+
+        let announces_suspension = assessment
+            .checks
+            .iter()
+            .any(|c| c.code == "autoScalingSuspension" && c.outcome == Some(CheckOutcome::Unknown));
+        let will_suspend = access == Suspend && refusing != "autoScalingUnreadable";
+        assert_eq!(announces_suspension, will_suspend, "row {row}");
     }
 }

@@ -17,6 +17,7 @@ use uuid::Uuid;
 const LIMIT: Duration = Duration::from_secs(3 * 3600);
 const OLD: &str = "m6i.large";
 const TARGET: &str = "m6i.xlarge";
+const REPLICA: usize = 3;
 
 /// Creates a world in which `node` is unresponsive after every start, until it no longer has the target type.
 fn unresponsive_with_new_type(seed: u64, node: usize) -> Rig {
@@ -25,19 +26,20 @@ fn unresponsive_with_new_type(seed: u64, node: usize) -> Rig {
     config.faults.push(Fault::StaysSilent { node, for_: None });
 
     let rig = Rig::new(config);
+
     let world = rig.world.clone();
     tokio::spawn(async move {
         let mut was_changed = false;
         loop {
-            let ceased = world.with(|w| {
+            let has_ceased = world.with(|w| {
                 was_changed |= w.instance_type(node) == TARGET;
-                let is_back = was_changed && w.instance_type(node) != TARGET;
-                if is_back {
+                let is_reverted = was_changed && w.instance_type(node) != TARGET;
+                if is_reverted {
                     w.cease_faults();
                 }
-                is_back
+                is_reverted
             });
-            if ceased {
+            if has_ceased {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -68,7 +70,7 @@ fn result_of(state: &State, node: &str) -> Option<NodeResult> {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn cancel_and_rollback_restore_the_old_type_of_an_unresponsive_node() {
     // The replica, which is updated first, and a voter.
-    for (node, rolls_back) in [(3, false), (1, false), (1, true)] {
+    for (node, rolls_back) in [(REPLICA, false), (1, false), (1, true)] {
         let rig = unresponsive_with_new_type(80, node);
         let truth = rig.watch_truth();
         rig.append(request(TARGET).into(), 1).await;
@@ -78,9 +80,9 @@ async fn cancel_and_rollback_restore_the_old_type_of_an_unresponsive_node() {
         assert_eq!(parked.code, "nodeSilent");
         assert!(parked.remedy.contains(&format!("esdb-rollout rollback {}", rig.update)), "{parked:?}");
 
-        let asked: Event =
+        let command: Event =
             if rolls_back { RollbackRequested::default().into() } else { CancelRequested::default().into() };
-        rig.append(asked, 2).await;
+        rig.append(command, 2).await;
 
         let stream = rig.until_end(LIMIT).await;
         let end = stream.expect_cancelled();
@@ -103,9 +105,10 @@ async fn cancel_and_rollback_restore_the_old_type_of_an_unresponsive_node() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn cancelling_a_restart_stops_and_starts_an_unresponsive_node_once_more() {
     let mut config = quick_world(81);
-    config.faults.push(Fault::StaysSilent { node: 3, for_: None });
+    config.faults.push(Fault::StaysSilent { node: REPLICA, for_: None });
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
+
     let restart = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" });
     rig.append(Event::UpdateRequested(serde_json::from_value(restart).unwrap()), 1).await;
     let (worker, stop) = rig.spawn(0);
@@ -120,7 +123,7 @@ async fn cancelling_a_restart_stops_and_starts_an_unresponsive_node_once_more() 
 
     rig.world.with(|w| {
         w.cease_faults();
-        let id = w.instance_of(3).clone();
+        let id = w.instance_of(REPLICA).clone();
         w.stop_instances(&[id]).unwrap();
     });
 
@@ -156,15 +159,15 @@ async fn resize_manually(rig: &Rig, node: usize, to: &str) {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_type_that_an_operator_sets_on_an_unresponsive_node_is_kept_even_if_it_is_the_old_one() {
-    for (to, cancelled) in [(OLD, false), ("r6i.large", false), ("r6i.large", true)] {
-        let rig = unresponsive_with_new_type(82, 3);
+    for (manual_type, cancels_at_once) in [(OLD, false), ("r6i.large", false), ("r6i.large", true)] {
+        let rig = unresponsive_with_new_type(82, REPLICA);
         let truth = rig.watch_truth();
         rig.append(request(TARGET).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
 
         until_parked(&rig).await;
-        resize_manually(&rig, 3, to).await;
-        if cancelled {
+        resize_manually(&rig, REPLICA, manual_type).await;
+        if cancels_at_once {
             tokio::time::sleep(Duration::from_secs(5)).await;
             rig.append(CancelRequested::default().into(), 2).await;
             rig.until_end(LIMIT).await;
@@ -173,22 +176,24 @@ async fn a_type_that_an_operator_sets_on_an_unresponsive_node_is_kept_even_if_it
         }
 
         let stream = rig.read().await;
-        assert_eq!(types(&rig)[3], to, "{stream}");
-        assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running, "{stream}");
+        assert_eq!(types(&rig)[REPLICA], manual_type, "{stream}");
+        assert_eq!(rig.world.with(|w| w.instance_state(REPLICA)), InstanceState::Running, "{stream}");
         assert_eq!(result_of(stream.state(), "esdb-4"), Some(NodeResult::RolledBack), "{stream}");
 
+        // A return to the old type is reported as a stop, and any other type as a change of type.
         let is_reported = stream.events().any(|event| match event {
-            Event::ForeignChangeSeen(change) if change.what == "instanceStopped" => to == OLD,
-            Event::ForeignChangeSeen(change) if change.what == "instanceType" => change.found == to,
+            Event::ForeignChangeSeen(change) if change.what == "instanceStopped" => manual_type == OLD,
+            Event::ForeignChangeSeen(change) if change.what == "instanceType" => change.found == manual_type,
             _ => false,
         });
         assert!(is_reported, "{stream}");
 
-        if !cancelled {
+        // The cancellation of the paused update keeps the type too.
+        if !cancels_at_once {
             rig.append(CancelRequested::default().into(), 2).await;
             rig.until_end(LIMIT).await;
         }
-        assert_eq!(types(&rig)[3], to, "{stream}");
+        assert_eq!(types(&rig)[REPLICA], manual_type, "{stream}");
 
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
@@ -231,7 +236,7 @@ async fn an_update_with_an_unresponsive_node_can_be_superseded() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_is_superseded_only_by_a_request_that_covers_its_nodes() {
-    for (nodes, rejected) in [(json!(["esdb-1"]), true), (json!(null), false)] {
+    for (nodes, is_rejected) in [(json!(["esdb-1"]), true), (json!(null), false)] {
         let rig = Rig::new(quick_world(84));
         rig.append(request(TARGET).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
@@ -243,7 +248,7 @@ async fn a_rollback_is_superseded_only_by_a_request_that_covers_its_nodes() {
 
         let next_stream = next.until_end(LIMIT).await;
         let stream = rig.until_end(LIMIT).await;
-        if rejected {
+        if is_rejected {
             let end = next_stream.expect_rejected();
             assert_eq!(end.reasons[0].code, "supersedesRollback", "{end:?}");
             assert!(end.reasons[0].remedy.contains(&format!("esdb-rollout cancel {}", rig.update)), "{end:?}");
@@ -276,10 +281,10 @@ async fn a_rollback_of_a_paused_update_starts_immediately_and_can_itself_be_paus
     rig.until("UpdatePaused", 2).await;
     tokio::time::sleep(Duration::from_secs(3600)).await;
 
-    let held = rig.read().await;
-    assert!(held.state().end.is_none(), "{held}");
-    let reported = held_by_a_person(rig.update, held.state()).and_then(|why| why.remedy);
-    assert_eq!(reported, Some(format!("to continue: `esdb-rollout resume {}`", rig.update)));
+    let paused = rig.read().await;
+    assert!(paused.state().end.is_none(), "{paused}");
+    let remedy = held_by_a_person(rig.update, paused.state()).and_then(|why| why.remedy);
+    assert_eq!(remedy, Some(format!("to continue: `esdb-rollout resume {}`", rig.update)));
 
     rig.append(ResumeRequested::default().into(), 5).await;
     let stream = rig.until_end(LIMIT).await;

@@ -21,6 +21,7 @@ const LIMIT: Duration = Duration::from_secs(3600);
 const OLD: &str = "m6i.large";
 const NEW: &str = "m6i.xlarge";
 
+/// Appends the request, with the option to reserve capacity.
 async fn submit(rig: &Rig, request: UpdateRequested) {
     let mut data = event_data(&request.into()).unwrap();
     Task::HoldCapacity.put(&mut data);
@@ -28,7 +29,7 @@ async fn submit(rig: &Rig, request: UpdateRequested) {
     rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
 }
 
-fn is_down(w: &World) -> bool {
+fn any_node_is_down(w: &World) -> bool {
     (0..w.node_count()).any(|n| w.instance_state(n) != InstanceState::Running)
 }
 
@@ -38,8 +39,9 @@ fn take_freed_capacity(rig: &Rig) -> tokio::task::JoinHandle<()> {
     tokio::spawn(async move {
         loop {
             world.with(|w| {
-                let is_down = is_down(w);
-                [OLD, NEW].iter().for_each(|t| w.sell_out(t, is_down));
+                let is_sold_out = any_node_is_down(w);
+                w.sell_out(OLD, is_sold_out);
+                w.sell_out(NEW, is_sold_out);
             });
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -50,7 +52,7 @@ fn take_freed_capacity(rig: &Rig) -> tokio::task::JoinHandle<()> {
 async fn a_node_starts_despite_a_capacity_shortage_and_no_reservation_is_left() {
     let rig = Rig::new(quick_world(401));
     let truth = rig.watch_truth();
-    let others = take_freed_capacity(&rig);
+    let other_customers = take_freed_capacity(&rig);
     submit(&rig, request(NEW)).await;
     let (worker, _stop) = rig.spawn(0);
 
@@ -64,21 +66,21 @@ async fn a_node_starts_despite_a_capacity_shortage_and_no_reservation_is_left() 
     assert!((12..=16).contains(&stream.count("CapacityRequested")), "{shown}");
     assert_eq!(stream.count("CapacityReleased"), 4, "{shown}");
     worker.abort();
-    others.abort();
+    other_customers.abort();
 }
 
 /// The control for the test above: without reservations, nodes start late or with their old type.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn without_a_reservation_the_same_shortage_keeps_a_node_down() {
     let rig = Rig::new(quick_world(401));
-    let others = take_freed_capacity(&rig);
+    let other_customers = take_freed_capacity(&rig);
     rig.append(request(NEW).into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
 
     rig.until("InstanceStartFailed", 4).await;
-    assert!(rig.world.with(|w| is_down(w)));
+    assert!(rig.world.with(|w| any_node_is_down(w)));
     worker.abort();
-    others.abort();
+    other_customers.abort();
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -135,30 +137,33 @@ async fn a_pending_reservation_is_awaited_and_a_failed_one_leads_to_the_fallback
     submit(&rig, UpdateRequested { fallback_types, nodes, ..request(NEW) }).await;
     let (worker, _stop) = rig.spawn(0);
 
-    while !rig.world.with(|w| is_down(w)) {
-        let pending = rig.world.with(|w| w.reservations()).into_iter().filter(|r| r.state == ReservationState::Pending);
-        assert!(pending.count() <= 1 && rig.world.with(|w| w.now()) < LIMIT, "{}", rig.read().await);
+    while !rig.world.with(|w| any_node_is_down(w)) {
+        let reservations = rig.world.with(|w| w.reservations());
+        let pending = reservations.iter().filter(|r| r.state == ReservationState::Pending).count();
+        assert!(pending <= 1, "{}", rig.read().await);
+        assert!(rig.world.with(|w| w.now()) < LIMIT, "{}", rig.read().await);
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
 
-    let held = rig.world.with(|w| [OLD, FALLBACK].map(|t| w.free_places(t, "eu-west-1b")));
+    let free_reservations = rig.world.with(|w| [OLD, FALLBACK].map(|t| w.free_places(t, "eu-west-1b")));
     let stream = rig.until_end(LIMIT).await;
     let shown = stream.lines();
-    assert_eq!(held, [2, 1], "the stopped node has freed the reservation that it used: {shown}");
+    assert_eq!(free_reservations, [2, 1], "the stopped node has freed the reservation that it used: {shown}");
     assert_eq!(stream.verdict(), "completed", "{shown}");
     assert!(shown.contains("is pending"), "{shown}");
-    assert_eq!(rig.world.with(|w| (w.instance_type(1).to_owned(), w.reservations())), (FALLBACK.into(), vec![]));
+    assert_eq!(rig.world.with(|w| w.instance_type(1).to_owned()), FALLBACK);
+    assert_eq!(rig.world.with(|w| w.reservations()), []);
     worker.abort();
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn reservations_that_fail_or_stay_pending_send_an_alert_and_none_is_left_after_a_cancel() {
-    for (pending_for, reason) in [(20, "it failed for lack of capacity"), (1000, "still pending after 10 min")] {
+    for (pending_seconds, reason) in [(20, "it failed for lack of capacity"), (1000, "still pending after 10 min")] {
         let rig = Rig::new(quick_world(406));
         let truth = rig.watch_truth();
         rig.world.with(|w| {
-            w.set_provisioning_time(Duration::from_secs(pending_for));
+            w.set_provisioning_time(Duration::from_secs(pending_seconds));
             w.sell_out(OLD, true);
         });
         submit(&rig, UpdateRequested { nodes: Some(vec!["esdb-2".into()]), ..request(NEW) }).await;
@@ -187,8 +192,8 @@ async fn a_reservation_that_is_lost_after_the_selection_delays_the_stop() {
 
     rig.until("NodeSelected", 1).await;
     rig.world.with(|w| {
-        let held = w.reservations().into_iter().find(|r| r.instance_type.as_str() == NEW).unwrap();
-        w.cancel_reservation(&held.id).unwrap();
+        let reservation = w.reservations().into_iter().find(|r| r.instance_type.as_str() == NEW).unwrap();
+        w.cancel_reservation(&reservation.id).unwrap();
         w.sell_out(NEW, true);
     });
     tokio::time::sleep(Duration::from_secs(120)).await;
@@ -209,23 +214,25 @@ async fn a_manually_resized_node_falls_back_to_its_current_type() {
         let (worker, _stop) = rig.spawn(0);
 
         rig.until("NodeUpdated", 1).await;
-        let n = rig.world.with(|w| (w.leader().unwrap() + 1) % 3);
-        let id = rig.world.with(|w| w.instance_of(n).clone());
+        let follower = rig.world.with(|w| (w.leader().unwrap() + 1) % 3);
+        let id = rig.world.with(|w| w.instance_of(follower).clone());
         rig.fleet.stop(&id).await.unwrap();
         rig.until("UpdatePaused", 1).await;
+
         rig.fleet.modify_type(&id, &MANUAL_TYPE.into()).await.unwrap();
         rig.fleet.start(&id).await.unwrap();
-        for resume in [2, 3] {
+
+        for event_id in [2, 3] {
             tokio::time::sleep(Duration::from_secs(60)).await;
-            rig.append(ResumeRequested::default().into(), resume).await;
+            rig.append(ResumeRequested::default().into(), event_id).await;
         }
 
         let stream = rig.until_end(LIMIT).await.assert_completed();
-        let types = stream.events().find_map(|event| match event {
+        let return_types = stream.events().find_map(|event| match event {
             Event::InstanceStopRequested(stop) if stop.instance == id => Some(stop.return_types.clone()),
             _ => None,
         });
-        assert_eq!(types, Some(vec![NEW.into(), MANUAL_TYPE.into()]), "{stream}");
+        assert_eq!(return_types, Some(vec![NEW.into(), MANUAL_TYPE.into()]), "{stream}");
         worker.abort();
     }
 }

@@ -14,6 +14,7 @@ use esdb_rollout_sim::model::Write;
 use esdb_rollout_worker::advance_checkpoint;
 use tokio::time::{sleep, timeout};
 
+/// The outline of a request that was cancelled before any worker took its lease.
 const WITHDRAWN: &str = "UpdateRequested\nCancelRequested\nUpdateCancelled\n";
 
 /// An event store that is unavailable whenever one of some event types is appended.
@@ -76,6 +77,7 @@ async fn no_lease_is_taken_on_an_update_that_was_cancelled_after_its_admission()
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_withdrawn_request_that_two_commands_find_ends_once() {
     let rig = Rig::new(quick_world(92));
+
     let stream = StreamName::from(CHECKPOINT_STREAM);
     let start = CheckpointMoved::from(rig.log.end_of_log().await.unwrap().unwrap());
     let checkpoint = encode_record(&stream, CHECKPOINT, &start, None, &rig.worker(0).writer, rig.clock.wall()).unwrap();
@@ -114,11 +116,13 @@ async fn a_worker_that_finds_an_empty_stream_writes_nothing_and_logs_how_to_rele
     let rig = Rig::new(quick_world(94));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (first, _stop) = rig.spawn(0);
+
     rig.until("UpdatePlanned", 1).await;
     first.abort();
 
     rig.delete(rig.update.stream().as_str(), Write::Delete).await;
     let _second = rig.spawn(1);
+
     for _ in 0..120 {
         sleep(Duration::from_secs(1)).await;
         let written = rig.log.read(&rig.update.stream(), Revision(0), 1).await.unwrap();
@@ -137,6 +141,7 @@ async fn an_update_stops_no_further_node_once_an_operator_has_released_its_clust
     let _worker = rig.spawn(0);
     rig.until("NodeUpdated", 1).await;
 
+    // An operator appends the release after the admission, which is the stream's only event.
     let cluster = ClusterName::from("prod");
     let admitted = Some(Revision(0));
     let release = AdmissionEvent::UpdateReleased(Admission { update: rig.update });

@@ -13,22 +13,26 @@ use esdb_rollout_views::plan::PlanView;
 use esdb_rollout_worker::preview;
 
 /// Answers the dry run of a type change with an error code.
-struct Answers(Arc<dyn Fleet>, &'static str);
+struct FailingDryRun {
+    inner: Arc<dyn Fleet>,
+    code: &'static str,
+}
 
-impl FleetWrapper for Answers {
+impl FleetWrapper for FailingDryRun {
     fn inner(&self) -> &dyn Fleet {
-        &*self.0
+        &*self.inner
     }
+
     async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
-        let message = "EC2's own words".into();
         let error = FleetError {
             call: IamAction::Modify.to_string(),
-            class: classify(self.1),
-            code: self.1.into(),
-            message,
+            class: classify(self.code),
+            code: self.code.into(),
+            message: "EC2's own words".into(),
             request_id: None,
         };
-        let mut inspection = self.0.inspect(instances).await;
+
+        let mut inspection = self.inner.inspect(instances).await;
         inspection.rights.insert(IamAction::Modify, Unanswered::from(error).into());
         inspection
     }
@@ -44,12 +48,16 @@ async fn an_error_is_quoted_and_only_a_denial_or_the_free_plan_refuses() {
     ] {
         let rig = Rig::new(quick_world(767));
         let request = request("m6i.xlarge");
-        let rig = Rig { fleet: Arc::new(Answers(rig.fleet.clone(), code)), ..rig.share() };
+        let rig = Rig { fleet: Arc::new(FailingDryRun { inner: rig.fleet.clone(), code }), ..rig.share() };
         let handle = rig.worker(0).clusters.values().next().unwrap().clone();
-        let found = preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment;
-        let plan = PlanView::of(&request, &found, vec![]);
+
+        let assessment = preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment;
+        let plan = PlanView::of(&request, &assessment, vec![]);
         let text = plan.to_string();
-        assert!(plan.verdict == verdict && text.contains(&format!("{code}: EC2's own words")), "{text}");
-        assert!(text.contains(advice) && text.contains("IAM") == (advice == "IAM"), "{text}");
+
+        assert_eq!(plan.verdict, verdict, "{text}");
+        assert!(text.contains(&format!("{code}: EC2's own words")), "{text}");
+        assert!(text.contains(advice), "{text}");
+        assert_eq!(text.contains("IAM"), advice == "IAM", "only a denial mentions IAM: {text}");
     }
 }

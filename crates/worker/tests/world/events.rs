@@ -49,12 +49,12 @@ fn files() -> BTreeMap<String, String> {
 }
 
 fn files_in(folder: &Path) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
+    let mut texts = BTreeMap::new();
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_file()) {
         let name = path.file_name().unwrap().to_str().unwrap().strip_suffix(".json").expect("a .json file").to_owned();
-        found.insert(name, fs::read_to_string(path).unwrap());
+        texts.insert(name, fs::read_to_string(path).unwrap());
     }
-    found
+    texts
 }
 
 fn type_of(file: &str) -> &str {
@@ -67,8 +67,8 @@ fn is_of_an_update(file: &str) -> bool {
 
 /// Returns the name and data of each fixture of an update stream event.
 fn update_files() -> Vec<(String, Value)> {
-    let own = files().into_iter().filter(|(file, _)| is_of_an_update(file));
-    own.map(|(file, text)| (file, serde_json::from_str(&text).unwrap())).collect()
+    let of_updates = files().into_iter().filter(|(file, _)| is_of_an_update(file));
+    of_updates.map(|(file, text)| (file, serde_json::from_str(&text).unwrap())).collect()
 }
 
 /// Pretty-prints with sorted keys and one trailing newline.
@@ -130,7 +130,7 @@ fn writer() -> Writer {
     Writer { worker: WorkerName::from("worker-a"), incarnation: Incarnation(Uuid::from_u128(3)) }
 }
 
-fn at() -> jiff::Timestamp {
+fn timestamp() -> jiff::Timestamp {
     "2026-01-10T22:00:00.123456Z".parse().unwrap()
 }
 
@@ -141,7 +141,7 @@ fn encoded(event: &Event) -> NewEvent {
         Kind::Fact => {
             let facts = std::slice::from_ref(event);
             let last = Some((Revision(6), Uuid::from_u128(5)));
-            encode_facts(UpdateId(Uuid::from_u128(1)), facts, last, &writer(), at()).unwrap().remove(0)
+            encode_facts(UpdateId(Uuid::from_u128(1)), facts, last, &writer(), timestamp()).unwrap().remove(0)
         }
     }
 }
@@ -163,9 +163,10 @@ fn files_decode_and_encode_back_to_the_byte() {
         let data: Value = serde_json::from_str(&text).unwrap();
         let event = event(type_of(&file), data, worker_metadata());
         assert_eq!(event.type_name(), type_of(&file));
-        let new = encoded(&event);
-        assert_eq!(new.event_type, type_of(&file));
-        assert_eq!(canonical(&new.data), text, "{file}");
+
+        let reencoded = encoded(&event);
+        assert_eq!(reencoded.event_type, type_of(&file));
+        assert_eq!(canonical(&reencoded.data), text, "{file}");
     }
 }
 
@@ -191,6 +192,7 @@ fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
         if let Some(spec) = spec {
             spec.put(&mut data);
         }
+
         assert_eq!(entry.type_name(), type_of(&file));
         assert_eq!(canonical(&data), text);
     }
@@ -199,14 +201,16 @@ fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
 #[test]
 fn full_fixtures_have_every_field_and_minimal_ones_only_required_fields() {
     let files: BTreeMap<String, Value> = update_files().into_iter().collect();
+
     for (file, data) in &files {
         let fields = data.as_object().unwrap();
         let type_name = type_of(file);
-        if type_name == file {
-            assert!(fields.values().all(|v| !v.is_null()), "{file} has a null field");
+        let is_full_fixture = type_name == file;
+        if is_full_fixture {
+            assert!(fields.values().all(|value| !value.is_null()), "{file} has a null field");
         } else {
             let full = files[type_name].as_object().unwrap();
-            assert!(fields.keys().all(|k| full.contains_key(k)), "{file} has a field that {type_name} lacks");
+            assert!(fields.keys().all(|key| full.contains_key(key)), "{file} has a field that {type_name} lacks");
         }
     }
 
@@ -214,14 +218,16 @@ fn full_fixtures_have_every_field_and_minimal_ones_only_required_fields() {
     for (type_name, full) in files.iter().filter(|(file, _)| !file.ends_with(".minimal")) {
         let minimal = files.get(&format!("{type_name}.minimal")).unwrap_or(full);
         for field in full.as_object().unwrap().keys() {
-            let needed = minimal.get(field).is_some_and(|v| !v.is_null()) && !DEFAULTED.contains(&(type_name, field));
+            let is_in_minimal = minimal.get(field).is_some_and(|value| !value.is_null());
+            let is_required = is_in_minimal && !DEFAULTED.contains(&(type_name, field));
+
             let mut without = full.clone();
             without.as_object_mut().unwrap().remove(field);
 
             match body(type_name, without, other_metadata()) {
-                Body::Event(_) => assert!(!needed, "{type_name} decodes without {field}"),
+                Body::Event(_) => assert!(!is_required, "{type_name} decodes without {field}"),
                 Body::Unreadable { type_name: named, problem } => {
-                    assert!(needed, "{type_name} does not decode without {field}: {problem}");
+                    assert!(is_required, "{type_name} does not decode without {field}: {problem}");
                     assert_eq!(&named, type_name);
                     assert!(problem.contains(&format!("missing field `{field}`")), "{type_name}, {field}: {problem}");
                 }
@@ -238,6 +244,7 @@ fn an_undecodable_fact_from_a_worker_is_newer_and_an_undecodable_command_is_unre
         let mut broken = full.as_object().unwrap().clone();
         // No field of any event type has this shape.
         broken.values_mut().for_each(|v| *v = json!({ "another": "shape" }));
+
         match (Event::kind_of(type_name).unwrap(), body(type_name, Value::Object(broken), worker_metadata())) {
             (Kind::Fact, Body::Newer { type_name: named }) => assert_eq!(&named, type_name),
             (Kind::Command, Body::Unreadable { type_name: named, .. }) => assert_eq!(&named, type_name),
@@ -250,9 +257,9 @@ fn an_undecodable_fact_from_a_worker_is_newer_and_an_undecodable_command_is_unre
 fn unknown_fields_are_ignored() {
     for (file, data) in update_files() {
         let known = event(type_of(&file), data.clone(), worker_metadata());
-        let mut more = data;
-        add_unknown(&mut more);
-        assert_eq!(event(type_of(&file), more, worker_metadata()), known, "{file}");
+        let mut extended = data;
+        add_unknown(&mut extended);
+        assert_eq!(event(type_of(&file), extended, worker_metadata()), known, "{file}");
     }
 }
 
@@ -272,6 +279,7 @@ fn add_unknown(value: &mut Value) {
 fn unknown_types_are_newer_if_a_worker_wrote_them_and_unreadable_otherwise() {
     for type_name in ["NodeTerminated", "updateRequested", "", HEARTBEAT, "UpdateAdmitted"] {
         assert_eq!(body(type_name, json!({}), worker_metadata()), Body::Newer { type_name: type_name.into() });
+
         match body(type_name, json!({}), other_metadata()) {
             Body::Unreadable { type_name: named, problem } => {
                 assert_eq!(named, type_name);
@@ -295,12 +303,13 @@ fn data_that_is_not_json_is_unreadable() {
 /// A request has a higher size limit than later commands. `by` and `why` do not count towards the limit.
 #[test]
 fn a_command_is_read_up_to_its_limit() {
-    for (revision, most) in [(0, 64 * 1024), (7, 4 * 1024)] {
-        for (bytes, is_read) in [(most, true), (most + 1, false)] {
+    for (revision, limit) in [(0, 64 * 1024), (7, 4 * 1024)] {
+        for (bytes, is_read) in [(limit, true), (limit + 1, false)] {
             // The key and the quotes account for four bytes.
-            let data = json!({ "no": "x".repeat(bytes - 4), "why": "x".repeat(most) });
+            let data = json!({ "no": "x".repeat(bytes - 4), "why": "x".repeat(limit) });
             let command =
                 StoredEvent { revision: Revision(revision), ..stored("PauseRequested", data, other_metadata()) };
+
             let read = decode(&command, Moment::default()).body;
             assert_eq!(matches!(read, Body::Event(_)), is_read, "{bytes} bytes at revision {revision}");
         }
@@ -315,6 +324,7 @@ fn by_and_why_of_a_command_may_be_in_its_metadata() {
         let data = event_data(&event(type_name, minimal, metadata.clone())).unwrap();
         assert_eq!(data["by"], json!("otto"), "{type_name}");
         assert_eq!(data["why"], json!("by metadata"), "{type_name}");
+
         let full: Value = serde_json::from_str(&files()[*type_name]).unwrap();
         let data = event_data(&event(type_name, full.clone(), metadata.clone())).unwrap();
         assert_eq!(data, full, "{type_name}: data takes precedence over metadata");
@@ -323,10 +333,11 @@ fn by_and_why_of_a_command_may_be_in_its_metadata() {
 
 #[test]
 fn the_timestamp_comes_from_worker_metadata_or_else_from_the_event_store() {
-    let at = |metadata| decode(&stored("PauseRequested", json!({}), metadata), Moment::default()).at.to_string();
-    assert_eq!(at(worker_metadata()), "2026-01-10T22:00:00.123Z");
-    assert_eq!(at(other_metadata()), "2026-01-10T22:00:01Z");
-    assert_eq!(at(Value::Null), "2026-01-10T22:00:01Z");
+    let timestamp_with =
+        |metadata| decode(&stored("PauseRequested", json!({}), metadata), Moment::default()).at.to_string();
+    assert_eq!(timestamp_with(worker_metadata()), "2026-01-10T22:00:00.123Z");
+    assert_eq!(timestamp_with(other_metadata()), "2026-01-10T22:00:01Z");
+    assert_eq!(timestamp_with(Value::Null), "2026-01-10T22:00:01Z");
 }
 
 #[test]
@@ -335,12 +346,17 @@ fn admission_events_decode_and_encode_back_to_the_byte() {
         let text = &files()[type_name];
         let data: Value = serde_json::from_str(text).unwrap();
         let event = decode_admission(&stored(type_name, data.clone(), worker_metadata())).expect("an admission event");
-        let new = encode_admission(&ClusterName::from("prod"), &event, Some(Revision(6)), &writer(), at()).unwrap();
-        assert_eq!(new.event_type, type_name);
-        assert_eq!(&canonical(&new.data), text);
-        let mut more = data;
-        add_unknown(&mut more);
-        assert_eq!(decode_admission(&stored(type_name, more, worker_metadata())), Some(event));
+
+        let reencoded =
+            encode_admission(&ClusterName::from("prod"), &event, Some(Revision(6)), &writer(), timestamp()).unwrap();
+        assert_eq!(reencoded.event_type, type_name);
+        assert_eq!(&canonical(&reencoded.data), text);
+
+        let mut extended = data;
+        add_unknown(&mut extended);
+        assert_eq!(decode_admission(&stored(type_name, extended, worker_metadata())), Some(event));
+
+        // Unlike an unknown field, a missing update id makes the event unreadable.
         assert_eq!(decode_admission(&stored(type_name, json!({}), worker_metadata())), None);
     }
 }
@@ -351,33 +367,41 @@ fn an_update_is_active_until_it_is_released_itself() {
     let facts =
         [("UpdateAdmitted", one), ("UpdateReleased", other), ("UpdateReleased", one), ("UpdateAdmitted", other)];
     let history = facts.map(|(event_type, update)| stored(event_type, json!({ "update": update }), worker_metadata()));
-    let active = |upto: usize| Admissions::fold(&history[..upto]).active;
-    assert_eq!([1, 2, 3, 4].map(active), [Some(one), Some(one), None, Some(other)]);
+
+    let active_after = |events: usize| Admissions::fold(&history[..events]).active;
+    assert_eq!(active_after(1), Some(one));
+    assert_eq!(active_after(2), Some(one));
+    assert_eq!(active_after(3), None);
+    assert_eq!(active_after(4), Some(other));
 }
 
 #[test]
 fn the_workers_own_records_decode_and_encode_back_to_the_byte() {
-    fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(stream: &StreamName, file: &str) {
+    fn assert_round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(stream: &StreamName, file: &str) {
         let text = &files()[file];
         let type_name = type_of(file);
         let record: T = serde_json::from_str(text).unwrap();
-        let new = encode_record(stream, type_name, &record, None, &writer(), at()).unwrap();
-        assert_eq!(new.event_type, type_name);
-        assert_eq!(&canonical(&new.data), text);
-        let mut more = new.data;
-        add_unknown(&mut more);
-        assert_eq!(serde_json::from_value::<T>(more).unwrap(), record);
+
+        let reencoded = encode_record(stream, type_name, &record, None, &writer(), timestamp()).unwrap();
+        assert_eq!(reencoded.event_type, type_name);
+        assert_eq!(&canonical(&reencoded.data), text);
+
+        let mut extended = reencoded.data;
+        add_unknown(&mut extended);
+        assert_eq!(serde_json::from_value::<T>(extended).unwrap(), record);
     }
-    check::<WorkerHeartbeat>(&WorkerName::from("worker-a").stream(), "WorkerHeartbeat");
-    check::<WorkerHeartbeat>(&WorkerName::from("worker-a").stream(), "WorkerHeartbeat.minimal");
-    check::<FailuresReviewed>(&StreamName::from(REVIEW_STREAM), REVIEWED);
-    check::<CheckpointMoved>(&StreamName::from(CHECKPOINT_STREAM), "CheckpointMoved");
+
+    assert_round_trip::<WorkerHeartbeat>(&WorkerName::from("worker-a").stream(), "WorkerHeartbeat");
+    assert_round_trip::<WorkerHeartbeat>(&WorkerName::from("worker-a").stream(), "WorkerHeartbeat.minimal");
+    assert_round_trip::<FailuresReviewed>(&StreamName::from(REVIEW_STREAM), REVIEWED);
+    assert_round_trip::<CheckpointMoved>(&StreamName::from(CHECKPOINT_STREAM), "CheckpointMoved");
 }
 
 #[test]
 fn metadata_and_ids_of_facts_are_frozen_too() {
     let fact = event("UpdateParked", serde_json::from_str(&files()["UpdateParked"]).unwrap(), worker_metadata());
-    let new = encoded(&fact);
+    let encoded_fact = encoded(&fact);
+
     let expected = json!({
         "$correlationId": "00000000-0000-0000-0000-000000000001",
         "$causationId": "00000000-0000-0000-0000-000000000005",
@@ -386,10 +410,10 @@ fn metadata_and_ids_of_facts_are_frozen_too() {
         "toolVersion": env!("CARGO_PKG_VERSION"),
         "at": "2026-01-10T22:00:00.123Z",
     });
-    assert_eq!(new.metadata, expected);
+    assert_eq!(encoded_fact.metadata, expected);
 
     // Computed independently, from the contract's definition.
-    assert_eq!(new.id.to_string(), "55452c7b-bbbb-5ca8-841e-53c7ec30bee7");
+    assert_eq!(encoded_fact.id.to_string(), "55452c7b-bbbb-5ca8-841e-53c7ec30bee7");
 }
 
 /// Covers every stored enumeration, in every spelling that was ever written.
@@ -401,6 +425,7 @@ fn enumerated_values_are_frozen() {
             assert_eq!(&serde_json::from_value::<T>(json!(word)).unwrap(), value);
         }
     }
+
     check(&[
         ("Ec2InstanceTypeUpdate", Strategy::Ec2InstanceTypeUpdate),
         ("Ec2InstanceRestart", Strategy::Ec2InstanceRestart),

@@ -11,6 +11,7 @@ use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::Clock;
 use esdb_rollout_core::update::event::*;
 use esdb_rollout_core::update::state::{End, State};
+use esdb_rollout_core::update::strategy::Strategy;
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use esdb_rollout_sim::world::World;
@@ -21,6 +22,7 @@ use uuid::Uuid;
 
 const LIMIT: Duration = Duration::from_secs(3 * 3600);
 const TARGET: &str = "m6i.xlarge";
+const REPLICA: usize = 3;
 
 fn seconds(s: u64) -> Duration {
     Duration::from_secs(s)
@@ -33,12 +35,13 @@ fn request_with(more: serde_json::Value) -> UpdateRequested {
 }
 
 /// Returns the update's current status text.
-async fn shown(rig: &Rig) -> String {
+async fn status_text(rig: &Rig) -> String {
     let stream = rig.read().await;
     let last = stream.recorded().last().unwrap().at;
     Progress::of(rig.update, stream.state(), stream.recorded(), last).to_string()
 }
 
+/// Waits until the update's state meets the condition, and returns that state.
 async fn until(rig: &Rig, what: &str, condition: impl Fn(&State) -> bool) -> State {
     for _ in 0..20_000 {
         let stream = rig.read().await;
@@ -50,7 +53,7 @@ async fn until(rig: &Rig, what: &str, condition: impl Fn(&State) -> bool) -> Sta
     panic!("timed out waiting for {what}\n{}", rig.read().await);
 }
 
-async fn parked(rig: &Rig) -> UpdateParked {
+async fn until_parked(rig: &Rig) -> UpdateParked {
     until(rig, "the update to park", |state| state.parked.is_some()).await.parked.unwrap()
 }
 
@@ -66,7 +69,7 @@ fn voters(rig: &Rig) -> (usize, [usize; 2]) {
 }
 
 /// Returns the time of the first fact of this type.
-fn at(stream: &Snapshot, event_type: &str) -> jiff::Timestamp {
+fn time_of(stream: &Snapshot, event_type: &str) -> jiff::Timestamp {
     *stream.times_of(event_type).first().unwrap_or_else(|| panic!("no {event_type}\n{stream}"))
 }
 
@@ -75,39 +78,46 @@ fn at(stream: &Snapshot, event_type: &str) -> jiff::Timestamp {
 async fn no_voter_is_stopped_while_another_one_keeps_restarting() {
     let rig = Rig::new(quick_world(90));
     let truth = rig.watch_truth();
-    let (_, [to_do, restarts]) = voters(&rig);
-    rig.append(request_with(json!({ "nodes": [name(to_do)] })).into(), 1).await;
+    let (_, [to_update, restarting]) = voters(&rig);
+    rig.append(request_with(json!({ "nodes": [name(to_update)] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
 
     rig.until("UpdatePlanned", 1).await;
+
     // An update that is blocked for an hour parks, whatever the cause.
     for _ in 0..20 {
         assert!(rig.read().await.state().parked.is_none(), "{}", rig.read().await);
-        rig.world.with(|w| w.kill(restarts));
+        rig.world.with(|w| w.kill(restarting));
         tokio::time::sleep(seconds(180)).await;
     }
 
-    let parked = parked(&rig).await;
-    assert!(parked.found.contains("1 h") && parked.found.contains(&name(restarts)), "{parked:?}");
+    let parked = until_parked(&rig).await;
+    assert!(parked.found.contains("1 h"), "{parked:?}");
+    assert!(parked.found.contains(&name(restarting)), "{parked:?}");
 
     let so_far = rig.read().await.lines();
-    assert!(so_far.contains("voterRestarted") && !so_far.contains("InstanceStopRequested"), "{so_far}");
+    assert!(so_far.contains("voterRestarted"), "{so_far}");
+    assert!(!so_far.contains("InstanceStopRequested"), "{so_far}");
+
     // The voter now stays up, and the update continues automatically.
     rig.until_end(LIMIT).await.assert_completed();
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
 }
 
 /// Nodes that report no process information, as behind a proxy that blocks `/stats`.
-struct Hidden;
+struct HiddenProcesses;
 
 #[async_trait]
-impl Tap for Hidden {
+impl Tap for HiddenProcesses {
     async fn before(&self, _: Kind, _: &str) -> usize {
         0
     }
+
     async fn after(&self, _: usize) {}
+
     fn hides_processes(&self) -> bool {
         true
     }
@@ -117,20 +127,22 @@ impl Tap for Hidden {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_that_takes_over_waits_for_a_voter_that_restarted_as_well() {
     let rig = Rig::new(quick_world(91));
-    let (_, [to_do, restarts]) = voters(&rig);
-    rig.append(request_with(json!({ "nodes": [name(to_do)] })).into(), 1).await;
+    let (_, [to_update, restarting]) = voters(&rig);
+    rig.append(request_with(json!({ "nodes": [name(to_update)] })).into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
 
     rig.until("UpdatePlanned", 1).await;
-    rig.world.with(|w| w.kill(restarts));
+    rig.world.with(|w| w.kill(restarting));
     let killed = rig.clock.wall();
     until(&rig, "voterRestarted", |s| s.delayed.as_ref().is_some_and(|d| d.reason == "voterRestarted")).await;
+
     tokio::time::sleep(seconds(30)).await;
     worker.abort();
     let (worker, stop) = rig.spawn(1);
 
+    // The wait lasts five minutes from the restart, not from the takeover.
     let stream = rig.until_end(LIMIT).await;
-    let waited = at(&stream, "InstanceStopRequested").duration_since(killed).as_secs();
+    let waited = time_of(&stream, "InstanceStopRequested").duration_since(killed).as_secs();
     assert!((300..310).contains(&waited), "{waited} s\n{stream}");
 
     stop.send(Stop::AtSafePoint).unwrap();
@@ -140,25 +152,29 @@ async fn a_worker_that_takes_over_waits_for_a_voter_that_restarted_as_well() {
 /// No worker observed the restart, but nodes report the start time of their process.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_restart_before_the_update_causes_a_wait_for_a_voter_but_not_for_a_replica() {
-    for (seed, hidden, of_a_voter, wanted) in
-        [(94, false, true, 300..310), (95, false, false, 60..80), (96, true, true, 60..80)]
-    {
+    // The seed, whether the nodes hide their start time, whether a voter restarts (or else the replica), and the
+    // seconds from that restart to the first stop. The request is made after 60 s.
+    let rows = [(94, false, true, 300..310), (95, false, false, 60..80), (96, true, true, 60..80)];
+
+    for (seed, is_hidden, is_voter, expected_wait) in rows {
         let rig = Rig::new(quick_world(seed));
-        let rig = if hidden { tapped(&rig, Arc::new(Hidden)) } else { rig };
+        let rig = if is_hidden { tapped(&rig, Arc::new(HiddenProcesses)) } else { rig };
         let truth = rig.watch_truth();
-        let (_, [to_do, other]) = voters(&rig);
-        let restarts = if of_a_voter { other } else { 3 };
+        let (_, [to_update, other]) = voters(&rig);
+        let restarting = if is_voter { other } else { REPLICA };
+
         tokio::time::sleep(seconds(600)).await;
-        rig.world.with(|w| w.kill(restarts));
+        rig.world.with(|w| w.kill(restarting));
         let killed = rig.clock.wall();
         tokio::time::sleep(seconds(60)).await;
 
-        let stream = rig.run_to_end(request_with(json!({ "nodes": [name(to_do)] })), LIMIT).await;
+        let stream = rig.run_to_end(request_with(json!({ "nodes": [name(to_update)] })), LIMIT).await;
         let shown = stream.lines();
-        let waited = at(&stream, "InstanceStopRequested").duration_since(killed).as_secs();
-        assert!(wanted.contains(&waited), "{waited} s\n{shown}");
-        let text = format!("voter {} restarted 6", name(restarts));
-        assert_eq!(shown.contains(&text), of_a_voter && !hidden, "{shown}");
+        let waited = time_of(&stream, "InstanceStopRequested").duration_since(killed).as_secs();
+        assert!(expected_wait.contains(&waited), "{waited} s\n{shown}");
+
+        let delay_detail = format!("voter {} restarted 6", name(restarting));
+        assert_eq!(shown.contains(&delay_detail), is_voter && !is_hidden, "{shown}");
         assert_eq!(stream.verdict(), "completed", "the update continues automatically\n{shown}");
         truth.check();
     }
@@ -175,8 +191,11 @@ async fn a_voter_that_an_earlier_update_restarted_causes_no_wait() {
     rig.run_to_end(request_with(json!({ "nodes": [name(first)] })), LIMIT).await;
     let rig = Rig { update: UpdateId(Uuid::from_u128(0xabc1_0000)), ..rig };
     let stream = rig.run_to_end_as(1, request_with(json!({ "nodes": [name(second)] })), LIMIT).await;
-    let waited = at(&stream, "InstanceStopRequested").duration_since(at(&stream, "UpdateRequested")).as_secs();
-    assert!(waited < 30 && matches!(stream.state().end, Some(End::Completed(_))), "{waited} s\n{stream}");
+
+    let waited =
+        time_of(&stream, "InstanceStopRequested").duration_since(time_of(&stream, "UpdateRequested")).as_secs();
+    assert!(waited < 30, "{waited} s\n{stream}");
+    assert!(matches!(stream.state().end, Some(End::Completed(_))), "{waited} s\n{stream}");
 }
 
 /// The restarts were caused by the rollback, so they do not change the order.
@@ -191,6 +210,7 @@ async fn after_a_rollback_nodes_are_updated_in_the_planned_order() {
     rig.until("NodeUpdated", 1).await;
     rig.append(RollbackRequested::default().into(), 2).await;
     rig.until_end(LIMIT).await;
+
     let next = Rig { update: UpdateId(Uuid::from_u128(0xabc1_0001)), ..rig.share() };
     next.append(request("m6i.xlarge").into(), 3).await;
 
@@ -209,16 +229,16 @@ async fn after_a_rollback_nodes_are_updated_in_the_planned_order() {
 async fn a_pending_voter_that_restarted_is_updated_first() {
     let rig = Rig::new(quick_world(92));
     let truth = rig.watch_truth();
-    let (_, [_, restarts]) = voters(&rig);
+    let (_, [_, restarting]) = voters(&rig);
     rig.append(request_with(json!({ "nodes": ["esdb-1", "esdb-2", "esdb-3"] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
 
     rig.until("UpdatePlanned", 1).await;
-    rig.world.with(|w| w.kill(restarts));
+    rig.world.with(|w| w.kill(restarting));
 
     let stream = rig.until_end(LIMIT).await;
     let shown = stream.lines();
-    assert_eq!(stream.state().order[0].as_str(), name(restarts), "{shown}");
+    assert_eq!(stream.state().order[0].as_str(), name(restarting), "{shown}");
     assert!(!shown.contains("voterRestarted"), "the update's own restart supersedes the earlier one\n{shown}");
 
     stop.send(Stop::AtSafePoint).unwrap();
@@ -226,6 +246,7 @@ async fn a_pending_voter_that_restarted_is_updated_first() {
     truth.check();
 }
 
+/// Returns the kind of each external change that the update recorded.
 fn external_changes(stream: &Snapshot) -> Vec<String> {
     let changes = stream.events().filter_map(|event| match event {
         Event::ForeignChangeSeen(change) => Some(change.what.clone()),
@@ -244,40 +265,42 @@ async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
     // Each row gives the request, the nodes on which a version is installed, that version, and the number of pauses.
     let rows = [
         ("an upgrade that waits for the next start of each node", json!({}), all, newer, 1),
-        ("a patch on a single node", json!({}), &all[3..], "26.0.3.1", 0),
+        ("a patch on a single node", json!({}), &all[REPLICA..], "26.0.3.1", 0),
         ("a restart that activates an upgrade", restart.clone(), all, newer, 0),
-        ("a restart that activates an older version", restart, &all[3..], older, 1),
+        ("a restart that activates an older version", restart, &all[REPLICA..], older, 1),
     ];
 
-    for (what, request, nodes, version, asked) in rows {
+    for (what, request, nodes, version, pauses) in rows {
         let rig = Rig::new(quick_world(93));
         rig.world.with(|w| nodes.iter().for_each(|n| w.install(*n, version)));
         let mut request = request_with(request);
-        if request.strategy != esdb_rollout_core::update::strategy::Strategy::default() {
+        if request.strategy != Strategy::default() {
             request.target_instance_type = None;
         }
 
         rig.append(request.into(), 1).await;
         let (worker, stop) = rig.spawn(0);
-        for n in 0..asked {
+
+        for n in 0..pauses {
             rig.until("UpdatePaused", n + 1).await;
-            let text = shown(&rig).await;
-            assert!(text.contains("esdb-4 rejoined with server version") && text.contains(version), "{what}\n{text}");
+            let text = status_text(&rig).await;
+            assert!(text.contains("esdb-4 rejoined with server version"), "{what}\n{text}");
+            assert!(text.contains(version), "{what}\n{text}");
             assert!(text.contains(&format!("esdb-rollout resume {}", rig.update)), "{what}\n{text}");
             rig.append(ResumeRequested::default().into(), 2 + n as u128).await;
         }
 
         let stream = rig.until_end(LIMIT).await;
         assert_eq!(stream.verdict(), "completed", "{what}\n{stream}");
-        assert_eq!(stream.count("UpdatePaused"), asked, "{what}\n{stream}");
+        assert_eq!(stream.count("UpdatePaused"), pauses, "{what}\n{stream}");
 
-        let is_reported = nodes.len() > 1 || asked > 0;
-        assert_eq!(external_changes(&stream).len(), if is_reported { nodes.len() } else { 0 }, "{what}\n{stream}");
-        assert_eq!(
-            shown(&rig).await.contains(&format!("server {version}, was 26.0.3")),
-            is_reported,
-            "{what}\n{stream}"
-        );
+        // Only the patch on a single node goes unreported.
+        let is_reported = nodes.len() > 1 || pauses > 0;
+        let expected_changes = if is_reported { nodes.len() } else { 0 };
+        assert_eq!(external_changes(&stream).len(), expected_changes, "{what}\n{stream}");
+
+        let shows_version = status_text(&rig).await.contains(&format!("server {version}, was 26.0.3"));
+        assert_eq!(shows_version, is_reported, "{what}\n{stream}");
 
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
@@ -296,14 +319,17 @@ async fn runtime_settings_that_a_restart_lost_are_reported() {
     });
 
     let stream = rig.run_to_end(request_with(json!({})), LIMIT).await;
-    let shown = format!("{}\n{}", shown(&rig).await, stream.lines());
+    let shown = format!("{}\n{}", status_text(&rig).await, stream.lines());
     assert_eq!(stream.verdict(), "completed", "{shown}");
+
     let left_in = |n: usize| stream.state().left_in(&name(n).as_str().into()).unwrap_or_default();
     assert_eq!(left_in(follower), "priority 0, was 3 (POST /admin/node/priority/3 sets it)", "{shown}");
 
     let of_the_leader = "priority 0, was 5 (POST /admin/node/priority/5 sets it), projections stopped: orders";
     assert_eq!(left_in(leader), of_the_leader, "{shown}");
     assert!(shown.contains(of_the_leader), "{shown}");
+
+    // Two priorities and the stopped projection.
     assert_eq!(external_changes(&stream).len(), 3, "{shown}");
 }
 
@@ -327,27 +353,29 @@ impl Clock for AdjustableClock {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_resume_after_weeks_repeats_the_preflight_checks() {
     const HOUR: u64 = 3600;
+
     /// Injects the fault (`true`) or removes it (`false`).
     type Change = fn(&mut World, bool);
 
-    let event: Change = |w, is_there| {
-        let begins = Some("2026-01-16T00:00:00Z".parse().unwrap());
-        let event = ScheduledEvent { code: "instance-stop".into(), description: String::new(), not_before: begins };
-        w.facts_mut().instances[1].events = if is_there { vec![event] } else { vec![] };
+    let scheduled_stop: Change = |w, is_scheduled| {
+        let not_before = Some("2026-01-16T00:00:00Z".parse().unwrap());
+        let event = ScheduledEvent { code: "instance-stop".into(), description: String::new(), not_before };
+        w.facts_mut().instances[1].events = if is_scheduled { vec![event] } else { vec![] };
     };
     let nothing: Change = |_, _| {};
-    let offering: Change = |w, is_gone| {
-        let zones = if is_gone { w.zones().into_iter().skip(1).collect() } else { Vec::new() };
+    let type_withdrawn: Change = |w, is_withdrawn| {
+        let zones = if is_withdrawn { w.zones().into_iter().skip(1).collect() } else { Vec::new() };
         w.facts_mut().not_offered = zones.into_iter().map(|zone| (TARGET.into(), zone)).collect();
     };
 
+    // The seconds for which the update is paused, what changes meanwhile, and the code with which it then parks.
     let rows = [
-        (14 * 24 * HOUR, event, Some("scheduledEvent")),
-        (14 * 24 * HOUR, offering, Some("typeNotOffered")),
+        (14 * 24 * HOUR, scheduled_stop, Some("scheduledEvent")),
+        (14 * 24 * HOUR, type_withdrawn, Some("typeNotOffered")),
         (2 * HOUR, nothing, None),
     ];
 
-    for (later, change, code) in rows {
+    for (paused_seconds, change, code) in rows {
         let mut rig = Rig::new(quick_world(95));
         let wall_clock = Arc::new(AdjustableClock { inner: rig.clock.clone(), ahead: Mutex::default() });
         rig.clock = wall_clock.clone();
@@ -360,14 +388,16 @@ async fn a_resume_after_weeks_repeats_the_preflight_checks() {
 
         // Let the current node finish first.
         tokio::time::sleep(seconds(120)).await;
-        *wall_clock.ahead.lock().unwrap() = seconds(later);
+        *wall_clock.ahead.lock().unwrap() = seconds(paused_seconds);
         rig.world.with(|w| change(w, true));
 
         let stops = rig.read().await.count("InstanceStopRequested");
         rig.append(ResumeRequested::default().into(), 3).await;
         if let Some(code) = code {
-            let parked = parked(&rig).await;
+            let parked = until_parked(&rig).await;
             assert_eq!(parked.code, code, "{parked:?}");
+
+            // No node is stopped until the fault is removed.
             tokio::time::sleep(seconds(600)).await;
             let so_far = rig.read().await;
             assert_eq!(so_far.count("InstanceStopRequested"), stops, "{so_far}");
@@ -392,31 +422,36 @@ async fn an_updated_node_that_an_operator_stops_is_reported_until_it_runs_again(
         rig.append(request_with(json!({ "dwellSeconds": 60 })).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
 
+        // An operator stops the first updated voter while the update dwells.
         let state = until(&rig, "the first voter", |s| s.results.len() == 2 && s.in_hand.is_none()).await;
-        let done = state.order[1].clone();
-        let n = rig.world.with(|w| w.config().names.iter().position(|n| *n == done.as_str())).unwrap();
+        let updated = state.order[1].clone();
+        let n = rig.world.with(|w| w.config().names.iter().position(|name| *name == updated.as_str())).unwrap();
         let id = rig.world.with(|w| w.instance_of(n).clone());
         rig.world.with(|w| w.stop_instances(std::slice::from_ref(&id)).unwrap());
+
+        // The status names the node and the command that starts it.
         rig.until("UpdatePaused", 1).await;
-        until(&rig, "a delay for the node", |s| s.delayed.as_ref().is_some_and(|d| d.node.as_ref() == Some(&done)))
+        until(&rig, "a delay for the node", |s| s.delayed.as_ref().is_some_and(|d| d.node.as_ref() == Some(&updated)))
             .await;
-        let text = shown(&rig).await;
-        assert!(text.contains(&format!("NOT RUNNING: {done}")), "{text}");
+        let text = status_text(&rig).await;
+        assert!(text.contains(&format!("NOT RUNNING: {updated}")), "{text}");
         assert!(text.contains(&format!("aws ec2 start-instances --region eu-west-1 --instance-ids {id}")), "{text}");
 
         let start = || rig.world.with(|w| w.start_instances(std::slice::from_ref(&id)).unwrap());
         if starts_it_first {
             start();
             until(&rig, "the delay to clear", |s| s.delayed.as_ref().is_some_and(|d| d.node.is_none())).await;
-            assert!(!shown(&rig).await.contains("NOT RUNNING"), "{}", shown(&rig).await);
+            assert!(!status_text(&rig).await.contains("NOT RUNNING"), "{}", status_text(&rig).await);
         }
 
+        // A resume while the instance is still stopped parks the update.
         rig.append(ResumeRequested::default().into(), 2).await;
         if !starts_it_first {
-            let parked = parked(&rig).await;
-            assert!(parked.code == "otherInstanceOff" && parked.remedy.contains(id.as_str()), "{parked:?}");
-            let text = shown(&rig).await;
-            assert!(text.contains(&format!("NOT RUNNING: {done}")), "{text}");
+            let parked = until_parked(&rig).await;
+            assert_eq!(parked.code, "otherInstanceOff", "{parked:?}");
+            assert!(parked.remedy.contains(id.as_str()), "{parked:?}");
+            let text = status_text(&rig).await;
+            assert!(text.contains(&format!("NOT RUNNING: {updated}")), "{text}");
             start();
         }
 

@@ -21,6 +21,8 @@ use tokio::time::Instant;
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(3600);
+
+/// The fencing tag of another update: its id, and the revision of its intent.
 const OTHER_TAG: &str = "11111111-2222-4333-8444-555555555555@8";
 
 /// The injected outcome of one call that writes or removes a tag.
@@ -38,41 +40,56 @@ enum CallOutcome {
 const LATE: Duration = Duration::from_millis(9_900);
 const TAG_HIDDEN_FOR: Duration = Duration::from_secs(10);
 
+/// The injected outcomes of the first calls of one EC2 action. Later calls are passed on.
+struct InjectedCalls {
+    action: &'static str,
+    outcomes: Vec<CallOutcome>,
+    made: AtomicUsize,
+}
+
+impl InjectedCalls {
+    fn new(action: &'static str, outcomes: &[CallOutcome]) -> Self {
+        Self { action, outcomes: outcomes.to_vec(), made: AtomicUsize::new(0) }
+    }
+
+    /// Counts a call, and returns its injected outcome.
+    fn next_outcome(&self) -> Option<&CallOutcome> {
+        self.outcomes.get(self.made.fetch_add(1, Ordering::SeqCst))
+    }
+}
+
 /// An EC2 with injected outcomes for the first calls that write a tag, and the first that remove one.
 struct FaultyTags {
     inner: Arc<dyn Fleet>,
-    tags: Vec<CallOutcome>,
-    untags: Vec<CallOutcome>,
-    made: [AtomicUsize; 2],
+    tags: InjectedCalls,
+    untags: InjectedCalls,
     /// `DescribeInstances` omits the tag until this time.
-    denied: Mutex<Option<Instant>>,
+    hidden_until: Mutex<Option<Instant>>,
 }
 
 impl FaultyTags {
     async fn call(
         &self,
-        name: &str,
-        which: usize,
-        done: impl Future<Output = Result<Done, FleetError>>,
+        injected: &InjectedCalls,
+        real_call: impl Future<Output = Result<Done, FleetError>>,
     ) -> Result<Done, FleetError> {
-        let outcomes = [&self.tags, &self.untags][which];
-        match outcomes.get(self.made[which].fetch_add(1, Ordering::SeqCst)) {
-            None => done.await,
+        match injected.next_outcome() {
+            None => real_call.await,
             Some(CallOutcome::Refused(code)) => Err(FleetError {
-                call: name.into(),
+                call: injected.action.into(),
                 class: classify(code),
                 code: (*code).into(),
                 message: "injected by the test".into(),
                 request_id: None,
             }),
             Some(CallOutcome::ResponseLost) => {
-                done.await?;
+                real_call.await?;
                 std::future::pending().await
             }
             Some(CallOutcome::DoneLate) => {
                 tokio::time::sleep(LATE).await;
-                *self.denied.lock().unwrap() = Some(Instant::now() + TAG_HIDDEN_FOR);
-                done.await?;
+                *self.hidden_until.lock().unwrap() = Some(Instant::now() + TAG_HIDDEN_FOR);
+                real_call.await?;
                 std::future::pending().await
             }
             Some(CallOutcome::RequestLost) => std::future::pending().await,
@@ -84,26 +101,31 @@ impl FleetWrapper for FaultyTags {
     fn inner(&self) -> &dyn Fleet {
         &*self.inner
     }
+
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
         let mut described = self.inner.describe(ids).await?;
-        if self.denied.lock().unwrap().is_some_and(|until| Instant::now() < until) {
+        if self.hidden_until.lock().unwrap().is_some_and(|until| Instant::now() < until) {
             described.iter_mut().for_each(|i| drop(i.details.tags.remove(FENCE_TAG)));
         }
         Ok(described)
     }
+
     async fn tag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
-        self.call("CreateTags", 0, self.inner.tag(id, value)).await
+        self.call(&self.tags, self.inner.tag(id, value)).await
     }
+
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
-        self.call("DeleteTags", 1, self.inner.untag(id, value)).await
+        self.call(&self.untags, self.inner.untag(id, value)).await
     }
 }
 
 fn with_faults(rig: &Rig, tags: &[CallOutcome], untags: &[CallOutcome]) -> Rig {
-    let inner = rig.fleet.clone();
-    let tags = tags.to_vec();
-    let untags = untags.to_vec();
-    let fleet = Arc::new(FaultyTags { inner, tags, untags, made: Default::default(), denied: Default::default() });
+    let fleet = Arc::new(FaultyTags {
+        inner: rig.fleet.clone(),
+        tags: InjectedCalls::new("CreateTags", tags),
+        untags: InjectedCalls::new("DeleteTags", untags),
+        hidden_until: Mutex::default(),
+    });
     Rig { fleet, ..rig.share() }
 }
 
@@ -136,30 +158,30 @@ fn tags(world: &SimWorld) -> Vec<Option<String>> {
 /// The violations found, and the tag values observed.
 #[derive(Debug, Default)]
 struct Seen {
-    wrong: Vec<String>,
+    violations: Vec<String>,
     values: Vec<String>,
 }
 
 impl Seen {
     fn check_tags(&mut self, world: &SimWorld, update: UpdateId) {
-        let ours: Vec<(usize, String)> = (0..4).filter_map(|n| Some((n, tag_of(world, n)?))).collect();
-        for (_, value) in &ours {
+        let tagged_nodes: Vec<(usize, String)> = (0..4).filter_map(|n| Some((n, tag_of(world, n)?))).collect();
+        for (_, value) in &tagged_nodes {
             if !value.starts_with(&format!("{update}@")) {
-                self.wrong.push(format!("another update's tag: {value}"));
+                self.violations.push(format!("another update's tag: {value}"));
             }
             if !self.values.contains(value) {
                 self.values.push(value.clone());
             }
         }
 
-        if ours.len() > 1 {
-            self.wrong.push(format!("several instances are tagged: {ours:?}"));
+        if tagged_nodes.len() > 1 {
+            self.violations.push(format!("several instances are tagged: {tagged_nodes:?}"));
         }
 
         for n in 0..4 {
-            let off = world.with(|w| w.instance_state(n)) != InstanceState::Running;
-            if off && !ours.iter().any(|(tagged, _)| *tagged == n) {
-                self.wrong.push(format!("node {n} is not running and has no tag"));
+            let is_down = world.with(|w| w.instance_state(n)) != InstanceState::Running;
+            if is_down && !tagged_nodes.iter().any(|(tagged, _)| *tagged == n) {
+                self.violations.push(format!("node {n} is not running and has no tag"));
             }
         }
     }
@@ -168,23 +190,24 @@ impl Seen {
 /// Polls the simulated world for two invariants: every instance that is not running has this update's tag, and at most
 /// one instance has a tag.
 fn watch_tags(world: &SimWorld, update: UpdateId) -> Arc<Mutex<Seen>> {
-    let found: Arc<Mutex<Seen>> = Arc::default();
+    let seen: Arc<Mutex<Seen>> = Arc::default();
     let world = world.clone();
-    let sink = found.clone();
+    let sink = seen.clone();
     tokio::spawn(async move {
         loop {
             sink.lock().unwrap().check_tags(&world, update);
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     });
-    found
+    seen
 }
 
-fn data_of(r: &Recorded) -> Value {
-    let Body::Event(event) = &r.body else { panic!("{r:?}") };
+fn data_of(recorded: &Recorded) -> Value {
+    let Body::Event(event) = &recorded.body else { panic!("{recorded:?}") };
     esdb_rollout_core::codec::event_data(event).unwrap()
 }
 
+/// Returns how the update ended, with the code of a failure or rejection.
 fn verdict(stream: &Snapshot) -> String {
     match &stream.state().end {
         Some(End::Completed(_)) => "completed".into(),
@@ -204,22 +227,24 @@ async fn the_current_node_is_tagged_with_the_revision_of_its_intent() {
     let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
     assert_eq!(verdict(&stream), "completed", "{stream}");
     assert_eq!(truth.check(), vec![1, 1, 1, 1], "{stream}");
-    let Seen { wrong, values } = &*seen.lock().unwrap();
-    assert!(wrong.is_empty(), "{wrong:?}\n{stream}");
+
+    let Seen { violations, values } = &*seen.lock().unwrap();
+    assert!(violations.is_empty(), "{violations:?}\n{stream}");
     assert_eq!(tags(&rig.world), [None, None, None, None]);
 
-    let asked: Vec<String> = stream
+    // The values that EC2 had, and those in the history, name the revision of each intent to tag.
+    let intended: Vec<String> = stream
         .of_type("TagRequested")
         .into_iter()
         .filter(|r| data_of(r).get("remove").is_none())
         .map(|r| format!("{}@{} of prod", rig.update, r.revision))
         .collect();
     assert_eq!(values.len(), 4, "{stream}");
-    assert_eq!(values, &asked, "{stream}");
+    assert_eq!(values, &intended, "{stream}");
 
-    let of_facts: Vec<String> =
+    let recorded: Vec<String> =
         stream.of_type("Tagged").into_iter().map(|r| data_of(r)["value"].as_str().unwrap().to_owned()).collect();
-    assert_eq!(of_facts, asked, "{stream}");
+    assert_eq!(recorded, intended, "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -258,30 +283,30 @@ const ROWS: &[Row] = &[
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn failed_tag_calls_never_keep_a_node_down_or_an_update_from_ending() {
-    for (tag, untag, wanted, stops, left) in ROWS {
+    for (tag, untag, expected, stops, tags_left) in ROWS {
         let rig = Rig::new(quick_world(23));
         let truth = rig.watch_truth();
+
         let stream = with_faults(&rig, tag, untag).run_to_end(request("m6i.xlarge"), LIMIT).await;
         let shown = format!("{tag:?} {untag:?}\n{stream}");
-        assert_eq!(verdict(&stream).as_str(), *wanted, "{shown}");
+        assert_eq!(verdict(&stream).as_str(), *expected, "{shown}");
         assert_eq!(truth.check(), vec![*stops; 4], "{shown}");
         let remaining: Vec<String> = tags(&rig.world).into_iter().flatten().collect();
-        assert_eq!(remaining.len(), *left, "{remaining:?} {shown}");
+        assert_eq!(remaining.len(), *tags_left, "{remaining:?} {shown}");
 
+        // Each tag that is left behind has an `Untagged` with an error code.
         let untagged = stream.of_type("Untagged").into_iter().map(data_of);
         let reported: Vec<String> =
             untagged.filter(|d| d.get("code").is_some()).map(|d| d["value"].as_str().unwrap().to_owned()).collect();
-        assert!(
-            remaining.iter().all(|value| reported.contains(value)) && reported.len() == *left,
-            "{reported:?} {shown}"
-        );
+        assert!(remaining.iter().all(|value| reported.contains(value)), "{reported:?} {shown}");
+        assert_eq!(reported.len(), *tags_left, "{reported:?} {shown}");
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn another_updates_tag_blocks_the_update_until_a_timeout_and_is_never_modified() {
-    for (removed, wanted) in [(true, "completed"), (false, "failed fencedByAnother")] {
+    for (is_removed, expected) in [(true, "completed"), (false, "failed fencedByAnother")] {
         let rig = Rig::new(quick_world(24));
         let truth = rig.watch_truth();
         rig.append(request("m6i.xlarge").into(), 1).await;
@@ -291,45 +316,47 @@ async fn another_updates_tag_blocks_the_update_until_a_timeout_and_is_never_modi
         // The tag is not on the next node. A tag on any member shows that another update is active on the cluster.
         let leader = rig.world.with(|w| w.leader().unwrap());
         set_tag(&rig.world, leader, Some(OTHER_TAG));
-        let before = rig.read().await.count("InstanceStopRequested");
+        let stops_before = rig.read().await.count("InstanceStopRequested");
         rig.until("StepDelayed", 1).await;
         tokio::time::sleep(Duration::from_secs(600)).await;
 
         let stream = rig.read().await;
-        assert_eq!(stream.count("InstanceStopRequested"), before, "{stream}");
+        assert_eq!(stream.count("InstanceStopRequested"), stops_before, "{stream}");
         let delayed = data_of(stream.of_type("StepDelayed").last().unwrap());
         assert_eq!(delayed["reason"], "fencedByAnother");
         assert!(delayed["detail"].as_str().unwrap().contains(OTHER_TAG), "{delayed}");
 
-        if removed {
+        if is_removed {
             set_tag(&rig.world, leader, None);
         }
 
         let stream = rig.until_end(LIMIT).await;
-        assert_eq!(verdict(&stream), wanted, "{stream}");
+        assert_eq!(verdict(&stream), expected, "{stream}");
 
         let stops: u32 = truth.check().iter().sum();
-        let mut left = vec![None; 4];
-        if removed {
+        let mut expected_tags = vec![None; 4];
+        if is_removed {
             assert_eq!(stops, 4, "{stream}");
         } else {
-            left[leader] = Some(OTHER_TAG.to_owned());
-            assert_eq!(stops as usize, before, "{stream}");
+            expected_tags[leader] = Some(OTHER_TAG.to_owned());
+            assert_eq!(stops as usize, stops_before, "{stream}");
             let end = stream.expect_failed();
-            assert!(end.remedy.contains(OTHER_TAG) && end.not_running.is_empty(), "{end:?}");
+            assert!(end.remedy.contains(OTHER_TAG), "{end:?}");
+            assert!(end.not_running.is_empty(), "{end:?}");
         }
-        assert_eq!(tags(&rig.world), left, "{stream}");
+        assert_eq!(tags(&rig.world), expected_tags, "{stream}");
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_overwritten_tag_prevents_the_stop_and_a_removed_tag_is_rewritten() {
-    for (by, wanted) in [(Some(OTHER_TAG), "failed fencedByAnother"), (None, "completed")] {
+    for (replacement, expected) in [(Some(OTHER_TAG), "failed fencedByAnother"), (None, "completed")] {
         let rig = Rig::new(quick_world(25));
         let truth = rig.watch_truth();
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (_worker, _stop) = rig.spawn(0);
+
         let n = loop {
             let tagged = tags(&rig.world).into_iter().position(|t| t.is_some());
             if let Some(n) = tagged {
@@ -340,13 +367,13 @@ async fn an_overwritten_tag_prevents_the_stop_and_a_removed_tag_is_rewritten() {
 
         // Change the tag before the worker verifies it a second time.
         tokio::time::sleep(Duration::from_millis(300)).await;
-        set_tag(&rig.world, n, by);
+        set_tag(&rig.world, n, replacement);
 
         let stream = rig.until_end(LIMIT).await;
-        assert_eq!(verdict(&stream), wanted, "{stream}");
+        assert_eq!(verdict(&stream), expected, "{stream}");
         let stops: u32 = truth.check().iter().sum();
-        assert_eq!(stops, if by.is_some() { 0 } else { 4 }, "{stream}");
-        assert_eq!(tag_of(&rig.world, n).as_deref(), by, "{stream}");
+        assert_eq!(stops, if replacement.is_some() { 0 } else { 4 }, "{stream}");
+        assert_eq!(tag_of(&rig.world, n).as_deref(), replacement, "{stream}");
     }
 }
 
@@ -367,26 +394,28 @@ async fn a_repeatedly_removed_tag_is_reported_after_the_second_attempt() {
         stream.of_type("StepDelayed").into_iter().find(|r| data_of(r)["reason"] == "tagRemoved").expect(&shown);
 
     assert!(data_of(reported)["detail"].as_str().unwrap().starts_with("something removes the tag"), "{shown}");
-    assert_eq!(
-        stream.of_type("TagRequested").into_iter().filter(|r| r.revision < reported.revision).count(),
-        2,
-        "{shown}"
-    );
+    let earlier_attempts = stream.of_type("TagRequested").into_iter().filter(|r| r.revision < reported.revision);
+    assert_eq!(earlier_attempts.count(), 2, "{shown}");
 
     let Some(End::Failed(end)) = &stream.state().end else { panic!("{shown}") };
     assert_eq!(end.code, "fenceNotWritten", "{shown}");
-    assert!(end.remedy.contains("something removes the tag") && !end.remedy.contains("CreateTags"), "{}", end.remedy);
+    assert!(end.remedy.contains("something removes the tag"), "{}", end.remedy);
+    assert!(!end.remedy.contains("CreateTags"), "{}", end.remedy);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancellation_after_tagging_leaves_no_tag() {
-    for (outcomes, after) in [(&[][..], 0), (&[], 1), (&[CallOutcome::ResponseLost], 1), (&[CallOutcome::DoneLate], 1)]
-    {
+    // The outcomes of the tag calls, and the seconds between the intent to tag and the cancellation.
+    let rows: [(&[CallOutcome], u64); 4] =
+        [(&[], 0), (&[], 1), (&[CallOutcome::ResponseLost], 1), (&[CallOutcome::DoneLate], 1)];
+
+    for (outcomes, seconds) in rows {
         let rig = with_faults(&Rig::new(quick_world(26)), outcomes, &[]);
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (_worker, _stop) = rig.spawn(0);
+
         rig.until("TagRequested", 1).await;
-        tokio::time::sleep(Duration::from_secs(after)).await;
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
         rig.append(CancelRequested::default().into(), 2).await;
 
         let stream = rig.until_end(LIMIT).await;
@@ -403,6 +432,7 @@ async fn the_tag_is_removed_immediately_unless_it_was_requested_twice() {
     for (outcomes, waits) in [(&[][..], false), (&[CallOutcome::RequestLost], true)] {
         let rig = with_faults(&Rig::new(quick_world(26)), outcomes, &[]);
         let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
+
         let waited = stream.of_type("Untagged")[0].at.duration_since(stream.of_type("CaughtUp")[0].at);
         assert_eq!(waited.as_secs() >= 1, waits, "{outcomes:?}\n{stream}");
     }
@@ -433,6 +463,7 @@ async fn an_update_that_started_without_fencing_continues_with_it() {
         assert_eq!(verdict(&stream), "completed", "{fact}\n{stream}");
         assert_eq!(tags(&rig.world), [None, None, None, None], "{fact}\n{stream}");
 
+        // Each node that the new worker stops is tagged and untagged.
         let takeover = stream.of_type("WorkerAssigned").last().unwrap().revision;
         let stops = stream.of_type("InstanceStopRequested").into_iter().filter(|r| r.revision > takeover).count();
         assert!(stops >= 2, "{fact}\n{stream}");
@@ -442,7 +473,7 @@ async fn an_update_that_started_without_fencing_continues_with_it() {
 }
 
 /// Appends a request and a waiver of the `fence` check, before any worker starts.
-async fn waived(rig: &Rig, request: UpdateRequested, node: &str) {
+async fn request_with_waiver(rig: &Rig, request: UpdateRequested, node: &str) {
     rig.append(request.into(), 1).await;
     let waiver = json!({ "answers": 0, "check": "fence", "node": node, "by": "ann", "why": "that worker is gone" });
     rig.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 2).await;
@@ -455,13 +486,15 @@ async fn another_updates_tag_fails_preflight_unless_an_operator_waives_it() {
     set_tag(&rig.world, 1, Some(OTHER_TAG));
     let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
     assert_eq!(verdict(&stream), "rejected fence", "{stream}");
+
     let end = stream.expect_rejected();
-    assert!(end.reasons[0].found.contains(OTHER_TAG) && end.reasons[0].remedy.contains("waive"), "{:?}", end.reasons);
+    assert!(end.reasons[0].found.contains(OTHER_TAG), "{:?}", end.reasons);
+    assert!(end.reasons[0].remedy.contains("waive"), "{:?}", end.reasons);
     assert_eq!(tag_of(&rig.world, 1).as_deref(), Some(OTHER_TAG));
 
     // A waived tag does not block earlier nodes, and is overwritten when its node is updated.
     let rig = Rig { update: UpdateId(uuid::Uuid::from_u128(0xabc1)), ..rig.share() };
-    waived(&rig, request("m6i.xlarge"), "esdb-2").await;
+    request_with_waiver(&rig, request("m6i.xlarge"), "esdb-2").await;
     let (_worker, stop) = rig.spawn(1);
 
     let stream = rig.until_end(LIMIT).await;
@@ -469,22 +502,23 @@ async fn another_updates_tag_fails_preflight_unless_an_operator_waives_it() {
     let shown = stream.lines();
     assert_eq!(verdict(&stream), "completed", "{shown}");
 
-    let stale: BTreeMap<_, _> = stream
+    let stale_tags: BTreeMap<_, _> = stream
         .state()
         .plan
         .iter()
         .flat_map(|p| &p.members)
         .map(|m| (m.node.as_str(), m.stale_fence.as_deref()))
         .collect();
-    assert_eq!(stale["esdb-2"], Some(OTHER_TAG));
-    assert_eq!(stale["esdb-1"], None);
+    assert_eq!(stale_tags["esdb-2"], Some(OTHER_TAG));
+    assert_eq!(stale_tags["esdb-1"], None);
     assert_eq!(tags(&rig.world), [None, None, None, None], "{shown}");
 
     // The waiver covers only the value that the tag had when the update was planned.
     let rig = Rig::new(quick_world(29));
     set_tag(&rig.world, 1, Some(OTHER_TAG));
-    waived(&rig, request("m6i.xlarge"), "esdb-2").await;
+    request_with_waiver(&rig, request("m6i.xlarge"), "esdb-2").await;
     let (_worker, _stop) = rig.spawn(0);
+
     rig.until("NodeSelected", 1).await;
     let newer = OTHER_TAG.replace("@8", "@9");
     set_tag(&rig.world, 1, Some(&newer));
@@ -499,6 +533,7 @@ async fn without_permission_to_tag_an_update_is_rejected_before_any_change() {
     for action in ["CreateTags", "DeleteTags"] {
         let rig = Rig::new(quick_world(30));
         rig.world.with(|w| w.facts_mut().denied.insert(action.into()));
+
         let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
         assert_eq!(verdict(&stream), "rejected tagDenied", "{stream}");
         let end = stream.expect_rejected();

@@ -31,14 +31,13 @@ impl Commands for Alarm {
     }
 
     fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
-        (when == AroundNode::WhileOut).then(|| Run::of("alarm"))
+        if when == AroundNode::WhileOut { Some(Run::of("alarm")) } else { None }
     }
 
     async fn run(&self, _: Job) -> RunResult {
-        RunResult::new(
-            self.0.load(Ordering::SeqCst).then(|| "exit code 1".to_owned()),
-            vec!["the alarm is firing".into()],
-        )
+        let is_firing = self.0.load(Ordering::SeqCst);
+        let failure = if is_firing { Some("exit code 1".to_owned()) } else { None };
+        RunResult::new(failure, vec!["the alarm is firing".into()])
     }
 }
 
@@ -56,6 +55,8 @@ async fn three_failed_health_checks_block_the_next_node_until_a_success_or_a_ret
         alarm.set_firing(true);
         sleep(Duration::from_secs(30)).await;
         alarm.set_firing(false);
+
+        // A lasting failure lets the current node finish, and blocks the next.
         rig.until("InstanceStopRequested", 2).await;
         alarm.set_firing(true);
         rig.until("UpdateParked", 1).await;
@@ -63,7 +64,8 @@ async fn three_failed_health_checks_block_the_next_node_until_a_success_or_a_ret
         let stream = rig.read().await;
         let shown = stream.lines();
         let outline = stream.outline();
-        assert_eq!(["NodeSelected", "NodeUpdated"].map(|fact| outline.matches(fact).count()), [2, 2], "{shown}");
+        assert_eq!(outline.matches("NodeSelected").count(), 2, "{shown}");
+        assert_eq!(outline.matches("NodeUpdated").count(), 2, "{shown}");
         assert!(shown.contains("while_out `alarm` is failing and blocks esdb-"), "{shown}");
 
         if operator_retries {

@@ -30,22 +30,23 @@ use uuid::Uuid;
 /// Returns the type and data of every event fixture.
 fn fixtures() -> Vec<(String, Value)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/events");
-    let mut found: Vec<(String, Value)> = Vec::new();
+    let mut examples: Vec<(String, Value)> = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let stem = path.file_stem().unwrap().to_str().unwrap().to_owned();
         let name = stem.split(['.', '-']).next().unwrap().to_owned();
         if path.extension().is_some_and(|e| e == "json") && Event::kind_of(&name).is_some() {
-            found.push((name, serde_json::from_str(&std::fs::read_to_string(&path).unwrap()).unwrap()));
+            examples.push((name, serde_json::from_str(&std::fs::read_to_string(&path).unwrap()).unwrap()));
         }
     }
 
-    found.sort_by(|a, b| a.0.cmp(&b.0).then(a.1.to_string().cmp(&b.1.to_string())));
-    assert!(found.len() >= Event::TYPES.len(), "{} examples", found.len());
-    found
+    examples.sort_by(|a, b| a.0.cmp(&b.0).then(a.1.to_string().cmp(&b.1.to_string())));
+    assert!(examples.len() >= Event::TYPES.len(), "{} examples", examples.len());
+    examples
 }
 
-fn stored(revision: usize, event_type: &str, data: Value, ours: bool) -> StoredEvent {
+/// Builds an event. Only one that is `by_a_worker` has a worker's metadata.
+fn stored(revision: usize, event_type: &str, data: Value, by_a_worker: bool) -> StoredEvent {
     StoredEvent {
         stream: StreamName::from("clusterUpdate-x"),
         revision: Revision(revision as u64),
@@ -53,7 +54,7 @@ fn stored(revision: usize, event_type: &str, data: Value, ours: bool) -> StoredE
         id: Uuid::from_u128(revision as u128),
         event_type: event_type.to_owned(),
         data,
-        metadata: if ours { json!({ "worker": "w", "incarnation": Uuid::nil() }) } else { Value::Null },
+        metadata: if by_a_worker { json!({ "worker": "w", "incarnation": Uuid::nil() }) } else { Value::Null },
         is_json: true,
         created: jiff::Timestamp::UNIX_EPOCH,
     }
@@ -80,27 +81,39 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_json_under_any_type_decodes_without_a_panic(which in 0..200_usize, data in json_value(), ours in any::<bool>()) {
+    fn any_json_under_any_type_decodes_without_a_panic(
+        which in 0..200_usize,
+        data in json_value(),
+        by_a_worker in any::<bool>(),
+    ) {
+        // The index after the last type stands for an unknown type.
         let types = Event::TYPES;
         let event_type = types.get(which % (types.len() + 1)).copied().unwrap_or("SomethingElse");
-        let recorded = decode(&stored(0, event_type, data, ours), Moment::default());
+        let recorded = decode(&stored(0, event_type, data, by_a_worker), Moment::default());
         if let Body::Event(event) = &recorded.body {
             prop_assert_eq!(event.type_name(), event_type);
         }
+
         let state = fold([&recorded]);
         prop_assert!(state.request.is_some() || state.bad_request.is_some() || state.broken.is_some());
     }
 
     #[test]
     #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
-    fn any_event_order_folds_and_an_incremental_fold_equals_a_full_fold(picks in prop::collection::vec(0..1000_usize, 1..40), cut in 0..40_usize) {
+    fn any_event_order_folds_and_an_incremental_fold_equals_a_full_fold(
+        picks in prop::collection::vec(0..1000_usize, 1..40),
+        cut in 0..40_usize,
+    ) {
         let examples = fixtures();
         let request = examples.iter().position(|(name, _)| name == "UpdateRequested").unwrap();
         let order: Vec<usize> = [request].into_iter().chain(picks.into_iter().map(|p| p % examples.len())).collect();
         let history: Vec<Recorded> = order
             .iter()
             .enumerate()
-            .map(|(i, w)| decode(&stored(i, &examples[*w].0, examples[*w].1.clone(), true), Moment::default()))
+            .map(|(revision, pick)| {
+                let (event_type, data) = &examples[*pick];
+                decode(&stored(revision, event_type, data.clone(), true), Moment::default())
+            })
             .collect();
 
         let cut = cut.min(history.len());
@@ -145,21 +158,32 @@ fn real_history() -> &'static [StoredEvent] {
     })
 }
 
-/// One modification of a history.
+/// One modification of a history. Each index is taken modulo the length of what it indexes.
 #[derive(Clone, Debug)]
 enum Forgery {
     Drop(usize),
-    Repeat(usize, usize),
+    Repeat {
+        from: usize,
+        to: usize,
+    },
     Swap(usize, usize),
+    /// Drops every event after this one.
     Cut(usize),
-    Insert(usize, usize),
-    /// Replaces one JSON leaf: the index of the event, the index of the leaf, and the new value.
-    Leaf(usize, usize, Value),
+    Insert {
+        fixture: usize,
+        to: usize,
+    },
+    /// Replaces one JSON leaf of an event's data or metadata.
+    Leaf {
+        event: usize,
+        leaf: usize,
+        value: Value,
+    },
 }
 
 fn forgery() -> impl Strategy<Value = Forgery> {
     let at = 0..400_usize;
-    let leaf = prop::sample::select(vec![
+    let extreme_value = prop::sample::select(vec![
         json!(-1),
         json!(0),
         json!(i32::MIN),
@@ -178,11 +202,11 @@ fn forgery() -> impl Strategy<Value = Forgery> {
     ]);
     prop_oneof![
         1 => at.clone().prop_map(Forgery::Drop),
-        1 => (at.clone(), at.clone()).prop_map(|(a, b)| Forgery::Repeat(a, b)),
+        1 => (at.clone(), at.clone()).prop_map(|(from, to)| Forgery::Repeat { from, to }),
         1 => (at.clone(), at.clone()).prop_map(|(a, b)| Forgery::Swap(a, b)),
         2 => at.clone().prop_map(Forgery::Cut),
-        1 => (at.clone(), at.clone()).prop_map(|(a, b)| Forgery::Insert(a, b)),
-        6 => (at.clone(), at, leaf).prop_map(|(a, b, v)| Forgery::Leaf(a, b, v)),
+        1 => (at.clone(), at.clone()).prop_map(|(fixture, to)| Forgery::Insert { fixture, to }),
+        6 => (at.clone(), at, extreme_value).prop_map(|(event, leaf, value)| Forgery::Leaf { event, leaf, value }),
     ]
 }
 
@@ -201,28 +225,32 @@ fn leaves(value: &mut Value) -> Vec<&mut Value> {
     }
 }
 
+/// Applies the forgeries to a real history, and renumbers its events.
 fn forged(forgeries: &[Forgery]) -> Vec<StoredEvent> {
     let mut history = real_history().to_vec();
     for forgery in forgeries {
         let len = history.len();
         match forgery {
-            Forgery::Drop(a) if len > 1 => drop(history.remove(a % len)),
-            Forgery::Repeat(a, b) => history.insert(b % len, history[a % len].clone()),
-            Forgery::Swap(a, b) => history.swap(a % len, b % len),
-            Forgery::Cut(a) => history.truncate(1 + a % len),
-            Forgery::Insert(a, b) => {
-                let examples = fixtures();
-                let (name, data) = &examples[a % examples.len()];
-                history.insert(b % len, stored(0, name, data.clone(), true));
+            Forgery::Drop(at) => {
+                if len > 1 {
+                    history.remove(at % len);
+                }
             }
-            Forgery::Leaf(a, b, with) => {
-                let event = &mut history[a % len];
+            Forgery::Repeat { from, to } => history.insert(to % len, history[from % len].clone()),
+            Forgery::Swap(a, b) => history.swap(a % len, b % len),
+            Forgery::Cut(at) => history.truncate(1 + at % len),
+            Forgery::Insert { fixture, to } => {
+                let examples = fixtures();
+                let (name, data) = &examples[fixture % examples.len()];
+                history.insert(to % len, stored(0, name, data.clone(), true));
+            }
+            Forgery::Leaf { event, leaf, value } => {
+                let event = &mut history[event % len];
                 let mut all = leaves(&mut event.data);
                 all.extend(leaves(&mut event.metadata));
                 let count = all.len();
-                *all[b % count] = with.clone();
+                *all[leaf % count] = value.clone();
             }
-            Forgery::Drop(_) => {}
         }
     }
 
@@ -251,6 +279,8 @@ proptest! {
         let mut state = State::default();
         for (n, recorded) in history.iter().enumerate() {
             state.evolve(recorded);
+
+            // Check every seventh prefix, and the whole history.
             if n % 7 == 0 || n + 1 == history.len() {
                 look(&history[..=n], &state, Some(instance_state), now);
             }
@@ -266,16 +296,18 @@ fn an_invalid_node_timeout_does_not_crash_the_worker() {
         let node = history[selected].data["node"].clone();
         history[0].data["nodeTimeoutSeconds"] = json!(number);
         history[0].data["resumes"] = json!([{ "node": node, "spentSeconds": number }]);
+
         let history: Vec<Recorded> = history.iter().map(|e| decode(e, Moment::default())).collect();
         let state = fold(&history);
-        assert!(state.in_hand.is_some() && state.broken.is_none(), "{number}: {:?}", state.broken);
+        assert!(state.in_hand.is_some(), "{number}: {:?}", state.broken);
+        assert!(state.broken.is_none(), "{number}: {:?}", state.broken);
         look(&history, &state, Some(InstanceState::Running), Moment(Duration::from_secs(60)));
     }
 }
 
 /// Returns malformed events, as type, data and metadata.
 fn malformed(incarnation: Uuid) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
-    let ours = serde_json::to_vec(&json!({ "worker": "w1", "incarnation": incarnation })).unwrap();
+    let worker_metadata = serde_json::to_vec(&json!({ "worker": "w1", "incarnation": incarnation })).unwrap();
     let deep = [vec![b'['; 100_000], vec![b']'; 100_000]].concat();
     let nested = format!("{}1{}", "{\"a\":".repeat(120), "}".repeat(120)).into_bytes();
     let huge = format!("{{\"by\":\"{}\"}}", "x".repeat(900_000)).into_bytes();
@@ -285,7 +317,7 @@ fn malformed(incarnation: Uuid) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
         ("PauseRequested", deep.clone(), deep),
         ("ResumeRequested", nested.clone(), nested),
         ("CheckWaived", huge, vec![]),
-        ("ApprovalGranted", long, ours.clone()),
+        ("ApprovalGranted", long, worker_metadata.clone()),
         ("ApprovalGranted", b"{\"answers\":18446744073709551615}".to_vec(), vec![]),
         ("ApprovalGranted", b"{\"answers\":1e400}".to_vec(), vec![]),
         ("UpdateRequested", b"{\"cluster\":\"prod\"}".to_vec(), vec![]),
@@ -300,6 +332,7 @@ fn two_clusters(seed: u64) -> (Rig, Rig, Worker) {
     let one = Rig::new(quick_world(seed));
     let other = Rig::new(quick_world(seed + 1000));
     let other = Rig { log: one.log.clone(), clock: one.clock.clone(), ..other };
+
     let mut worker = one.worker(0);
     let handle = |rig: &Rig| rig.worker(0).clusters.values().next().unwrap().clone();
     let clusters = [(ClusterName::from("prod"), handle(&one)), (ClusterName::from("other"), handle(&other))];
@@ -313,6 +346,7 @@ fn request_for_the_other_cluster() -> Event {
     Event::UpdateRequested(serde_json::from_value(request).unwrap())
 }
 
+/// Appends raw bytes (type, data and metadata) through the leader, as any other client could.
 async fn write(rig: &Rig, stream: &str, id: u128, event: (&str, Vec<u8>, Vec<u8>)) {
     let (event_type, data, metadata) = event;
     let event = ProposedEvent { id: Uuid::from_u128(id), event_type: event_type.into(), is_json: true, data, metadata };
@@ -334,7 +368,7 @@ async fn malformed_events_are_refused_and_all_updates_continue() {
     let (one, other, worker) = two_clusters(31);
     let truth = one.watch_truth();
     let malformed = malformed(Uuid::from_u128(0xbad));
-    let (working, stop) = one.spawn_worker(worker);
+    let (running, stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
     other.append(request_for_the_other_cluster(), 2).await;
 
@@ -345,6 +379,7 @@ async fn malformed_events_are_refused_and_all_updates_continue() {
         for event in malformed.clone() {
             id += 1;
             write(&one, update.as_str(), id, event.clone()).await;
+
             // Also write it to a new update stream, an invalidly named stream, and worker and cluster streams.
             for stream in ["clusterUpdate-7f1c2a34-0000-4000-8000-000000000001", "clusterUpdate-x", "updateWorker-w9"] {
                 id += 1;
@@ -359,32 +394,34 @@ async fn malformed_events_are_refused_and_all_updates_continue() {
 
     let stream = one.until_end(Duration::from_secs(7200)).await.assert_completed();
     assert_eq!(truth.check(), [1, 1, 1, 1]);
+
     let refused = stream.count("CommandRefused");
     assert!(refused >= malformed.len() * 3, "{refused} refusals");
 
     other.until_end(Duration::from_secs(7200)).await.assert_completed();
     stop.send(Stop::AtSafePoint).unwrap();
-    working.await.unwrap().unwrap();
+    running.await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates_continue() {
+    // The event after which a fact is forged, its type, and the step in which the current node is left.
     let forgeries: [(&str, &str, &[&str]); 3] = [
         ("UpdatePlanned", "UpdateCompleted", &["selected"]),
         ("InstanceStopRequested", "NodeUpdated", &["caught up"]),
         ("TagRequested", "NoSuchFact", &["tagging"]),
     ];
 
-    for (number, (when, fact, left)) in forgeries.into_iter().enumerate() {
+    for (number, (after, fact, left_in)) in forgeries.into_iter().enumerate() {
         let (one, other, worker) = two_clusters(41 + number as u64);
         let truth = one.watch_truth();
-        let me = worker.writer.incarnation;
-        let (working, stop) = one.spawn_worker(worker);
+        let incarnation = worker.writer.incarnation;
+        let (running, stop) = one.spawn_worker(worker);
         one.append(request("m6i.xlarge").into(), 1).await;
 
-        one.until(when, 1).await;
-        let metadata = serde_json::to_vec(&json!({ "worker": "w1", "incarnation": me })).unwrap();
+        one.until(after, 1).await;
+        let metadata = serde_json::to_vec(&json!({ "worker": "w1", "incarnation": incarnation })).unwrap();
         write(&one, one.update.stream().as_str(), 900, (fact, b"{\"node\":\"esdb-1\"}".to_vec(), metadata)).await;
         one.until("UpdateParked", 1).await;
 
@@ -394,9 +431,11 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         assert_eq!(parked, Some("historyIllegal"), "{fact}: {one_stream}");
         assert!(state.in_hand.as_ref().is_none_or(|h| !Activity::of(h).is_under_way()), "{fact}: {one_stream}");
 
+        // The other cluster is not affected.
         other.append(request_for_the_other_cluster(), 2).await;
         let other_stream = other.until_end(Duration::from_secs(7200)).await;
         assert_eq!(other_stream.verdict(), "completed", "{fact}: {other_stream}");
+
         // The next node may have been selected before the forged event was appended.
         assert!(truth.check().iter().all(|stops| *stops <= 1), "{fact}");
 
@@ -415,8 +454,9 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         assert_eq!(cancelled.not_running, ["esdb-2".into()], "{fact}");
 
         // The first node may not have been selected yet when the forged event was appended.
-        let found: Vec<_> = cancelled.nodes.iter().filter_map(|n| n.left_in.as_deref()).collect();
-        assert!(found == left || (found.is_empty() && fact == "UpdateCompleted"), "{fact}: {found:?}");
+        let reported_steps: Vec<_> = cancelled.nodes.iter().filter_map(|n| n.left_in.as_deref()).collect();
+        let had_no_node_yet = reported_steps.is_empty() && fact == "UpdateCompleted";
+        assert!(reported_steps == left_in || had_no_node_yet, "{fact}: {reported_steps:?}");
 
         one.world.with(|w| w.start_instances(std::slice::from_ref(&instance))).unwrap();
         tokio::time::sleep(Duration::from_secs(300)).await;
@@ -427,15 +467,16 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
 
         let next_stream = next.until_end(Duration::from_secs(7200)).await;
         match &next_stream.state().end {
-            Some(End::Completed(_)) => assert_eq!(left, ["selected"], "{fact}"),
-            Some(End::Rejected(r)) => {
-                assert!(left != ["selected"] && r.reasons[0].code == "fence", "{fact}: {r:?}")
+            Some(End::Completed(_)) => assert_eq!(left_in, ["selected"], "{fact}"),
+            Some(End::Rejected(rejected)) => {
+                assert_ne!(left_in, ["selected"], "{fact}: {rejected:?}");
+                assert_eq!(rejected.reasons[0].code, "fence", "{fact}: {rejected:?}");
             }
             end => panic!("{fact}: {end:?}"),
         }
 
         stop.send(Stop::AtSafePoint).unwrap();
-        working.await.unwrap().unwrap();
+        running.await.unwrap().unwrap();
     }
 }
 
@@ -444,11 +485,15 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
 async fn a_command_of_the_maximum_event_size_gets_a_response() {
     let (one, _, worker) = two_clusters(61);
     let truth = one.watch_truth();
-    let (working, stop) = one.spawn_worker(worker);
+    let (running, stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
 
     let update = one.update.stream();
+
+    // The data is exactly 1 MiB. The braces, quotes and colon account for seven bytes.
     let largest_data = |key: &str| format!("{{\"{key}\":\"{}\"}}", "x".repeat((1 << 20) - key.len() - 7)).into_bytes();
+
+    // The event to wait for, the command that follows it, and the command's oversized field.
     let commands = [
         ("InstanceStopped", "PauseRequested", "why"),
         ("UpdatePaused", "ResumeRequested", "by"),
@@ -468,7 +513,7 @@ async fn a_command_of_the_maximum_event_size_gets_a_response() {
     }
 
     stop.send(Stop::AtSafePoint).unwrap();
-    working.await.unwrap().unwrap();
+    running.await.unwrap().unwrap();
     truth.check();
 }
 
@@ -500,6 +545,7 @@ fn the_number_and_size_of_pending_commands_are_bounded() {
 
     let largest = state.unanswered.iter().take(commands.len()).map(|u| format!("{u:?}").len()).max();
     assert!(largest.is_some_and(|bytes| bytes < 5_000), "{largest:?}");
+
     assert!(state.broken.as_ref().is_some_and(|why| why.contains("pending commands")), "{:?}", state.broken);
 
     let cancel = stored(UNANSWERED_HELD + 501, "CancelRequested", json!({}), false);
@@ -511,7 +557,6 @@ fn the_number_and_size_of_pending_commands_are_bounded() {
 #[test]
 fn the_state_kept_for_forged_facts_is_bounded() {
     let real = real_history();
-    let upto = |event_type: &str| real.iter().position(|e| e.event_type == event_type).unwrap() + 1;
     let mut state = State::default();
     let mut next = 0;
     let mut append = |state: &mut State, event: &StoredEvent, data: Value| {
@@ -519,32 +564,37 @@ fn the_state_kept_for_forged_facts_is_bounded() {
         next += 1;
     };
 
-    let begun = upto("InstanceStartRequested");
-    real[..begun].iter().for_each(|e| append(&mut state, e, e.data.clone()));
+    // Fold a real history up to its first intent to start an instance.
+    let intent_at = real.iter().position(|e| e.event_type == "InstanceStartRequested").unwrap();
+    let intent = &real[intent_at];
+    for event in &real[..=intent_at] {
+        append(&mut state, event, event.data.clone());
+    }
 
-    let asked = &real[begun - 1];
-    let failed: Vec<_> = fixtures().into_iter().filter(|(t, _)| t == "InstanceStartFailed").map(|(_, d)| d).collect();
+    // Each start fails with a very long code, and is requested again.
+    let (_, failure) = fixtures().into_iter().find(|(event_type, _)| event_type == "InstanceStartFailed").unwrap();
     for attempt in 1..=2_000 {
-        let mut data = failed[0].clone();
+        let mut data = failure.clone();
         for key in ["node", "instance", "type"] {
-            data[key] = asked.data[key].clone();
+            data[key] = intent.data[key].clone();
         }
         data["attempt"] = json!(attempt);
         data["code"] = json!("x".repeat(10_000));
-        let event = StoredEvent { event_type: "InstanceStartFailed".into(), ..asked.clone() };
+        let event = StoredEvent { event_type: "InstanceStartFailed".into(), ..intent.clone() };
         append(&mut state, &event, data);
 
-        let mut again = asked.data.clone();
+        let mut again = intent.data.clone();
         again["attempt"] = json!(attempt + 1);
-        append(&mut state, asked, again);
+        append(&mut state, intent, again);
         assert_eq!(state.broken, None, "attempt {attempt}");
     }
 
-    let held = &state.in_hand.as_ref().unwrap().failed_starts;
-    assert_eq!(held.len(), 1_000);
-    assert_eq!(held.iter().map(|f| f.code.len()).max(), Some(200));
+    let failed_starts = &state.in_hand.as_ref().unwrap().failed_starts;
+    assert_eq!(failed_starts.len(), 1_000);
+    assert_eq!(failed_starts.iter().map(|f| f.code.len()).max(), Some(200));
 
-    let awaited = StoredEvent { event_type: "ApprovalAwaited".into(), ..asked.clone() };
+    // A very long node name is not kept either.
+    let awaited = StoredEvent { event_type: "ApprovalAwaited".into(), ..intent.clone() };
     append(&mut state, &awaited, json!({ "gate": "eachNode", "node": "y".repeat(10_000), "detail": "" }));
     assert_eq!(state.awaited.as_ref().map(|a| a.node.clone()), Some(None));
     assert_eq!(state.broken, None);
@@ -558,12 +608,12 @@ async fn a_request_that_is_too_large_is_rejected() {
     let request = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "nodes": nodes });
     let data = serde_json::to_vec(&request).unwrap();
     write(&one, one.update.stream().as_str(), 1, ("UpdateRequested", data, vec![])).await;
-    let (working, _stop) = one.spawn_worker(worker);
+    let (running, _stop) = one.spawn_worker(worker);
 
     let stream = one.until_end(Duration::from_secs(900)).await;
     let rejected = stream.expect_rejected();
     assert!(rejected.reasons[0].found.contains("the limit is 65536"), "{:?}", rejected.reasons);
-    working.abort();
+    running.abort();
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -571,11 +621,11 @@ async fn a_request_that_is_too_large_is_rejected() {
 async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
     let (one, other, worker) = two_clusters(51);
     let truth = one.watch_truth();
-    let (working, _stop) = one.spawn_worker(worker);
+    let (running, _stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
 
     one.until("InstanceStopped", 1).await;
-    let many = |from: u128| -> Vec<ProposedEvent> {
+    let unreadable_commands = |from: u128| -> Vec<ProposedEvent> {
         (0..2_000)
             .map(|n| ProposedEvent {
                 id: Uuid::from_u128(from + n),
@@ -588,23 +638,23 @@ async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
     };
     for batch in 0..3 {
         let leader = one.world.with(|w| w.leader()).unwrap();
-        let write = Write::Append(many(1_000_000 + batch * 10_000));
+        let write = Write::Append(unreadable_commands(1_000_000 + batch * 10_000));
         let stream = one.update.stream();
         let done = one.world.write(leader, true, stream.as_str(), ExpectedRevision::Any, write).await;
         assert!(matches!(done, WriteOutcome::Done { .. }), "{done:?}");
     }
 
     other.append(request_for_the_other_cluster(), 2).await;
-    let began = one.clock.now();
+    let flooded_at = one.clock.now();
     one.until("InstanceStarted", 1).await;
-    let waited = one.clock.now().since(began);
+    let waited = one.clock.now().since(flooded_at);
     assert!(waited < Duration::from_secs(60), "the node was down for {waited:?}");
     other.until_end(Duration::from_secs(7200)).await.assert_completed();
 
     // Once the node has rejoined, the worker responds to every command and the update continues.
     one.until_end(Duration::from_secs(7200)).await.assert_completed();
     assert_eq!(truth.check(), [1, 1, 1, 1]);
-    working.abort();
+    running.abort();
 }
 
 /// A worker skips every request before its checkpoint.
@@ -662,7 +712,8 @@ async fn an_unreadable_stream_does_not_block_other_updates() {
     let (one, other, worker) = two_clusters(63);
     let withheld = Withheld::new(one.update.stream().as_str());
     let worker = Worker { log: tapped(&one, withheld.clone()).log.clone(), ..worker };
-    let (working, _stop) = one.spawn_worker(worker);
+
+    let (running, _stop) = one.spawn_worker(worker);
     one.append(request("m6i.xlarge").into(), 1).await;
     other.append(request_for_the_other_cluster(), 2).await;
 
@@ -671,7 +722,7 @@ async fn an_unreadable_stream_does_not_block_other_updates() {
 
     withheld.allow();
     one.until_end(Duration::from_secs(900)).await.assert_completed();
-    working.abort();
+    running.abort();
 }
 
 /// The worker waits because a starting node denies reads until it can look up permissions.
@@ -683,12 +734,13 @@ async fn a_worker_without_permission_to_read_all_fails_after_a_minute() {
     let ended = denied.await.unwrap();
     assert!(matches!(ended, Err(WorkerError::MayNotReadAll(_))), "{ended:?}");
 
-    let (let_in, stop) = tapped(&rig, withheld.clone()).spawn(1);
+    // A worker that gets the permission within that minute continues.
+    let (permitted, stop) = tapped(&rig, withheld.clone()).spawn(1);
     tokio::time::sleep(Duration::from_secs(30)).await;
     withheld.allow();
     rig.append(request("m6i.xlarge").into(), 1).await;
     rig.until_end(Duration::from_secs(900)).await.assert_completed();
 
     stop.send(Stop::AtSafePoint).unwrap();
-    let_in.await.unwrap().unwrap();
+    permitted.await.unwrap().unwrap();
 }

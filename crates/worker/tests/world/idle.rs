@@ -31,8 +31,8 @@ struct Counted(Mutex<BTreeMap<(Kind, &'static str), u64>>);
 impl Tap for Counted {
     async fn before(&self, kind: Kind, to: &str) -> usize {
         let prefixes = [UPDATE_PREFIX, ADMISSION_PREFIX, WORKER_PREFIX];
-        let about = prefixes.into_iter().find(|prefix| to.starts_with(prefix)).unwrap_or("other");
-        *self.0.lock().unwrap().entry((kind, about)).or_default() += 1;
+        let stream_prefix = prefixes.into_iter().find(|prefix| to.starts_with(prefix)).unwrap_or("other");
+        *self.0.lock().unwrap().entry((kind, stream_prefix)).or_default() += 1;
         0
     }
 
@@ -44,10 +44,12 @@ impl Tap for Counted {
 struct PerMinute(BTreeMap<(Kind, &'static str), f64>);
 
 impl PerMinute {
-    fn of(&self, kind: Kind, about: &str) -> f64 {
-        self.0.iter().filter(|((k, a), _)| *k == kind && *a == about).map(|(_, n)| n).sum()
+    /// The calls of this kind to streams with this prefix.
+    fn of(&self, kind: Kind, stream_prefix: &str) -> f64 {
+        self.0.iter().filter(|((k, prefix), _)| *k == kind && *prefix == stream_prefix).map(|(_, n)| n).sum()
     }
 
+    /// The calls of this kind, whatever their target.
     fn all(&self, kind: Kind) -> f64 {
         self.0.iter().filter(|((k, _), _)| *k == kind).map(|(_, n)| n).sum()
     }
@@ -59,19 +61,20 @@ impl Counted {
         self.0.lock().unwrap().clear();
         tokio::time::sleep(Duration::from_secs(60 * minutes)).await;
         let counted = self.0.lock().unwrap().clone();
-        let found = PerMinute(counted.into_iter().map(|(what, n)| (what, n as f64 / minutes as f64)).collect());
-        println!("{found:?}");
-        found
+        let rates = PerMinute(counted.into_iter().map(|(what, n)| (what, n as f64 / minutes as f64)).collect());
+        println!("{rates:?}");
+        rates
     }
 }
 
 /// Starts a worker whose calls are counted. It has `clusters` clusters, which all use the nodes of one world.
-fn watched(rig: &Rig, clusters: u128, limits: Limits) -> (Arc<Counted>, watch::Sender<Stop>) {
+fn spawn_counted(rig: &Rig, clusters: u128, limits: Limits) -> (Arc<Counted>, watch::Sender<Stop>) {
     let counted = Arc::new(Counted::default());
     let mut worker = tapped(rig, counted.clone()).worker(0);
     let handle = worker.clusters.values().next().unwrap().clone();
     worker.clusters = Arc::new((0..clusters).map(|n| (ClusterName(format!("c{n}")), handle.clone())).collect());
     worker.limits = limits;
+
     let (stop, stopped) = watch::channel(Stop::No);
     tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
     (counted, stop)
@@ -81,7 +84,11 @@ fn watched(rig: &Rig, clusters: u128, limits: Limits) -> (Arc<Counted>, watch::S
 async fn submit(rig: &Rig, clusters: u128) {
     for n in 0..clusters {
         let update = UpdateId(Uuid::from_u128(0xa00_0000 + n));
-        let data = json!({ "cluster": format!("c{n}"), "targetInstanceType": "m6i.xlarge", "notBefore": "2026-01-09T00:00:00Z" });
+        let data = json!({
+            "cluster": format!("c{n}"),
+            "targetInstanceType": "m6i.xlarge",
+            "notBefore": "2026-01-09T00:00:00Z",
+        });
         let id = Uuid::from_u128(0xb00_0000 + n);
         let request = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
         while rig.log.append(&update.stream(), Expected::NoStream, vec![request.clone()]).await.is_err() {}
@@ -89,7 +96,7 @@ async fn submit(rig: &Rig, clusters: u128) {
 }
 
 /// Counts the update streams that have exactly `events` events.
-fn streams_of(rig: &Rig, events: usize) -> usize {
+fn streams_with_length(rig: &Rig, events: usize) -> usize {
     let mut lengths: BTreeMap<String, usize> = BTreeMap::new();
     for record in rig.world.with(|w| w.committed()).into_iter().filter(|r| r.stream.starts_with(UPDATE_PREFIX)) {
         *lengths.entry(record.stream).or_default() += 1;
@@ -98,9 +105,9 @@ fn streams_of(rig: &Rig, events: usize) -> usize {
 }
 
 /// Waits up to an hour for a condition.
-async fn until(holds: impl Fn() -> bool) {
+async fn until(condition: impl Fn() -> bool) {
     for _ in 0..3600 {
-        if holds() {
+        if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -111,26 +118,35 @@ async fn until(holds: impl Fn() -> bool) {
 /// Asserts that the worker causes only its baseline load. Every 5 s it sends a heartbeat (a read and an append), checks
 /// that the event store has a leader (a read), and polls the admissions (a read per cluster up to 100 clusters; at most
 /// 20 reads per second beyond that).
-fn assert_baseline_load(found: &PerMinute, clusters: f64) {
-    assert!(found.of(Kind::Append, WORKER_PREFIX) <= 12.5 && found.all(Kind::Append) <= 12.5, "{found:?}");
-    assert!(found.of(Kind::Read, WORKER_PREFIX) <= 12.5, "{found:?}");
-    let polls = if clusters > 100.0 { 1.2 } else { 12.5 };
-    assert!(found.of(Kind::Read, ADMISSION_PREFIX) <= clusters * polls + 12.5, "{found:?}");
+fn assert_baseline_load(rates: &PerMinute, clusters: f64) {
+    // Twelve calls per minute, with a margin.
+    const EVERY_FIVE_SECONDS: f64 = 12.5;
+
+    assert!(rates.of(Kind::Append, WORKER_PREFIX) <= EVERY_FIVE_SECONDS, "{rates:?}");
+    assert!(rates.all(Kind::Append) <= EVERY_FIVE_SECONDS, "{rates:?}");
+    assert!(rates.of(Kind::Read, WORKER_PREFIX) <= EVERY_FIVE_SECONDS, "{rates:?}");
+
+    // Twenty reads per second, spread over a thousand clusters, are 1.2 per minute for each.
+    let polls_per_cluster = if clusters > 100.0 { 1.2 } else { EVERY_FIVE_SECONDS };
+    assert!(rates.of(Kind::Read, ADMISSION_PREFIX) <= clusters * polls_per_cluster + EVERY_FIVE_SECONDS, "{rates:?}");
+
     for kind in [Kind::Subscribe, Kind::Node, Kind::NodeChange, Kind::Ec2, Kind::Ec2Change] {
-        assert!(found.all(kind) == 0.0, "{found:?}");
+        assert!(rates.all(kind) == 0.0, "{rates:?}");
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_idle_worker_only_sends_heartbeats_and_polls_every_five_seconds() {
     let rig = Rig::new(quick_world(51));
-    let (counted, _stop) = watched(&rig, 1, Limits::default());
+    let (counted, _stop) = spawn_counted(&rig, 1, Limits::default());
     tokio::time::sleep(Duration::from_secs(60)).await;
-    let found = counted.over(10).await;
-    assert_baseline_load(&found, 1.0);
-    assert_eq!(found.of(Kind::Read, UPDATE_PREFIX), 0.0, "{found:?}");
+
+    let rates = counted.over(10).await;
+    assert_baseline_load(&rates, 1.0);
+    assert_eq!(rates.of(Kind::Read, UPDATE_PREFIX), 0.0, "{rates:?}");
+
     // The worker is still sending heartbeats.
-    assert!(found.of(Kind::Append, WORKER_PREFIX) >= 11.0, "{found:?}");
+    assert!(rates.of(Kind::Append, WORKER_PREFIX) >= 11.0, "{rates:?}");
 }
 
 /// Returns the recorded checkpoint positions, in order.
@@ -145,18 +161,22 @@ async fn the_checkpoint_advances_rarely_for_unrelated_events_and_never_for_heart
     let mut config = quick_world(54);
     config.load_bytes_per_second = 4_000_000;
     let rig = Rig::new(config);
-    let (counted, _stop) = watched(&rig, 1, Limits::default());
+    let (counted, _stop) = spawn_counted(&rig, 1, Limits::default());
     tokio::time::sleep(Duration::from_secs(60)).await;
-    let found = counted.over(30).await;
-    assert!(found.of(Kind::Append, "other") <= 1.0, "{found:?}");
 
+    // The checkpoint is the only other stream to which an idle worker appends.
+    let rates = counted.over(30).await;
+    assert!(rates.of(Kind::Append, "other") <= 1.0, "{rates:?}");
+
+    // It lags by less than four minutes of load.
     let end = rig.log.end_of_log().await.unwrap().unwrap().commit;
-    let at = *checkpoints(&rig).last().expect("the checkpoint advances");
-    assert!(end - at < 2 * 4_000_000 * 120, "{at} of {end}");
+    let checkpoint = *checkpoints(&rig).last().expect("the checkpoint advances");
+    assert!(end - checkpoint < 2 * 4_000_000 * 120, "{checkpoint} of {end}");
     assert!(checkpoints(&rig).is_sorted());
 
+    // Without load, only heartbeats are written.
     let rig = Rig::new(WorldConfig { load_bytes_per_second: 0, ..quick_world(55) });
-    let (_counted, _stop) = watched(&rig, 1, Limits::default());
+    let (_counted, _stop) = spawn_counted(&rig, 1, Limits::default());
     tokio::time::sleep(Duration::from_secs(3 * 3600)).await;
     assert_eq!(checkpoints(&rig), [0; 0]);
 }
@@ -165,18 +185,16 @@ async fn the_checkpoint_advances_rarely_for_unrelated_events_and_never_for_heart
 async fn a_queued_update_costs_one_read_per_minute() {
     let rig = Rig::new(quick_world(52));
     submit(&rig, MANY).await;
-    let (counted, _stop) = watched(&rig, MANY, Limits::default());
-    until(|| streams_of(&rig, 2) == 1).await;
+    let (counted, _stop) = spawn_counted(&rig, MANY, Limits::default());
+    until(|| streams_with_length(&rig, 2) == 1).await;
     tokio::time::sleep(Duration::from_secs(90)).await;
-    assert_eq!(
-        (streams_of(&rig, 1), streams_of(&rig, 2)),
-        (MANY as usize - 1, 1),
-        "one update is admitted and waits for its start time"
-    );
 
-    let found = counted.over(2).await;
-    assert_baseline_load(&found, MANY as f64);
-    assert!(found.of(Kind::Read, UPDATE_PREFIX) <= MANY as f64 * 1.1, "{found:?}");
+    assert_eq!(streams_with_length(&rig, 1), MANY as usize - 1, "the other updates are queued");
+    assert_eq!(streams_with_length(&rig, 2), 1, "one update is admitted and waits for its start time");
+
+    let rates = counted.over(2).await;
+    assert_baseline_load(&rates, MANY as f64);
+    assert!(rates.of(Kind::Read, UPDATE_PREFIX) <= MANY as f64 * 1.1, "{rates:?}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -184,13 +202,14 @@ async fn a_queued_update_costs_one_read_per_minute() {
 async fn a_scheduled_update_costs_one_read_per_minute_and_no_node_or_ec2_calls() {
     let rig = Rig::new(quick_world(53));
     submit(&rig, MANY).await;
-    let all = Limits { own: MANY as usize, fleet: MANY as usize, failures: None };
-    let (counted, _stop) = watched(&rig, MANY, all);
-    until(|| streams_of(&rig, 2) == MANY as usize).await;
+    let room_for_all = Limits { own: MANY as usize, fleet: MANY as usize, failures: None };
+    let (counted, _stop) = spawn_counted(&rig, MANY, room_for_all);
+    until(|| streams_with_length(&rig, 2) == MANY as usize).await;
     tokio::time::sleep(Duration::from_secs(90)).await;
-    let found = counted.over(2).await;
-    assert_baseline_load(&found, MANY as f64);
-    assert!(found.of(Kind::Read, UPDATE_PREFIX) <= MANY as f64 * 1.1, "{found:?}");
+
+    let rates = counted.over(2).await;
+    assert_baseline_load(&rates, MANY as f64);
+    assert!(rates.of(Kind::Read, UPDATE_PREFIX) <= MANY as f64 * 1.1, "{rates:?}");
 }
 
 /// Another worker takes the lease and never sends a heartbeat. Until the lease expires, only the holder polls the
@@ -203,28 +222,33 @@ async fn an_update_leased_by_another_worker_is_polled_each_second_without_node_o
     let (_worker, _stop) = tapped(&rig, counted.clone()).spawn(0);
 
     rig.until("InstanceStopRequested", 1).await;
-    let ghost = Writer { worker: WorkerName::from("ghost"), incarnation: Incarnation(Uuid::from_u128(0xbad)) };
-    let assigned = json!({ "worker": "ghost", "incarnation": ghost.incarnation, "reason": "silent" });
+    let other_writer = Writer { worker: WorkerName::from("ghost"), incarnation: Incarnation(Uuid::from_u128(0xbad)) };
+    let assigned = json!({ "worker": "ghost", "incarnation": other_writer.incarnation, "reason": "silent" });
     let assigned: Event = serde_json::from_value(json!({ "type": "WorkerAssigned", "data": assigned })).unwrap();
+
+    // The append races with the worker's own, so repeat it until it succeeds.
     loop {
         let last = rig.read().await.recorded().last().map(|r| (r.revision, r.id));
-        let fact = encode_facts(rig.update, std::slice::from_ref(&assigned), last, &ghost, rig.clock.wall()).unwrap();
+        let fact =
+            encode_facts(rig.update, std::slice::from_ref(&assigned), last, &other_writer, rig.clock.wall()).unwrap();
         if rig.log.append(&rig.update.stream(), Expected::after(last.map(|(r, _)| r)), fact).await.is_ok() {
             break;
         }
     }
 
+    // Let the worker notice that it has lost the lease, and then count its calls for ten seconds.
     tokio::time::sleep(Duration::from_secs(4)).await;
     counted.0.lock().unwrap().clear();
     tokio::time::sleep(Duration::from_secs(10)).await;
     let counts = counted.0.lock().unwrap().clone();
-    let of = |kind: Kind| counts.iter().filter(|((k, _), _)| *k == kind).map(|(_, n)| n).sum::<u64>();
+    let calls_of_kind = |kind: Kind| counts.iter().filter(|((k, _), _)| *k == kind).map(|(_, n)| n).sum::<u64>();
     for kind in [Kind::Node, Kind::NodeChange, Kind::Ec2, Kind::Ec2Change] {
-        assert_eq!(of(kind), 0, "{counts:?}");
+        assert_eq!(calls_of_kind(kind), 0, "{counts:?}");
     }
 
     // The worker reads the holder's heartbeat and the update stream once per second, plus its own heartbeat.
-    assert!(counts[&(Kind::Read, WORKER_PREFIX)] <= 14 && counts[&(Kind::Read, UPDATE_PREFIX)] <= 11, "{counts:?}");
+    assert!(counts[&(Kind::Read, WORKER_PREFIX)] <= 14, "{counts:?}");
+    assert!(counts[&(Kind::Read, UPDATE_PREFIX)] <= 11, "{counts:?}");
 
     // The worker takes the update back, observes the cluster again, and continues.
     rig.until_end(Duration::from_secs(3600)).await.assert_completed();

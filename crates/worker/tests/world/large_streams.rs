@@ -17,13 +17,13 @@ use uuid::Uuid;
 
 /// Appends events of one type to a stream that has `length` events.
 async fn append(rig: &Rig, stream: &StreamName, length: u64, event_type: &str, data: Vec<Value>) {
-    let event = |(data, revision): (Value, u64)| NewEvent {
+    let event = |data: Value, revision: u64| NewEvent {
         id: Uuid::new_v5(&Uuid::nil(), format!("{stream}@{revision}").as_bytes()),
         event_type: event_type.into(),
         data,
         metadata: json!({ "at": rig.clock.wall() }),
     };
-    let events = data.into_iter().zip(length..).map(event).collect();
+    let events = data.into_iter().zip(length..).map(|(data, revision)| event(data, revision)).collect();
     rig.log.append(stream, Expected::after(length.checked_sub(1).map(Revision)), events).await.unwrap();
 }
 

@@ -8,7 +8,8 @@ use tokio::time::sleep;
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_priority_that_an_operator_sets_after_the_lowering_is_kept() {
-    for (set, expected) in [(None, 0), (Some(2), 2), (Some(-5), -5)] {
+    // The priority that an operator sets while the update is paused, and the priority after the cancellation.
+    for (by_operator, expected) in [(None, 0), (Some(2), 2), (Some(-5), -5)] {
         let rig = Rig::new(quick_world(541));
         rig.append(request("m6i.xlarge").into(), 1).await;
         let _worker = rig.spawn(0);
@@ -16,8 +17,9 @@ async fn a_priority_that_an_operator_sets_after_the_lowering_is_kept() {
         rig.until("PriorityLoweringRequested", 1).await;
         rig.append(PauseRequested::default().into(), 2).await;
         sleep(Duration::from_secs(10)).await;
+
         let leader = rig.world.with(|w| (0..w.node_count()).find(|n| w.priority(*n) == -1)).unwrap();
-        if let Some(priority) = set {
+        if let Some(priority) = by_operator {
             rig.world.with(|w| w.set_priority(leader, priority));
         }
 

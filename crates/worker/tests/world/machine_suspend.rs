@@ -18,6 +18,7 @@ use esdb_rollout_rig::{Rig, quick_world, request};
 use tokio::time::sleep;
 
 const SUSPENDED_FOR: Duration = Duration::from_secs(600);
+const REPLICA: usize = 3;
 
 /// A machine that is suspended between two readings of its wall clock, after the first stop intent.
 struct SuspendedAfterTheIntent {
@@ -43,9 +44,14 @@ impl Clock for SuspendedAfterTheIntent {
     }
 
     fn wall(&self) -> jiff::Timestamp {
-        let has_intent = self.intents.load(Ordering::Relaxed) > 0;
-        let has_woken = has_intent && self.readings.fetch_add(1, Ordering::Relaxed) >= self.readings_before;
-        if has_woken { self.rig.clock.wall() + SUSPENDED_FOR } else { self.rig.clock.wall() }
+        // Readings are counted only from the first intent on.
+        if self.intents.load(Ordering::Relaxed) == 0 {
+            return self.rig.clock.wall();
+        }
+
+        let has_woken = self.readings.fetch_add(1, Ordering::Relaxed) >= self.readings_before;
+        let wall = self.rig.clock.wall();
+        if has_woken { wall + SUSPENDED_FOR } else { wall }
     }
 }
 
@@ -101,6 +107,7 @@ async fn a_stop_intent_from_before_a_suspend_is_never_executed() {
         worker.abort();
         rig.world.stop();
 
+        // Once the suspend comes after the call, every earlier moment has been tried.
         let first_stop = *machine.first_stop.get().unwrap();
         if first_stop == FirstStop::BeforeTheSuspend && readings_before > 0 {
             break;
@@ -141,7 +148,7 @@ impl LogWrapper for SuspendedBeforeTheStart {
     async fn read_everywhere(&self, s: &StreamName) -> Vec<LocalRead> {
         self.has_woken.store(true, Ordering::Relaxed);
         if self.is_held_meanwhile {
-            self.rig.world.with(|w| w.facts_mut().instances[3].details.tags.insert(HOLD_TAG.into(), "1".into()));
+            self.rig.world.with(|w| w.facts_mut().instances[REPLICA].details.tags.insert(HOLD_TAG.into(), "1".into()));
         }
         self.rig.log.read_everywhere(s).await
     }
@@ -152,9 +159,9 @@ async fn the_guard_starts_no_instance_on_a_description_from_before_a_suspend() {
     for (is_held_meanwhile, expected) in [(false, InstanceState::Running), (true, InstanceState::Stopped)] {
         let rig = Rig::new(quick_world(97));
         rig.world.with(|w| {
-            let id = w.instance_of(3).clone();
+            let id = w.instance_of(REPLICA).clone();
             w.stop_instances(&[id]).unwrap();
-            w.facts_mut().instances[3].details.tags.insert(FENCE_TAG.into(), format!("{}@8 of prod", rig.update));
+            w.facts_mut().instances[REPLICA].details.tags.insert(FENCE_TAG.into(), format!("{}@8 of prod", rig.update));
         });
 
         let has_woken = AtomicBool::new(false);
@@ -162,7 +169,7 @@ async fn the_guard_starts_no_instance_on_a_description_from_before_a_suspend() {
         let (worker, _stop) = Rig { log: machine.clone(), clock: machine, ..rig.share() }.spawn(0);
         sleep(Duration::from_secs(180)).await;
 
-        let state = rig.world.with(|w| w.instance_state(3));
+        let state = rig.world.with(|w| w.instance_state(REPLICA));
         assert_eq!(state, expected, "the instance got the hold tag during the suspend: {is_held_meanwhile}");
         worker.abort();
         rig.world.stop();
@@ -196,11 +203,11 @@ impl FleetWrapper for SuspendedDuringAGroupPoll {
 
     async fn status_checks(&self, ids: &[InstanceId]) -> Result<StatusByInstance, FleetError> {
         let checks = self.rig.fleet.status_checks(ids).await?;
-        let is_resized = self.rig.world.with(|w| w.instance_type(3) == "m6i.xlarge");
+        let is_resized = self.rig.world.with(|w| w.instance_type(REPLICA) == "m6i.xlarge");
         let is_healthy = checks.values().all(|check| check.instance == "ok");
 
         if is_resized && is_healthy && !self.has_woken.swap(true, Ordering::Relaxed) {
-            self.rig.world.with(|w| w.impair_instance(3, self.is_impaired_meanwhile));
+            self.rig.world.with(|w| w.impair_instance(REPLICA, self.is_impaired_meanwhile));
             // The worker notices the jump of its clock before the response arrives.
             sleep(Duration::from_secs(3)).await;
         }
@@ -214,6 +221,7 @@ async fn no_group_is_resumed_on_status_checks_from_before_a_short_suspend() {
     for (is_impaired_meanwhile, resumes) in [(false, 1), (true, 0)] {
         let rig = Rig::new(quick_world(98));
         rig.world.with(|w| _ = w.add_to_group("esdb-prod", 0..4));
+
         let has_woken = AtomicBool::new(false);
         let machine = Arc::new(SuspendedDuringAGroupPoll { rig: rig.share(), is_impaired_meanwhile, has_woken });
         let worker = Rig { fleet: machine.clone(), clock: machine.clone(), ..rig.share() }.worker(0);

@@ -47,6 +47,7 @@ async fn a_refused_connection_is_transient_a_tls_error_is_permanent_and_a_timeou
     for (fault, expected_delays) in faults {
         let mut rig = Rig::new(quick_world(541));
         rig.admin = Arc::new(FailingPriorities { inner: rig.admin.clone(), fault });
+
         let mut request = request("m6i.xlarge");
         let leader = rig.world.with(|w| w.leader().unwrap());
         request.nodes = Some(vec![format!("esdb-{}", leader + 1).as_str().into()]);

@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 const LIMIT: Duration = Duration::from_secs(4 * 3600);
+const REPLICA: usize = 3;
 
 /// Three commands, each named after the restart that it declares. Each takes ten seconds and reports no pending
 /// restart.
@@ -79,7 +80,7 @@ async fn digest(rig: &Rig, operation: &Operation) -> String {
     plan(rig, operation).await.plan.unwrap().digest
 }
 
-fn worker(rig: &Rig) -> watch::Sender<Stop> {
+fn spawn_worker(rig: &Rig) -> watch::Sender<Stop> {
     let mut worker = rig.worker(0);
     for handle in Arc::make_mut(&mut worker.clusters).values_mut() {
         handle.policy.first_answer_timeout = Duration::from_secs(60);
@@ -100,6 +101,7 @@ async fn submit(rig: &Rig, n: u128, spec: &Spec, fields: Value) -> Rig {
     rig
 }
 
+/// Returns `completed`, or the code of the first reason for the rejection.
 fn verdict(stream: &Snapshot) -> &str {
     match &stream.state().end {
         Some(End::Rejected(end)) => &end.reasons[0].code,
@@ -108,6 +110,7 @@ fn verdict(stream: &Snapshot) -> &str {
     }
 }
 
+/// Submits update number `n`, and waits for its end.
 async fn run(rig: &Rig, n: u128, operation: &Operation, fields: Value) -> Snapshot {
     submit(rig, n, &Spec::new(operation.clone()), fields).await.until_end(LIMIT).await
 }
@@ -117,7 +120,7 @@ fn break_instance(w: &mut World) {
     let facts = w.facts_mut();
     facts.denied.extend(["StopInstances", "StartInstances", "RebootInstances"].map(String::from));
     facts.not_offered.insert(("m6i.large".into(), "eu-west-1b".into()));
-    let replica = &mut facts.instances[3];
+    let replica = &mut facts.instances[REPLICA];
     replica.stop_protected = true;
     replica.lifecycle = Some("spot".into());
     replica.shutdown_behavior = "terminate".into();
@@ -129,15 +132,15 @@ async fn each_operation_is_rejected_only_by_the_checks_that_apply_to_it() {
     let rig = Rig::new(quick_world(461));
     rig.world.with(break_instance);
 
-    let codes = |found: Assessment| {
-        let codes: BTreeSet<String> = found.reasons.into_iter().map(|reason| reason.code).collect();
+    let codes = |assessment: Assessment| {
+        let codes: BTreeSet<String> = assessment.reasons.into_iter().map(|reason| reason.code).collect();
         Vec::from_iter(codes).join(" ")
     };
 
-    let stop =
+    let of_a_stop =
         "autoScalingGroup presentTypeNotOffered spotInstance startDenied stopDenied stopProtection terminateOnShutdown";
     for (operation, refused) in [
-        (Operation::Restart, stop),
+        (Operation::Restart, of_a_stop),
         (Operation::Reboot, "autoScalingGroup rebootDenied"),
         (command("machine"), "autoScalingGroup terminateOnShutdown"),
         (command("process"), "autoScalingGroup"),
@@ -164,12 +167,14 @@ async fn each_operation_is_rejected_only_by_the_checks_that_apply_to_it() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_stopped_node_is_not_planned_as_skipped_although_it_has_the_target_type() {
     let rig = Rig::new(quick_world(463));
-    rig.world.with(|w| w.stop_instances(&[w.instance_of(3).clone()]).unwrap());
+    rig.world.with(|w| w.stop_instances(&[w.instance_of(REPLICA).clone()]).unwrap());
     tokio::time::sleep(Duration::from_secs(30)).await;
-    let found = assess(&rig, &Spec::new(Operation::Resize).into(), json!({ "targetInstanceType": "m6i.large" })).await;
+
+    let assessment =
+        assess(&rig, &Spec::new(Operation::Resize).into(), json!({ "targetInstanceType": "m6i.large" })).await;
     let updated: Vec<&str> =
-        found.steps.iter().filter(|step| step.already.is_none()).map(|s| s.node.as_str()).collect();
-    assert_eq!(updated, ["esdb-4"], "{found:?}");
+        assessment.steps.iter().filter(|step| step.already.is_none()).map(|s| s.node.as_str()).collect();
+    assert_eq!(updated, ["esdb-4"], "{assessment:?}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -177,8 +182,9 @@ async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_sca
     const GB: u64 = 1 << 30;
     let mut threaded = Scavenge::default();
     threaded.threads = Some(64);
-    type Case = (fn(&mut World), Operation, &'static str, &'static str);
 
+    // The change of the world, the operation, the check that refuses it, and the check that warns.
+    type Case = (fn(&mut World), Operation, &'static str, &'static str);
     let cases: [Case; 10] = [
         (|_| {}, scavenge(), "", ""),
         (|w| w.resize_volume(1, 4 * GB, 3 * GB), scavenge(), "scavengeDiskSpace", ""),
@@ -201,12 +207,14 @@ async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_sca
     for (number, (change, operation, refused, warned)) in cases.into_iter().enumerate() {
         let rig = Rig::new(quick_world(463));
         rig.world.with(change);
-        let found = plan(&rig, &operation).await;
-        let reasons: String = found.reasons.iter().map(|reason| reason.code.as_str()).collect();
-        let warnings: String = found.warnings().map(|check| check.code.as_str()).collect();
+
+        let assessment = plan(&rig, &operation).await;
+        let reasons: String = assessment.reasons.iter().map(|reason| reason.code.as_str()).collect();
+        let warnings: String = assessment.warnings().map(|check| check.code.as_str()).collect();
         assert_eq!(reasons.as_str(), refused, "case {number}");
         assert_eq!(warnings.as_str(), warned, "case {number}");
-        for unknown in found.warnings().filter(|check| check.code == "scavengeRunning") {
+
+        for unknown in assessment.warnings().filter(|check| check.code == "scavengeRunning") {
             assert!(unknown.remedy.as_ref().is_some_and(|remedy| remedy.contains("--waive")), "{unknown:?}");
         }
     }
@@ -216,20 +224,20 @@ async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_sca
 async fn the_worker_runs_and_repeats_only_the_checks_of_the_operation() {
     let rig = Rig::new(quick_world(462));
     rig.world.with(break_instance);
+
+    // Neither a scavenge nor a command that restarts nothing needs the checks that fail. A waiver of one is accepted.
     let update = submit(&rig, 1, &Spec::new(scavenge()), json!({})).await;
     let waiver = json!({ "answers": 0, "check": "stopProtection", "why": "an earlier release needed it" });
     update.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 9).await;
-    let _stop = worker(&rig);
+    let _stop = spawn_worker(&rig);
 
     let update_stream = update.until_end(LIMIT).await;
-    assert!(
-        verdict(&update_stream) == "completed" && !update_stream.lines().contains("CommandRefused"),
-        "{update_stream}"
-    );
+    assert_eq!(verdict(&update_stream), "completed", "{update_stream}");
+    assert!(!update_stream.lines().contains("CommandRefused"), "{update_stream}");
     assert_eq!(verdict(&run(&rig, 2, &command("nothing"), json!({})).await), "completed");
 
     rig.world.with(|w| {
-        w.facts_mut().instances[3].auto_scaling_group = None;
+        w.facts_mut().instances[REPLICA].auto_scaling_group = None;
         w.facts_mut().denied.remove("RebootInstances");
     });
 
@@ -248,35 +256,43 @@ async fn the_worker_runs_and_repeats_only_the_checks_of_the_operation() {
 async fn a_cancelled_task_stops_an_unresponsive_node_only_if_that_is_safe() {
     for (is_spot, stops) in [(false, 1), (true, 0)] {
         let rig = Rig::new(quick_world(463));
-        rig.world.with(|w| w.facts_mut().instances[3].lifecycle = is_spot.then(|| "spot".into()));
+        let lifecycle = if is_spot { Some("spot".into()) } else { None };
+        rig.world.with(|w| w.facts_mut().instances[REPLICA].lifecycle = lifecycle);
         let truth = rig.watch_truth();
-        let _stop = worker(&rig);
+        let _stop = spawn_worker(&rig);
         let update = submit(&rig, 1, &Spec::new(command("process")), json!({})).await;
 
         update.until("TaskStarted", 1).await;
-        rig.world.with(|w| w.freeze(3));
+        rig.world.with(|w| w.freeze(REPLICA));
         update.until("UpdateParked", 1).await;
+
+        // The plan reports the unsafe stop, and names the node once: in the finding, and not in a label.
         let checks = update.read().await.state().plan.clone().unwrap().checks;
         let finding = checks.iter().find(|check| check.code == "recoveryStopUnsafe" && check.node.is_some());
-        let shown = finding.map(|check| (esdb_rollout_views::plan::node_label(check), check.found.contains("esdb-4")));
-        assert_eq!(shown, is_spot.then_some((None, true)), "{checks:?}");
+        assert_eq!(finding.is_some(), is_spot, "{checks:?}");
+        if let Some(check) = finding {
+            assert_eq!(esdb_rollout_views::plan::node_label(check), None, "{checks:?}");
+            assert!(check.found.contains("esdb-4"), "{checks:?}");
+        }
 
         // The task counts as the node's one reboot until an operator retries.
         let retry = json!({ "answers": update.read().await.state().parked_at });
         update.append(Event::RetryRequested(serde_json::from_value(retry).unwrap()), 8).await;
         update.append(CancelRequested::default().into(), 9).await;
         tokio::time::sleep(Duration::from_secs(180)).await;
-        assert_eq!(truth.check()[3], stops, "{}", update.read().await);
-        assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running);
+        assert_eq!(truth.check()[REPLICA], stops, "{}", update.read().await);
+        assert_eq!(rig.world.with(|w| w.instance_state(REPLICA)), InstanceState::Running);
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_estimate_comes_from_the_same_operation() {
     let rig = Rig::new(quick_world(464));
-    let _stop = worker(&rig);
+    let _stop = spawn_worker(&rig);
     let replica = || json!({ "nodes": ["esdb-4"] });
     let estimate = async |operation: Operation| plan(&rig, &operation).await.steps[0].out_of_service;
+
+    // A restart gives an estimate only for restarts.
     run(&rig, 1, &Operation::Restart, replica()).await;
     let restart = estimate(Operation::Restart).await;
     assert!(restart > Some(7.0), "{restart:?}");
@@ -290,6 +306,8 @@ async fn an_estimate_comes_from_the_same_operation() {
     again.until_end(LIMIT).await;
     let history = read_history(&*rig.log, again.update, Moment::default()).await.unwrap();
     assert!(history.update().seconds_per_node() >= Some(10.0), "the plan records it");
+
+    // The runs of one command affect neither another command nor a restart.
     assert_eq!(estimate(command("machine")).await, None);
     assert_eq!(estimate(Operation::Restart).await, restart);
 }
@@ -297,11 +315,12 @@ async fn an_estimate_comes_from_the_same_operation() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
     let rig = Rig::new(quick_world(465));
+
     let mut throttled = Scavenge::default();
-    let mut with_argument = Run::of("process");
-    let mut with_version = Run::of("process");
     throttled.throttle_percent = Some(50);
+    let mut with_argument = Run::of("process");
     with_argument.arguments.insert("version".into(), "24.10.14".into());
+    let mut with_version = Run::of("process");
     with_version.expect_version = Some("24.10".into());
 
     let operations = [
@@ -320,18 +339,20 @@ async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
         digests.push(digest(&rig, operation).await);
     }
 
-    for (own, operation) in operations.iter().enumerate().skip(1) {
+    // Each task, which is every operation but the restart, accepts only its own digest.
+    for (own_index, operation) in operations.iter().enumerate().skip(1) {
         let spec = ResolvedSpec::from(Spec::new(operation.clone()));
         for (n, digest) in digests.iter().enumerate() {
             let request = serde_json::from_value(json!({ "cluster": "prod", "planDigest": digest })).unwrap();
-            assert_eq!(spec.check_digest(&request).is_none(), n == own, "{operation:?} with {:?}", operations[n]);
+            assert_eq!(spec.check_digest(&request).is_none(), n == own_index, "{operation:?} with {:?}", operations[n]);
         }
     }
 
-    let _stop = worker(&rig);
+    // The worker runs the plain scavenge with its digest, but no restart, reboot or throttled scavenge.
+    let _stop = spawn_worker(&rig);
     let of_scavenge = json!({ "planDigest": digests[2] });
-    for (n, other) in [(1, 0), (2, 1), (3, 3)] {
-        assert_eq!(verdict(&run(&rig, n, &operations[other], of_scavenge.clone()).await), "planDigestDiffers");
+    for (n, other) in [(1, Operation::Restart), (2, Operation::Reboot), (3, Operation::Scavenge(throttled))] {
+        assert_eq!(verdict(&run(&rig, n, &other, of_scavenge.clone()).await), "planDigestDiffers");
     }
     assert_eq!(verdict(&run(&rig, 4, &scavenge(), of_scavenge).await), "completed");
 }
@@ -348,13 +369,16 @@ async fn the_digest_of_a_task_covers_the_nodes_that_it_skips() {
 async fn a_stored_task_with_the_digest_of_an_earlier_release_runs_unless_the_cluster_has_changed() {
     let rig = Rig::new(quick_world(466));
     // The digest includes findings that apply only to a restart.
-    rig.world.with(|w| w.facts_mut().instances[3].details.placement_group = Some("near".into()));
+    rig.world.with(|w| w.facts_mut().instances[REPLICA].details.placement_group = Some("near".into()));
     let fields = |digest: Value| json!({ "nodes": ["esdb-4"], "planDigest": digest });
-    let old = assess(&rig, &Spec::new(Operation::Restart).into(), fields(Value::Null)).await.plan.unwrap().digest;
-    let _stop = worker(&rig);
-    assert_eq!(verdict(&run(&rig, 1, &scavenge(), fields(json!(old))).await), "completed");
-    rig.world.with(|w| w.facts_mut().instances[3].details.placement_group = None);
-    assert_eq!(verdict(&run(&rig, 2, &scavenge(), fields(json!(old))).await), "planDigestDiffers");
+    let old_digest =
+        assess(&rig, &Spec::new(Operation::Restart).into(), fields(Value::Null)).await.plan.unwrap().digest;
+
+    let _stop = spawn_worker(&rig);
+    assert_eq!(verdict(&run(&rig, 1, &scavenge(), fields(json!(old_digest))).await), "completed");
+
+    rig.world.with(|w| w.facts_mut().instances[REPLICA].details.placement_group = None);
+    assert_eq!(verdict(&run(&rig, 2, &scavenge(), fields(json!(old_digest))).await), "planDigestDiffers");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -373,10 +397,13 @@ async fn the_worker_rejects_a_reservation_that_ec2_does_not_support() {
     for (fault, code) in faults {
         let rig = Rig::new(quick_world(467));
         rig.world.with(fault);
+
+        // The fault matters only to an update that reserves capacity.
         assert_eq!(plan(&rig, &Operation::Restart).await.reasons, []);
+
         let mut spec = Spec::new(Operation::Restart);
         spec.hold_capacity = true;
-        let _stop = worker(&rig);
+        let _stop = spawn_worker(&rig);
         let stream = submit(&rig, 1, &spec, json!({})).await.until_end(Duration::from_secs(60)).await;
         assert_eq!(verdict(&stream), code);
     }
@@ -407,12 +434,15 @@ async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancel
     let warnings = async |operation, fields| {
         let mut spec = Spec::new(operation);
         spec.hold_capacity = true;
-        let found = assess(&rig, &spec.into(), fields).await;
-        assert_eq!(found.reasons, []);
-        let passed = |code| found.checks.iter().any(|c| c.code == code && c.outcome == Some(CheckOutcome::Passed));
-        assert!(passed("capacityNotHeld") && passed("reserveDenied"), "{:?}", found.checks);
-        let quota = found.checks.iter().filter(|check| check.code == "vcpuQuota");
-        found.warnings().chain(quota).map(|check| format!("{}: {}", check.code, check.found)).collect::<Vec<_>>()
+        let assessment = assess(&rig, &spec.into(), fields).await;
+        assert_eq!(assessment.reasons, []);
+
+        let passed = |code| assessment.checks.iter().any(|c| c.code == code && c.outcome == Some(CheckOutcome::Passed));
+        assert!(passed("capacityNotHeld"), "{:?}", assessment.checks);
+        assert!(passed("reserveDenied"), "{:?}", assessment.checks);
+
+        let quota = assessment.checks.iter().filter(|check| check.code == "vcpuQuota");
+        assessment.warnings().chain(quota).map(|check| format!("{}: {}", check.code, check.found)).collect::<Vec<_>>()
     };
 
     let quota = |vcpus: u32| {
@@ -426,6 +456,7 @@ async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancel
     // By the last node, three nodes have grown by two vCPUs each. The last node then reserves two vCPUs for its old
     // type and four for its new type.
     assert_eq!(warnings(Operation::Resize, json!({ "targetInstanceType": "m6i.xlarge" })).await, [quota(12)]);
+
     rig.world.with(|w| w.facts_mut().denied.insert("CancelCapacityReservation".into()));
     assert!(warnings(Operation::Restart, json!({})).await[0].starts_with("cancelReservationDenied"));
 }
@@ -433,7 +464,7 @@ async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancel
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unknown_command_is_rejected_immediately_and_supersedes_nothing() {
     let rig = Rig::new(quick_world(468));
-    let _stop = worker(&rig);
+    let _stop = spawn_worker(&rig);
     let later = json!({ "notBefore": "2026-02-01T00:00:00Z" });
 
     let unknown = submit(&rig, 1, &Spec::new(command("nosuch")), later.clone()).await;
@@ -456,13 +487,13 @@ async fn a_stopped_voter_that_is_not_selected_is_refused_at_once_with_its_start_
     for (node, code) in [("esdb-4", "leaderNotAgreed"), ("esdb-2", "quorumMargin")] {
         let started = rig.clock.now();
         let fields = json!({ "targetInstanceType": "m6i.xlarge", "nodes": [node] });
-        let found = assess(&rig, &Spec::new(Operation::Resize).into(), fields).await;
+        let assessment = assess(&rig, &Spec::new(Operation::Resize).into(), fields).await;
         assert!(rig.clock.now().since(started) < Duration::from_secs(15), "{node}");
-        let [reason] = &found.reasons[..] else { panic!("{:?}", found.reasons) };
-        assert!(reason.code == code && reason.found.starts_with("esdb-1 is down"), "{reason}");
-        assert!(
-            reason.remedy.contains("`aws ec2 start-instances ") && reason.remedy.contains(instance.as_str()),
-            "{reason}"
-        );
+
+        let [reason] = &assessment.reasons[..] else { panic!("{:?}", assessment.reasons) };
+        assert_eq!(reason.code, code, "{reason}");
+        assert!(reason.found.starts_with("esdb-1 is down"), "{reason}");
+        assert!(reason.remedy.contains("`aws ec2 start-instances "), "{reason}");
+        assert!(reason.remedy.contains(instance.as_str()), "{reason}");
     }
 }

@@ -15,34 +15,38 @@ const ELECTION: Duration = Duration::from_millis(900);
 
 /// The minimum duration: stop, start, boot and catch-up for every node, plus one leader election.
 fn unavoidable(config: &WorldConfig) -> Duration {
-    let down = config.ec2_stop + config.ec2_start + config.boot;
-    let missed = down.as_secs_f64() * config.load_bytes_per_second as f64;
-    let rate = (config.catch_up_bytes_per_second - config.load_bytes_per_second) as f64;
-    let each = down + Duration::from_secs_f64(missed / rate);
-    each * (config.voters + config.replicas) as u32 + ELECTION
+    let downtime = config.ec2_stop + config.ec2_start + config.boot;
+    let missed_bytes = downtime.as_secs_f64() * config.load_bytes_per_second as f64;
+    let net_catch_up_rate = (config.catch_up_bytes_per_second - config.load_bytes_per_second) as f64;
+    let per_node = downtime + Duration::from_secs_f64(missed_bytes / net_catch_up_rate);
+
+    per_node * (config.voters + config.replicas) as u32 + ELECTION
 }
 
 /// Runs the article's state machine. It performs at most one action every five seconds, and treats `/health/live` as
 /// caught up.
 async fn article(rig: &Rig, target: &InstanceType) -> Duration {
     let tick = Duration::from_secs(5);
-    let began = rig.clock.now();
+    let started = rig.clock.now();
     let voters = rig.world.with(|w| w.config().voters);
     let nodes = rig.world.with(|w| w.node_count());
-    let mut left: Vec<usize> = (0..nodes).collect();
-    while !left.is_empty() {
+
+    let mut pending: Vec<usize> = (0..nodes).collect();
+    while !pending.is_empty() {
+        // Replicas go first, then followers, and the leader last.
         let leader = rig.world.with(|w| w.leader());
-        let next = *left.iter().min_by_key(|n| (**n < voters, leader == Some(**n), **n)).unwrap();
+        let next = *pending.iter().min_by_key(|n| (**n < voters, leader == Some(**n), **n)).unwrap();
         let id = rig.world.with(|w| w.instance_of(next).clone());
         let address = rig.world.with(|w| w.address(next).clone());
-        let lowered = &mut false;
+
+        let mut is_lowered = false;
         while rig.world.with(|w| w.leader()) == Some(next) {
             tokio::time::sleep(tick).await;
-            if *lowered {
+            if is_lowered {
                 rig.admin.resign(&address).await.unwrap();
             } else {
                 rig.admin.set_priority(&address, -1).await.unwrap();
-                *lowered = true;
+                is_lowered = true;
             }
         }
 
@@ -66,9 +70,9 @@ async fn article(rig: &Rig, target: &InstanceType) -> Duration {
         }
 
         tokio::time::sleep(tick).await;
-        left.retain(|n| *n != next);
+        pending.retain(|n| *n != next);
     }
-    rig.clock.now().since(began)
+    rig.clock.now().since(started)
 }
 
 /// Runs with realistic EC2 durations, and with 22 s of downtime per node, where the worker's own checks weigh more.
@@ -85,7 +89,7 @@ async fn an_update_takes_little_longer_than_the_theoretical_minimum() {
             ..real.clone()
         };
 
-        for (config, most) in [(real, 1.08), (quick, 1.28)] {
+        for (config, max_ratio) in [(real, 1.08), (quick, 1.28)] {
             let unavoidable = unavoidable(&config).as_secs_f64();
             let downtime = (config.ec2_stop + config.ec2_start + config.boot).as_secs_f64();
             let rig = Rig::new(config.clone());
@@ -93,12 +97,13 @@ async fn an_update_takes_little_longer_than_the_theoretical_minimum() {
             let stream = rig.run_to_end(request("m6i.xlarge"), Duration::from_secs(3600)).await.assert_completed();
             let ours = stream.recorded().last().unwrap().at.duration_since(stream.recorded()[0].at).as_secs_f64();
             let theirs = article(&Rig::new(config), &InstanceType::from("m6i.xlarge")).await.as_secs_f64();
+
             let ratio = ours / unavoidable;
             println!(
                 "{seed:>4} {downtime:>7.1} {ours:>7.1} {unavoidable:>14.1} {ratio:>17.3} {theirs:>10.1} {:>13.2}",
                 theirs / ours
             );
-            assert!(ratio <= most, "{ratio:.3}\n{stream}");
+            assert!(ratio <= max_ratio, "{ratio:.3}\n{stream}");
         }
     }
 }

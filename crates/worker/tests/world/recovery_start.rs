@@ -17,6 +17,9 @@ use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutco
 use esdb_rollout_worker::{ClusterHandle, NodeMapping, Stop};
 use tokio::sync::watch;
 
+/// The node that is updated first.
+const REPLICA: usize = 3;
+
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_another_voter_is_lost() {
     another_voter_is_lost(Recoverer::Holder, Loss::Frozen, Duration::from_secs(60)).await;
@@ -108,24 +111,24 @@ enum Loss {
 
 /// Fails a second voter while the update has one stopped, so that nothing can be appended. Returns the stopped voter
 /// and the failed one.
-async fn loses_a_voter(rig: &Rig, loss: Loss) -> (usize, usize) {
+async fn lose_a_voter(rig: &Rig, loss: Loss) -> (usize, usize) {
     // The replica is updated first, so the second stop is a voter's.
     rig.until("InstanceStopRequested", 2).await;
     let stream = rig.read().await;
     let instance = &stream.state().in_hand.as_ref().unwrap().instance;
-    let ours = rig.world.with(|w| (0..3).find(|n| w.instance_of(*n) == instance)).unwrap();
-    while rig.world.with(|w| w.instance_state(ours)) == InstanceState::Running {
+    let stopped_voter = rig.world.with(|w| (0..3).find(|n| w.instance_of(*n) == instance)).unwrap();
+    while rig.world.with(|w| w.instance_state(stopped_voter)) == InstanceState::Running {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 
     let leader = rig.world.with(|w| w.leader()).unwrap();
-    let other = (0..3).find(|n| *n != ours && *n != leader).unwrap();
+    let lost_voter = (0..3).find(|n| *n != stopped_voter && *n != leader).unwrap();
     rig.world.with(|w| match loss {
-        Loss::Frozen => w.freeze(other),
-        Loss::VolumeHangs { .. } => w.hang_volume(other),
-        Loss::VolumeIsSlow { .. } => w.crawl_volume(other, Duration::from_secs(12)),
+        Loss::Frozen => w.freeze(lost_voter),
+        Loss::VolumeHangs { .. } => w.hang_volume(lost_voter),
+        Loss::VolumeIsSlow { .. } => w.crawl_volume(lost_voter, Duration::from_secs(12)),
     });
-    (ours, other)
+    (stopped_voter, lost_voter)
 }
 
 fn slow_to_stop(seed: u64) -> Rig {
@@ -139,6 +142,34 @@ fn recovery_starts(stream: &Snapshot) -> usize {
     stream.events().filter(|event| matches!(event, Event::InstanceStarted(started) if started.return_ticket)).count()
 }
 
+/// Waits until the stopped voter runs again. If leadership is to flap, kills the leader every 30 s meanwhile.
+async fn until_brought_back(rig: &Rig, stopped_voter: usize, loss: Loss, back_within: Duration) {
+    let flaps =
+        matches!(loss, Loss::VolumeHangs { stable_leader: false } | Loss::VolumeIsSlow { stable_leader: false });
+    let lost_at = rig.clock.now();
+    let mut killed_at = lost_at;
+
+    while rig.world.with(|w| w.instance_state(stopped_voter)) != InstanceState::Running {
+        if flaps && rig.clock.now().since(killed_at) > Duration::from_secs(30) {
+            killed_at = rig.clock.now();
+            rig.world.with(|w| {
+                if let Some(leader) = w.leader() {
+                    w.kill(leader);
+                }
+            });
+        }
+
+        // The stop takes 20 s and the start 10 s. A recovery start is allowed after 10 s without a leader, or after 60
+        // s for a new worker or with a leader that commits nothing.
+        if rig.clock.now().since(lost_at) >= back_within {
+            panic!("the node is not brought back\n{}", rig.read().await);
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Loses a second voter during the update. Asserts that the stopped voter runs again in time, by one recovery start,
+/// and that the update then fails.
 async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Duration) {
     // When leadership flaps, half of all seeds let appends through between two leaders, so that no recovery start is
     // needed. Seed 24 does not.
@@ -153,7 +184,7 @@ async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Du
         (worker, stop) = rig.spawn(1);
     }
 
-    let (ours, other) = loses_a_voter(&rig, loss).await;
+    let (stopped_voter, lost_voter) = lose_a_voter(&rig, loss).await;
     if let Recoverer::Successor { clusters } = recoverer {
         worker.abort();
         let mut successor = rig.worker(1);
@@ -163,24 +194,7 @@ async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Du
         (_, stop) = rig.spawn_worker(successor);
     }
 
-    let flaps =
-        matches!(loss, Loss::VolumeHangs { stable_leader: false } | Loss::VolumeIsSlow { stable_leader: false });
-    let lost_at = rig.clock.now();
-    let mut killed_at = lost_at;
-    while rig.world.with(|w| w.instance_state(ours)) != InstanceState::Running {
-        if flaps && rig.clock.now().since(killed_at) > Duration::from_secs(30) {
-            killed_at = rig.clock.now();
-            rig.world.with(|w| w.leader().into_iter().for_each(|leader| w.kill(leader)));
-        }
-
-        // The stop takes 20 s and the start 10 s. A recovery start is allowed after 10 s without a leader, or after 60
-        // s for a new worker or with a leader that commits nothing.
-        if rig.clock.now().since(lost_at) >= back_within {
-            panic!("the node is not brought back\n{}", rig.read().await);
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-
+    until_brought_back(&rig, stopped_voter, loss, back_within).await;
     match loss {
         Loss::Frozen => rig.until("StepDelayed", 1).await,
         // Whether this event store commits anything before the volume recovers depends on timing.
@@ -189,8 +203,8 @@ async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Du
     };
 
     rig.world.with(|w| {
-        w.unfreeze(other);
-        w.free_volume(other);
+        w.unfreeze(lost_voter);
+        w.free_volume(lost_voter);
     });
 
     let stream = rig.until_end(Duration::from_secs(3600)).await;
@@ -214,6 +228,10 @@ struct StoreFaults {
     acknowledges_nothing: AtomicBool,
 }
 
+// The values that `before` passes to `after`.
+const IN_TIME: usize = 0;
+const LATE: usize = 1;
+
 #[async_trait]
 impl Tap for StoreFaults {
     async fn before(&self, kind: Kind, _: &str) -> usize {
@@ -221,11 +239,12 @@ impl Tap for StoreFaults {
             // Leave time for the test to intervene before the call is made.
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        usize::from(kind == Kind::Append && self.acknowledges_late.load(Ordering::Relaxed))
+        let is_late = kind == Kind::Append && self.acknowledges_late.load(Ordering::Relaxed);
+        if is_late { LATE } else { IN_TIME }
     }
 
-    async fn after(&self, late: usize) {
-        if late == 1 {
+    async fn after(&self, response: usize) {
+        if response == LATE {
             tokio::time::sleep(ACT_WINDOW + Duration::from_secs(1)).await;
         }
     }
@@ -264,24 +283,24 @@ impl Tap for LeaderUnreachable {
 /// The event store is healthy, but no other worker is left to start the node.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_by_a_successor_that_reaches_all_but_the_leader() {
-    for begins_late in [true, false] {
+    for starts_after_the_crash in [true, false] {
         let rig = slow_to_stop(21);
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (worker, _stop) = rig.spawn(0);
         let partition = Arc::new(LeaderUnreachable::default());
-        let others = tapped(&rig, partition.clone());
-        let mut successor = (!begins_late).then(|| others.spawn(1));
+        let partitioned = tapped(&rig, partition.clone());
+        let mut successor = if starts_after_the_crash { None } else { Some(partitioned.spawn(1)) };
 
         rig.until("InstanceStopRequested", 1).await;
-        while rig.world.with(|w| w.instance_state(3)) == InstanceState::Running {
+        while rig.world.with(|w| w.instance_state(REPLICA)) == InstanceState::Running {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
 
         worker.abort();
         partition.0.store(true, Ordering::Relaxed);
-        successor.get_or_insert_with(|| others.spawn(1));
+        successor.get_or_insert_with(|| partitioned.spawn(1));
         let lost_at = rig.clock.now();
-        until_state(&rig, 3, InstanceState::Running).await;
+        until_state(&rig, REPLICA, InstanceState::Running).await;
 
         // The stop takes 20 s, the start 10 s.
         let took = rig.clock.now().since(lost_at).as_secs();
@@ -297,28 +316,32 @@ async fn the_node_is_brought_back_by_a_successor_that_reaches_all_but_the_leader
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_guard_starts_only_instances_that_an_update_of_its_cluster_left_stopped() {
     const TAG: &str = "11111111-2222-4333-8444-555555555555@8";
-    type Changed = fn(&mut ClusterHandle, &mut BTreeMap<String, String>, InstanceId);
-    fn tag(tags: &mut BTreeMap<String, String>, of: &str) {
-        tags.insert(FENCE_TAG.into(), format!("{TAG}{of}"));
+
+    type Change = fn(&mut ClusterHandle, &mut BTreeMap<String, String>, InstanceId);
+
+    fn tag(tags: &mut BTreeMap<String, String>, suffix: &str) {
+        tags.insert(FENCE_TAG.into(), format!("{TAG}{suffix}"));
     }
-    fn know(handle: &mut ClusterHandle, instance: InstanceId) {
+
+    fn configure_instance(handle: &mut ClusterHandle, instance: InstanceId) {
         let node = NodeMapping { instance, address: None, address_translated: false };
         handle.nodes.insert("esdb-1".into(), node);
     }
 
-    let table: [(&str, bool, Changed); 8] = [
+    // The stopped instance's tag, and whether the guard starts it while the event store is unreachable.
+    let table: [(&str, bool, Change); 8] = [
         ("of this cluster", true, |_, tags, _| tag(tags, " of prod")),
         ("of another cluster", false, |_, tags, _| tag(tags, " of product")),
         ("of another cluster, on a known instance", false, |handle, tags, instance| {
             tag(tags, " of other");
-            know(handle, instance);
+            configure_instance(handle, instance);
         }),
         ("an older version's, on a known instance", true, |handle, tags, instance| {
             tag(tags, "");
-            know(handle, instance);
+            configure_instance(handle, instance);
         }),
         ("an older version's, on any other", false, |_, tags, _| tag(tags, "")),
-        ("none", false, |handle, _, instance| know(handle, instance)),
+        ("none", false, |handle, _, instance| configure_instance(handle, instance)),
         ("with the hold tag", false, |_, tags, _| {
             tag(tags, " of prod");
             tags.insert(HOLD_TAG.into(), "1".into());
@@ -344,8 +367,8 @@ async fn the_guard_starts_only_instances_that_an_update_of_its_cluster_left_stop
             let (running, _stop) = rig.spawn_worker(worker);
 
             tokio::time::sleep(Duration::from_secs(120)).await;
-            let runs = rig.world.with(|w| w.instance_state(0)) == InstanceState::Running;
-            assert_eq!(runs, is_started && is_unreachable, "{what}; event store unreachable: {is_unreachable}");
+            let is_running = rig.world.with(|w| w.instance_state(0)) == InstanceState::Running;
+            assert_eq!(is_running, is_started && is_unreachable, "{what}; event store unreachable: {is_unreachable}");
             running.abort();
         }
     }
@@ -365,18 +388,18 @@ async fn the_guard_ignores_a_tag_that_its_update_tried_to_remove() {
         first.abort();
 
         rig.world.with(|w| {
-            let tag = w.facts_mut().instances[3].details.tags.get_mut(FENCE_TAG).unwrap();
+            let tag = w.facts_mut().instances[REPLICA].details.tags.get_mut(FENCE_TAG).unwrap();
             if is_tagged_again {
                 // The intent is missing from the nodes' copies.
                 *tag = format!("{}@900 of prod", rig.update);
             }
-            let id = w.instance_of(3).clone();
+            let id = w.instance_of(REPLICA).clone();
             w.stop_instances(&[id]).unwrap();
         });
 
         let (_second, _stop) = tapped(&rig, Arc::new(LeaderUnreachable(AtomicBool::new(true)))).spawn(1);
         tokio::time::sleep(Duration::from_secs(120)).await;
-        assert_eq!(rig.world.with(|w| w.instance_state(3)) == InstanceState::Running, is_tagged_again);
+        assert_eq!(rig.world.with(|w| w.instance_state(REPLICA)) == InstanceState::Running, is_tagged_again);
     }
 }
 
@@ -404,9 +427,9 @@ async fn until_state(rig: &Rig, n: usize, state: InstanceState) {
 /// The isolated worker assumes that it holds the lease for as long as it runs.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_isolated_worker_starts_its_node_once_and_does_not_undo_later_stops() {
-    let (rig, _faults, _stop_of_the_cut_off) = isolated_at_first_stop().await;
-    until_state(&rig, 3, InstanceState::Stopped).await;
-    until_state(&rig, 3, InstanceState::Running).await;
+    let (rig, _faults, _stop_of_the_isolated) = isolated_at_first_stop().await;
+    until_state(&rig, REPLICA, InstanceState::Stopped).await;
+    until_state(&rig, REPLICA, InstanceState::Running).await;
 
     // Another worker takes over and ends the update.
     let (_successor, _stop) = rig.spawn(1);
@@ -415,31 +438,32 @@ async fn an_isolated_worker_starts_its_node_once_and_does_not_undo_later_stops()
 
     // Later, an operator stops the instance for an unrelated reason.
     rig.world.with(|w| {
-        let id = w.instance_of(3).clone();
+        let id = w.instance_of(REPLICA).clone();
         w.stop_instances(&[id]).unwrap();
     });
-    until_state(&rig, 3, InstanceState::Stopped).await;
+    until_state(&rig, REPLICA, InstanceState::Stopped).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
-    assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Stopped, "the operator's stop was undone");
+    assert_eq!(rig.world.with(|w| w.instance_state(REPLICA)), InstanceState::Stopped, "the operator's stop was undone");
 }
 
 /// Selects one of the faults.
 type FaultFlag = fn(&StoreFaults) -> &AtomicBool;
 
 /// With either fault every append is written, but the worker cannot act on any intent.
-const SLOW: [FaultFlag; 2] = [|faults| &faults.acknowledges_late, |faults| &faults.acknowledges_nothing];
+const SLOW_ACKNOWLEDGEMENTS: [FaultFlag; 2] =
+    [|faults| &faults.acknowledges_late, |faults| &faults.acknowledges_nothing];
 
 /// This happens, for example, when a volume has used up its burst credits.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_a_minute_of_late_acknowledgements_the_node_is_started_unchanged() {
-    for slow in SLOW {
+    for slow in SLOW_ACKNOWLEDGEMENTS {
         let (rig, faults, _stop) = isolated_at_first_stop().await;
         slow(&faults).store(true, Ordering::Relaxed);
         faults.unreachable.store(false, Ordering::Relaxed);
 
-        until_state(&rig, 3, InstanceState::Stopped).await;
+        until_state(&rig, REPLICA, InstanceState::Stopped).await;
         let stopped_at = rig.clock.now();
-        until_state(&rig, 3, InstanceState::Running).await;
+        until_state(&rig, REPLICA, InstanceState::Running).await;
 
         // The one-minute delay of a recovery start is measured from the stop call. The stop takes 20 s, and the start
         // 10 s.
@@ -455,7 +479,7 @@ async fn after_a_minute_of_late_acknowledgements_the_node_is_started_unchanged()
 /// A start that was never attempted has not failed. The worker keeps the type, and waits only for `ACT_WINDOW`.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_start_whose_intent_is_acknowledged_too_late_is_requested_again() {
-    for slow in SLOW {
+    for slow in SLOW_ACKNOWLEDGEMENTS {
         let (rig, faults, _stop) = isolated_at_first_stop().await;
         faults.unreachable.store(false, Ordering::Relaxed);
         rig.until("TypeModificationRequested", 1).await;
@@ -481,9 +505,9 @@ async fn denied_access_to_the_event_store_does_not_trigger_a_recovery_start() {
     faults.denies.store(true, Ordering::Relaxed);
     faults.unreachable.store(false, Ordering::Relaxed);
 
-    until_state(&rig, 3, InstanceState::Stopped).await;
+    until_state(&rig, REPLICA, InstanceState::Stopped).await;
     tokio::time::sleep(Duration::from_secs(40)).await;
-    assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Stopped, "unexpected recovery start");
+    assert_eq!(rig.world.with(|w| w.instance_state(REPLICA)), InstanceState::Stopped, "unexpected recovery start");
 
     faults.denies.store(false, Ordering::Relaxed);
     let stream = rig.until_end(Duration::from_secs(3600)).await.assert_completed();
@@ -510,10 +534,11 @@ async fn an_oversized_stream_does_not_keep_the_next_worker_from_starting_the_nod
     }
 
     worker.abort();
-    until_state(&rig, 3, InstanceState::Stopped).await;
+    until_state(&rig, REPLICA, InstanceState::Stopped).await;
     let (_successor, _stop) = rig.spawn(1);
-    until_state(&rig, 3, InstanceState::Running).await;
+    until_state(&rig, REPLICA, InstanceState::Running).await;
 
+    // Watch the instances, because the rig cannot read so long a stream.
     for _ in 0..3600 {
         if rig.world.with(|w| (0..4).all(|n| w.instance_type(n) == "m6i.xlarge")) {
             return;

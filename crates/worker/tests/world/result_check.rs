@@ -11,10 +11,11 @@ use tokio::time::{Instant, sleep};
 const LIMIT: Duration = Duration::from_secs(600);
 const OLD: &str = "m6i.large";
 const TARGET: &str = "m6i.xlarge";
+const REPLICA: usize = 3;
 
 /// Changes the replica's type as Terraform would.
 async fn set_replica_to(rig: &Rig, instance_type: &str) {
-    let ids = [rig.world.with(|w| w.instance_of(3).clone())];
+    let ids = [rig.world.with(|w| w.instance_of(REPLICA).clone())];
     rig.world.with(|w| w.stop_instances(&ids).unwrap());
     sleep(Duration::from_millis(4500)).await;
     rig.world.with(|w| w.modify_instance_type(&ids[0], &instance_type.into()).unwrap());
@@ -40,15 +41,20 @@ async fn a_finished_node_with_another_type_pauses_once_and_is_named_in_the_resul
         let rig = Rig::new(quick_world(3));
         let _worker = rig.spawn(0);
         resize_with_a_reverted_replica(&rig).await;
+
+        // The update neither completes nor pauses at once.
         sleep(Duration::from_secs(25)).await;
         let stream = rig.read().await;
-        assert!(stream.state().end.is_none() && stream.state().paused.is_none(), "{}", rig.read().await);
+        assert!(stream.state().end.is_none(), "{}", rig.read().await);
+        assert!(stream.state().paused.is_none(), "{}", rig.read().await);
 
+        // It then pauses, and the status names the command that resizes the node again.
         sleep(LIMIT).await;
         let text = status(&rig).await;
         let apply = "esdb-rollout apply --cluster prod --target-type m6i.xlarge";
         assert!(rig.read().await.state().needs_a_person(), "{text}");
-        assert!(text.contains(&format!("`{apply} --supersede {}`", rig.update)) && text.contains("RECORDED"), "{text}");
+        assert!(text.contains(&format!("`{apply} --supersede {}`", rig.update)), "{text}");
+        assert!(text.contains("RECORDED"), "{text}");
 
         if is_repaired {
             set_replica_to(&rig, TARGET).await;
@@ -60,10 +66,13 @@ async fn a_finished_node_with_another_type_pauses_once_and_is_named_in_the_resul
         let events = stream.lines();
         let text = status(&rig).await;
         assert_eq!(stream.verdict(), "completed", "{events}");
-        assert_eq!(["UpdatePaused", "NodeSelected"].map(|kind| events.matches(kind).count()), [1, 4], "{events}");
+        assert_eq!(events.matches("UpdatePaused").count(), 1, "{events}");
+        assert_eq!(events.matches("NodeSelected").count(), 4, "{events}");
+
         assert_eq!(text.contains("esdb-4 was changed to m6i.large"), !is_repaired, "{text}");
         assert_eq!(text.contains(&format!("`{apply}`")), !is_repaired, "{text}");
-        assert!(text.contains("LEFT AS") && !text.contains("RECORDED"), "{text}");
+        assert!(text.contains("LEFT AS"), "{text}");
+        assert!(!text.contains("RECORDED"), "{text}");
     }
 }
 
@@ -82,6 +91,7 @@ async fn no_further_node_is_selected_after_a_finished_one_was_set_back() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_check_delays_no_cancellation_or_rollback() {
+    // The command, and the event and count that show its effect. A rollback makes the fifth selection.
     let commands: [(Event, _, _); 2] = [
         (CancelRequested::default().into(), "UpdateCancelled", 1),
         (RollbackRequested::default().into(), "NodeSelected", 5),
@@ -92,6 +102,7 @@ async fn the_check_delays_no_cancellation_or_rollback() {
         let _worker = rig.spawn(0);
         resize_with_a_reverted_replica(&rig).await;
         sleep(Duration::from_secs(5)).await;
+
         let sent = Instant::now();
         rig.append(command, 2).await;
         rig.until(event, times).await;

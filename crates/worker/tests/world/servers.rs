@@ -59,15 +59,22 @@ async fn status(rig: &Rig) -> Account {
     Account::in_history(rig.update, &history(rig).await, &Heard::default(), rig.clock.wall())
 }
 
+/// The license status that each `CaughtUp` recorded, in order.
 async fn recorded_licenses(rig: &Rig) -> Vec<LicenseStatus> {
     let history = history(rig).await;
-    let license = |extension: &Extension| if let Extension::CaughtUp(c) = extension { Some(c.license) } else { None };
-    history.recorded().iter().filter_map(|recorded| license(history.extension(recorded.revision)?)).collect()
+    let extensions = history.recorded().iter().filter_map(|recorded| history.extension(recorded.revision));
+    let licenses = extensions.filter_map(|extension| match extension {
+        Extension::CaughtUp(caught_up) => Some(caught_up.license),
+        _ => None,
+    });
+    licenses.collect()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_warns_only_if_a_licensed_machine_changes_its_vcpus_or_memory() {
     let change = |to: &str| format!("the license counts a change from 2 vCPUs and 8 GB to {to} as a new machine");
+
+    // The licensed vCPUs, the target type, the fallback type, and the finding for each of the four nodes.
     for (license, target, fallback, expected) in [
         (Some(64), "m6i.xlarge", None, Some(change("4 vCPUs and 16 GB"))),
         (Some(64), "r6i.large", None, Some(change("2 vCPUs and 16 GB"))),
@@ -77,11 +84,13 @@ async fn plan_warns_only_if_a_licensed_machine_changes_its_vcpus_or_memory() {
     ] {
         let request = UpdateRequested { fallback_types: fallback.map(|t| vec![t.into()]), ..request(target) };
         let assessment = assess(&cluster("26.0.3", license), Operation::Resize, &request).await;
+
         let expected: Vec<&str> = expected.iter().flat_map(|found| [found.as_str(); 4]).collect();
         assert_eq!(findings(&assessment, "licensedMachineChanges"), expected, "{license:?} {target}");
         assert!(assessment.reasons.is_empty(), "{:?}", assessment.reasons);
     }
 
+    // The warning does not affect the digest.
     let digest = async |license| {
         assess(&cluster("26.0.3", license), Operation::Resize, &request("m6i.xlarge")).await.plan.unwrap().digest
     };
@@ -90,6 +99,7 @@ async fn plan_warns_only_if_a_licensed_machine_changes_its_vcpus_or_memory() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
+    // The running version, the command's `version` argument, its expected version, and whether indexes are rebuilt.
     for (version, argument, expected_version, rebuilds) in [
         ("24.10.14", Some("26.0.3"), None, true),
         ("24.10.14", None, Some("26.0"), true),
@@ -107,6 +117,7 @@ async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
         let mut run = Run::of("upgrade");
         run.arguments.extend(argument.map(|target| ("version".to_owned(), target.to_owned())));
         run.expect_version = expected_version.map(str::to_owned);
+
         let assessment = assess(&cluster(version, None), Operation::Run(run), &restart()).await;
         assert_eq!(!findings(&assessment, "secondaryIndexes").is_empty(), rebuilds, "{version} to {argument:?}");
         assert_eq!(!findings(&assessment, "kontrolPlane").is_empty(), version == "26.2.3", "{version}");
@@ -126,6 +137,7 @@ async fn plan_warns_if_the_version_to_install_is_not_the_expected_one() {
         let mut run = Run::of("upgrade");
         run.arguments.insert("version".into(), argument.into());
         run.expect_version = Some(expected.into());
+
         let assessment = assess(&cluster("24.10.1", None), Operation::Run(run), &restart()).await;
         assert_eq!(assessment.warnings().any(|c| c.code == "expectedVersionDiffers"), differs, "{argument}");
     }
@@ -133,15 +145,17 @@ async fn plan_warns_if_the_version_to_install_is_not_the_expected_one() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_names_what_a_scavenge_cannot_clean() {
-    for (version, has_archiver, indexed) in [("24.10.14", false, 0), ("25.0.1", true, 0), ("26.0.3", false, 4)] {
+    for (version, has_archiver, index_findings) in [("24.10.14", false, 0), ("25.0.1", true, 0), ("26.0.3", false, 4)] {
         let rig = cluster(version, None);
         if has_archiver {
             rig.world.with(|w| w.make_archiver(3));
         }
+
         let assessment = assess(&rig, Operation::Scavenge(Default::default()), &restart()).await;
         let warned: Vec<_> = assessment.warnings().map(|c| (&*c.code, c.node.as_ref().map(|n| n.as_str()))).collect();
-        assert_eq!(warned, Vec::from_iter(has_archiver.then_some(("scavengeArchiver", Some("esdb-4")))), "{version}");
-        assert_eq!(findings(&assessment, "scavengeIndexes").len(), indexed, "{version}");
+        let expected = if has_archiver { vec![("scavengeArchiver", Some("esdb-4"))] } else { vec![] };
+        assert_eq!(warned, expected, "{version}");
+        assert_eq!(findings(&assessment, "scavengeIndexes").len(), index_findings, "{version}");
     }
 }
 
@@ -185,9 +199,11 @@ async fn a_resize_records_each_valid_license_in_released_event_types() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lost_license_pauses_the_update_after_a_takeover_and_a_rollback_restores_it() {
+    // The license covers the old type's two vCPUs, but not the new type's four.
     let rig = cluster("26.0.3", Some(2));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (first, _stop) = rig.spawn(0);
+
     rig.until("NodeRejoined", 1).await;
     first.abort();
     let _second = rig.spawn(1);
@@ -218,6 +234,7 @@ impl AdminWrapper for DenyingNodes {
     fn inner(&self) -> &dyn ClusterAdmin {
         &*self.inner
     }
+
     async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
         if self.denies.load(Ordering::Relaxed) {
             return Err(NodeError::Status { node: n.clone(), what: "GET /license".into(), status: 401 });
@@ -246,6 +263,7 @@ async fn a_briefly_unreadable_license_is_awaited_although_the_node_did_not_resta
     let mut rig = cluster("26.0.3", Some(4));
     let denies = Arc::new(AtomicBool::new(false));
     rig.admin = Arc::new(DenyingNodes { inner: rig.admin.clone(), denies: denies.clone() });
+
     let data = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "inspect" } });
     let id = uuid::Uuid::from_u128(1);
     let request = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
@@ -265,6 +283,7 @@ async fn an_unreadable_license_is_unknown_and_pauses_the_update_until_it_is_resu
     let mut rig = cluster("26.0.3", Some(4));
     let denies = Arc::new(AtomicBool::new(true));
     rig.admin = Arc::new(DenyingNodes { inner: rig.admin.clone(), denies: denies.clone() });
+
     let assessment = assess(&rig, Operation::Resize, &request("m6i.xlarge")).await;
     assert!(findings(&assessment, "licensedMachineChanges")[0].starts_with("cannot read the license: "));
 

@@ -43,12 +43,14 @@ impl LogWrapper for Restored {
     fn inner(&self) -> &dyn EventLog {
         if *self.is_restored.borrow() { &*self.after } else { &*self.before }
     }
-    async fn subscribe(&self, from: StartFrom, p: &[&str]) -> mpsc::Receiver<Feed> {
+
+    async fn subscribe(&self, from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed> {
         let (out, feed) = mpsc::channel(16);
         let before = self.before.clone();
         let after = self.after.clone();
         let mut restored = self.is_restored.clone();
-        let prefixes: Vec<String> = p.iter().map(ToString::to_string).collect();
+        let prefixes: Vec<String> = prefixes.iter().map(ToString::to_string).collect();
+
         tokio::spawn(async move {
             let prefixes: Vec<&str> = prefixes.iter().map(String::as_str).collect();
             let mut from = from;
@@ -75,8 +77,10 @@ fn replaced_by(rig: &Rig, after: &Rig) -> (Rig, watch::Sender<bool>) {
     (Rig { log, ..rig.share() }, replace)
 }
 
-async fn ends(worker: JoinHandle<Result<(), WorkerError>>, within: u64) -> String {
-    let ended = tokio::time::timeout(Duration::from_secs(within), worker).await.expect("the worker exits").unwrap();
+/// Waits until the worker exits with an error of the event store, and returns its text.
+async fn until_store_error(worker: JoinHandle<Result<(), WorkerError>>, within_seconds: u64) -> String {
+    let ended =
+        tokio::time::timeout(Duration::from_secs(within_seconds), worker).await.expect("the worker exits").unwrap();
     let Err(WorkerError::Store(why)) = ended else { panic!("{ended:?}") };
     why
 }
@@ -85,24 +89,25 @@ async fn ends(worker: JoinHandle<Result<(), WorkerError>>, within: u64) -> Strin
 /// move the checkpoint past them. An update that was waiting in the old event store would also keep its cluster locked.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_exits_within_a_minute_of_a_restore_and_the_next_worker_sees_new_requests() {
-    for (n, length, waits) in [(0, 1_000_000, false), (1, 1_000_000, true), (2, 300_000_000, true)] {
+    for (n, new_log_bytes, is_paused) in [(0, 1_000_000, false), (1, 1_000_000, true), (2, 300_000_000, true)] {
         let rig = Rig::new(quick_world(61 + 2 * n));
-        let other = Rig::new(WorldConfig { initial_log_bytes: length, ..quick_world(62 + 2 * n) });
-        let (both, replace) = replaced_by(&rig, &other);
-        both.append(request("m6i.xlarge").into(), 1).await;
-        let (worker, _stop) = both.spawn(0);
-        if waits {
-            both.until("UpdatePlanned", 1).await;
-            both.append(PauseRequested::default().into(), 2).await;
-            both.until("UpdatePaused", 1).await;
+        let other = Rig::new(WorldConfig { initial_log_bytes: new_log_bytes, ..quick_world(62 + 2 * n) });
+        let (switching, replace) = replaced_by(&rig, &other);
+
+        switching.append(request("m6i.xlarge").into(), 1).await;
+        let (worker, _stop) = switching.spawn(0);
+        if is_paused {
+            switching.until("UpdatePlanned", 1).await;
+            switching.append(PauseRequested::default().into(), 2).await;
+            switching.until("UpdatePaused", 1).await;
         } else {
-            both.until_end(Duration::from_secs(3600)).await;
+            switching.until_end(Duration::from_secs(3600)).await;
         }
 
         replace.send_replace(true);
-        let next = Rig { update: other.update, ..both.share() };
+        let next = Rig { update: other.update, ..switching.share() };
         next.append(request("m6i.2xlarge").into(), 3).await;
-        let why = ends(worker, 60).await;
+        let why = until_store_error(worker, 60).await;
         assert!(why.contains("restored from a backup"), "{why}");
 
         let (_successor, _stop) = next.spawn(1);
@@ -128,30 +133,31 @@ async fn after_a_restore_the_worker_starts_its_stopped_node_before_it_exits() {
         let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(30), ..quick_world(71 + 2 * n) });
         let other = Rig::new(quick_world(72 + 2 * n));
         let truth = rig.watch_truth();
-        let (both, replace) = replaced_by(&rig, &other);
-        both.append(request("m6i.xlarge").into(), 1).await;
-        let (worker, _stop) = both.spawn(0);
+        let (switching, replace) = replaced_by(&rig, &other);
+        switching.append(request("m6i.xlarge").into(), 1).await;
+        let (worker, _stop) = switching.spawn(0);
 
         // The replica is updated, and a voter is stopping.
-        both.until("InstanceStopRequested", 2).await;
+        switching.until("InstanceStopRequested", 2).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         if is_backup {
-            let outline = both.read().await.outline();
-            let stopped = outline.lines().enumerate().filter(|(_, l)| l.starts_with("InstanceStopRequested")).nth(1);
-            back_up(&rig, &other, &rig.update.stream(), stopped.unwrap().0).await;
+            let outline = switching.read().await.outline();
+            let mut stops = outline.lines().enumerate().filter(|(_, line)| line.starts_with("InstanceStopRequested"));
+            let (events_before_second_stop, _) = stops.nth(1).unwrap();
+            back_up(&rig, &other, &rig.update.stream(), events_before_second_stop).await;
             back_up(&rig, &other, &ClusterName::from("prod").admission_stream(), 1).await;
         }
 
         replace.send_replace(true);
-        ends(worker, 400).await;
+        until_store_error(worker, 400).await;
         let states = rig.world.with(|w| (0..4).map(|n| w.instance_state(n)).collect::<Vec<_>>());
         assert_eq!(states, [InstanceState::Running; 4]);
 
         if is_backup {
-            let (_successor, _stop) = both.spawn(1);
-            both.until_end(Duration::from_secs(3600)).await.assert_completed();
+            let (_successor, _stop) = switching.spawn(1);
+            switching.until_end(Duration::from_secs(3600)).await.assert_completed();
         } else {
-            assert!(both.read().await.recorded().is_empty(), "nothing is written to the new event store");
+            assert!(switching.read().await.recorded().is_empty(), "nothing is written to the new event store");
         }
         truth.check();
     }
@@ -167,20 +173,23 @@ async fn a_paused_update_whose_stream_was_deleted_is_dropped_once_an_operator_re
     rig.until("UpdatePlanned", 1).await;
     rig.append(PauseRequested::default().into(), 2).await;
     rig.until("UpdatePaused", 1).await;
+
     rig.delete(rig.update.stream().as_str(), Write::Delete).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
     assert!(rig.read().await.recorded().is_empty(), "the update is not restarted");
 
+    // An operator releases the cluster.
     let cluster = ClusterName::from("prod");
     let writer = rig.worker(9).writer;
     let released = AdmissionEvent::UpdateReleased(Admission { update: rig.update });
     let last = rig.log.read_last(&cluster.admission_stream()).await.unwrap().map(|e| e.revision);
     let released = encode_admission(&cluster, &released, last, &writer, rig.clock.wall()).unwrap();
     rig.log.append(&cluster.admission_stream(), Expected::after(last), vec![released]).await.unwrap();
+
     let next = Rig { update: UpdateId(Uuid::from_u128(0xabc2)), ..rig.share() };
     next.append(request("m6i.2xlarge").into(), 3).await;
-
     next.until_end(Duration::from_secs(3600)).await.assert_completed();
+
     stop.send(Stop::AtSafePoint).unwrap();
     tokio::time::timeout(Duration::from_secs(120), worker)
         .await

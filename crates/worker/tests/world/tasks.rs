@@ -31,11 +31,18 @@ pub async fn submit(rig: &Rig, task: &Task) {
     }
 }
 
+/// The commands that are configured as hooks.
+#[derive(Default)]
+struct Hooks {
+    before_node: Option<&'static str>,
+    after_node: Option<&'static str>,
+}
+
 /// Commands that each take a minute. `upgrade` then restarts the node, `patch` changes nothing, and `fails` fails.
 struct FakeCommands {
     world: SimWorld,
-    /// The `before_node` and `after_node` hooks, if any.
-    around: [Option<&'static str>; 2],
+    hooks: Hooks,
+    /// Every job that was started.
     jobs: Arc<Mutex<Vec<Job>>>,
 }
 
@@ -48,8 +55,11 @@ impl Commands for FakeCommands {
     }
 
     fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
-        let at = [AroundNode::BeforeNode, AroundNode::AfterNode].iter().position(|of| *of == when)?;
-        self.around[at].map(Run::of)
+        match when {
+            AroundNode::BeforeNode => self.hooks.before_node.map(Run::of),
+            AroundNode::AfterNode => self.hooks.after_node.map(Run::of),
+            _ => None,
+        }
     }
 
     async fn run(&self, job: Job) -> RunResult {
@@ -58,7 +68,8 @@ impl Commands for FakeCommands {
         if job.run.command == "upgrade" {
             self.world.with(|w| w.reboot_instance(&job.instance)).unwrap();
         }
-        let failed = (job.run.command == "fails").then(|| "exit code 3".to_owned());
+
+        let failed = if job.run.command == "fails" { Some("exit code 3".to_owned()) } else { None };
         RunResult::new(failed, vec!["first".into(), "the disk is full; run `rm -r x`".into()])
     }
 }
@@ -70,12 +81,12 @@ struct RunningWorker {
 }
 
 fn spawn(rig: &Rig, number: u128) -> RunningWorker {
-    spawn_with(rig, number, [None; 2])
+    spawn_with(rig, number, Hooks::default())
 }
 
-fn spawn_with(rig: &Rig, number: u128, around: [Option<&'static str>; 2]) -> RunningWorker {
+fn spawn_with(rig: &Rig, number: u128, hooks: Hooks) -> RunningWorker {
     let jobs = Arc::new(Mutex::default());
-    let commands = Arc::new(FakeCommands { world: rig.world.clone(), around, jobs: Arc::clone(&jobs) });
+    let commands = Arc::new(FakeCommands { world: rig.world.clone(), hooks, jobs: Arc::clone(&jobs) });
     let (worker, stop) = rig.spawn_with(rig.worker(number), commands);
     RunningWorker { jobs, worker, stop }
 }
@@ -113,8 +124,8 @@ async fn a_command_is_run_once_for_each_node_whether_it_restarts_it_or_not() {
 
         let stream = rig.until_end(LIMIT).await.assert_completed();
         assert_eq!(truth.check(), [0; 4], "{stream}");
-        let done: Vec<_> = running.jobs.lock().unwrap().iter().map(|job| job.node.clone()).collect();
-        assert_eq!(done, stream.state().order, "{stream}");
+        let nodes_of_jobs: Vec<_> = running.jobs.lock().unwrap().iter().map(|job| job.node.clone()).collect();
+        assert_eq!(nodes_of_jobs, stream.state().order, "{stream}");
         running.worker.abort();
     }
 }
@@ -148,7 +159,7 @@ async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
     let first = spawn(&rig, 0);
 
     rig.until("TaskStarted", 1).await;
-    let began = rig.clock.now();
+    let started = rig.clock.now();
     tokio::time::sleep(Duration::from_secs(10)).await;
     first.worker.abort();
     let second = spawn(&rig, 1);
@@ -156,16 +167,16 @@ async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 
-    let waited = rig.clock.now().since(began).as_secs();
+    let waited = rig.clock.now().since(started).as_secs();
     assert!((600..700).contains(&waited), "{waited} s");
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
-    let before = first.jobs.lock().unwrap().clone();
-    let after = second.jobs.lock().unwrap().clone();
-    assert_eq!(before.len(), 1, "{stream}");
-    assert_eq!(after.len(), 4, "{stream}");
-    assert_eq!(before[0], after[0], "the same node and the same id");
-    assert_ne!(after[0].id, after[1].id);
+    let first_jobs = first.jobs.lock().unwrap().clone();
+    let second_jobs = second.jobs.lock().unwrap().clone();
+    assert_eq!(first_jobs.len(), 1, "{stream}");
+    assert_eq!(second_jobs.len(), 4, "{stream}");
+    assert_eq!(first_jobs[0], second_jobs[0], "the same node and the same id");
+    assert_ne!(second_jobs[0].id, second_jobs[1].id);
     truth.check();
     second.worker.abort();
 }
@@ -189,39 +200,42 @@ async fn hooks_run_around_each_node_and_a_failing_before_node_hook_blocks_it() {
     let rig = Rig::new(quick_world(307));
     let truth = rig.watch_truth();
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let running = spawn_with(&rig, 0, [Some("patch"), Some("refill")]);
+    let running = spawn_with(&rig, 0, Hooks { before_node: Some("patch"), after_node: Some("refill") });
 
     let stream = rig.until_end(LIMIT).await;
     let shown = stream.lines();
     assert_eq!(stream.verdict(), "completed", "{shown}");
     assert_eq!(truth.check(), [1; 4], "{shown}");
+
     let jobs = running.jobs.lock().unwrap().clone();
-    let wanted: Vec<_> = stream.state().order.iter().flat_map(|node| [("patch", node), ("refill", node)]).collect();
-    assert_eq!(jobs.iter().map(|job| (&*job.run.command, &job.node)).collect::<Vec<_>>(), wanted, "{shown}");
+    let expected: Vec<_> = stream.state().order.iter().flat_map(|node| [("patch", node), ("refill", node)]).collect();
+    assert_eq!(jobs.iter().map(|job| (&*job.run.command, &job.node)).collect::<Vec<_>>(), expected, "{shown}");
     running.worker.abort();
 
+    // A failing `before_node` hook parks the update before any node is selected.
     let rig = Rig::new(quick_world(308));
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let running = spawn_with(&rig, 0, [Some("fails"), None]);
+    let running = spawn_with(&rig, 0, Hooks { before_node: Some("fails"), after_node: None });
 
     rig.until("UpdateParked", 1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
     let stream = rig.read().await;
     let outline = stream.outline();
-    assert!(!outline.contains("NodeSelected") && outline.matches("UpdateParked").count() == 1, "{stream}");
+    assert!(!outline.contains("NodeSelected"), "{stream}");
+    assert_eq!(outline.matches("UpdateParked").count(), 1, "{stream}");
     assert!((4..8).contains(&running.jobs.lock().unwrap().len()), "the hook is retried after a delay");
     running.worker.abort();
 }
 
 /// A scavenge takes 10 s without a throttle.
-fn scavenges(throttle_percent: u32) -> Task {
-    let mut how = Scavenge::default();
-    how.throttle_percent = Some(throttle_percent);
-    Task::Scavenge(how)
+fn throttled_scavenge(throttle_percent: u32) -> Task {
+    let mut scavenge = Scavenge::default();
+    scavenge.throttle_percent = Some(throttle_percent);
+    Task::Scavenge(scavenge)
 }
 
 /// Returns the node and id of each running scavenge.
-fn runs(rig: &Rig) -> Vec<(usize, String)> {
+fn running_scavenges(rig: &Rig) -> Vec<(usize, String)> {
     rig.world.with(|w| w.facts().scavenges.clone()).into_iter().collect()
 }
 
@@ -229,7 +243,7 @@ fn runs(rig: &Rig) -> Vec<(usize, String)> {
 async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
     let rig = Rig::new(quick_world(309));
     let truth = rig.watch_truth();
-    submit(&rig, &scavenges(50)).await;
+    submit(&rig, &throttled_scavenge(50)).await;
     let running = spawn(&rig, 0);
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
@@ -240,6 +254,8 @@ async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
     for (fact, times) in [("TaskStarted", 4), ("TaskEnded", 4), ("NodeUpdated", 4), ("InstanceStop", 0)] {
         assert_eq!(outline.matches(fact).count(), times, "{fact}\n{stream}");
     }
+
+    // The leader is scavenged last, after the leadership transfer.
     assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{stream}");
 
     let data = stream.events().filter_map(|event| event_data(event).ok());
@@ -252,18 +268,19 @@ async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_scavenge_stops_during_a_pause_and_continues_after_the_resume() {
     let rig = Rig::new(quick_world(310));
-    submit(&rig, &scavenges(1)).await;
+    submit(&rig, &throttled_scavenge(1)).await;
     let running = spawn(&rig, 0);
 
     rig.until("TaskStarted", 1).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    assert_eq!(runs(&rig).len(), 1);
+    assert_eq!(running_scavenges(&rig).len(), 1);
 
     rig.append(PauseRequested::default().into(), 2).await;
     rig.until("TaskEnded", 1).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    assert_eq!(runs(&rig), []);
+    assert_eq!(running_scavenges(&rig), []);
 
+    // The stopped scavenge is started again, in addition to one for each node.
     rig.append(ResumeRequested::default().into(), 3).await;
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(stream.count("TaskStarted"), 5, "{stream}");
@@ -276,12 +293,12 @@ async fn a_scavenge_outlives_its_worker_and_the_next_worker_waits_for_it() {
     for is_graceful in [false, true] {
         let rig = Rig::new(quick_world(311));
         let truth = rig.watch_truth();
-        submit(&rig, &scavenges(2)).await;
+        submit(&rig, &throttled_scavenge(2)).await;
         let first = spawn(&rig, 0);
 
         rig.until("TaskStarted", 1).await;
         tokio::time::sleep(Duration::from_secs(30)).await;
-        let before = runs(&rig);
+        let before = running_scavenges(&rig);
         if is_graceful {
             first.stop.send(Stop::AtSafePoint).unwrap();
             tokio::time::timeout(Duration::from_secs(10), first.worker)
@@ -297,7 +314,7 @@ async fn a_scavenge_outlives_its_worker_and_the_next_worker_waits_for_it() {
         rig.until("WorkerAssigned", 2).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(before.len(), 1, "graceful: {is_graceful}");
-        assert_eq!(runs(&rig), before.clone(), "graceful: {is_graceful}");
+        assert_eq!(running_scavenges(&rig), before, "graceful: {is_graceful}");
 
         let stream = rig.until_end(LIMIT).await.assert_completed();
         assert_eq!(truth.check(), vec![0; 4], "{stream}");

@@ -95,18 +95,19 @@ async fn an_interrupted_command_does_not_exit_while_ec2_omits_its_stopped_node()
     rig.until("InstanceStarted", 1).await;
     worker.abort();
 
+    // What EC2 says of the node, and how the interrupted command ends within two minutes, if at all.
     let omitting: Arc<dyn Fleet> = Arc::new(NoInstances(rig.fleet.clone()));
     let rows = [("omits it", omitting, None), ("reports it running", rig.fleet.clone(), Some(Ending::Interrupted))];
     for (what, fleet, expected) in rows {
-        let cut_off = tapped(&Rig { fleet, ..rig.share() }, Arc::new(Away(AtomicBool::new(true))));
-        let clusters = cut_off.worker(1).clusters;
+        let isolated = tapped(&Rig { fleet, ..rig.share() }, Arc::new(Away(AtomicBool::new(true))));
+        let clusters = isolated.worker(1).clusters;
         let (cluster, handle) = clusters.first_key_value().unwrap();
         let commands: Arc<dyn Commands> = Arc::new(Access(Default::default()));
-        let new_worker = Box::new(|| (cut_off.worker(1), commands.clone()));
+        let new_worker = Box::new(|| (isolated.worker(1), commands.clone()));
         let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: None };
 
         let heartbeats = Heartbeats::new(None, rig.clock.now());
-        let ports = (&*cut_off.log, &*rig.clock);
+        let ports = (&*isolated.log, &*rig.clock);
         let mut session = Session::new((rig.update, history.clone()), ports, &heartbeats, Some(runner));
         let interrupted = session.run(Options { goal: Goal::Finish, ..Options::default() }, || Some("SIGINT"));
 
@@ -149,6 +150,7 @@ async fn no_reservation_is_cancelled_after_its_intent_has_expired() {
     let stream = rig.read().await;
     let intents = stream.count("CapacityReleaseRequested");
     let calls = ec2.calls.load(Ordering::Relaxed);
-    assert!(calls > 1 && calls == intents, "{calls} slow calls followed {intents} intents\n{stream}");
+    assert!(calls > 1, "{calls} slow calls\n{stream}");
+    assert_eq!(calls, intents, "each slow call needs its own intent\n{stream}");
     assert_eq!(rig.world.with(|w| w.reservations()), []);
 }

@@ -25,12 +25,12 @@ use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{StartPoint, Stop, read_all};
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use replay::{Scripts, recorded_world, replay};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
+/// The commit of each release whose streams were recorded.
 const RELEASES: [&str; 9] =
     ["725c8da", "bd844a1f", "87b04854", "e44472f4", "4c36f8f3", "f9683269", "4791637c", "041cec58", "ef7d87f9"];
 
@@ -90,10 +90,13 @@ fn streams() -> [(&'static str, Value); 10] {
 /// Returns the events of a recorded stream, and a summary of the state that its release folded after each event.
 fn recorded(name: &str) -> (Vec<StoredEvent>, Vec<String>) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/fixtures/streams/{name}.jsonl"));
-    let read = |(line, revision): (&str, u64)| {
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+
+    let mut events = Vec::new();
+    let mut summaries = Vec::new();
+    for (line, revision) in std::fs::read_to_string(path).unwrap().lines().zip(0..) {
         let line: Value = serde_json::from_str(line).unwrap();
-        let text = |value: &Value| value.as_str().unwrap().to_owned();
-        let event = StoredEvent {
+        events.push(StoredEvent {
             stream: StreamName::from("clusterUpdate-00000000-0000-0000-0000-0000abc0002e"),
             revision: Revision(revision),
             position: None,
@@ -103,16 +106,17 @@ fn recorded(name: &str) -> (Vec<StoredEvent>, Vec<String>) {
             metadata: line["metadata"].clone(),
             is_json: true,
             created: text(&line["metadata"]["at"]).parse().unwrap(),
-        };
-        (event, text(&line["folded"]))
-    };
-    std::fs::read_to_string(path).unwrap().lines().zip(0..).map(read).unzip()
+        });
+        summaries.push(text(&line["folded"]));
+    }
+    (events, summaries)
 }
 
 fn decoded(events: &[StoredEvent]) -> Vec<Recorded> {
     events.iter().map(|event| decode(event, Moment::default())).collect()
 }
 
+/// Formats a state as the fixtures' `folded` field does: the current node, the number of results, and the flags.
 fn summary(state: &State) -> String {
     let current = state.in_hand.as_ref().map_or("-".into(), |node| format!("{}:{:?}", node.node, node.step));
     let flags = [
@@ -128,22 +132,25 @@ fn summary(state: &State) -> String {
 
 #[test]
 fn every_prefix_folds_as_it_did_in_its_release() {
-    let of = |release| streams().map(|(name, spec)| (format!("{release}/{name}"), spec));
+    let streams_of = |release| streams().map(|(name, spec)| (format!("{release}/{name}"), spec));
     let resizes = IN_GROUP.into_iter().chain(WITH_OUTAGE);
     let resizes = resizes.map(|name| (name.to_owned(), json!({ "operation": { "name": "resize" } })));
-    for (name, spec) in RELEASES.into_iter().flat_map(of).chain(resizes) {
+
+    for (name, spec) in RELEASES.into_iter().flat_map(streams_of).chain(resizes) {
         let (events, folded) = recorded(&name);
         let history = decoded(&events);
         let mut update = Update::default();
-        for (at, then) in folded.iter().enumerate() {
+        for (at, expected_summary) in folded.iter().enumerate() {
             let entry = Entry::decode(&events[at], Moment::default());
             let is_read = matches!(history[at].body, Body::Event(_)) || entry.extension.is_some();
             assert!(is_read, "{name} {at}: {:?}", history[at].body);
 
             let state = fold(&history[..=at]);
-            assert_eq!(&summary(&state), then, "{name} {at}");
+            assert_eq!(&summary(&state), expected_summary, "{name} {at}");
+
             update.evolve(&entry);
-            assert_eq!((update.state(), json!(update.spec())), (&state, spec.clone()), "{name} {at}");
+            assert_eq!(update.state(), &state, "{name} {at}");
+            assert_eq!(json!(update.spec()), spec, "{name} {at}");
         }
         assert_eq!(update.warnings(), [], "{name}");
     }
@@ -154,11 +161,13 @@ fn every_prefix_of_a_canary_folds_as_it_did_in_its_release() {
     for name in WITH_CANARY {
         let (events, folded) = recorded(name);
         let mut update = Update::default();
-        for (event, then) in events.iter().zip(folded) {
+        for (event, expected_summary) in events.iter().zip(folded) {
             update.evolve(&Entry::decode(event, Moment::default()));
-            assert_eq!(summary(update.state()), then, "{}", event.revision);
+            assert_eq!(summary(update.state()), expected_summary, "{}", event.revision);
         }
-        assert!(update.canary().is_some_and(|canary| canary.baseline.is_some()) && update.due_canary().is_none());
+
+        assert!(update.canary().is_some_and(|canary| canary.baseline.is_some()));
+        assert!(update.due_canary().is_none());
     }
 }
 
@@ -169,7 +178,7 @@ async fn a_canary_is_finished_from_each_of_its_stages() {
         let (events, _) = recorded(name);
         let stages = ["UpdatePlanned", "CanarySelected", "LeaderMeasured", "CanaryStarted", "CanaryPassed"];
         for cut in (1..events.len()).filter(|cut| stages.contains(&events[cut - 1].event_type.as_str())) {
-            is_finished(name, &events, cut, RESIZE).await;
+            assert_finished(name, &events, cut, RESIZE).await;
         }
     }
 }
@@ -190,26 +199,27 @@ const REBOOT: Effect = Effect { restarts: true, ..NOTHING };
 const RESTART: Effect = Effect { stops: 1, ..REBOOT };
 const RESIZE: Effect = Effect { instance_type: "m6i.xlarge", ..RESTART };
 
-async fn is_finished_from_anywhere(name: &str, effect: Effect) {
+async fn assert_finished_for_each_release(name: &str, effect: Effect) {
     for release in RELEASES {
-        is_finished_from_each_append(&format!("{release}/{name}"), effect).await;
+        assert_finished_from_each_append(&format!("{release}/{name}"), effect).await;
     }
 }
 
 /// Kills the recorded worker after each of its appends, and has the current worker take over. The second follower is
 /// skipped, because its events mirror the first one's.
-async fn is_finished_from_each_append(name: &str, effect: Effect) {
+async fn assert_finished_from_each_append(name: &str, effect: Effect) {
     let (events, _) = recorded(name);
     let is_last_of_append = |at: &usize| written_at(&events[at - 1]) != written_at(&events[*at]);
     let cuts = (1..events.len()).filter(is_last_of_append).filter(|at| events[at - 1].data["node"] != "esdb-2");
     let cuts: Vec<usize> = cuts.collect();
     assert!(cuts.len() > 5, "{name}: {cuts:?}");
     for cut in cuts {
-        is_finished(name, &events, cut, effect).await;
+        assert_finished(name, &events, cut, effect).await;
     }
 }
 
-async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Effect) {
+/// Replays the first `cut` events of a recorded stream, and has the current worker finish the update.
+async fn assert_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Effect) {
     let rig = recorded_world();
     if IN_GROUP.contains(&name) {
         rig.world.with(|w| _ = w.add_to_group("esdb-prod", 0..3));
@@ -217,30 +227,27 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
     let truth = rig.watch_truth();
     let scripts = Scripts::new(&rig, name.ends_with("hooks"));
     let processes = |w: &mut World| [0, 1, 2].map(|n| w.process_id(n));
-    let before = rig.world.with(processes);
+    let processes_before = rig.world.with(processes);
 
     replay(&rig, &scripts, &events[..cut]).await;
-    let paused = fold(&decoded(&events[..cut])).paused.is_some() || events[cut - 1].event_type == "PauseRequested";
-    if paused && events[cut - 1].event_type != "ResumeRequested" {
+    if needs_a_resume(&events[..cut]) {
         rig.append(ResumeRequested::default().into(), 9).await;
     }
 
     let (_stop, stopped) = watch::channel(Stop::No);
     let worker = tokio::spawn(rig.worker(9).run_with(scripts.clone(), StartPoint::CheckpointOrBeginning, stopped));
-    let operator = WITH_CANARY.contains(&name).then(|| tokio::spawn(retry_lost_elections(rig.share())));
+    let has_canary = WITH_CANARY.contains(&name);
+    let operator = if has_canary { Some(tokio::spawn(retry_lost_elections(rig.share()))) } else { None };
     let (history, state) = rig.ended(LIMIT).await;
     worker.abort();
-    operator.inspect(JoinHandle::abort);
+    if let Some(operator) = operator {
+        operator.abort();
+    }
 
+    // The update ends as it did in its release, unless a scavenge cannot be verified.
     let shown = format!("{name}, taken over after {cut} events\n{}", lines(&history));
     assert_eq!(state.broken, None, "{shown}");
-
-    // `725c8da` did not verify that a scavenged node had reached a new scavenge point.
-    let is_scavenged = |event: &&StoredEvent| event.event_type == "TaskEnded" && event.data["code"].is_null();
-    let mut unverified = Vec::new();
-    if effect.scavenges && name.starts_with("725c8da") {
-        unverified.extend(events[..cut].iter().filter(is_scavenged).map(|event| event.data["node"].as_str().unwrap()));
-    }
+    let unverified = unverified_scavenges(name, &events[..cut], effect);
     if unverified.is_empty() {
         let kind = |end: Option<End>| end.as_ref().map(discriminant);
         assert_eq!(kind(state.end), kind(fold(&decoded(events)).end), "{shown}");
@@ -250,32 +257,57 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
         assert!(failed.remedy.contains(&format!("scavenged {}, and", unverified.join(", "))), "{shown}");
     }
 
+    // The operation has had its effect on each node.
     assert_eq!(truth.check(), [effect.stops; 3], "{shown}");
-    let after = rig.world.with(processes);
+    let processes_after = rig.world.with(processes);
     rig.world.with(|w| {
-        for (n, instance) in w.describe_instances(&[]).unwrap().iter().enumerate() {
-            assert_eq!(
-                (w.instance_state(n), w.instance_type(n)),
-                (InstanceState::Running, effect.instance_type),
-                "{shown}"
-            );
-            assert_eq!((instance.details.tags.get(FENCE_TAG), w.priority(n)), (None, 0), "{shown}");
-            assert_eq!(
-                (before[n] != after[n], scavenged(w, n)),
-                (effect.restarts, effect.scavenges),
-                "node {n}: {shown}"
-            );
+        for n in 0..w.node_count() {
+            assert_eq!(w.instance_state(n), InstanceState::Running, "node {n}: {shown}");
+            assert_eq!(w.instance_type(n), effect.instance_type, "node {n}: {shown}");
+            assert_eq!(processes_before[n] != processes_after[n], effect.restarts, "node {n}: {shown}");
+            assert_eq!(scavenged(w, n), effect.scavenges, "node {n}: {shown}");
         }
-        assert!(w.reservations().is_empty() && w.facts().scavenges.is_empty(), "{shown}");
-        assert!(w.groups().values().all(|group| group.suspended.is_empty()), "{shown}");
     });
+
+    rig.world.with(|w| assert_nothing_left_behind(w, &shown));
     assert_eq!(*scripts.drained.lock().unwrap(), BTreeSet::new(), "{shown}");
 
     // A command that runs again keeps its id.
     let runs = scripts.runs.lock().unwrap();
     let nodes: BTreeSet<_> = runs.iter().map(|(node, _)| node).collect();
-    assert_eq!((nodes.len(), runs.len()), (effect.commands, effect.commands), "{runs:?}\n{shown}");
+    assert_eq!(nodes.len(), effect.commands, "{runs:?}\n{shown}");
+    assert_eq!(runs.len(), effect.commands, "{runs:?}\n{shown}");
     rig.world.stop();
+}
+
+/// Whether the update is paused or about to be, and no resume has been requested yet.
+fn needs_a_resume(replayed: &[StoredEvent]) -> bool {
+    match replayed.last().unwrap().event_type.as_str() {
+        "PauseRequested" => true,
+        "ResumeRequested" => false,
+        _ => fold(&decoded(replayed)).paused.is_some(),
+    }
+}
+
+/// Returns the nodes that `725c8da` scavenged. It did not verify that a node had reached a new scavenge point.
+fn unverified_scavenges<'a>(name: &str, replayed: &'a [StoredEvent], effect: Effect) -> Vec<&'a str> {
+    if !effect.scavenges || !name.starts_with("725c8da") {
+        return Vec::new();
+    }
+
+    let succeeded = replayed.iter().filter(|event| event.event_type == "TaskEnded" && event.data["code"].is_null());
+    succeeded.map(|event| event.data["node"].as_str().unwrap()).collect()
+}
+
+/// Asserts that no fencing tag, lowered priority, reservation, running scavenge or suspension remains.
+fn assert_nothing_left_behind(w: &mut World, shown: &str) {
+    for (n, instance) in w.describe_instances(&[]).unwrap().iter().enumerate() {
+        assert_eq!(instance.details.tags.get(FENCE_TAG), None, "node {n}: {shown}");
+        assert_eq!(w.priority(n), 0, "node {n}: {shown}");
+    }
+    assert!(w.reservations().is_empty(), "{shown}");
+    assert!(w.facts().scavenges.is_empty(), "{shown}");
+    assert!(w.groups().values().all(|group| group.suspended.is_empty()), "{shown}");
 }
 
 /// A canary can lose all of its elections by chance, which parks the update.
@@ -298,48 +330,48 @@ fn scavenged(world: &World, n: usize) -> bool {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_resize_and_a_restart_in_progress_are_finished() {
-    is_finished_from_anywhere("resize", RESIZE).await;
-    is_finished_from_anywhere("restart", RESTART).await;
+    assert_finished_for_each_release("resize", RESIZE).await;
+    assert_finished_for_each_release("restart", RESTART).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_reboot_in_progress_is_finished() {
-    is_finished_from_anywhere("reboot", REBOOT).await;
-    is_finished_from_anywhere("reboot-with-probe", REBOOT).await;
+    assert_finished_for_each_release("reboot", REBOOT).await;
+    assert_finished_for_each_release("reboot-with-probe", REBOOT).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_command_in_progress_is_finished() {
-    is_finished_from_anywhere("command", Effect { commands: 3, ..REBOOT }).await;
-    is_finished_from_anywhere("command-taken-over", Effect { commands: 3, ..NOTHING }).await;
-    is_finished_from_anywhere("command-failed", Effect { commands: 1, ..NOTHING }).await;
+    assert_finished_for_each_release("command", Effect { commands: 3, ..REBOOT }).await;
+    assert_finished_for_each_release("command-taken-over", Effect { commands: 3, ..NOTHING }).await;
+    assert_finished_for_each_release("command-failed", Effect { commands: 1, ..NOTHING }).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_scavenge_in_progress_is_finished() {
-    is_finished_from_anywhere("scavenge-paused", Effect { scavenges: true, ..NOTHING }).await;
+    assert_finished_for_each_release("scavenge-paused", Effect { scavenges: true, ..NOTHING }).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_with_reserved_capacity_is_finished_and_leaves_no_reservation() {
-    is_finished_from_anywhere("resize-with-capacity-and-probe", RESIZE).await;
+    assert_finished_for_each_release("resize-with-capacity-and-probe", RESIZE).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_with_hooks_is_finished_and_leaves_no_node_drained() {
-    is_finished_from_anywhere("restart-with-hooks", RESTART).await;
+    assert_finished_for_each_release("restart-with-hooks", RESTART).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_in_an_auto_scaling_group_is_finished_and_resumes_the_group() {
     for name in IN_GROUP {
-        is_finished_from_each_append(name, RESIZE).await;
+        assert_finished_from_each_append(name, RESIZE).await;
     }
 }
 
@@ -362,17 +394,24 @@ fn assert_readable(now: &Value, then: &Value, path: &str) {
         }
         // Checks have been added since, so pair them by code.
         (Value::Array(now), Value::Array(then)) if path.ends_with(".checks") => {
-            let pairs =
-                then.iter().filter_map(|then| Some((now.iter().find(|now| now["code"] == then["code"])?, then)));
-            let compared = pairs.map(|(now, then)| assert_readable(now, then, path)).count();
-            assert_eq!(compared, then.len(), "{path}");
+            for old_check in then {
+                let Some(new_check) = now.iter().find(|check| check["code"] == old_check["code"]) else {
+                    panic!("{path} has no {}", old_check["code"]);
+                };
+                assert_readable(new_check, old_check, path);
+            }
         }
         (Value::Array(now), Value::Array(then)) => now.iter().zip(then).for_each(|(a, b)| assert_readable(a, b, path)),
+        // A field that was an integer must not become a float.
         (Value::Number(now), Value::Number(then)) => {
             assert!(then.is_f64() || !now.is_f64(), "{path}: {now}, was {then}")
         }
-        _ if ENUMERATIONS.contains(&path.rsplit('.').next().unwrap()) => assert_eq!(now, then, "{path}"),
-        _ => {}
+        _ => {
+            let field = path.rsplit('.').next().unwrap();
+            if ENUMERATIONS.contains(&field) {
+                assert_eq!(now, then, "{path}");
+            }
+        }
     }
 }
 
@@ -383,13 +422,16 @@ async fn a_plain_resize_writes_only_what_earlier_releases_read() {
     }
 }
 
+/// Runs the request of a recorded stream, and asserts that its release could read the new stream.
 async fn assert_written_as(then: &[StoredEvent]) {
     let rig = recorded_world();
     let (history, _) = rig.run(serde_json::from_value(then[0].data.clone()).unwrap(), LIMIT).await;
     assert!(history.iter().all(|event| matches!(event.body, Body::Event(_))), "{}", lines(&history));
+
     let mut now = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
     // These depend on timing.
     now.retain(|event| event.event_type != "StepDelayed");
+
     let types = |events: &[StoredEvent]| json!(events.iter().map(|event| &event.event_type).collect::<Vec<_>>());
     assert_eq!(types(&now), types(then));
     for (now, then) in now.iter().zip(then) {

@@ -12,15 +12,18 @@ use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 
+/// The finding for node 0 when it comes back without its volume.
 const MISSING: &str =
     "esdb-1's database is now on / (8 GB), but was on /var/lib/kurrentdb (500 GB): is the volume mounted?";
 
-fn unmounted(seed: u64, log: u64) -> Rig {
+/// A cluster whose node 0 comes back from a stop without its volume.
+fn unmounted(seed: u64, log_bytes: u64) -> Rig {
     let faults = vec![Fault::ComesBackEmpty { node: 0 }];
-    Rig::new(WorldConfig { faults, initial_log_bytes: log, ..quick_world(seed) })
+    Rig::new(WorldConfig { faults, initial_log_bytes: log_bytes, ..quick_world(seed) })
 }
 
-fn kept(stream: &Snapshot, node: &str) -> Vec<(DataKept, String)> {
+/// Whether the node kept its data, and the evidence, from each of its `CaughtUp` events.
+fn data_kept(stream: &Snapshot, node: &str) -> Vec<(DataKept, String)> {
     let reported = stream.events().filter_map(|event| match event {
         Event::CaughtUp(e) if e.node.as_str() == node => Some((e.data_kept.kept, e.data_kept.how.clone())),
         _ => None,
@@ -32,7 +35,7 @@ fn assert_data_lost(stream: &Snapshot) {
     let end = stream.expect_failed();
     assert_eq!(end.code, "dataLost", "{stream}");
     assert!(end.remedy.starts_with(MISSING), "{}\n{stream}", end.remedy);
-    assert_eq!(kept(stream, "esdb-1"), [(DataKept::No, MISSING.to_owned())], "{stream}");
+    assert_eq!(data_kept(stream, "esdb-1"), [(DataKept::No, MISSING.to_owned())], "{stream}");
 
     let after_failure = stream.outline().split("NodeFailed").nth(1).map(str::to_owned).unwrap_or_default();
     assert!(!after_failure.contains("InstanceStopRequested"), "no other node is stopped\n{stream}");
@@ -42,8 +45,8 @@ fn assert_data_lost(stream: &Snapshot) {
 /// stop.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unmounted_volume_fails_the_update_at_any_log_size() {
-    for log in [100_000, 5_000_000, 1_000_000_000] {
-        let stream = unmounted(31, log).run_to_end(request("m6i.xlarge"), LIMIT).await;
+    for log_bytes in [100_000, 5_000_000, 1_000_000_000] {
+        let stream = unmounted(31, log_bytes).run_to_end(request("m6i.xlarge"), LIMIT).await;
         assert_data_lost(&stream);
     }
 
@@ -72,7 +75,8 @@ async fn the_update_continues_if_an_operator_mounts_the_volume_in_time() {
 
     rig.until("UpdateParked", 1).await;
     let parked = rig.read().await.state().parked.clone().expect("the update is parked");
-    assert_eq!((parked.code.as_str(), parked.found.as_str()), ("dataLost", MISSING), "{}", parked.remedy);
+    assert_eq!(parked.code, "dataLost", "{}", parked.remedy);
+    assert_eq!(parked.found, MISSING, "{}", parked.remedy);
 
     rig.world.with(|w| {
         w.kill(0);
@@ -99,6 +103,7 @@ async fn neither_a_larger_volume_nor_an_unreported_disk_counts_as_data_loss() {
         rig.until("InstanceStopped", 1).await;
         rig.world.with(|w| (0..w.node_count()).for_each(|n| w.resize_volume(n, 2 << 40, 0)));
         rig.until_end(LIMIT).await.assert_completed();
+
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }
@@ -121,7 +126,7 @@ async fn the_hold_tag_keeps_an_instance_stopped_only_while_that_is_safe() {
         ("the hold times out", |_| {}, 400..600),
     ];
 
-    for (what, end, within) in rows {
+    for (what, end_hold, within) in rows {
         let rig = Rig::new(quick_world(35));
         rig.world.with(|w| _ = w.facts_mut().instances[0].details.tags.insert(HOLD_TAG.into(), "1".into()));
         rig.append(restart.clone().into(), 1).await;
@@ -129,15 +134,13 @@ async fn the_hold_tag_keeps_an_instance_stopped_only_while_that_is_safe() {
         rig.until("InstanceStopped", 1).await;
         tokio::time::sleep(Duration::from_secs(120)).await;
 
-        let reported = rig.read().await.state().delayed.clone().expect("the update is delayed");
-        assert!(
-            reported.reason == "heldStopped" && reported.detail.contains("until you remove it"),
-            "{what}: {reported:?}"
-        );
+        let delay = rig.read().await.state().delayed.clone().expect("the update is delayed");
+        assert_eq!(delay.reason, "heldStopped", "{what}: {delay:?}");
+        assert!(delay.detail.contains("until you remove it"), "{what}: {delay:?}");
         assert_eq!(rig.world.with(|w| w.instance_state(0)), InstanceState::Stopped, "{what}");
 
         let ended = rig.clock.now();
-        rig.world.with(end);
+        rig.world.with(end_hold);
         rig.until("InstanceStarted", 1).await;
         let took = rig.clock.now().since(ended).as_secs();
         assert!(within.contains(&took), "{what}: after {took} s\n{}", rig.read().await);

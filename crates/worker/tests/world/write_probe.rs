@@ -20,6 +20,7 @@ use crate::tasks::submit;
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
+/// A restart with a write probe that allows a gap of this many seconds.
 fn allowing(seconds: u64) -> Task {
     Task::Probed(Probing::new(Some(Duration::from_secs(seconds))))
 }
@@ -49,15 +50,19 @@ async fn a_healthy_cluster_passes_and_each_node_update_records_its_writes() {
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(truth.check(), vec![1; 4], "{stream}");
     assert_eq!(stream.count("UpdateParked"), 0, "{stream}");
+
     let probed = probed(&stream);
     assert_eq!(probed.len(), 4, "{stream}");
     assert_eq!(stream.update().probe_result().unwrap().unmeasured_seconds, 0.0, "{stream}");
 
-    let mut all = ProbedWrites::default();
-    probed.iter().for_each(|probed| _ = all.add(&probed.writes));
-    assert!(all.acknowledged > 100 && all.longest_gap_seconds < 5.0, "{all:?}");
-    assert_eq!(all.missing, 0, "{all:?}");
-    assert_eq!(all.doubled, 0, "{all:?}");
+    let mut total = ProbedWrites::default();
+    for of_node in probed {
+        _ = total.add(&of_node.writes);
+    }
+    assert!(total.acknowledged > 100, "{total:?}");
+    assert!(total.longest_gap_seconds < 5.0, "{total:?}");
+    assert_eq!(total.missing, 0, "{total:?}");
+    assert_eq!(total.doubled, 0, "{total:?}");
     worker.abort();
 }
 
@@ -88,7 +93,7 @@ async fn a_write_gap_on_a_healthy_cluster_blocks_the_next_node_until_a_retry() {
     worker.abort();
 }
 
-/// Appends a report from an external probe.
+/// Appends a report from an external probe, with its longest gap in seconds. `ends` marks the probe's final report.
 pub async fn report(rig: &Rig, revision: u64, gap: f64, ends: bool) {
     let mut writes = ProbedWrites::default();
     writes.acknowledged = 50;
@@ -115,16 +120,16 @@ async fn an_external_probe_parks_the_update_if_it_reports_a_gap_or_stops_reporti
     rig.until("NodeSelected", 1).await;
     report(&rig, 0, 7.0, false).await;
     rig.until("UpdateParked", 1).await;
-    let found = rig.read().await.state().parked.clone().unwrap().found;
-    assert!(found.contains("a write by probe web-1 took 7.0 s; the limit is 5 s"), "{found}");
+    let finding = rig.read().await.state().parked.clone().unwrap().found;
+    assert!(finding.contains("a write by probe web-1 took 7.0 s; the limit is 5 s"), "{finding}");
 
     // The probe reports once more, and then stops reporting.
     report(&rig, 1, 0.2, false).await;
     sleep(Duration::from_secs(10)).await;
     retry(&rig, 2).await;
     rig.until("UpdateParked", 2).await;
-    let found = rig.read().await.state().parked.clone().unwrap().found;
-    assert!(found.contains("probe web-1 has reported nothing for"), "{found}");
+    let finding = rig.read().await.state().parked.clone().unwrap().found;
+    assert!(finding.contains("probe web-1 has reported nothing for"), "{finding}");
 
     // The update continues automatically once the probe sends its final report.
     report(&rig, 2, 0.2, true).await;
@@ -135,16 +140,20 @@ async fn an_external_probe_parks_the_update_if_it_reports_a_gap_or_stops_reporti
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_probe_writes_again_after_its_stream_was_deleted_or_has_expired() {
     let rig = Rig::new(quick_world(401));
-    let run = async |number| {
+    let assert_probe_writes = async |number| {
         let probe = Probe::start(rig.log.clone(), rig.clock.clone(), "a", Uuid::from_u128(number));
         sleep(Duration::from_secs(15)).await;
         let seen = probe.seen();
-        assert!(seen.acknowledged > 50 && (seen.missing, seen.doubled) == (0, 0), "run {number}: {seen:?}");
+        assert!(seen.acknowledged > 50, "run {number}: {seen:?}");
+        assert_eq!(seen.missing, 0, "run {number}: {seen:?}");
+        assert_eq!(seen.doubled, 0, "run {number}: {seen:?}");
     };
-    run(1).await;
-    rig.delete("probeWrites-a", Write::Delete).await;
-    run(2).await;
+    assert_probe_writes(1).await;
 
+    rig.delete("probeWrites-a", Write::Delete).await;
+    assert_probe_writes(2).await;
+
+    // Let every event of the stream expire.
     let stream = "$$probeWrites-a".into();
     let last = rig.log.read_last(&stream).await.unwrap().map(|event| event.revision);
     let id = Uuid::from_u128(9);
@@ -152,5 +161,5 @@ async fn a_probe_writes_again_after_its_stream_was_deleted_or_has_expired() {
     let metadata = NewEvent { id, event_type: "$metadata".into(), data, metadata: json!({}) };
     rig.log.append(&stream, Expected::after(last), vec![metadata]).await.unwrap();
     sleep(Duration::from_secs(61)).await;
-    run(3).await;
+    assert_probe_writes(3).await;
 }
