@@ -314,7 +314,12 @@ async fn no_node_is_selected_for_a_canary_before_the_probe_has_written() {
         let stream = rig.until_end(LIMIT).await;
         let gap = stream.status()["writes"]["longestGapSeconds"].as_f64();
         assert_eq!(stream.verdict(), verdict, "{stream}");
-        assert!(gap < Some(10.0), "{gap:?} {stream}");
+        if is_repaired {
+            // The time before the probe's first write is not a gap.
+            assert!(gap.is_some_and(|gap| gap < 10.0), "{gap:?} {stream}");
+        } else {
+            assert_eq!(gap, None, "the probe has measured nothing\n{stream}");
+        }
     }
 }
 
