@@ -40,9 +40,8 @@ async fn result(rig: &Rig) -> Vec<String> {
         match notice.code.as_str() {
             "projectionsStopped" | "projectionsMissing" | "consumersMissing" => {
                 assert!(account.progress.warnings.iter().any(|warning| warning.message == notice.message));
-                if let Some(names) = names_in(&notice.message) {
-                    result.push(format!("{}: {names}", notice.code));
-                }
+                let names = names_in(&notice.message).unwrap_or_else(|| panic!("no names in: {}", notice.message));
+                result.push(format!("{}: {names}", notice.code));
             }
             "workloadsNotVerified" => result.push(notice.message.clone()),
             _ => {}
