@@ -126,26 +126,31 @@ async fn an_unhealthy_voter_fails_the_quorum_check_only_if_the_request_excludes_
 /// Most voters are down, and the target type is the fix. There is no quorum left to protect.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn without_a_quorum_the_remedy_lists_the_manual_commands() {
-    for (down, by_hand) in [(1..3, true), (1..2, false)] {
-        let mut scenario = Scenario::healthy();
+    // Returns the remedy of the failed quorum check, and the plan's members.
+    let assess = |world: fn(&mut World)| async move {
+        let mut scenario = Scenario { world, ..Scenario::healthy() };
         scenario.request.nodes = Some(["esdb-1", "esdb-3"].map(Into::into).to_vec());
-        scenario.world = if by_hand { |w| (1..3).for_each(|n| w.freeze(n)) } else { |w| w.freeze(1) };
         let assessment = scenario.assess().await;
         let refused = assessment.reasons.iter().find(|r| r.code == "quorumMargin").expect("the check fails");
+        (refused.remedy.clone(), assessment.plan.expect("a plan").members)
+    };
 
-        let members = &assessment.plan.as_ref().expect("a plan").members;
-        let all = members[down].iter().map(|m| m.instance.as_str()).collect::<Vec<_>>().join(" ");
-        // The request selects esdb-3 but not esdb-2, so only esdb-3 gets the new type.
-        let selected = &members[2].instance;
-        let calls = format!(
-            "aws ec2 stop-instances --region eu-west-1 --instance-ids {all} && \
-             aws ec2 wait instance-stopped --region eu-west-1 --instance-ids {all} && \
-             aws ec2 modify-instance-attribute --region eu-west-1 --instance-id {selected} \
-             --instance-type Value=r6i.large && \
-             aws ec2 start-instances --region eu-west-1 --instance-ids {all}"
-        );
-        assert_eq!(refused.remedy.ends_with(&format!("`{calls}`")), by_hand, "{refused}");
-    }
+    // esdb-2 and esdb-3 are down. The request selects esdb-3 but not esdb-2, so only esdb-3 gets the new type.
+    let (remedy, members) = assess(|w| (1..3).for_each(|n| w.freeze(n))).await;
+    let both = format!("{} {}", members[1].instance, members[2].instance);
+    let selected = &members[2].instance;
+    let calls = format!(
+        "aws ec2 stop-instances --region eu-west-1 --instance-ids {both} && \
+         aws ec2 wait instance-stopped --region eu-west-1 --instance-ids {both} && \
+         aws ec2 modify-instance-attribute --region eu-west-1 --instance-id {selected} \
+         --instance-type Value=r6i.large && \
+         aws ec2 start-instances --region eu-west-1 --instance-ids {both}"
+    );
+    assert!(remedy.ends_with(&format!("`{calls}`")), "{remedy}");
+
+    // Only esdb-2 is down. The quorum remains, so the remedy has no such commands.
+    let (remedy, members) = assess(|w| w.freeze(1)).await;
+    assert_eq!(remedy, format!("restore the server on esdb-2 ({})", members[1].instance));
 }
 
 /// An unexpected voter may not belong to the cluster. The remedy must not lead an operator to accept it, or to restart
