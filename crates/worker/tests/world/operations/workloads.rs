@@ -178,7 +178,7 @@ async fn the_record_and_the_warning_are_bounded() {
     rig.world.with(|w| (0..500).for_each(|n| w.set_consumer(&format!("s::{n:0>500}"), Consumer::UntilElection)));
     let _worker = resize(&rig).await;
 
-    // Only 191 of these names of 500 characters fit into the record (`NAMES_BYTES_MAX`).
+    // With `$all::audit`, 501 groups are active. Only 191 of their names fit into the record (`NAMES_BYTES_MAX`).
     let [_, warning, note] = result(&rig).await.try_into().unwrap();
     assert!(warning.ends_with(" and 170 more"), "{warning}");
     assert!(note.contains("501 were active, and only 191 were checked"), "{note}");
