@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::domain::ids::{Incarnation, UpdateId};
+use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::foreground::{Ending, Goal};
 use esdb_rollout_core::ports::{Clock, EventLog};
 use esdb_rollout_sim::world::Random;
 use esdb_rollout_worker::session::{Heartbeats, Options, POLL_INTERVAL, Runner, Session};
 use esdb_rollout_worker::{Commands, Worker};
 use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 use crate::invariants::{Checker, Entry, Exited, who};
-use crate::ports::{FaultyPorts, WorkerProcess};
+use crate::ports::{FaultyPorts, Shared, WorkerProcess};
 use crate::scenario::{Act, Command, Cue, OLD, Scenario, Side, TARGET};
 
 /// How one `apply` is started.
@@ -125,6 +127,13 @@ pub struct Process {
     pub handle: Arc<Handle>,
 }
 
+/// The update and goal of a process's last session, and how that ended.
+struct Outcome {
+    update: UpdateId,
+    goal: Goal,
+    ending: Ending,
+}
+
 impl Process {
     /// Runs until the process exits, and has its ending judged.
     pub async fn run(self) {
@@ -141,15 +150,7 @@ impl Process {
 
         let started = shared.cluster.with(|w| w.now());
         let workers = Mutex::new(Vec::new());
-        let new_worker = || {
-            let process = self.identity.sibling(self.incarnations.fetch_add(1, Ordering::SeqCst) + 1);
-            let (worker, ports) = (self.build)(process.clone());
-            let session = who(self.identity.incarnation);
-            shared.note(format_args!("{session} starts its worker {}", who(process.incarnation)));
-            *self.handle.worker.lock().unwrap() = Some((process.incarnation, Arc::downgrade(&ports)));
-            workers.lock().unwrap().push(process.incarnation.0);
-            (worker, ports as Arc<dyn Commands>)
-        };
+        let new_worker = || self.new_worker(shared, &workers);
 
         let (cluster, handle) = template.clusters.first_key_value().expect("one cluster");
         // The session must be safe with either expectation, so the incarnation decides which it has.
@@ -161,42 +162,23 @@ impl Process {
         };
 
         let mut session = session_of(self.update).await;
-        let limit = if let Launch::Timeout(limit) = self.launch { Some(limit) } else { None };
-        let deadline = limit.map(|limit| clock.now().after(limit));
-        let options = |goal| Options { goal, stays: self.launch == Launch::Stay, deadline };
-        let interrupt = || self.handle.interrupted.get().map(|_| "SIGTERM");
-
-        let attend = async {
-            let goal = match self.launch {
-                Launch::Finish | Launch::Stay | Launch::Timeout(_) => Goal::Finish,
-                Launch::Recover => Goal::Recover,
-                Launch::Answer { after, confirms } => {
-                    // Until the user has answered, the session only guards the update.
-                    let ending = session.run(options(Goal::Guard), interrupt).await;
-                    if ending != Ending::Completed {
-                        return (Goal::Guard, ending);
-                    }
-                    _ = timeout(after, session.guard()).await;
-                    if confirms { Goal::Finish } else { Goal::Guard }
-                }
-            };
-            (goal, session.run(options(goal), interrupt).await)
-        };
+        let deadline = self.time_limit().map(|limit| clock.now().after(limit));
 
         let attend_and_guard = async {
-            let (goal, ending) = attend.await;
+            let (goal, ending) = self.attend(&mut session, deadline).await;
             let Some(superseded) = shared.checker(|c| left_unfinished(c, self.update, ending)) else {
-                return (self.update, goal, ending);
+                return Outcome { update: self.update, goal, ending };
             };
 
-            let mut session = session_of(superseded).await;
-            (superseded, Goal::Guard, session.run(options(Goal::Guard), interrupt).await)
+            let mut guard = session_of(superseded).await;
+            let ending = self.run_session(&mut guard, Goal::Guard, deadline).await;
+            Outcome { update: superseded, goal: Goal::Guard, ending }
         };
 
-        let (update, goal, ending) = tokio::select! {
+        let outcome = tokio::select! {
             biased;
             never = heartbeats.monitor(log, clock) => match never {},
-            ended = attend_and_guard => ended,
+            outcome = attend_and_guard => outcome,
         };
 
         // A process that is suspended or dead does not exit.
@@ -205,6 +187,53 @@ impl Process {
             return;
         }
 
+        let workers = workers.lock().unwrap().clone();
+        self.report_exit(shared, outcome, started, workers);
+    }
+
+    fn time_limit(&self) -> Option<Duration> {
+        if let Launch::Timeout(limit) = self.launch { Some(limit) } else { None }
+    }
+
+    /// Creates a worker in this process, and adds its incarnation to `workers`.
+    fn new_worker(&self, shared: &Shared, workers: &Mutex<Vec<Uuid>>) -> (Worker, Arc<dyn Commands>) {
+        let process = self.identity.sibling(self.incarnations.fetch_add(1, Ordering::SeqCst) + 1);
+        let (worker, ports) = (self.build)(process.clone());
+
+        let session = who(self.identity.incarnation);
+        shared.note(format_args!("{session} starts its worker {}", who(process.incarnation)));
+        *self.handle.worker.lock().unwrap() = Some((process.incarnation, Arc::downgrade(&ports)));
+        workers.lock().unwrap().push(process.incarnation.0);
+        (worker, ports)
+    }
+
+    /// Runs the session as the launch says. Returns its last goal, and how it ended.
+    async fn attend(&self, session: &mut Session<'_>, deadline: Option<Moment>) -> (Goal, Ending) {
+        let goal = match self.launch {
+            Launch::Finish | Launch::Stay | Launch::Timeout(_) => Goal::Finish,
+            Launch::Recover => Goal::Recover,
+            Launch::Answer { after, confirms } => {
+                // Until the user has answered, the session only guards the update.
+                let ending = self.run_session(session, Goal::Guard, deadline).await;
+                if ending != Ending::Completed {
+                    return (Goal::Guard, ending);
+                }
+                _ = timeout(after, session.guard()).await;
+                if confirms { Goal::Finish } else { Goal::Guard }
+            }
+        };
+        (goal, self.run_session(session, goal, deadline).await)
+    }
+
+    async fn run_session(&self, session: &mut Session<'_>, goal: Goal, deadline: Option<Moment>) -> Ending {
+        let options = Options { goal, stays: self.launch == Launch::Stay, deadline };
+        let interrupt = || self.handle.interrupted.get().map(|_| "SIGTERM");
+        session.run(options, interrupt).await
+    }
+
+    /// Lets the checker judge the exit. `started` is in the world's time.
+    fn report_exit(&self, shared: &Shared, outcome: Outcome, started: Duration, workers: Vec<Uuid>) {
+        let Outcome { update, goal, ending } = outcome;
         shared.note(format_args!("{} exits from {goal:?} as {ending:?}", who(self.identity.incarnation)));
 
         let wire = &shared.wire;
@@ -214,11 +243,11 @@ impl Process {
             update: update.0,
             slot: self.slot,
             session: self.identity.incarnation,
-            workers: workers.lock().unwrap().clone(),
+            workers,
             goal,
             ending,
             interrupted: self.handle.interrupted.get().copied(),
-            deadline: limit.map(|limit| started + limit),
+            deadline: self.time_limit().map(|limit| started + limit),
             sees_nodes: !was_recently_cut(Side::Nodes),
             sees_ec2: !was_recently_cut(Side::Ec2) && are_descriptions_reliable,
         };

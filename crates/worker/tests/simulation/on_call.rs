@@ -71,6 +71,18 @@ pub fn resign_as_advised(account: &Account, c: &mut Checker, w: &mut World) {
     }
 }
 
+/// A step of the status that the operator can take.
+enum Advice {
+    Resume,
+    Retry,
+    Approve {
+        answers: Revision,
+    },
+    Rollback,
+    /// Starts `apply`, and appends nothing. See [`advised_launch`].
+    Launch,
+}
+
 /// The state of that operator.
 pub struct OnCall {
     random: Random,
@@ -114,79 +126,107 @@ impl OnCall {
         c: &mut Checker,
         now: Duration,
     ) -> Option<Append> {
-        let status = &account.status;
-        let progress = &account.progress;
-        let has_alert = status.alerts().next().is_some();
-        if !has_ended && !has_alert && status.steps.is_empty() {
+        let has_alert = account.status.alerts().next().is_some();
+        if !has_ended && !has_alert && account.status.steps.is_empty() {
             self.due = None;
             return None;
         }
 
+        // The operator takes some time to respond.
         let draw_due_time = || now + std::mem::take(&mut self.absence) + self.random.millis(0, 60_000);
         if now < *self.due.get_or_insert_with(draw_due_time) {
             return None;
         }
-
         self.due = None;
+
         if has_ended {
             return self.next_request(account, None, c, now);
         }
 
-        let update = progress.update.0;
-        let seen = history.state().last_revision();
-        let append = |kind, data| Some(Append { update, after: seen.map(|seen| seen.0), kind, data });
-        let answer = |revision: u64| json!({ "answers": revision, "by": APPROVER, "why": ADVISED });
-        let rollback = Verb::Rollback { of: Some(UpdateId(update)), in_window: false };
-
         // Some operators prefer a rollback to the advice.
+        let seen = history.state().last_revision();
         let obeys = self.commands < COMMANDS_MAX && (self.has_rolled_back || self.random.percent(80));
-
-        // Every fault that can be repaired has been, so a remedy changes nothing.
-        let has_remedy = status.steps.iter().any(|step| step.action == Action::Remedy);
-        let steps = if obeys { &status.steps[..] } else { &[] };
-        for step in steps {
-            let (kind, data) = match step.action {
-                Action::Resume => ("ResumeRequested", json!({ "why": ADVISED })),
-                Action::Retry { .. } => {
-                    self.commands += 1;
-                    return steer(Verb::Retry(UpdateId(update)), APPROVER, Some(ADVISED), seen, c, now);
-                }
-                Action::Approve { answers } => ("ApprovalGranted", answer(answers.0)),
-                Action::Rollback if !self.has_rolled_back => {
-                    self.has_rolled_back = true;
-                    self.absence = ROLLBACK_TIME;
-                    self.commands += 1;
-                    return steer(rollback, ON_CALL, Some(ADVISED), seen, c, now);
-                }
-                // See `advised_launch`.
-                Action::Apply | Action::Recover if !has_remedy => return None,
-                Action::Apply | Action::Recover | Action::Remedy | Action::Rollback => continue,
-                // The instances that can be started are started anyway, so this one cannot.
-                Action::StartInstances => break,
-                Action::Resign | Action::StartWorker => {
-                    c.violation("advice", now, format!("the operator cannot take the step {step:?}"));
-                    break;
-                }
-            };
-            self.commands += 1;
-            return append(kind, data);
+        if obeys && let Some(advice) = self.first_possible_step(account, c, now) {
+            return self.follow(advice, account.progress.update, seen, c, now);
         }
 
-        let is_blocked = has_alert || progress.paused;
-        if !is_blocked || progress.cancelling {
+        let is_blocked = has_alert || account.progress.paused;
+        if !is_blocked || account.progress.cancelling {
             return None;
         }
+        self.give_up(account, seen, c, now)
+    }
 
-        // The operator follows no step, so it rolls back once, supersedes the update, or cancels it.
-        match self.random.below(4) {
-            0 | 1 if !self.has_rolled_back => {
-                self.has_rolled_back = true;
-                self.absence = ROLLBACK_TIME;
-                steer(rollback, ON_CALL, None, seen, c, now)
+    /// Reads the steps in their order, and reports one that no operator should have been advised to take.
+    fn first_possible_step(&self, account: &Account, c: &mut Checker, now: Duration) -> Option<Advice> {
+        let steps = &account.status.steps;
+
+        // Every fault that can be repaired has been, so a remedy changes nothing.
+        let has_remedy = steps.iter().any(|step| step.action == Action::Remedy);
+        for step in steps {
+            match step.action {
+                Action::Resume => return Some(Advice::Resume),
+                Action::Retry { .. } => return Some(Advice::Retry),
+                Action::Approve { answers } => return Some(Advice::Approve { answers }),
+                Action::Rollback if !self.has_rolled_back => return Some(Advice::Rollback),
+                Action::Apply | Action::Recover if !has_remedy => return Some(Advice::Launch),
+                Action::Apply | Action::Recover | Action::Remedy | Action::Rollback => {}
+                // The instances that can be started are started anyway, so this one cannot.
+                Action::StartInstances => return None,
+                Action::Resign | Action::StartWorker => {
+                    c.violation("advice", now, format!("the operator cannot take the step {step:?}"));
+                    return None;
+                }
             }
-            2 if self.has_requests_left() => self.next_request(account, Some(update), c, now),
-            _ => append("CancelRequested", json!({ "by": ON_CALL })),
         }
+        None
+    }
+
+    /// Runs the advised command for an update that was last seen at revision `seen`.
+    fn follow(
+        &mut self,
+        advice: Advice,
+        update: UpdateId,
+        seen: Option<Revision>,
+        c: &mut Checker,
+        now: Duration,
+    ) -> Option<Append> {
+        let append = match advice {
+            Advice::Launch => return None,
+            Advice::Resume => Some(command(update, seen, "ResumeRequested", json!({ "why": ADVISED }))),
+            Advice::Retry => steer(Verb::Retry(update), APPROVER, Some(ADVISED), seen, c, now),
+            Advice::Approve { answers } => {
+                let data = json!({ "answers": answers.0, "by": APPROVER, "why": ADVISED });
+                Some(command(update, seen, "ApprovalGranted", data))
+            }
+            Advice::Rollback => self.roll_back(update, Some(ADVISED), seen, c, now),
+        };
+
+        self.commands += 1;
+        append
+    }
+
+    /// Without a step to follow, the operator rolls a blocked update back once, supersedes it, or cancels it.
+    fn give_up(&mut self, account: &Account, seen: Option<Revision>, c: &mut Checker, now: Duration) -> Option<Append> {
+        let update = account.progress.update;
+        match self.random.below(4) {
+            0 | 1 if !self.has_rolled_back => self.roll_back(update, None, seen, c, now),
+            2 if self.has_requests_left() => self.next_request(account, Some(update.0), c, now),
+            _ => Some(command(update, seen, "CancelRequested", json!({ "by": ON_CALL }))),
+        }
+    }
+
+    fn roll_back(
+        &mut self,
+        update: UpdateId,
+        why: Option<&str>,
+        seen: Option<Revision>,
+        c: &mut Checker,
+        now: Duration,
+    ) -> Option<Append> {
+        self.has_rolled_back = true;
+        self.absence = ROLLBACK_TIME;
+        steer(Verb::Rollback { of: Some(update), in_window: false }, ON_CALL, why, seen, c, now)
     }
 
     /// Repeats the request for all nodes, for those that are up or with a larger type, or rolls the update back.
@@ -234,6 +274,11 @@ impl OnCall {
         }
         Some(Append { update: new_update, after: None, kind: "UpdateRequested", data })
     }
+}
+
+/// A command for an update that was last seen at revision `seen`.
+fn command(update: UpdateId, seen: Option<Revision>, kind: &'static str, data: Value) -> Append {
+    Append { update: update.0, after: seen.map(|seen| seen.0), kind, data }
 }
 
 /// Types `rollback` or `retry` for an unfinished update that was last seen at revision `seen`.

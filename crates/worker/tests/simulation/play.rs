@@ -24,6 +24,7 @@ use uuid::Uuid;
 
 use crate::apply::{self, Launch};
 use crate::bugs::Bug;
+use crate::canary::ProbeClient;
 use crate::incidents::IncidentCheck;
 use crate::invariants::{Checker, Entry, FREEZES, HolderAccess, SEEDS, START, Violation, who};
 use crate::lasting;
@@ -402,7 +403,8 @@ impl Play {
         self.attend(on_call, status)
     }
 
-    /// L1: reports an update that has exceeded its time limit, unless the event store has lost its quorum for good.
+    /// L1: reports an update that has exceeded its time limit, unless terminations by Auto Scaling groups have
+    /// left the cluster without a quorum.
     fn report_unfinished_update(&self, time_limit: Duration) {
         if self.shared.observe(|c, w| c.is_quorum_terminated(w)) {
             return;
@@ -735,70 +737,17 @@ impl Play {
     }
 
     /// Returns the function that creates a slot's worker for an incarnation, and its ports.
-    fn builder(&self, i: usize) -> apply::Build {
-        let shared = self.shared.clone();
-        let s = self.scenario.clone();
-        let node = self.node_under(i);
-        let created = self.created;
-        let log = self.store.event_log();
-        let client = self.cluster.event_log();
-        let admin = self.cluster.cluster_admin();
-        let fleet = self.cluster.fleet();
-
-        Box::new(move |process| {
-            let now = shared.cluster.with(|w| w.now());
-            shared.checker(|c| c.comes_up(process.incarnation, now, node));
-            if s.hooks.missing_on == Some(i) {
-                shared.checker(|c| c.without_hooks.insert(process.incarnation));
-            }
-
-            let ports = Arc::new(FaultyPorts {
-                shared: shared.clone(),
-                process: process.clone(),
-                may_start: s.may_not_start != Some(i),
-                log: log.clone(),
-                admin: admin.clone(),
-                fleet: fleet.clone(),
-                client: Arc::new(crate::canary::ProbeClient {
-                    connects_at: created + s.probe_blocked_for,
-                    inner: client.clone(),
-                }),
-                hooks: if s.hooks.missing_on == Some(i) { Hooks::default() } else { s.hooks },
-                runs_on: node.map(|n| shared.cluster.with(|w| w.instance_of(n).clone())),
-                described: Arc::default(),
-                reserved: Arc::default(),
-                views: Arc::default(),
-                own_ids: Arc::default(),
-            });
-
-            let voters = s.configured_voters.unwrap_or(s.world.voters);
-            let handle = ClusterHandle {
-                seeds: shared.cluster.with(|w| (0..w.node_count().min(SEEDS)).map(|n| w.address(n).clone()).collect()),
-                voters: (!s.ask_voters).then(|| Voters(u32::try_from(voters).expect("the voter count is small"))),
-                nodes: shared.cluster.with(|w| crate::shapes::configured_nodes(&s, w)),
-                policy: Policy {
-                    allowed_types: vec![],
-                    max_replication_delay: Duration::from_secs(5),
-                    first_answer_timeout: s.first_answer_timeout,
-                    fence: true,
-                },
-                admin: ports.clone(),
-                fleet: ports.clone(),
-            };
-
-            // Each worker of an `apply` has a new name, whereas a restarted service keeps its name.
-            let name =
-                if i < s.applies { format!("{}-apply", who(process.incarnation)) } else { format!("w{}", i + 1) };
-            let inner = SystemClock::start_at(START + created.elapsed());
-            let worker = Worker {
-                writer: Writer { worker: WorkerName(name), incarnation: process.incarnation },
-                clusters: Arc::new(BTreeMap::from([(ClusterName::from("prod"), handle)])),
-                log: ports.clone(),
-                clock: Arc::new(SteppedClock { shared: shared.clone(), process, inner }),
-                limits: Limits::default(),
-            };
-            (worker, ports)
-        })
+    fn builder(&self, slot: usize) -> apply::Build {
+        let setup = WorkerSetup {
+            scenario: self.scenario.clone(),
+            shared: self.shared.clone(),
+            cluster: self.cluster.clone(),
+            store: self.store.clone(),
+            created: self.created,
+            slot,
+            node: self.node_under(slot),
+        };
+        Box::new(move |process| setup.create_worker(process))
     }
 
     /// Appends a command in the background, retrying until it is committed.
@@ -1133,6 +1082,97 @@ impl Play {
 
         for (update, kind, data) in commands {
             self.command(update, kind, data);
+        }
+    }
+}
+
+/// What all workers of a slot have in common. An `apply` keeps it, because it creates its workers itself.
+struct WorkerSetup {
+    scenario: Scenario,
+    shared: Arc<Shared>,
+    cluster: SimPorts,
+    store: SimPorts,
+    /// See [`Play::created`].
+    created: Instant,
+    slot: usize,
+    /// The node on whose machine the workers run.
+    node: Option<usize>,
+}
+
+impl WorkerSetup {
+    /// Reports a new incarnation to the checker, and creates its worker and ports.
+    fn create_worker(&self, process: Arc<WorkerProcess>) -> (Worker, Arc<FaultyPorts>) {
+        let incarnation = process.incarnation;
+        let now = self.shared.cluster.with(|w| w.now());
+        self.shared.checker(|c| c.comes_up(incarnation, now, self.node));
+        if self.lacks_hooks() {
+            self.shared.checker(|c| c.without_hooks.insert(incarnation));
+        }
+
+        let ports = Arc::new(self.ports(process.clone()));
+        let handle = self.cluster_handle(&ports);
+        let inner = SystemClock::start_at(START + self.created.elapsed());
+        let worker = Worker {
+            writer: Writer { worker: self.name(incarnation), incarnation },
+            clusters: Arc::new(BTreeMap::from([(ClusterName::from("prod"), handle)])),
+            log: ports.clone(),
+            clock: Arc::new(SteppedClock { shared: self.shared.clone(), process, inner }),
+            limits: Limits::default(),
+        };
+        (worker, ports)
+    }
+
+    fn lacks_hooks(&self) -> bool {
+        self.scenario.hooks.missing_on == Some(self.slot)
+    }
+
+    /// Each worker of an `apply` has a new name, whereas a restarted service keeps its name.
+    fn name(&self, incarnation: Incarnation) -> WorkerName {
+        if self.slot < self.scenario.applies {
+            WorkerName(format!("{}-apply", who(incarnation)))
+        } else {
+            WorkerName(format!("w{}", self.slot + 1))
+        }
+    }
+
+    fn ports(&self, process: Arc<WorkerProcess>) -> FaultyPorts {
+        let connects_at = self.created + self.scenario.probe_blocked_for;
+        FaultyPorts {
+            shared: self.shared.clone(),
+            process,
+            may_start: self.scenario.may_not_start != Some(self.slot),
+            log: self.store.event_log(),
+            admin: self.cluster.cluster_admin(),
+            fleet: self.cluster.fleet(),
+            client: Arc::new(ProbeClient { connects_at, inner: self.cluster.event_log() }),
+            hooks: if self.lacks_hooks() { Hooks::default() } else { self.scenario.hooks },
+            runs_on: self.node.map(|n| self.shared.cluster.with(|w| w.instance_of(n).clone())),
+            described: Arc::default(),
+            reserved: Arc::default(),
+            views: Arc::default(),
+            own_ids: Arc::default(),
+        }
+    }
+
+    /// The cluster as the worker's configuration describes it.
+    fn cluster_handle(&self, ports: &Arc<FaultyPorts>) -> ClusterHandle {
+        let s = &self.scenario;
+        let cluster = &self.shared.cluster;
+        let voters = s.configured_voters.unwrap_or(s.world.voters);
+        let voters = Voters(u32::try_from(voters).expect("the voter count is small"));
+
+        ClusterHandle {
+            seeds: cluster.with(|w| (0..w.node_count().min(SEEDS)).map(|n| w.address(n).clone()).collect()),
+            voters: if s.ask_voters { None } else { Some(voters) },
+            nodes: cluster.with(|w| crate::shapes::configured_nodes(s, w)),
+            policy: Policy {
+                allowed_types: vec![],
+                max_replication_delay: Duration::from_secs(5),
+                first_answer_timeout: s.first_answer_timeout,
+                fence: true,
+            },
+            admin: ports.clone(),
+            fleet: ports.clone(),
         }
     }
 }

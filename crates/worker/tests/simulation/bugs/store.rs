@@ -5,7 +5,7 @@ use std::time::Duration;
 use esdb_rollout_core::codec::HEARTBEAT;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::ports::{AppendError, Appended, Expected, NewEvent, StoredEvent};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -16,38 +16,39 @@ use crate::ports::FaultyPorts;
 impl Bug {
     /// Alters an event that a worker reads.
     pub fn reads(self, event: &mut StoredEvent) {
-        let kind = event.event_type.as_str();
-        let mut leave_out = |key: &str| {
-            if kind == "UpdateRequested"
-                && let Some(data) = event.data.as_object_mut()
-            {
-                data.remove(key);
-            }
-        };
-        match self {
-            Bug::DoesNotWaitForTheApproval => leave_out("gates"),
-            Bug::BeginsOutsideTheWindow => leave_out("window"),
-            Bug::ActsWhilePaused if kind == "PauseRequested" => event.data = json!("not understood"),
+        match (self, event.event_type.as_str()) {
+            (_, "UpdateRequested") => self.reads_request(&mut event.data),
+            (Bug::ActsWhilePaused, "PauseRequested") => event.data = json!("not understood"),
+            (Bug::IgnoresTheCancellation, "CancelRequested") => event.data = json!("not understood"),
+            (Bug::RefusesItsOwnAdvice, "ApprovalGranted") => event.data["answers"] = json!(0),
+            (Bug::ForgetsTheRollback, "RollbackRequested") => event.event_type = "CancelRequested".into(),
+            (Bug::AdoptsNoGroup, "GroupLeftSuspended") => event.data["successor"] = json!(null),
             // A worker does not read back the events that it has appended to its own update.
-            Bug::ForgetsTheDataLoss | Bug::ForgetsTheDoubt if kind == "CaughtUp" => {
+            (Bug::ForgetsTheDataLoss | Bug::ForgetsTheDoubt, "CaughtUp") => {
                 event.data["dataKept"]["kept"] = json!("yes")
             }
-            Bug::KeepsResigning | Bug::SkipsTheFirstWrite if kind == "UpdateRequested" => {
-                event.data["rollbackOf"] = json!(uuid::Uuid::max())
+            _ => {}
+        }
+    }
+
+    /// Alters the data of an `UpdateRequested` that a worker reads.
+    fn reads_request(self, request: &mut Value) {
+        match self {
+            Bug::DoesNotWaitForTheApproval => remove_option(request, "gates"),
+            Bug::BeginsOutsideTheWindow => remove_option(request, "window"),
+            Bug::DoesNotHold => remove_option(request, "onFailure"),
+            Bug::IgnoresTheDwellTime => remove_option(request, "dwellSeconds"),
+            Bug::IgnoresTheWriteGap => remove_option(request, "probe"),
+            Bug::SkipsTheCanary => {
+                remove_option(request, "canary");
+                remove_option(request, "strategy");
             }
-            Bug::AdoptsNoGroup if kind == "GroupLeftSuspended" => event.data["successor"] = json!(null),
-            Bug::SkipsTheCanary => ["canary", "strategy"].into_iter().for_each(leave_out),
-            Bug::ShortensTheCanary if kind == "UpdateRequested" => event.data["canary"]["seconds"] = json!(5),
-            Bug::DoesNotHold => leave_out("onFailure"),
+            Bug::ShortensTheCanary => request["canary"]["seconds"] = json!(5),
+            Bug::KeepsResigning | Bug::SkipsTheFirstWrite => request["rollbackOf"] = json!(Uuid::max()),
             // A rollback has neither gate.
-            Bug::OverlooksAFailedReplica | Bug::StopsAStartingVoter if kind == "UpdateRequested" => {
-                event.data["rollbackOf"] = json!(Uuid::from_u128(1));
+            Bug::OverlooksAFailedReplica | Bug::StopsAStartingVoter => {
+                request["rollbackOf"] = json!(Uuid::from_u128(1));
             }
-            Bug::RefusesItsOwnAdvice if kind == "ApprovalGranted" => event.data["answers"] = json!(0),
-            Bug::IgnoresTheCancellation if kind == "CancelRequested" => event.data = json!("not understood"),
-            Bug::IgnoresTheDwellTime => leave_out("dwellSeconds"),
-            Bug::IgnoresTheWriteGap => leave_out("probe"),
-            Bug::ForgetsTheRollback if kind == "RollbackRequested" => event.event_type = "CancelRequested".into(),
             _ => {}
         }
     }
@@ -155,6 +156,12 @@ impl Bug {
             _ => {}
         }
         ports.append_without_bug(stream, expected, events).await
+    }
+}
+
+fn remove_option(request: &mut Value, key: &str) {
+    if let Some(options) = request.as_object_mut() {
+        options.remove(key);
     }
 }
 
