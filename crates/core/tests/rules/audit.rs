@@ -146,7 +146,7 @@ struct Scenario {
     /// The instance that this worker runs on.
     own_instance: Option<InstanceId>,
     took_over_at: Option<Moment>,
-    /// Whether the node has run since its stop, which ends the permission for a recovery start.
+    /// Whether the node has recovered since its stop, which ends the permission for a recovery start.
     ticket_spent: bool,
     /// The instance type that EC2 reports.
     instance_type: &'static str,
@@ -899,7 +899,7 @@ fn a_recovery_start_authorizes_only_the_start() {
     // The situation, its scenario, and the violated rule, if any.
     let table = [
         ("the store has no leader", allowed(), None),
-        ("the node has run since its stop", Scenario { ticket_spent: true, ..allowed() }, Some("S4")),
+        ("the node has recovered since its stop", Scenario { ticket_spent: true, ..allowed() }, Some("S4")),
         ("the description is stale", Scenario { description_age: 6, ..allowed() }, Some("S6")),
         ("the instance has another update's tag", tagged_by_another(), Some("S9")),
         ("the same, with fencing disabled", Scenario { fence: false, ..tagged_by_another() }, None),
