@@ -266,7 +266,12 @@ fn resigning_takes_as_long_as_recorded_and_views_contradict_each_other_meanwhile
         w.set_priority(l, -1);
         w.resign(l);
         until_election.push(w.pass_until(30.0, |w| w.elections() == 1).expect("a leader is elected"));
-        if (0..4).any(|n| leaders_seen_by(&w, n).len() != 1) {
+
+        // The winner reports at once that it leads. A view without a leader contradicts that, as does one with two.
+        let winner = w.leader().expect("just elected");
+        assert!(leaders_seen_by(&w, winner).contains(&w.process_id(winner)), "seed {seed}\n{}", w.roles());
+        let a_view_has_no_sole_leader = (0..4).any(|n| leaders_seen_by(&w, n).len() != 1);
+        if a_view_has_no_sole_leader {
             contradicting += 1;
         }
 
