@@ -512,7 +512,9 @@ fn lag_in_seconds_distinguishes_a_healthy_node_from_one_with_a_backlog() {
         let mut backlog_lags = Vec::new();
 
         // Measure the other nodes only if the leader does not change, because an election disturbs healthy nodes too.
-        let always_has_a_leader = restart.polls.iter().all(|poll| poll.leaders().next().is_some());
+        let first_leader = restart.polls[0].leaders().next().expect("a recording starts with a leader");
+        let is_unchanged = |leader: &OwnEntry| leader.inst == first_leader.inst && leader.epoch == first_leader.epoch;
+        let keeps_its_leader = restart.polls.iter().all(|poll| poll.leaders().any(is_unchanged));
 
         for poll in &restart.polls {
             observer.absorb(poll, poll.at, None);
@@ -524,7 +526,7 @@ fn lag_in_seconds_distinguishes_a_healthy_node_from_one_with_a_backlog() {
                     if refresh.own.state == NodeState::CatchingUp {
                         backlog_lags.push(delay.replication.duration());
                     }
-                } else if always_has_a_leader && let Behind::By(lag) = delay.replication {
+                } else if keeps_its_leader && let Behind::By(lag) = delay.replication {
                     healthy_lags.push(lag);
                 }
             }
@@ -532,7 +534,7 @@ fn lag_in_seconds_distinguishes_a_healthy_node_from_one_with_a_backlog() {
 
         let worst = healthy_lags.iter().max().copied().unwrap_or_default();
         assert!(worst <= max_healthy_lag, "{file}: a healthy node measured {worst:?} behind");
-        if always_has_a_leader {
+        if keeps_its_leader {
             assert!(healthy_lags.len() > 10, "{file}: {} measurements", healthy_lags.len());
         }
 
