@@ -202,7 +202,10 @@ async fn the_alert_of_a_lift_stays_open_until_it_is_acknowledged() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_lift_stops_a_canarys_elections_and_parks_with_the_priority_restored() {
-    for (event, count) in [("InstanceStopped", 2), ("ElectionPriorityRequested", 1)] {
+    // The event and count after which the suspension is lifted, and whether a priority has been changed by then.
+    let rows = [("InstanceStopped", 2, false), ("ElectionPriorityRequested", 1, true)];
+
+    for (event, count, has_changed_priority) in rows {
         let mut request = request();
         request["canary"] = json!({ "seconds": 10 });
         let resize = Resize::of(request, GroupAccess::Suspend, |w| group(w).load_balancer = false).await;
@@ -213,9 +216,16 @@ async fn a_lift_stops_a_canarys_elections_and_parks_with_the_priority_restored()
         resize.rig.world.with(|w| suspend(w, &[]));
         let stream = resize.expect(5 * MINUTE, "groupSuspensionLifted", 2, &OURS).await;
 
-        let lines = stream.lines();
-        assert!(lines.rfind("ElectionRequested") < lines.rfind("GroupSuspensionLifted"), "{stream}");
-        assert!(lines.rfind("ElectionPriorityRestored") < lines.find("UpdateParked"), "{stream}");
+        // An election may precede the lift, but none follows it.
+        let lifted_at = stream.of_type("GroupSuspensionLifted").last().unwrap().revision;
+        let elections = stream.of_type("ElectionRequested");
+        assert!(elections.iter().all(|election| election.revision < lifted_at), "{stream}");
+
+        // A changed priority is restored before the update parks.
+        let parked_at = stream.of_type("UpdateParked")[0].revision;
+        let restorations = stream.of_type("ElectionPriorityRestored");
+        assert_eq!(!restorations.is_empty(), has_changed_priority, "{stream}");
+        assert!(restorations.iter().all(|restoration| restoration.revision < parked_at), "{stream}");
 
         resize.rig.world.with(|w| w.set_member_health(0, true));
         resize.retry().await;

@@ -433,8 +433,7 @@ async fn an_isolated_worker_starts_its_node_once_and_does_not_undo_later_stops()
 
     // Another worker takes over and ends the update.
     let (_successor, _stop) = rig.spawn(1);
-    let stream = rig.until_end(Duration::from_secs(3600)).await;
-    assert!(stream.state().end.is_some(), "{stream}");
+    rig.until_end(Duration::from_secs(3600)).await;
 
     // Later, an operator stops the instance for an unrelated reason.
     rig.world.with(|w| {

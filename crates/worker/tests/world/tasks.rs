@@ -110,7 +110,7 @@ async fn each_instance_is_rebooted_and_none_is_stopped() {
     }
 
     // The leader is updated last, after the leadership transfer.
-    assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{stream}");
+    assert!(outline.find("LeadershipTransferred").unwrap() > outline.rfind("NodeSelected").unwrap(), "{stream}");
     running.worker.abort();
 }
 
@@ -256,7 +256,7 @@ async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
     }
 
     // The leader is scavenged last, after the leadership transfer.
-    assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{stream}");
+    assert!(outline.find("LeadershipTransferred").unwrap() > outline.rfind("NodeSelected").unwrap(), "{stream}");
 
     let data = stream.events().filter_map(|event| event_data(event).ok());
     let reported = data.filter(|data| data.to_string().contains("reclaimed 0.0 MB")).count();

@@ -167,7 +167,7 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
 
     let stream = next.run_to_end_as(2, resumed(&document), LIMIT).await.assert_completed();
     assert!(stream.outline().contains("NodeUpdated esdb-4"), "{stream}");
-    drop(truth);
+    assert_eq!(truth.check(), [0, 0, 0, 1], "{stream}");
 
     // Time already spent counts towards the node timeout.
     document["EventStoreNodeUpdates"][0]["NodeUpdateStatus"] = "InProgress".into();

@@ -401,7 +401,10 @@ fn assert_readable(now: &Value, then: &Value, path: &str) {
                 assert_readable(new_check, old_check, path);
             }
         }
-        (Value::Array(now), Value::Array(then)) => now.iter().zip(then).for_each(|(a, b)| assert_readable(a, b, path)),
+        (Value::Array(now), Value::Array(then)) => {
+            assert_eq!(now.len(), then.len(), "{path}: {now:?}, was {then:?}");
+            now.iter().zip(then).for_each(|(now, then)| assert_readable(now, then, path));
+        }
         // A field that was an integer must not become a float.
         (Value::Number(now), Value::Number(then)) => {
             assert!(then.is_f64() || !now.is_f64(), "{path}: {now}, was {then}")

@@ -37,7 +37,8 @@ fn assert_data_lost(stream: &Snapshot) {
     assert!(end.remedy.starts_with(MISSING), "{}\n{stream}", end.remedy);
     assert_eq!(data_kept(stream, "esdb-1"), [(DataKept::No, MISSING.to_owned())], "{stream}");
 
-    let after_failure = stream.outline().split("NodeFailed").nth(1).map(str::to_owned).unwrap_or_default();
+    let outline = stream.outline();
+    let (_, after_failure) = outline.split_once("NodeFailed").unwrap_or_else(|| panic!("no NodeFailed\n{stream}"));
     assert!(!after_failure.contains("InstanceStopRequested"), "no other node is stopped\n{stream}");
 }
 
