@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 struct Layer {
     name: &'static str,
     dependencies: &'static [&'static str],
+    /// Whether the layer must not use anything in [`IMPURE`].
     pure: bool,
 }
 
@@ -115,23 +116,22 @@ const CRATES: [&str; 6] = ["views", "worker", "esdb", "ec2", "sim", "wire"];
 /// Returns every source file, with a name that starts with its layer, such as `domain/ids.rs`.
 fn sources() -> Vec<(String, PathBuf)> {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let layers = [("".to_owned(), top.join("src")), ("".to_owned(), top.join("crates/core/src"))].into_iter();
-    let crates = CRATES.map(|name| (format!("{name}/"), top.join(format!("crates/{name}/src"))));
+    let mut directories = vec![(String::new(), top.join("src")), (String::new(), top.join("crates/core/src"))];
+    directories.extend(CRATES.map(|name| (format!("{name}/"), top.join(format!("crates/{name}/src")))));
+
     let mut sources = Vec::new();
-    for (layer, directory) in layers.chain(crates) {
-        let mut found = Vec::new();
-        files(&directory, &mut found);
-        assert!(!found.is_empty(), "no source files in {}", directory.display());
-        sources.extend(found.into_iter().map(|path| {
-            let file = path
-                .strip_prefix(&directory)
-                .expect("a path in the source directory")
-                .to_str()
-                .expect("UTF-8")
-                .replace('\\', "/");
-            (format!("{layer}{file}"), path)
-        }));
+    for (prefix, directory) in directories {
+        let mut paths = Vec::new();
+        collect_rust_files(&directory, &mut paths);
+        assert!(!paths.is_empty(), "no source files in {}", directory.display());
+
+        for path in paths {
+            let relative = path.strip_prefix(&directory).expect("a path in the source directory");
+            let file = relative.to_str().expect("UTF-8").replace('\\', "/");
+            sources.push((format!("{prefix}{file}"), path));
+        }
     }
+
     sources.sort();
     sources
 }
@@ -144,79 +144,82 @@ fn layer_of(file: &str) -> &str {
 
 /// Strips comments and literals from Rust source, and preserves line numbers.
 fn code_only(source: &str) -> String {
+    let chars: Vec<char> = source.chars().collect();
     let mut code = String::with_capacity(source.len());
-    let bytes: Vec<char> = source.chars().collect();
-    let at = |i: usize| bytes.get(i).copied().unwrap_or('\0');
-    let mut i = 0;
-    while i < bytes.len() {
-        let c = at(i);
-        let raw = c == 'r'
-            && (at(i + 1) == '"' || at(i + 1) == '#')
-            && !(i > 0 && (at(i - 1).is_alphanumeric() || at(i - 1) == '_'));
-        if c == '/' && at(i + 1) == '/' {
-            while i < bytes.len() && at(i) != '\n' {
-                i += 1;
-            }
-        } else if c == '/' && at(i + 1) == '*' {
-            let mut depth = 0;
-            while i < bytes.len() {
-                match (at(i), at(i + 1)) {
-                    ('/', '*') => {
-                        depth += 1;
-                        i += 2;
-                    }
-                    ('*', '/') => {
-                        depth -= 1;
-                        i += 2;
-                    }
-                    (other, _) => {
-                        if other == '\n' {
-                            code.push('\n');
-                        }
-                        i += 1;
-                    }
-                }
-                if depth == 0 {
-                    break;
-                }
-            }
-        } else if raw && {
-            let hashes = (i + 1..).take_while(|j| at(*j) == '#').count();
-            at(i + 1 + hashes) == '"'
-        } {
-            let hashes = (i + 1..).take_while(|j| at(*j) == '#').count();
-            i += 2 + hashes;
-            while i < bytes.len() && !(at(i) == '"' && (1..=hashes).all(|h| at(i + h) == '#')) {
-                if at(i) == '\n' {
-                    code.push('\n');
-                }
-                i += 1;
-            }
-            i += 1 + hashes;
-        } else if c == '"' {
-            i += 1;
-            while i < bytes.len() && at(i) != '"' {
-                if at(i) == '\n' {
-                    code.push('\n');
-                }
-                i += if at(i) == '\\' && at(i + 1) != '\n' { 2 } else { 1 };
-            }
-            i += 1;
-        } else if c == '\'' && at(i + 1) == '\\' {
-            // This is an escaped character, because a lifetime has no backslash.
-            i += 3;
-            while i < bytes.len() && at(i) != '\'' {
-                i += 1;
-            }
-            i += 1;
-        } else if c == '\'' && at(i + 2) == '\'' {
-            i += 3;
+    let mut at = 0;
+    while at < chars.len() {
+        let follows_a_word = at > 0 && is_word(chars[at - 1]);
+        if let Some(length) = comment_or_literal_length(&chars[at..], follows_a_word) {
+            code.extend(chars[at..].iter().take(length).filter(|c| **c == '\n'));
+            at += length;
         } else {
-            code.push(c);
-            i += 1;
+            code.push(chars[at]);
+            at += 1;
         }
     }
     code
+}
+
+/// The length of the comment or literal at the start of `text`, if there is one.
+fn comment_or_literal_length(text: &[char], follows_a_word: bool) -> Option<usize> {
+    match text {
+        ['/', '/', ..] => Some(length_before('\n', text)),
+        ['/', '*', ..] => Some(block_comment_length(text)),
+        ['r', ..] if !follows_a_word => raw_string_length(text),
+        ['"', ..] => Some(string_length(text)),
+        // This is an escaped character, because a lifetime has no backslash.
+        ['\'', '\\', _, rest @ ..] => Some(r"'\n'".len() + length_before('\'', rest)),
+        ['\'', _, '\'', ..] => Some("'a'".len()),
+        _ => None,
+    }
+}
+
+fn length_before(end: char, text: &[char]) -> usize {
+    text.iter().take_while(|c| **c != end).count()
+}
+
+/// Block comments can be nested.
+fn block_comment_length(text: &[char]) -> usize {
+    let mut depth = 1;
+    let mut length = "/*".len();
+    while depth > 0 && length < text.len() {
+        match text[length..] {
+            ['/', '*', ..] => {
+                depth += 1;
+                length += 2;
+            }
+            ['*', '/', ..] => {
+                depth -= 1;
+                length += 2;
+            }
+            _ => length += 1,
+        }
+    }
+    length
+}
+
+/// `text` starts with an `r`. Returns `None` if that belongs to an identifier.
+fn raw_string_length(text: &[char]) -> Option<usize> {
+    let hashes = text[1..].iter().take_while(|c| **c == '#').count();
+    if text.get(1 + hashes) != Some(&'"') {
+        return None;
+    }
+
+    let closing = [vec!['"'], vec!['#'; hashes]].concat();
+    let mut length = "r\"".len() + hashes;
+    while length < text.len() && !text[length..].starts_with(&closing) {
+        length += 1;
+    }
+    Some(length + closing.len())
+}
+
+fn string_length(text: &[char]) -> usize {
+    let mut closing_quote = 1;
+    while closing_quote < text.len() && text[closing_quote] != '"' {
+        let is_escape = text[closing_quote] == '\\';
+        closing_quote += if is_escape { 2 } else { 1 };
+    }
+    closing_quote + 1
 }
 
 fn is_word(c: char) -> bool {
@@ -225,10 +228,11 @@ fn is_word(c: char) -> bool {
 
 /// Returns the offsets at which `word` occurs as a whole word, or as a prefix if it ends with `_` or `:`.
 fn occurrences<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
+    let is_prefix = word.ends_with(['_', ':']);
     code.match_indices(word).map(|(at, _)| at).filter(move |at| {
-        let before = code[..*at].chars().next_back().is_none_or(|c| !is_word(c));
-        let open = word.ends_with(['_', ':']);
-        before && (open || code[at + word.len()..].chars().next().is_none_or(|c| !is_word(c)))
+        let starts_a_word = !code[..*at].ends_with(is_word);
+        let ends_a_word = !code[at + word.len()..].starts_with(is_word);
+        starts_a_word && (is_prefix || ends_a_word)
     })
 }
 
@@ -240,95 +244,120 @@ fn line_of(code: &str, at: usize) -> usize {
 fn paths(rest: &str) -> Vec<String> {
     let rest = rest.trim_start();
     if let Some(list) = rest.strip_prefix('{') {
-        let mut depth = 0;
-        let mut items = vec![String::new()];
-        for c in list.chars() {
-            match c {
-                '}' if depth == 0 => break,
-                ',' if depth == 0 => items.push(String::new()),
-                _ => {
-                    depth += i32::from(c == '{') - i32::from(c == '}');
-                    if let Some(item) = items.last_mut() {
-                        item.push(c);
-                    }
-                }
+        return list_items(list).iter().filter(|item| !item.trim().is_empty()).flat_map(|item| paths(item)).collect();
+    }
+
+    let first = leading_word(rest);
+    let second = match rest[first.len()..].strip_prefix("::") {
+        Some(tail) => leading_word(tail.trim_start()),
+        None => "",
+    };
+    if second.is_empty() { vec![first.to_owned()] } else { vec![format!("{first}::{second}")] }
+}
+
+/// The items of a braced list, which may contain other lists. `list` starts after the opening brace.
+fn list_items(list: &str) -> Vec<String> {
+    let mut depth = 0;
+    let mut items = Vec::new();
+    let mut item = String::new();
+    for c in list.chars() {
+        match c {
+            '}' if depth == 0 => break,
+            ',' if depth == 0 => items.push(std::mem::take(&mut item)),
+            _ => {
+                depth += i32::from(c == '{') - i32::from(c == '}');
+                item.push(c);
             }
         }
-        return items.iter().filter(|i| !i.trim().is_empty()).flat_map(|i| paths(i)).collect();
     }
-    let head: String = rest.chars().take_while(|c| is_word(*c)).collect();
-    let tail = rest[head.len()..].strip_prefix("::").map(str::trim_start);
-    let second: String = tail.map(|t| t.chars().take_while(|c| is_word(*c)).collect()).unwrap_or_default();
-    vec![if second.is_empty() { head } else { format!("{head}::{second}") }]
+    items.push(item);
+    items
+}
+
+fn leading_word(text: &str) -> &str {
+    text.split(|c| !is_word(c)).next().unwrap_or_default()
 }
 
 /// Returns the rule violations in one file.
 fn check(file: &str, source: &str) -> Vec<Violation> {
     let code = code_only(source);
-    let mut violations = Vec::new();
-    let mut violation =
-        |at: usize, rule: String| violations.push(Violation { file: file.to_owned(), line: line_of(&code, at), rule });
+    let violation = |at: usize, rule: String| Violation { file: file.to_owned(), line: line_of(&code, at), rule };
 
     let name = layer_of(file);
-    let Some(layer) = LAYERS.iter().find(|r| r.name == name) else {
-        violation(0, format!("`{name}` has no dependency rule; add it to LAYERS"));
-        return violations;
+    let Some(layer) = LAYERS.iter().find(|layer| layer.name == name) else {
+        return vec![violation(0, format!("`{name}` has no dependency rule; add it to LAYERS"))];
     };
 
-    for root in ["crate::", "esdb_rollout::", "esdb_rollout_core::"] {
-        for at in occurrences(&code, root) {
-            for path in paths(&code[at + root.len()..]) {
-                let top = path.split("::").next().unwrap_or_default();
-                let known = LAYERS.iter().any(|r| r.name == top);
-                let allowed = top == name
-                    || layer.dependencies.contains(&"*")
-                    || layer.dependencies.contains(&top)
-                    || layer.dependencies.contains(&path.as_str());
-                if known && !allowed {
-                    let list =
-                        if layer.dependencies.is_empty() { "none".into() } else { layer.dependencies.join(", ") };
-                    violation(at, format!("`{name}` must not depend on `{path}` (allowed: {list})"));
-                }
-            }
-        }
+    let mut violations = Vec::new();
+    for (at, path) in forbidden_imports(layer, &code) {
+        let allowed = if layer.dependencies.is_empty() { "none".into() } else { layer.dependencies.join(", ") };
+        violations.push(violation(at, format!("`{name}` must not depend on `{path}` (allowed: {allowed})")));
     }
 
     if layer.pure {
-        for word in IMPURE.iter() {
+        for word in IMPURE {
             for at in occurrences(&code, word) {
-                violation(at, format!("`{name}` is pure and must not use `{word}`"));
+                violations.push(violation(at, format!("`{name}` is pure and must not use `{word}`")));
             }
         }
     }
 
     if name == "app" {
-        for word in FRONT_END.iter() {
+        for word in FRONT_END {
             for at in occurrences(&code, word) {
-                violation(at, format!("`app` must not use `{word}`, which belongs to a front end"));
+                violations.push(violation(at, format!("`app` must not use `{word}`, which belongs to a front end")));
             }
         }
     }
 
     for (word, owner) in OWNED.iter().filter(|(_, owner)| *owner != name) {
-        for at in occurrences(&code, word) {
-            // After `::`, the word is one of our modules or variants, not an external crate.
-            let is_root = !code[..at].ends_with("::") || code[..at].ends_with("use ::");
-            // A crate is imported or starts a path, unlike a field or variable such as `aws_events`.
-            let after = code[at..].trim_start_matches(is_word);
-            let is_crate = after.starts_with("::") || after.starts_with(" as ") || code[..at].ends_with("use ");
-            if is_root && is_crate {
-                violation(at, format!("only `{owner}` may use `{word}`"));
-            }
+        for at in occurrences(&code, word).filter(|at| is_external_crate(&code, *at)) {
+            violations.push(violation(at, format!("only `{owner}` may use `{word}`")));
         }
     }
     violations
 }
 
-fn files(directory: &Path, found: &mut Vec<PathBuf>) {
+/// The paths in `code` that lead to a layer on which `layer` must not depend, with their offsets.
+fn forbidden_imports(layer: &Layer, code: &str) -> Vec<(usize, String)> {
+    let mut forbidden = Vec::new();
+    for root in ["crate::", "esdb_rollout::", "esdb_rollout_core::"] {
+        for at in occurrences(code, root) {
+            for path in paths(&code[at + root.len()..]) {
+                let imported = path.split("::").next().unwrap_or_default();
+                let is_layer = LAYERS.iter().any(|other| other.name == imported);
+                let is_allowed = imported == layer.name
+                    || layer.dependencies.contains(&"*")
+                    || layer.dependencies.contains(&imported)
+                    || layer.dependencies.contains(&path.as_str());
+                if is_layer && !is_allowed {
+                    forbidden.push((at, path));
+                }
+            }
+        }
+    }
+    forbidden
+}
+
+/// Whether the word at this offset is the name of an external crate.
+fn is_external_crate(code: &str, at: usize) -> bool {
+    let before = &code[..at];
+    let after = code[at..].trim_start_matches(is_word);
+
+    // After `::`, the word is one of our modules or variants.
+    if before.ends_with("::") && !before.ends_with("use ::") {
+        return false;
+    }
+
+    // A crate is imported or starts a path, unlike a field or variable such as `aws_events`.
+    after.starts_with("::") || after.starts_with(" as ") || before.ends_with("use ")
+}
+
+fn collect_rust_files(directory: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(directory).unwrap_or_else(|e| panic!("{}: {e}", directory.display())) {
         let path = entry.expect("an entry of the directory").path();
         if path.is_dir() {
-            files(&path, found);
+            collect_rust_files(&path, found);
         } else if path.extension().is_some_and(|e| e == "rs") {
             found.push(path);
         }
@@ -347,8 +376,10 @@ fn dependencies_point_inwards() {
         layers.insert(layer_of(&file).to_owned());
         violations.extend(check(&file, &fs::read_to_string(path).unwrap_or_else(|e| panic!("{file}: {e}"))));
     }
+
     let shown: Vec<String> = violations.iter().map(ToString::to_string).collect();
     assert!(violations.is_empty(), "\n{}\n", shown.join("\n"));
+
     for layer in LAYERS {
         assert!(layers.contains(layer.name), "LAYERS lists `{}`, which does not exist", layer.name);
     }
@@ -361,14 +392,22 @@ fn product_code(source: &str) -> String {
 
 /// The statements of a file that re-export items of a `compat` module, with their offsets.
 fn compat_exports(code: &str) -> Vec<(usize, &str)> {
-    let statements = occurrences(code, "pub use").filter_map(|at| Some((at, &code[at..at + code[at..].find(';')?])));
-    statements.filter(|(_, statement)| occurrences(statement, "compat").next().is_some()).collect()
+    let mut exports = Vec::new();
+    for at in occurrences(code, "pub use") {
+        let Some((statement, _)) = code[at..].split_once(';') else { continue };
+        if occurrences(statement, "compat").next().is_some() {
+            exports.push((at, statement));
+        }
+    }
+    exports
 }
 
 /// The module that a file defines, and the names under which it re-exports items of a `compat` module.
 fn released_names(file: &str, source: &str) -> Vec<(String, String)> {
     let path = file.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib");
     let module = path.rsplit('/').next().unwrap_or(path);
+
+    // The last word of an item is the name under which it is exported, with or without `as`.
     let code = product_code(source);
     let items = compat_exports(&code).into_iter().flat_map(|(_, statement)| statement.split(','));
     let names = items.filter_map(|item| item.split(|c| !is_word(c)).rfind(|word| !word.is_empty()));
@@ -377,14 +416,21 @@ fn released_names(file: &str, source: &str) -> Vec<(String, String)> {
 
 /// The type and name of each function in an inherent `impl` block of a `compat` module. These need no re-export.
 fn released_functions(file: &str, source: &str) -> Vec<(String, String)> {
-    let word = |text: &str| text.split(|c| !is_word(c)).next().unwrap_or_default().to_owned();
-    let code = if is_compat(file) { product_code(source) } else { String::new() };
-    let blocks = code.split("\nimpl ").skip(1).filter_map(|block| block.split("\n}").next());
-    let functions = |block: &str| {
-        let names = ["pub fn ", "pub async fn "].into_iter().flat_map(|start| block.split(start).skip(1));
-        names.map(|name| (word(block), word(name))).collect::<Vec<_>>()
-    };
-    blocks.flat_map(functions).collect()
+    if !is_compat(file) {
+        return Vec::new();
+    }
+
+    let code = product_code(source);
+    let mut functions = Vec::new();
+    for block in code.split("\nimpl ").skip(1).filter_map(|rest| rest.split("\n}").next()) {
+        let type_name = leading_word(block);
+        for keywords in ["pub fn ", "pub async fn "] {
+            for signature in block.split(keywords).skip(1) {
+                functions.push((type_name.to_owned(), leading_word(signature).to_owned()));
+            }
+        }
+    }
+    functions
 }
 
 fn is_compat(file: &str) -> bool {
@@ -398,45 +444,60 @@ fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<V
     }
 
     let code = product_code(source);
-    let exports = compat_exports(&code);
-    let is_export = |at: usize| exports.iter().any(|(from, text)| (*from..from + text.len()).contains(&at));
+
+    // The name `compat` itself, except in the module's declaration.
     let direct = occurrences(&code, "compat").filter(|at| !code[..*at].ends_with("mod "));
     let mut uses: Vec<(usize, String)> = direct.map(|at| (at, "compat".to_owned())).collect();
 
+    // A released path.
     for (module, name) in released {
         let prefix = format!("{module}::");
-        let names_it = |at: &usize| {
-            paths(&code[at + prefix.len()..]).iter().any(|path| path.split("::").next() == Some(name.as_str()))
-        };
-        uses.extend(occurrences(&code, &prefix).filter(names_it).map(|at| (at, format!("{prefix}{name}"))));
+        for at in occurrences(&code, &prefix) {
+            let used_paths = paths(&code[at + prefix.len()..]);
+            if used_paths.iter().any(|path| path.split("::").next() == Some(name.as_str())) {
+                uses.push((at, format!("{prefix}{name}")));
+            }
+        }
     }
 
     // In the file that re-exports it, a name needs no path.
     for (_, name) in released_names(file, source) {
-        let is_bare = |at: &usize| !code[..*at].ends_with(['.', ':']) && !code[..*at].ends_with("fn ");
         let is_also_a_module = code.contains(&format!("mod {name};"));
-        let is_used = |at: &usize| {
-            let rest = &code[at + name.len()..];
-            rest.starts_with('(') || (rest.starts_with("::") && !is_also_a_module)
-        };
-        uses.extend(occurrences(&code, &name).filter(is_bare).filter(is_used).map(|at| (at, name.clone())));
+        for at in occurrences(&code, &name) {
+            let before = &code[..at];
+            let after = &code[at + name.len()..];
+            let is_bare = !before.ends_with(['.', ':']) && !before.ends_with("fn ");
+            let is_used = after.starts_with('(') || (after.starts_with("::") && !is_also_a_module);
+            if is_bare && is_used {
+                uses.push((at, name.clone()));
+            }
+        }
     }
 
-    let violation = |(at, name): (usize, String)| Violation {
-        file: file.to_owned(),
-        line: line_of(&code, at),
-        rule: format!("`{name}` remains only for compatibility: use what it delegates to"),
-    };
-    uses.into_iter().filter(|(at, _)| !is_export(*at)).map(violation).collect()
+    // The re-exports themselves are allowed.
+    let exports = compat_exports(&code);
+    let mut violations = Vec::new();
+    for (at, name) in uses {
+        let is_export = exports.iter().any(|(start, statement)| (*start..start + statement.len()).contains(&at));
+        if !is_export {
+            let rule = format!("`{name}` remains only for compatibility: use what it delegates to");
+            violations.push(Violation { file: file.to_owned(), line: line_of(&code, at), rule });
+        }
+    }
+    violations
 }
 
 #[test]
 fn nothing_imports_a_compat_module() {
     let read = |(file, path)| (file, fs::read_to_string(path).expect("a source"));
-    let own: Vec<(String, String)> = sources().into_iter().map(read).collect();
-    let released =
-        own.iter().flat_map(|(file, source)| [released_names(file, source), released_functions(file, source)]);
-    let released: Vec<_> = released.flatten().collect();
+    let files: Vec<(String, String)> = sources().into_iter().map(read).collect();
+    let mut released = Vec::new();
+    for (file, source) in &files {
+        released.extend(released_names(file, source));
+        released.extend(released_functions(file, source));
+    }
+
+    // A search that found no released names would also find no violations.
     for (module, name) in [
         ("cli", "Cli"),
         ("cli", "today"),
@@ -450,10 +511,11 @@ fn nothing_imports_a_compat_module() {
         assert!(released.contains(&(module.into(), name.into())), "{module}::{name} is not found in {released:?}");
     }
 
-    let violations = own.iter().flat_map(|(file, source)| compat_uses(file, source, &released));
+    let violations = files.iter().flat_map(|(file, source)| compat_uses(file, source, &released));
     let shown: Vec<String> = violations.map(|violation| violation.to_string()).collect();
     assert!(shown.is_empty(), "\n{}\n", shown.join("\n"));
 
+    // The checker finds this many violations in each example.
     for (source, count) in [
         ("use super::compat::Cli;", 1),
         ("use crate::cli::{note, today::Today};", 1),
@@ -477,7 +539,12 @@ fn shared_names(code: &str) -> impl Iterator<Item = &str> {
     code.split("pub(").skip(1).filter_map(|rest| {
         let mut words = rest.split_once(") ")?.1.split(|c| !is_word(c));
         let is_item = ["fn", "const", "struct", "enum", "type"].contains(&words.next()?);
-        if is_item { words.find(|word| *word != "fn") } else { None }
+        if !is_item {
+            return None;
+        }
+
+        // In a `const fn`, the name follows the second keyword.
+        words.find(|word| *word != "fn")
     })
 }
 
@@ -485,18 +552,21 @@ fn shared_names(code: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn no_audit_of_a_feature_uses_the_code_of_a_decision() {
     let read = |(file, path)| (file, product_code(&fs::read_to_string(path).expect("a source")));
-    let own: Vec<(String, String)> =
+    let files: Vec<(String, String)> =
         sources().into_iter().filter(|(file, _)| layer_of(file) == "aggregate").map(read).collect();
-    let decisions = own.iter().filter(|(file, _)| is_decision(file));
+    let decisions = files.iter().filter(|(file, _)| is_decision(file));
     let forbidden: BTreeSet<&str> = decisions.flat_map(|(_, code)| shared_names(code)).chain(["decide"]).collect();
     let uses = |code: &str| -> Vec<&str> {
         forbidden.iter().copied().filter(|name| occurrences(code, name).next().is_some()).collect()
     };
-    let audits: Vec<_> = own.iter().filter(|(file, _)| file.ends_with("/audit.rs")).collect();
+
+    let audits: Vec<_> = files.iter().filter(|(file, _)| file.ends_with("/audit.rs")).collect();
     assert!(!audits.is_empty(), "no audit was found");
     for (file, code) in audits {
         assert!(uses(code).is_empty(), "{file} must not use {:?}, which a decision defines", uses(code));
     }
+
+    // The checker finds each of these uses.
     for code in ["self.cannot_fail_over()", "use super::election::SETTLES_WITHIN;", "fn f(_: &DecisionContext) {}"] {
         assert_eq!(uses(code).len(), 1, "{code}");
     }
@@ -504,13 +574,16 @@ fn no_audit_of_a_feature_uses_the_code_of_a_decision() {
 
 #[test]
 fn no_verdict_is_compared_with_a_string() {
+    let comparisons = [".verdict == \"", ".verdict != \"", ".verdict, \""];
     let mut violations = Vec::new();
     for (file, path) in sources().into_iter().filter(|(file, _)| !file.contains("tests")) {
         let source = fs::read_to_string(path).expect("a source");
         let product = source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
-        let compares =
-            |line: &&str| [".verdict == \"", ".verdict != \"", ".verdict, \""].iter().any(|x| line.contains(x));
-        violations.extend(product.lines().filter(compares).map(|line| format!("{file}: {}", line.trim())));
+        for line in product.lines() {
+            if comparisons.iter().any(|comparison| line.contains(comparison)) {
+                violations.push(format!("{file}: {}", line.trim()));
+            }
+        }
     }
     assert!(violations.is_empty(), "a typo would compile, so use the method `verdict`: {violations:#?}");
 }
@@ -523,9 +596,8 @@ fn the_docker_context_has_every_included_file() {
     let read = |name: &str| fs::read_to_string(top.join(name)).unwrap_or_else(|e| panic!("{name}: {e}"));
     let dockerfile = read("Dockerfile");
     let ignore = read(".dockerignore");
-    let seen = |dir: &str| {
-        dockerfile.lines().any(|l| l == format!("COPY {dir} {dir}")) && ignore.lines().any(|l| l == format!("!{dir}"))
-    };
+
+    // The top-level directories of the included files.
     let mut included = BTreeSet::new();
     for (_, path) in &sources() {
         let source = fs::read_to_string(path).expect("a source");
@@ -537,9 +609,15 @@ fn the_docker_context_has_every_included_file() {
         }
     }
     assert!(included.contains("projections"), "{included:?}");
+
     // The image is built without tests.
-    for dir in included.iter().filter(|d| *d != "tests") {
-        assert!(seen(dir), "the sources include a file from {dir}, which Dockerfile and .dockerignore exclude");
+    for dir in included.iter().filter(|dir| *dir != "tests") {
+        let is_copied = dockerfile.lines().any(|line| line == format!("COPY {dir} {dir}"));
+        let is_allowed = ignore.lines().any(|line| line == format!("!{dir}"));
+        assert!(
+            is_copied && is_allowed,
+            "the sources include a file from {dir}, which Dockerfile and .dockerignore exclude"
+        );
     }
 }
 
@@ -548,7 +626,9 @@ fn test_roots(package: &Path) -> Vec<PathBuf> {
     let manifest: toml::Table = fs::read_to_string(package.join("Cargo.toml")).unwrap().parse().unwrap();
     let declared = manifest.get("test").and_then(toml::Value::as_array).into_iter().flatten();
     let mut roots: Vec<PathBuf> = declared.filter_map(|test| Some(package.join(test.get("path")?.as_str()?))).collect();
-    if manifest["package"].get("autotests").and_then(toml::Value::as_bool) != Some(false) {
+
+    let discovers_tests = manifest["package"].get("autotests").and_then(toml::Value::as_bool) != Some(false);
+    if discovers_tests {
         let entries = fs::read_dir(package.join("tests")).unwrap().map(|entry| entry.unwrap().path());
         let candidates = entries.map(|path| if path.is_dir() { path.join("main.rs") } else { path });
         roots.extend(candidates.filter(|path| path.is_file() && path.extension().is_some_and(|e| e == "rs")));
@@ -556,14 +636,25 @@ fn test_roots(package: &Path) -> Vec<PathBuf> {
     roots
 }
 
+/// Where the files of a module's submodules are.
+#[derive(Clone, Copy)]
+enum Submodules {
+    /// For a crate root, a `mod.rs` and a `#[path]` module.
+    NextToFile,
+    /// In `name/`, for any other `name.rs`.
+    InSubdirectory,
+}
+
 /// Adds `file` and, recursively, the files of its `mod name;` declarations to `found`.
-///
-/// `owns_directory` is true if its submodules are next to it: for a crate root, a `mod.rs` and a `#[path]` module.
-fn collect_modules(file: &Path, owns_directory: bool, found: &mut BTreeSet<PathBuf>) {
+fn collect_modules(file: &Path, submodules: Submodules, found: &mut BTreeSet<PathBuf>) {
     let file = file.canonicalize().unwrap_or_else(|e| panic!("{}: {e}", file.display()));
     let source = fs::read_to_string(&file).unwrap();
     let parent = file.parent().unwrap();
-    let directory = if owns_directory { parent.to_owned() } else { file.with_extension("") };
+    let directory = match submodules {
+        Submodules::NextToFile => parent.to_owned(),
+        Submodules::InSubdirectory => file.with_extension(""),
+    };
+
     let mut path_attribute = None;
     for (code, line) in code_only(&source).lines().map(str::trim).zip(source.lines()) {
         if code.starts_with("#[path") {
@@ -573,9 +664,9 @@ fn collect_modules(file: &Path, owns_directory: bool, found: &mut BTreeSet<PathB
         {
             let flat = directory.join(format!("{name}.rs"));
             match path_attribute.take() {
-                Some(path) => collect_modules(&parent.join(path), true, found),
-                None if flat.is_file() => collect_modules(&flat, false, found),
-                None => collect_modules(&directory.join(name).join("mod.rs"), true, found),
+                Some(path) => collect_modules(&parent.join(path), Submodules::NextToFile, found),
+                None if flat.is_file() => collect_modules(&flat, Submodules::InSubdirectory, found),
+                None => collect_modules(&directory.join(name).join("mod.rs"), Submodules::NextToFile, found),
             }
         }
     }
@@ -588,9 +679,12 @@ fn orphaned_test_files(workspace: &Path) -> Vec<PathBuf> {
     let mut all = Vec::new();
     let mut included = BTreeSet::new();
     for package in crates.chain([workspace.to_owned()]).filter(|package| package.join("tests").is_dir()) {
-        files(&package.join("tests"), &mut all);
-        test_roots(&package).iter().for_each(|root| collect_modules(root, true, &mut included));
+        collect_rust_files(&package.join("tests"), &mut all);
+        for root in test_roots(&package) {
+            collect_modules(&root, Submodules::NextToFile, &mut included);
+        }
     }
+
     all.retain(|file| !included.contains(&file.canonicalize().unwrap()));
     all.sort();
     all
@@ -598,12 +692,14 @@ fn orphaned_test_files(workspace: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn tests_in_virtual_time_seed_their_runtime() {
-    let mut found = Vec::new();
+    let mut rust_files = Vec::new();
     for directory in ["src", "tests", "crates/worker"] {
-        files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory), &mut found);
+        collect_rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory), &mut rust_files);
     }
+
     let is_unseeded = |file| code_only(&fs::read_to_string(file).unwrap()).contains("test(start_paused = true)");
-    let unseeded = Vec::from_iter(found.iter().filter(|file| !file.ends_with("released.rs") && is_unseeded(*file)));
+    let unseeded =
+        Vec::from_iter(rust_files.iter().filter(|file| !file.ends_with("released.rs") && is_unseeded(*file)));
     assert!(unseeded.is_empty(), "add `crate = \"esdb_rollout_rig::seeded\"` to the tests of {unseeded:#?}");
 }
 
@@ -613,6 +709,7 @@ fn every_test_file_belongs_to_a_test_binary() {
     let orphans = orphaned_test_files(Path::new(env!("CARGO_MANIFEST_DIR")));
     assert!(orphans.is_empty(), "these files never run; declare each with `mod` in its test binary: {orphans:#?}");
 
+    // The checker finds the two orphans of this workspace.
     let workspace = tempfile::tempdir().unwrap();
     for (file, text) in [
         ("Cargo.toml", "[package]"),
@@ -628,12 +725,14 @@ fn every_test_file_belongs_to_a_test_binary() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }
+
     let expected = ["crates/b/tests/undeclared.rs", "tests/a/forgotten.rs"].map(|file| workspace.path().join(file));
     assert_eq!(orphaned_test_files(workspace.path()), expected);
 }
 
 #[test]
 fn the_checker_reports_violations() {
+    // The file, its source, the line of its only violation, and a part of the message.
     let table = [
         (
             "domain/x.rs",
@@ -673,10 +772,11 @@ fn the_checker_reports_violations() {
         ("attic/x.rs", "", 1, "`attic` has no dependency rule"),
     ];
     for (file, source, line, rule) in table {
-        let found = check(file, source);
-        assert_eq!(found.len(), 1, "{file}: {source}: {found:?}");
-        let shown = found[0].to_string();
-        assert!(shown.starts_with(&format!("{file}:{line}: ")) && shown.contains(rule), "{shown}, expected {rule}");
+        let violations = check(file, source);
+        assert_eq!(violations.len(), 1, "{file}: {source}: {violations:?}");
+        let shown = violations[0].to_string();
+        assert!(shown.starts_with(&format!("{file}:{line}: ")), "{shown}, expected line {line}");
+        assert!(shown.contains(rule), "{shown}, expected {rule}");
     }
 }
 

@@ -24,11 +24,14 @@ fn a_stopped_node_does_not_block_the_worker() {
 #[test]
 fn commands_outlive_the_worker() {
     for text in [PAGE, SMOKE_TEST] {
-        assert!(text.contains("compose kill worker") && text.contains("compose run --rm"), "{text}");
+        assert!(text.contains("compose kill worker"), "{text}");
+        assert!(text.contains("compose run --rm"), "{text}");
         assert!(!text.lines().any(|line| line.contains("compose exec") && line.contains("worker")), "{text}");
     }
+
     let cli = service("cli");
-    assert!(cli.contains("profiles: [cli]") && !cli.contains("depends_on"), "{cli}");
+    assert!(cli.contains("profiles: [cli]"), "{cli}");
+    assert!(!cli.contains("depends_on"), "{cli}");
 }
 
 #[test]
@@ -40,8 +43,12 @@ fn the_manuals_link_opens_the_page_on_loopback_only() {
     {
         assert!(worker.contains(setting), "{setting}");
     }
+
+    // The worker accepts the file of tokens for this address.
     let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("compose/tokens");
     esdb_rollout::serve::Access::new(([0, 0, 0, 0], 2120).into(), Some(&file)).unwrap();
+
+    // The manual's link has the file's token.
     let tokens = std::fs::read_to_string(file).unwrap();
     let token = tokens.split_whitespace().last().unwrap();
     assert!(PAGE.contains(&format!("<http://127.0.0.1:2120/#token={token}>")));
@@ -51,5 +58,6 @@ fn the_manuals_link_opens_the_page_on_loopback_only() {
 #[test]
 fn the_image_has_a_writable_temporary_directory() {
     let (build, image) = DOCKERFILE.split_once("FROM scratch").unwrap();
-    assert!(build.contains("chmod 1777 image/tmp") && image.contains("COPY --from=build /src/image/ /\n"));
+    assert!(build.contains("chmod 1777 image/tmp"));
+    assert!(image.contains("COPY --from=build /src/image/ /\n"));
 }

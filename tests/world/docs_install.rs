@@ -30,6 +30,7 @@ const AUTO_SCALING_POLICY: &str = include_str!("../fixtures/policies/auto-scalin
 const UNIT: &str = include_str!("../../packaging/debian/esdb-rollout.service");
 const SAMPLE: &str = include_str!("../../packaging/debian/esdb-rollout.toml");
 
+// The headers of the manual's tables.
 const KEYS: &str = "| key | meaning | default |";
 const VARIABLES: &str = "| variable | meaning |";
 const EXIT_CODES: &str = "| worker exit code | cause | systemd |";
@@ -55,7 +56,7 @@ const EMPTY: &str = "[store]\n[clusters.NAME]\n[clusters.NAME.nodes.NODE]\n";
 
 /// A page's code blocks in one language, without any list indentation.
 fn blocks(page: &str, language: &str) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut blocks = Vec::new();
     let mut lines = page.lines();
     while let Some(line) = lines.next() {
         let Some(tag) = line.trim_start().strip_prefix("```") else { continue };
@@ -63,10 +64,10 @@ fn blocks(page: &str, language: &str) -> Vec<String> {
         let body = lines.by_ref().take_while(|l| l.trim() != "```");
         let body: Vec<&str> = body.map(|l| l.get(indent..).unwrap_or_default()).collect();
         if tag == language {
-            found.push(body.join("\n"));
+            blocks.push(body.join("\n"));
         }
     }
-    found
+    blocks
 }
 
 /// The body cells of every table that has this header.
@@ -90,19 +91,20 @@ fn prose() -> String {
 
 /// Reads the Rust sources under a path, without their tests.
 fn sources(below: &str) -> Vec<String> {
-    let mut left = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(below)];
-    let mut found = Vec::new();
-    while let Some(path) = left.pop() {
+    let mut unvisited = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(below)];
+    let mut sources = Vec::new();
+    while let Some(path) = unvisited.pop() {
         if path.is_dir() {
             let entries = fs::read_dir(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-            left.extend(entries.map(|entry| entry.expect("an entry of the directory").path()));
+            unvisited.extend(entries.map(|entry| entry.expect("an entry of the directory").path()));
         } else if path.extension().is_some_and(|e| e == "rs") && !path.ends_with("tests.rs") {
             let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-            found.push(text.split("#[cfg(test)]").next().unwrap_or_default().to_owned());
+            sources.push(text.split("#[cfg(test)]").next().unwrap_or_default().to_owned());
         }
     }
-    assert!(!found.is_empty(), "no source at {below}");
-    found
+
+    assert!(!sources.is_empty(), "no source at {below}");
+    sources
 }
 
 /// The full path of every key that the parser accepts, taken from its errors for unknown keys. Excludes sections.
@@ -110,12 +112,14 @@ fn known_keys() -> BTreeSet<String> {
     let ConfigError { problems } =
         parse(Path::new("x.toml"), WITH_UNKNOWN_KEYS).expect_err("unknown keys are rejected");
     assert_eq!(problems.len(), WITH_UNKNOWN_KEYS.matches("unknown").count(), "{problems:?}");
+
     let mut known = BTreeSet::new();
     for problem in &problems {
         let section = problem.key.strip_suffix("unknown").unwrap_or_else(|| panic!("{problem}"));
         let names = problem.expected.strip_prefix("one of ").unwrap_or_else(|| panic!("{problem}"));
         known.extend(names.split(", ").map(|name| format!("{section}{name}")));
     }
+
     let is_section = |key: &str| known.iter().any(|other| other.starts_with(&format!("{key}.")));
     known.iter().filter(|key| !is_section(key)).cloned().collect()
 }
@@ -132,6 +136,7 @@ fn documented_keys_match_the_parser() {
 fn required_keys_match_the_parser() {
     let ConfigError { problems } = parse(Path::new("x.toml"), EMPTY).expect_err("required keys are missing");
     let required: BTreeSet<&str> = problems.iter().map(|problem| problem.key.as_str()).collect();
+
     let rows = table(CONFIGURATION, KEYS);
     let documented: BTreeSet<&str> =
         rows.iter().filter(|row| row[1].contains("required")).map(|row| code_span(row[0])).collect();
@@ -146,6 +151,7 @@ fn documented_defaults_match_the_source() {
     let cluster = &config.clusters[&ClusterName::from("NAME")];
     let node = &cluster.nodes[&NodeName::from("NODE")];
     let first_answer = cluster.first_answer_timeout.unwrap_or(FIRST_ANSWER_TIMEOUT);
+
     let defaults = BTreeMap::from([
         // The parsed value is private. `tests/program/apply.rs` checks the default by its effect on `plan`.
         ("standing_worker", true.to_string()),
@@ -160,6 +166,7 @@ fn documented_defaults_match_the_source() {
     ]);
 
     let rows = table(CONFIGURATION, KEYS);
+    // A default that is a value is in backticks.
     let values = rows.iter().filter(|row| row[2].starts_with('`'));
     let documented: BTreeMap<&str, String> =
         values.map(|row| (code_span(row[0]), code_span(row[2]).to_owned())).collect();
@@ -170,11 +177,15 @@ fn documented_defaults_match_the_source() {
 fn configuration_examples_parse() {
     let (whole, parts): (Vec<_>, Vec<_>) =
         blocks(CONFIGURATION, "toml").into_iter().partition(|b| b.contains("[store]"));
-    assert!(!whole.is_empty() && !parts.is_empty(), "no configuration");
+    assert!(!whole.is_empty(), "no complete configuration");
+    assert!(!parts.is_empty(), "no partial configuration");
+
     for block in &whole {
         let config = parse(Path::new("x.toml"), block).unwrap_or_else(|e| panic!("{e}\n{block}"));
-        assert!(config.store.is_some() && !config.clusters.is_empty(), "{block}");
+        assert!(config.store.is_some(), "{block}");
+        assert!(!config.clusters.is_empty(), "{block}");
     }
+
     for block in &parts {
         let block = format!("[clusters.prod]\nseeds = [\"a\"]\n{block}");
         parse(Path::new("x.toml"), &block).unwrap_or_else(|e| panic!("{e}\n{block}"));
@@ -183,46 +194,49 @@ fn configuration_examples_parse() {
 
 #[test]
 fn the_uncommented_package_sample_matches_the_first_example() {
+    // A setting directly follows its `#`, while a comment has a space there.
     let setting =
         |line: &'static str| line.strip_prefix('#').filter(|rest| rest.starts_with(|c: char| !c.is_whitespace()));
     let uncommented: Vec<&str> = SAMPLE.lines().filter_map(setting).collect();
+
     let config = parse(Path::new("x.toml"), &uncommented.join("\n")).unwrap_or_else(|e| panic!("{e}"));
     let example = parse(Path::new("x.toml"), &blocks(CONFIGURATION, "toml")[0]).unwrap_or_else(|e| panic!("{e}"));
     assert_eq!(config, example, "the sample and the page's first example differ");
+
     assert!(parse(Path::new("x.toml"), SAMPLE).is_ok_and(|untouched| untouched.store.is_none()));
 }
 
 /// Strips comments and whitespace from a source.
-fn dense(source: &str) -> String {
+fn compact(source: &str) -> String {
     let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     code.flat_map(str::chars).filter(|c| !c.is_whitespace()).collect()
 }
 
 /// Converts an SDK method name to its API action name.
 fn action_of(method: &str) -> String {
-    let word = |word: &str| word[..1].to_ascii_uppercase() + &word[1..];
-    method.split('_').filter(|w| !w.is_empty()).map(word).collect()
+    let capitalize = |word: &str| word[..1].to_ascii_uppercase() + &word[1..];
+    method.split('_').filter(|word| !word.is_empty()).map(capitalize).collect()
 }
 
 /// The EC2 actions that a source calls, found as argument-less methods on `client()` or `ec2`.
 fn calls(source: &str) -> BTreeSet<String> {
-    let code = dense(source);
-    let mut found = BTreeSet::new();
+    let code = compact(source);
+    let mut actions = BTreeSet::new();
     for receiver in ["client().", "ec2."] {
         for (at, _) in code.match_indices(receiver) {
             let rest = &code[at + receiver.len()..];
             let method: String = rest.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
             if rest[method.len()..].starts_with("()") {
-                found.insert(action_of(&method));
+                actions.insert(action_of(&method));
             }
         }
     }
-    found
+    actions
 }
 
 /// The EC2 actions that a source names in its error messages.
 fn named_in_errors(source: &str) -> BTreeSet<String> {
-    let code = dense(source);
+    let code = compact(source);
     let names = code.split("from_sdk_error(\"").skip(1).filter_map(|rest| rest.split('"').next());
     names.map(str::to_owned).collect()
 }
@@ -261,7 +275,7 @@ fn the_policies_allow_exactly_the_calls_that_are_made() {
 
 #[test]
 fn the_capacity_policy_allows_changes_only_to_the_workers_reservations() {
-    let no = Value::Null;
+    let unconditional = Value::Null;
     let created = serde_json::json!({ "StringEquals": { "ec2:CreateAction": "CreateCapacityReservation" } });
     let tagged = serde_json::json!({ "Null": { format!("aws:ResourceTag/{FENCE_TAG}"): "false" } });
     let single = serde_json::json!({
@@ -270,22 +284,25 @@ fn the_capacity_policy_allows_changes_only_to_the_workers_reservations() {
         "Null": { format!("aws:RequestTag/{FENCE_TAG}"): "false" },
     });
 
-    let bound = [
-        ("DescribeCapacityReservations", &no),
+    let expected = [
+        ("DescribeCapacityReservations", &unconditional),
         ("CreateCapacityReservation", &single),
         ("CreateTags", &created),
         ("CancelCapacityReservation", &tagged),
     ];
+
+    // The last statement names only the placeholder that a dry run cancels.
     let mut statements = statements(CAPACITY_POLICY);
     let placeholder = statements.pop().unwrap();
     assert!(placeholder["Resource"][0].as_str().unwrap().ends_with(DRY_RUN_RESERVATION), "{placeholder}");
-    assert_eq!(statements.len(), bound.len());
 
-    for (statement, (action, condition)) in statements.iter().zip(bound) {
+    assert_eq!(statements.len(), expected.len());
+    for (statement, (action, condition)) in statements.iter().zip(expected) {
         assert_eq!(actions(statement), vec![action]);
         assert_eq!(&statement["Condition"], condition);
-        let of_reservations = statement["Resource"][0].as_str().unwrap().ends_with(":capacity-reservation/*");
-        assert_eq!(of_reservations, !action.starts_with("Describe"), "{statement}");
+        let is_limited_to_reservations =
+            statement["Resource"][0].as_str().unwrap().ends_with(":capacity-reservation/*");
+        assert_eq!(is_limited_to_reservations, !action.starts_with("Describe"), "{statement}");
     }
 }
 
@@ -305,6 +322,7 @@ fn the_policy_is_limited_to_tagged_instances_their_type_and_the_fencing_tag() {
         assert_eq!(statement["Effect"], "Allow");
         let actions = actions(&statement);
         let condition = &statement["Condition"];
+
         if actions.iter().any(|action| UNBOUND.contains(action)) {
             assert!(actions.iter().all(|action| UNBOUND.contains(action)), "bound without need: {statement}");
             assert_eq!(&statement["Resource"], &serde_json::json!(["*"]));
@@ -313,17 +331,17 @@ fn the_policy_is_limited_to_tagged_instances_their_type_and_the_fencing_tag() {
         }
 
         if statement["Sid"] == "StartLicensed" {
-            assert!(
-                actions == ["StartInstances"] && !statement["Resource"].to_string().contains(":ec2:"),
-                "{statement}"
-            );
+            assert_eq!(actions, ["StartInstances"], "{statement}");
+            assert!(!statement["Resource"].to_string().contains(":ec2:"), "{statement}");
             continue;
         }
-        assert!(statement["Resource"][0].as_str().is_some_and(|arn| arn.ends_with(":instance/*")), "{statement}");
 
+        // Every other statement is limited to instances that have one tag, which is not the fencing tag.
+        assert!(statement["Resource"][0].as_str().is_some_and(|arn| arn.ends_with(":instance/*")), "{statement}");
         let tags = condition["StringEquals"].as_object().expect("a tag").keys();
         let tags: Vec<&str> = tags.filter_map(|key| key.strip_prefix("aws:ResourceTag/")).collect();
-        assert!(tags.len() == 1 && tags[0] != FENCE_TAG, "{statement}");
+        assert_eq!(tags.len(), 1, "{statement}");
+        assert_ne!(tags[0], FENCE_TAG, "{statement}");
 
         if condition["StringLike"]["ec2:Attribute/InstanceType"].is_string() {
             with_condition_keys.extend(actions.iter().map(|action| (*action).to_owned()));
@@ -333,14 +351,16 @@ fn the_policy_is_limited_to_tagged_instances_their_type_and_the_fencing_tag() {
             with_condition_keys.extend(actions.iter().map(|action| (*action).to_owned()));
         }
     }
+
     // Other actions do not support these condition keys, and would be denied.
     assert_eq!(Vec::from_iter(with_condition_keys), ["CreateTags", "DeleteTags", "ModifyInstanceAttribute"]);
 }
 
 /// The environment variables that a source reads.
 fn variables(source: &str) -> BTreeSet<String> {
-    let ways = ["env = \"", "env::var(\"", "env::var_os(\""];
-    let named = ways.iter().flat_map(|way| source.split(way).skip(1)).filter_map(|rest| rest.split('"').next());
+    let prefixes = ["env = \"", "env::var(\"", "env::var_os(\""];
+    let named =
+        prefixes.iter().flat_map(|prefix| source.split(prefix).skip(1)).filter_map(|rest| rest.split('"').next());
     named.map(str::to_owned).collect()
 }
 
@@ -348,6 +368,7 @@ fn variables(source: &str) -> BTreeSet<String> {
 fn documented_variables_match_the_source() {
     let sources = ["src/cli", "src/config.rs", "src/main.rs", "src/serve"].map(sources).concat();
     let read: BTreeSet<String> = sources.iter().flat_map(|source| variables(source)).collect();
+
     let rows = table(CONFIGURATION, VARIABLES);
     let documented: BTreeSet<String> = rows.iter().map(|row| code_span(row[0]).to_owned()).collect();
     assert_eq!(documented.len(), rows.len(), "a variable is listed twice");
@@ -379,16 +400,17 @@ fn the_unit_matches_the_exit_codes_and_timeouts_in_the_source() {
     }
 
     let codes: Vec<&str> = table(WORKERS, EXIT_CODES).iter().map(|row| row[0]).collect();
-    let ends = [Exit::Completed, Exit::Other, Exit::Usage, Exit::Unreachable].map(|exit| exit.code().to_string());
-    assert_eq!(codes, ends);
+    let expected_codes =
+        [Exit::Completed, Exit::Other, Exit::Usage, Exit::Unreachable].map(|exit| exit.code().to_string());
+    assert_eq!(codes, expected_codes);
 
     let [stop, start, answer] = minutes;
-    let day = 24 * 60 * 60 / HEARTBEAT_EVERY.as_secs();
+    let heartbeats = 24 * 60 * 60 / HEARTBEAT_EVERY.as_secs();
     let prose = prose();
     for sentence in [
         format!("{stop} min for the instance to stop, {start} to start, and {answer} for the server to respond"),
         format!("Another worker takes over after {} s without a heartbeat", LEASE.as_secs()),
-        format!("keeps every heartbeat, {},{:03} a day", day / 1000, day % 1000),
+        format!("keeps every heartbeat, {},{:03} a day", heartbeats / 1000, heartbeats % 1000),
     ] {
         assert!(prose.contains(&sentence), "the page does not contain: {sentence}");
     }
@@ -400,18 +422,21 @@ fn the_manual_installation_matches_the_package() {
     let script = scripts.iter().find(|script| script.contains("useradd")).expect("the commands for Amazon Linux");
     assert!(!RUN_WORKERS.contains("cargo "), "a worker's machine is too small to compile");
 
+    // The script installs only the program and files of the repository.
     let mut installed = BTreeSet::new();
     let commands = script.lines().map(|line| line.trim().trim_end_matches(" &&"));
     for line in commands.filter(|line| line.starts_with("sudo install -m")) {
         let [.., from, to] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
-        let is_there = Path::new(env!("CARGO_MANIFEST_DIR")).join(from).is_file();
-        assert!(from == "esdb-rollout" || is_there, "{line}");
+        let is_in_repository = Path::new(env!("CARGO_MANIFEST_DIR")).join(from).is_file();
+        assert!(from == "esdb-rollout" || is_in_repository, "{line}");
         installed.insert(to);
     }
 
-    let started = UNIT.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
-    let wanted = started.split(' ').filter(|word| word.starts_with('/'));
-    assert_eq!(installed, wanted.chain(["/etc/systemd/system/esdb-rollout.service"]).collect());
+    // It installs the unit, and every file that the unit's command names.
+    let command = UNIT.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
+    let needed = command.split(' ').filter(|word| word.starts_with('/'));
+    assert_eq!(installed, needed.chain(["/etc/systemd/system/esdb-rollout.service"]).collect());
+
     let user = include_str!("../../packaging/debian/postinst").lines().find(|line| line.trim().starts_with("useradd"));
     assert!(script.contains(user.expect("the package's user").trim()), "the user differs from the package's");
 }
@@ -423,10 +448,12 @@ fn the_parsers_handle_known_input() {
     assert_eq!(blocks(page, "toml"), ["[x]\ny = 1"]);
     assert_eq!(blocks(page, "json"), ["{}"]);
     assert_eq!(table(page, "| k | v |"), [["`a`", ""], ["`b`", "2"]]);
+
     let source = "// client().stop_instances()\nlet x = self\n    .client()\n    .describe_spot_requests()\n    .send();\n\
                   ec2.create_tags().x(); client.get(\"y\"); let e = from_sdk_error(\n    \"DescribeSpotRequests\", e);";
     assert_eq!(Vec::from_iter(calls(source)), ["CreateTags", "DescribeSpotRequests"]);
     assert_eq!(Vec::from_iter(named_in_errors(source)), ["DescribeSpotRequests"]);
+
     let source = "#[arg(long, env = \"ONE\")] std::env::var(\"TWO\") std::env::var_os(\"THREE\") env!(\"FOUR\")";
     assert_eq!(Vec::from_iter(variables(source)), ["ONE", "THREE", "TWO"]);
 }

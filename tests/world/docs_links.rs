@@ -36,30 +36,37 @@ fn read(path: &Path) -> String {
 }
 
 fn assert_resolves(page: &Path, link: &str) {
-    let (file, fragment) = link.split_once('#').map_or((link, None), |(file, fragment)| (file, Some(fragment)));
+    let (file, fragment) = match link.split_once('#') {
+        Some((file, fragment)) => (file, Some(fragment)),
+        None => (link, None),
+    };
+
     let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
     assert!(target.exists(), "{}: {link}: no such file", page.display());
-    let found = fragment.is_none_or(|fragment| anchors(&read(&target)).contains(fragment));
-    assert!(found, "{}: {link}: no such anchor", page.display());
+
+    if let Some(fragment) = fragment {
+        assert!(anchors(&read(&target)).contains(fragment), "{}: {link}: no such anchor", page.display());
+    }
 }
 
 /// The files at these paths of `root` and below them, without installed packages and hidden files.
 fn files(root: &Path, paths: &[&str]) -> Vec<PathBuf> {
-    let mut left: Vec<PathBuf> = paths.iter().map(|path| root.join(path)).collect();
-    let mut found = Vec::new();
-    while let Some(path) = left.pop() {
+    let mut unvisited: Vec<PathBuf> = paths.iter().map(|path| root.join(path)).collect();
+    let mut files = Vec::new();
+    while let Some(path) = unvisited.pop() {
         if !path.is_dir() {
-            found.push(path);
+            files.push(path);
             continue;
         }
+
         for entry in fs::read_dir(&path).expect("a directory") {
             let name = entry.expect("a directory entry").file_name();
             if name != "node_modules" && name != "target" && !name.to_string_lossy().starts_with('.') {
-                left.push(path.join(name));
+                unvisited.push(path.join(name));
             }
         }
     }
-    found
+    files
 }
 
 /// The Markdown files at these paths of `root` and below them.
@@ -70,12 +77,12 @@ fn pages(root: &Path, paths: &[&str]) -> Vec<PathBuf> {
 /// The relative targets of a page's links and images, in Markdown or HTML.
 fn links(page: &str) -> Vec<String> {
     let text = without_code_blocks(page);
-    let mut found = Vec::new();
+    let mut links = Vec::new();
     for (start, end) in [("](", ')'), (" src=\"", '"'), (" href=\"", '"')] {
         let targets = text.split(start).skip(1).filter_map(|rest| rest.split(end).next());
-        found.extend(targets.filter(|link| !link.contains("://")).map(str::to_owned));
+        links.extend(targets.filter(|link| !link.contains("://")).map(str::to_owned));
     }
-    found
+    links
 }
 
 fn assert_links_resolve(root: &Path, paths: &[&str]) {
@@ -162,6 +169,7 @@ fn every_page_that_a_source_names_exists() {
     let readme = repository().join("README.md");
     let directories = ["src", "crates", "tests", "packaging", "projections", "compose", ".ci", ".github"];
     let others = ["ARCHITECTURE.md", "CONTRIBUTING.md", "Cargo.toml", "Dockerfile", "docker-compose.yml"];
+
     let mut checked = 0;
     for file in files(repository(), &[&directories[..], &others].concat()) {
         // The streams of earlier commits name the pages of their time.
@@ -171,6 +179,7 @@ fn every_page_that_a_source_names_exists() {
 
         // Binary files have no links.
         let Ok(text) = fs::read_to_string(&file) else { continue };
+
         // The notification tests cite a page of ntfy's manual.
         for link in mentioned_pages(&text).into_iter().filter(|link| !link.ends_with("/publish.md")) {
             println!("{}: {link}", file.display());
@@ -186,8 +195,10 @@ fn every_page_that_a_source_names_exists() {
 fn the_parsers_handle_known_input() {
     let page = "## Write access, `x`\n```sh\n# a comment\n```\n";
     assert_eq!(Vec::from_iter(anchors(page)), ["write-access-x"]);
+
     let page = "[a](a.md#b) ![c](c.svg) <img src=\"d.png\"> [e](https://example.com)\n```\n[f](f.md)\n```\n";
     assert_eq!(links(page), ["a.md#b", "c.svg", "d.png"]);
+
     let text = "see docs/install.md. The docs/ folder (docs/how-to/undo.md#in-a-script)";
     assert_eq!(mentioned_pages(text), ["docs/install.md", "docs/how-to/undo.md#in-a-script"]);
 }

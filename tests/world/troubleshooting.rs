@@ -17,15 +17,15 @@ fn labels(page: &str) -> impl Iterator<Item = &str> {
 
 /// Counts the entries for each code.
 fn entries(page: &str) -> BTreeMap<&str, usize> {
-    let mut found = BTreeMap::new();
+    let mut counts = BTreeMap::new();
     for label in labels(page) {
         // `labels` has removed a list item's outer backticks.
         let codes = label.split('`').skip(usize::from(label.starts_with('#'))).step_by(2);
         for code in codes.filter(|word| word.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'.')) {
-            *found.entry(code).or_default() += 1;
+            *counts.entry(code).or_default() += 1;
         }
     }
-    found
+    counts
 }
 
 #[test]
@@ -33,12 +33,14 @@ fn each_code_has_one_entry_and_each_entry_a_code() {
     let mut needed: BTreeSet<String> = reason::OF_UPDATES.iter().map(|code| (*code).to_owned()).collect();
     needed.extend(CODES.iter().map(|(code, _)| (*code).to_owned()));
     needed.extend(STOPPED_BY.iter().map(|(code, _)| (*code).to_owned()));
-
     let entries = entries(DOC);
+
     let missing: Vec<&String> = needed.iter().filter(|code| !entries.contains_key(code.as_str())).collect();
     assert!(missing.is_empty(), "docs/troubleshooting.md has no entry for {missing:?}");
+
     let stale: Vec<&&str> = entries.keys().filter(|code| !needed.contains(**code)).collect();
     assert!(stale.is_empty(), "docs/troubleshooting.md has entries for unused codes: {stale:?}");
+
     let twice: Vec<_> = entries.iter().filter(|(_, count)| **count > 1).collect();
     assert!(twice.is_empty(), "docs/troubleshooting.md has more than one entry for {twice:?}");
 }
@@ -63,9 +65,9 @@ fn heading(class: CallClass) -> &'static str {
 
 #[test]
 fn each_ec2_code_is_listed_under_its_class() {
-    let below: BTreeMap<&str, &str> = DOC.split("\n### ").skip(1).filter_map(|part| part.split_once('\n')).collect();
+    let sections: BTreeMap<&str, &str> = DOC.split("\n### ").skip(1).filter_map(|part| part.split_once('\n')).collect();
     for (code, _) in CODES {
         let heading = heading(classify(code));
-        assert!(entries(below[heading]).contains_key(code), "{code} is not listed under: {heading}");
+        assert!(entries(sections[heading]).contains_key(code), "{code} is not listed under: {heading}");
     }
 }

@@ -27,6 +27,7 @@ const EXCEPTIONS: [(&str, &str); 4] = [
     ("args::printed", ""),
 ];
 
+/// The index in [`ROWS`] of a path's first segment.
 fn row(path: &str) -> Option<usize> {
     ROWS.iter().position(|row| row.contains(&path.split("::").next().unwrap()))
 }
@@ -41,19 +42,21 @@ fn expanded_paths(rest: &str) -> Vec<String> {
 
 /// The paths inside `cli` that a module's code uses, with their offsets. A `pub use` preserves a released path.
 fn imports(module: &[&str], code: &str) -> Vec<(usize, String)> {
-    let mut found = Vec::new();
+    let mut imports = Vec::new();
     for at in occurrences(code, "cli::") {
-        found.extend(expanded_paths(&code[at + "cli::".len()..]).into_iter().map(|path| (at, path)));
+        imports.extend(expanded_paths(&code[at + "cli::".len()..]).into_iter().map(|path| (at, path)));
     }
 
+    // Resolve each relative path, from its first `super`.
     for at in occurrences(code, "super::").filter(|at| !code[..*at].ends_with("super::")) {
         let rest = code[at..].trim_start_matches("super::");
         let levels = (code[at..].len() - rest.len()) / "super::".len();
         let parent = &module[..module.len().saturating_sub(levels)];
-        found.extend(expanded_paths(rest).into_iter().map(|path| (at, [parent, &[&path]].concat().join("::"))));
+        imports.extend(expanded_paths(rest).into_iter().map(|path| (at, [parent, &[&path]].concat().join("::"))));
     }
-    found.retain(|(at, path)| !code[..*at].ends_with("pub use crate::") && !path.starts_with("compat"));
-    found
+
+    imports.retain(|(at, path)| !code[..*at].ends_with("pub use crate::") && !path.starts_with("compat"));
+    imports
 }
 
 fn broken_rule(module: &[&str], path: &str) -> Option<&'static str> {
@@ -61,8 +64,9 @@ fn broken_rule(module: &[&str], path: &str) -> Option<&'static str> {
     if Some(imported_row) < row(module[0]) {
         return Some("it belongs to a higher layer");
     }
+
     match (module, &Vec::from_iter(path.split("::"))[..]) {
-        (["commands", own, ..], ["commands", other, ..]) if own != other && *own != "apply" => {
+        (["commands", importer, ..], ["commands", imported, ..]) if importer != imported && *importer != "apply" => {
             Some("only `apply` may use another subcommand, so move what they share to a lower layer")
         }
         _ => None,
@@ -92,15 +96,15 @@ fn violations(file: &str, source: &str) -> Vec<Violation> {
 
 #[test]
 fn imports_point_to_lower_layers() {
-    let mut found = Vec::new();
+    let mut shown = Vec::new();
     for (file, path) in sources() {
         let Some(file) = file.strip_prefix("cli/") else { continue };
         let has_only_tests = file.starts_with("screen_tests") || file.ends_with("/tests.rs");
         if file != "mod.rs" && !is_compat(file) && !has_only_tests {
-            found.extend(violations(file, &fs::read_to_string(path).unwrap()).iter().map(ToString::to_string));
+            shown.extend(violations(file, &fs::read_to_string(path).unwrap()).iter().map(ToString::to_string));
         }
     }
-    assert!(found.is_empty(), "\n{}\n", found.join("\n"));
+    assert!(shown.is_empty(), "\n{}\n", shown.join("\n"));
 }
 
 #[test]
@@ -113,6 +117,7 @@ fn the_root_module_defines_nothing() {
 
 #[test]
 fn each_rule_finds_its_violation() {
+    // The file, its source, and the number of violations.
     for (file, source, count) in [
         ("named.rs", "use crate::cli::command_line::CliCommand;", 1),
         ("wire.rs", "use super::{queries::heard, service};", 1),

@@ -10,22 +10,23 @@ const FOLDERS: [&str; 6] = ["text", "recorded", "observed", "summary", "advice",
 /// The modules of `core`, which the crate's root imports. `nothing_imports_a_compat_module` checks the use of `compat`.
 const OUTSIDE: [&str; 6] = ["aggregate", "domain", "foreground", "lease", "update", "compat"];
 
+/// The index in [`FOLDERS`] of a file's or a path's first segment.
 fn rank(path: &str) -> Option<usize> {
     FOLDERS.iter().position(|folder| path.split(['/', ':']).next() == Some(folder))
 }
 
 /// The paths from the crate's root that a file uses, with their offsets.
 fn imports(file: &str, code: &str) -> Vec<(usize, String)> {
-    let mut found = Vec::new();
+    let mut imports = Vec::new();
     for at in occurrences(code, "crate::") {
-        found.extend(paths(&code[at + "crate::".len()..]).into_iter().map(|path| (at, path)));
+        imports.extend(paths(&code[at + "crate::".len()..]).into_iter().map(|path| (at, path)));
     }
 
     let to_the_root = "super::".repeat(file.trim_end_matches("/mod.rs").split('/').count());
     for at in occurrences(code, &to_the_root) {
-        found.extend(paths(&code[at + to_the_root.len()..]).into_iter().map(|path| (at, path)));
+        imports.extend(paths(&code[at + to_the_root.len()..]).into_iter().map(|path| (at, path)));
     }
-    found
+    imports
 }
 
 /// The names of the methods that a file defines, without those of traits and private ones.
@@ -34,10 +35,9 @@ fn methods(code: &str) -> impl Iterator<Item = &str> {
     signatures.filter_map(|line| line.split_once(" fn ")?.1.split(|c| !is_word(c)).next())
 }
 
-/// `files` are the paths relative to `crates/views/src`, each with its source. A method that `core` also defines
-/// cannot be attributed to a layer by its name.
-fn violations(files: &[(String, String)], core: &str) -> Vec<Violation> {
-    // A higher layer adds methods to the types of a lower one, which could call them without an import.
+/// The rank of the lowest layer that defines each method. A method that `core` also defines cannot be attributed to a
+/// layer by its name, so it gets the lowest rank.
+fn lowest_definitions(files: &[(String, String)], core: &str) -> BTreeMap<String, usize> {
     let mut lowest_definitions: BTreeMap<String, usize> = methods(core).map(|method| (method.to_owned(), 0)).collect();
     for (file, source) in files {
         let Some(rank) = rank(file) else { continue };
@@ -46,20 +46,25 @@ fn violations(files: &[(String, String)], core: &str) -> Vec<Violation> {
             *lowest = rank.min(*lowest);
         }
     }
+    lowest_definitions
+}
 
+/// `files` are the paths relative to `crates/views/src`, each with its source.
+fn violations(files: &[(String, String)], core: &str) -> Vec<Violation> {
+    let lowest_definitions = lowest_definitions(files, core);
     let mut violations = Vec::new();
     for (file, source) in files {
         let code = product_code(source);
         let mut report =
             |at, rule| violations.push(Violation { file: format!("views/{file}"), line: line_of(&code, at), rule });
-        let Some(own) = rank(file) else {
+        let Some(own_rank) = rank(file) else {
             report(0, "move this module into one of the layers".to_owned());
             continue;
         };
 
         for (at, path) in imports(file, &code) {
             match rank(&path) {
-                Some(imported) if imported > own => report(at, format!("`{path}` belongs to a higher layer")),
+                Some(imported) if imported > own_rank => report(at, format!("`{path}` belongs to a higher layer")),
                 None if !OUTSIDE.contains(&path.split("::").next().unwrap()) => {
                     report(at, format!("import `{path}` from its layer, and not from the root"));
                 }
@@ -67,8 +72,9 @@ fn violations(files: &[(String, String)], core: &str) -> Vec<Violation> {
             }
         }
 
+        // A higher layer adds methods to the types of a lower one, which could call them without an import.
         for (method, defined) in &lowest_definitions {
-            if *defined > own
+            if *defined > own_rank
                 && !code.contains(&format!("fn {method}("))
                 && let Some(at) = code.find(&format!(".{method}("))
             {
@@ -87,19 +93,22 @@ fn a_layer_uses_only_lower_ones() {
         if OUTSIDE.contains(&layer_of(&file)) {
             core += &fs::read_to_string(&path).unwrap();
         }
+
         let Some(file) = file.strip_prefix("views/") else { continue };
         if !["lib.rs", "test_history.rs"].contains(&file) && !is_compat(file) {
             files.push((file.to_owned(), fs::read_to_string(path).unwrap()));
         }
     }
 
-    let found = Vec::from_iter(violations(&files, &core).iter().map(ToString::to_string));
-    assert!(found.is_empty(), "\n{}\n", found.join("\n"));
+    let shown = Vec::from_iter(violations(&files, &core).iter().map(ToString::to_string));
+    assert!(shown.is_empty(), "\n{}\n", shown.join("\n"));
 }
 
 #[test]
 fn each_rule_finds_its_violation() {
     let rendering = ("render/cluster.rs".to_owned(), "impl Status {\n    pub fn table(&self) {}\n}".to_owned());
+
+    // The file, its source, and the number of violations.
     for (file, source, count) in [
         ("recorded/park.rs", "use crate::advice::steps;", 1),
         ("recorded/park.rs", "use crate::{text::plain, summary::progress::Progress};", 1),
