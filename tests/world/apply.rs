@@ -9,7 +9,8 @@ mod members_down;
 mod steps;
 mod unfinished;
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clap::Parser;
@@ -41,9 +42,26 @@ struct Line {
     args: ApplyArgs,
 }
 
-/// Hooks that take five seconds, and count the nodes that are drained. The undrain fails while the flag is set.
+/// Hooks that take five seconds, and count the nodes that are drained.
 #[derive(Default)]
-struct Drain(std::sync::Mutex<i32>, std::sync::atomic::AtomicBool);
+struct Drain {
+    drained: Mutex<i32>,
+    undrain_fails: AtomicBool,
+}
+
+impl Drain {
+    fn drained_nodes(&self) -> i32 {
+        *self.drained.lock().unwrap()
+    }
+
+    fn break_undrain(&self) {
+        self.undrain_fails.store(true, Ordering::SeqCst);
+    }
+
+    fn repair_undrain(&self) {
+        self.undrain_fails.store(false, Ordering::SeqCst);
+    }
+}
 
 #[async_trait::async_trait]
 impl Commands for Drain {
@@ -65,10 +83,11 @@ impl Commands for Drain {
 
     async fn run(&self, job: Job) -> RunResult {
         sleep(Duration::from_secs(5)).await;
-        if job.run.command == "undrain" && self.1.load(std::sync::atomic::Ordering::SeqCst) {
+        if job.run.command == "undrain" && self.undrain_fails.load(Ordering::SeqCst) {
             return RunResult::new(Some("the proxy is down".into()), Vec::new());
         }
-        *self.0.lock().unwrap() += if job.run.command == "drain" { 1 } else { -1 };
+
+        *self.drained.lock().unwrap() += if job.run.command == "drain" { 1 } else { -1 };
         RunResult::default()
     }
 }
@@ -80,6 +99,7 @@ struct Process {
 }
 
 impl Process {
+    /// Waits for the command's exit. An error is its exit code and message.
     async fn result(mut self) -> Result<Exit, (Exit, String)> {
         timeout(PATIENCE, &mut self.task).await.expect("apply exits").unwrap()
     }
@@ -104,10 +124,10 @@ impl Fixture {
         let mut world = WorldConfig { replicas: 0, faults, ec2_stop: Duration::from_secs(20), ..quick_world(49) };
         world.addresses.truncate(3);
         world.names.truncate(3);
-        Self::of(world).await
+        Self::in_world(world).await
     }
 
-    async fn of(world: WorldConfig) -> Self {
+    async fn in_world(world: WorldConfig) -> Self {
         let rig = Rig::new(world);
         rig.world.with(|w| w.has_run_for(Duration::from_secs(24 * 3600)));
         rig.world.until(|w| w.leader()).await;
@@ -120,6 +140,7 @@ impl Fixture {
         self.spawn(args)
     }
 
+    /// Runs `apply` for the update that the rig refers to.
     fn apply_by_id(&self) -> Process {
         self.spawn(Line::parse_from(["apply", "--yes", "--update", &self.rig.update.to_string()]).args)
     }
@@ -142,8 +163,14 @@ impl Fixture {
         (tokio::spawn(worker), stop)
     }
 
+    /// The voters whose instances are not running.
     fn not_running(&self) -> Vec<usize> {
         self.rig.world.with(|w| (0..3).filter(|n| w.instance_state(*n) != InstanceState::Running).collect())
+    }
+
+    #[track_caller]
+    fn assert_all_running(&self) {
+        assert_eq!(self.not_running(), Vec::<usize>::new());
     }
 
     /// Waits until a voter's instance is stopping, and returns that voter. The rig then refers to the update.
@@ -154,6 +181,7 @@ impl Fixture {
         down
     }
 
+    /// Every update that has been admitted, oldest first.
     async fn updates(&self) -> Vec<UpdateId> {
         admissions(&*self.rig.log, &"prod".into()).await.unwrap().ever
     }
@@ -178,20 +206,31 @@ impl Fixture {
     /// Asserts that the update is paused after one node, with nothing left behind.
     async fn assert_paused_cleanly(&self) {
         let state = self.state().await;
-        assert!(state.paused.is_some() && state.in_hand.is_none(), "{}", self.rig.read().await);
-        assert_eq!((self.not_running(), self.truth.stops().iter().sum::<u32>()), (vec![], 1));
-        assert_eq!(*self.drain.0.lock().unwrap(), 0, "no node stays drained");
+        assert!(state.paused.is_some(), "{}", self.rig.read().await);
+        assert!(state.in_hand.is_none(), "{}", self.rig.read().await);
+        self.assert_all_running();
+        assert_eq!(self.truth.stops().iter().sum::<u32>(), 1);
+        assert_eq!(self.drain.drained_nodes(), 0, "no node stays drained");
     }
 
     /// Asserts that one update resized every node, and stopped each once.
     async fn assert_completed(self) {
         let admitted = admissions(&*self.rig.log, &"prod".into()).await.unwrap();
-        assert_eq!((admitted.ever.len(), admitted.active, self.not_running()), (1, None, vec![]));
+        assert_eq!(admitted.ever.len(), 1);
+        assert_eq!(admitted.active, None);
+        self.assert_all_running();
+
         let ids: Vec<_> = self.rig.world.with(|w| (0..3).map(|n| w.instance_of(n).clone()).collect());
         let instances = self.rig.fleet.describe(&ids).await.unwrap();
-        assert!(instances.iter().all(|i| i.instance_type.as_str() == "m6i.xlarge" && i.fence().is_none()));
+        assert!(instances.iter().all(|instance| instance.instance_type.as_str() == "m6i.xlarge"));
+        assert!(instances.iter().all(|instance| instance.fence().is_none()));
         assert_eq!(self.truth.check(), [1, 1, 1]);
     }
+}
+
+/// Checks the safety invariants, and returns the total number of stops.
+fn checked_stops(truth: Truth) -> u32 {
+    truth.check().iter().sum()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -203,8 +242,12 @@ async fn a_signal_brings_the_node_back_and_pauses_and_the_same_command_continues
     assert_eq!(process.result().await, Ok(Exit::Interrupted));
     fixture.assert_paused_cleanly().await;
 
+    // A different request is refused.
     let (exit, refusal) = fixture.apply("--target-type m6i.2xlarge --yes").result().await.unwrap_err();
-    assert!(exit == Exit::Refused && refusal.contains(&fixture.rig.update.to_string()), "{refusal}");
+    assert_eq!(exit, Exit::Refused, "{refusal}");
+    assert!(refusal.contains(&fixture.rig.update.to_string()), "{refusal}");
+
+    // The same request continues the update, even with another reason.
     assert_eq!(fixture.apply(&format!("{RESIZE} --why again")).result().await, Ok(Exit::Completed));
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed), "nothing is left to do");
     fixture.assert_completed().await;
@@ -219,12 +262,14 @@ async fn a_timeout_waits_for_the_node_and_an_operators_pause_is_not_lifted() {
     fixture.assert_paused_cleanly().await;
     assert_eq!(fixture.state().await.paused.unwrap().why.unwrap(), "--timeout expired (operator bob)");
 
+    // An operator replaces that pause with their own.
     fixture.rig.append(ResumeRequested::default().into(), 1).await;
     fixture.rig.append(PauseRequested { by: Some("ann".into()), why: None }.into(), 2).await;
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Waiting));
+
     fixture.rig.append(CancelRequested::default().into(), 3).await;
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
-    assert_eq!(fixture.truth.check().iter().sum::<u32>(), 1);
+    assert_eq!(checked_stops(fixture.truth), 1);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -233,12 +278,15 @@ async fn after_a_kill_the_same_command_finishes_the_update_even_if_it_is_interru
     let killed = fixture.apply(RESIZE);
     let down = fixture.voter_goes_down().await;
     drop(killed);
+
+    // The second command is interrupted before it has taken over.
     let impatient = fixture.apply(RESIZE);
     impatient.signals.send_replace(Interrupt::Pause("SIGTERM"));
     assert_eq!(fixture.not_running(), vec![down]);
     assert_eq!(impatient.result().await, Ok(Exit::Interrupted));
     fixture.assert_paused_cleanly().await;
 
+    // This time the command is repeated only after five minutes.
     let killed = fixture.apply(RESIZE);
     let down = fixture.voter_goes_down().await;
     drop(killed);
@@ -253,9 +301,11 @@ async fn recover_brings_the_node_back_and_touches_no_other() {
     let mut fixture = Fixture::new(vec![]).await;
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
     assert_eq!(checkpoint(&*fixture.rig.log).await.unwrap(), (None, None), "nothing is written");
+
     let killed = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     drop(killed);
+
     assert_eq!(fixture.apply("--recover --by ann --why crashed").result().await, Ok(Exit::Completed));
     fixture.assert_paused_cleanly().await;
     assert!(fixture.state().await.paused.unwrap().why.unwrap().ends_with("(ann: crashed)"));
@@ -263,7 +313,8 @@ async fn recover_brings_the_node_back_and_touches_no_other() {
     // Superseding ends the paused update, although that update is not this command's own.
     let superseding = format!("--target-type m6i.2xlarge --yes --supersede {}", fixture.rig.update);
     assert_eq!(fixture.apply(&superseding).result().await, Ok(Exit::Completed));
-    assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 4));
+    fixture.assert_all_running();
+    assert_eq!(checked_stops(fixture.truth), 4, "one stop for the first update, and three for the second");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -273,13 +324,18 @@ async fn a_park_ends_the_command_only_when_no_node_is_down() {
     let mut fixture = Fixture::new((0..3).map(|node| Fault::StaysSilent { node, for_: silent }).collect()).await;
     let process = fixture.apply(&format!("{RESIZE} --gates afterFirst"));
     fixture.voter_goes_down().await;
+
+    // The update has parked, but its node is still unresponsive.
     sleep(Duration::from_secs(1400)).await;
-    assert!(fixture.state().await.parked.is_some() && !process.task.is_finished());
+    assert!(fixture.state().await.parked.is_some());
+    assert!(!process.task.is_finished());
     assert_eq!(process.result().await, Ok(Exit::Waiting));
 
     let state = fixture.state().await;
-    assert!(state.awaited.is_some() && state.results.len() == 1, "{}", fixture.rig.read().await);
-    assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 1));
+    assert!(state.awaited.is_some(), "{}", fixture.rig.read().await);
+    assert_eq!(state.results.len(), 1, "{}", fixture.rig.read().await);
+    fixture.assert_all_running();
+    assert_eq!(checked_stops(fixture.truth), 1);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -290,9 +346,11 @@ async fn a_cancelled_update_is_ended_although_its_group_cannot_be_resumed() {
         w.add_to_group("db", 0..3);
         w.facts_mut().denied.insert("ResumeProcesses".into());
     });
+
     fixture.rig.append(request("m6i.xlarge").into(), 1).await;
     let process = fixture.apply_by_id();
     fixture.voter_goes_down().await;
+
     fixture.rig.append(CancelRequested::default().into(), 2).await;
     assert_eq!(process.result().await, Ok(Exit::Cancelled), "{}", fixture.rig.read().await);
 }
@@ -324,13 +382,15 @@ async fn a_lost_store_does_not_end_the_command_before_its_node_runs() {
             sleep(Duration::from_secs(60)).await;
             process = fixture.apply("--recover");
             sleep(Duration::from_secs(180)).await;
-            assert_eq!(fixture.not_running(), [0; 0]);
+            fixture.assert_all_running();
             // The node has returned with a majority, and the other voter still hangs.
             assert_eq!(process.result().await, Ok(Exit::NodeNotRunning));
         } else {
             assert_eq!(process.result().await.unwrap_err().0, Exit::Unreachable);
         }
-        assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 1));
+
+        fixture.assert_all_running();
+        assert_eq!(checked_stops(fixture.truth), 1);
     }
 }
 
@@ -341,6 +401,7 @@ async fn two_commands_at_once_run_one_update() {
     let second = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     let late = fixture.apply(RESIZE);
+
     let mut exits = [first.result().await.unwrap(), second.result().await.unwrap()];
     exits.sort();
 
@@ -358,11 +419,14 @@ async fn recover_pauses_an_update_that_a_standing_worker_runs() {
     let killed = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     drop(killed);
-    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
 
+    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
     fixture.assert_paused_cleanly().await;
+
+    // The standing worker does not continue by itself.
     sleep(Duration::from_secs(300)).await;
     fixture.assert_paused_cleanly().await;
+
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
     assert_eq!(fixture.state().await.holder.unwrap().worker.as_str(), "w1");
     fixture.assert_completed().await;
@@ -396,6 +460,7 @@ async fn supersede_brings_the_node_back_even_if_its_own_request_is_refused() {
     let killed = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     drop(killed);
+
     let refused = format!("--target-type m6i.nonesuch --yes --supersede {}", fixture.rig.update);
     assert_eq!(fixture.apply(&refused).result().await.unwrap_or_else(|(exit, _)| exit), Exit::Refused);
     fixture.assert_paused_cleanly().await;
@@ -403,9 +468,11 @@ async fn supersede_brings_the_node_back_even_if_its_own_request_is_refused() {
     let killed = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     drop(killed);
+
     let superseding = format!("--target-type m6i.2xlarge --yes --supersede {}", fixture.rig.update);
     assert_eq!(fixture.apply(&superseding).result().await, Ok(Exit::Completed));
-    assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 5));
+    fixture.assert_all_running();
+    assert_eq!(checked_stops(fixture.truth), 5, "two stops for the first update, and three for the second");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -417,6 +484,7 @@ async fn a_retry_that_waits_for_a_worker_is_run_instead_of_a_second_update() {
     retry.target_instance_type = None;
     retry.strategy = serde_json::from_str(r#""Ec2InstanceRestart""#).unwrap();
     fixture.rig.append(retry.into(), 1).await;
+
     assert_eq!(fixture.apply("--strategy Ec2InstanceRestart --yes").result().await, Ok(Exit::Completed));
     assert_eq!(fixture.updates().await, vec![fixture.rig.update]);
     assert_eq!(fixture.truth.check(), vec![0, 1, 1]);
@@ -427,19 +495,26 @@ async fn other_requests_are_left_to_a_standing_worker() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
+
+    // A request for another update arrives, which `apply` does not handle.
     let other = Rig { update: UpdateId(Uuid::from_u128(7)), ..fixture.rig.share() };
     other.append(request("m6i.2xlarge").into(), 1).await;
     assert_eq!(process.result().await, Ok(Exit::Completed));
     assert_eq!(other.read().await.outline(), "UpdateRequested\n");
 
-    let first = fixture.rig.log.read(&fixture.rig.update.stream(), Revision(0), 1).await.unwrap()[0].position;
-    let advanced = checkpoint(&*fixture.rig.log).await.unwrap().1;
-    let requested = other.update.stream();
-    assert!(first < advanced && advanced < fixture.rig.log.read_last(&requested).await.unwrap().unwrap().position);
+    // The checkpoint passes the command's own request, but not the other one.
+    let own_request = fixture.rig.log.read(&fixture.rig.update.stream(), Revision(0), 1).await.unwrap()[0].position;
+    let (_, position) = checkpoint(&*fixture.rig.log).await.unwrap();
+    assert!(own_request < position);
+    let other_request = fixture.rig.log.read_last(&other.update.stream()).await.unwrap().unwrap().position;
+    assert!(position < other_request);
 
+    // A standing worker runs that request.
     let (_worker, _stop) = fixture.rig.spawn(1);
     other.until_end(PATIENCE).await;
     sleep(Duration::from_secs(10)).await;
+
+    // It also runs the next update, which continues after `apply` has been interrupted.
     let following = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     following.signals.send_replace(Interrupt::Pause("SIGTERM"));
@@ -458,6 +533,7 @@ async fn after_a_kill_with_a_node_down_the_one_next_command_is_recover() {
     let process = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     drop(process);
+
     sleep(Duration::from_secs(10)).await;
     assert_eq!(fixture.status().await.progress.seconds_left, None);
 

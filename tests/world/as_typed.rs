@@ -33,14 +33,16 @@ async fn plan(options: &[&str], spec: Spec) -> String {
     let rig = Rig::new(quick_world(761));
     let request = request(options).unwrap();
     let handle = rig.worker(0).clusters.values().next().unwrap().clone();
-    let found = preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment;
-    OperationPlan::new((&request, spec.into()), &found, vec![], HookNames::default(), None, rig.clock.wall())
+    let assessment = preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment;
+    OperationPlan::new((&request, spec.into()), &assessment, vec![], HookNames::default(), None, rig.clock.wall())
         .text(false)
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn one_line_of_the_plan_has_the_schedule_and_a_past_start_warns() {
     let all = ["--not-before=2026-01-05T02:00:00Z", "--window=0 2 * * SAT/3/UTC", "--gates=afterFirst,beforeLeader"];
+
+    // The options, the start of the plan, and its line about the schedule.
     for (options, verdict, line) in [
         (&[][..], "READY:", None),
         (&["--dwell=150", "--node-timeout=30"], "READY:", Some("2m 30s between nodes; each node times out after 30s")),
@@ -65,14 +67,16 @@ async fn one_line_of_the_plan_has_the_schedule_and_a_past_start_warns() {
     ] {
         let text = plan(options, Spec::default()).await;
         assert_eq!(text.lines().find_map(|line| line.strip_prefix("schedule: ")), line, "{text}");
-        assert!(text.starts_with(verdict) && text.contains("notBeforePassed") == (verdict != "READY:"), "{text}");
+        assert!(text.starts_with(verdict), "{text}");
+        assert_eq!(text.contains("notBeforePassed"), verdict != "READY:", "{text}");
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_plan_of_a_canary_does_not_promise_one_election() {
     let text = plan(&[], Spec::take(&mut json!({ "canary": { "seconds": 60 } })).unwrap()).await;
-    assert!(!text.contains("One leader election") && text.contains("up to 6 leader elections"), "{text}");
+    assert!(!text.contains("One leader election"), "{text}");
+    assert!(text.contains("up to 6 leader elections"), "{text}");
 }
 
 #[test]
@@ -85,7 +89,11 @@ fn common_spellings_are_accepted() {
         ("--not-before=2027-07-31 02:00 Europe/Madrid", "--not-before=2027-07-31T00:00:00Z"),
         ("--window=0 2 * June friday-Saturday / 1H / UTC", "--window=0 2 * JUN FRI-SAT/60/UTC"),
     ];
-    assert_eq!(rows.map(|(typed, _)| request(&[typed])), rows.map(|(_, proper)| Ok(request(&[proper]).unwrap())));
+    for (typed, proper) in rows {
+        assert_eq!(request(&[typed]), Ok(request(&[proper]).unwrap()), "{typed}");
+    }
+
+    // The slash of a cron step is no separator.
     let window = request(&["--window=0 2 * * */2/3h/UTC"]).unwrap().window;
     assert_eq!(json!(window), json!({ "cron": "0 2 * * */2", "minutes": 180, "timeZone": "UTC" }));
 }
@@ -104,8 +112,9 @@ fn a_refusal_has_the_cause() {
         (&nodes, "`nodes` is the largest"),
     ];
 
-    let unexplained = rows.iter().filter(|(typed, cause)| !request(&[typed]).is_err_and(|error| error.contains(cause)));
-    assert_eq!(unexplained.map(|(_, cause)| *cause).collect::<Vec<_>>(), [""; 0]);
+    for (typed, cause) in rows {
+        assert!(request(&[typed]).is_err_and(|error| error.contains(cause)), "no refusal with the cause: {cause}");
+    }
 }
 
 /// An event store that takes a second for each call.
@@ -117,6 +126,7 @@ impl Tap for Distant {
         tokio::time::sleep(Duration::from_secs(1)).await;
         0
     }
+
     async fn after(&self, _: usize) {}
 }
 
@@ -126,6 +136,7 @@ async fn list_reads_many_clusters_concurrently() {
     let rig = tapped(&Rig::new(quick_world(762)), Arc::new(Distant));
     let text: String = (0..100).map(|n| format!("[clusters.c{n}]\nseeds = ['10.0.{n}.1:2113']\n")).collect();
     let Ok(Command::List(args)) = command(&["list"]) else { panic!("expected the list subcommand") };
+
     let started = rig.clock.now();
     list::run(args, &parse("x.toml".as_ref(), &text).unwrap(), &*rig.log, None, &*rig.clock).await.unwrap();
     let round_trips = rig.clock.now().since(started).as_secs();

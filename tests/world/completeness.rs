@@ -1,4 +1,5 @@
-//! Every option and every added event type is in each list and conversion that needs it. The compiler cannot check these.
+//! Every option and every added event type is in each list and conversion that needs it. The compiler cannot check
+//! these.
 
 use esdb_rollout::cli::request::FROM_HELP;
 use esdb_rollout::domain::ids::{Revision, UpdateId};
@@ -13,6 +14,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+/// A history of one event.
 fn history_of(event_type: &str, data: Value) -> History {
     let stored = StoredEvent {
         stream: UpdateId(Uuid::max()).stream(),

@@ -36,8 +36,10 @@ async fn exits(rig: &Rig) -> [Result<Exit, String>; 2] {
     let clock = &*rig.clock;
     let listed = ListArgs { cluster: None, limit: 20, no_projections: false, output: Output::Table };
     let shown = StatusArgs { id: None, cluster: None, output: StatusOutput::Table, exit_code: true };
-    [list::run(listed, &config(), log, None, clock).await, status::run(shown, &config(), log, clock).await]
-        .map(|exit| exit.map_err(|failure| failure.to_string()))
+
+    let list_exit = list::run(listed, &config(), log, None, clock).await;
+    let status_exit = status::run(shown, &config(), log, clock).await;
+    [list_exit, status_exit].map(|exit| exit.map_err(|failure| failure.to_string()))
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -46,11 +48,13 @@ async fn a_released_update_without_a_stream_hides_nothing_and_an_unreleased_one_
         let first = Rig::new(quick_world(3));
         first.world.with(|w| w.has_run_for(Duration::from_secs(24 * 3600)));
         let (worker, _stop) = first.spawn(0);
+
         let [deleted, third, active] = [2, 3, 4].map(|number| another(&first, number));
         for (rig, node) in [(&deleted, "esdb-4"), (&first, "esdb-1")] {
             rig.append(resize(node).into(), rig.update.0.as_u128()).await;
             rig.until_end(LIMIT).await;
         }
+
         deleted.delete(deleted.update.stream().as_str(), how.clone()).await;
 
         // The deleted update does not hide that the first one restarted a voter.
@@ -59,18 +63,21 @@ async fn a_released_update_without_a_stream_hides_nothing_and_an_unreleased_one_
         let third_stream = third.read().await;
         let waited = third_stream.recorded().last().unwrap().at.duration_since(third_stream.recorded()[0].at);
         assert!(waited.as_secs() < 120, "{how:?}: {waited:?}\n{third_stream}");
-        third.append(CancelRequested::default().into(), 30).await;
 
+        third.append(CancelRequested::default().into(), 30).await;
         third.until_end(LIMIT).await;
         sleep(Duration::from_secs(10)).await;
         third.delete(third.update.stream().as_str(), how.clone()).await;
         assert_eq!(exits(&first).await, [Ok(Exit::Completed), Ok(Exit::Completed)], "{how:?}");
 
+        // The stream of an update that has not released its cluster is deleted.
         active.append(resize("esdb-3").into(), 4).await;
         active.until("WorkerAssigned", 1).await;
         worker.abort();
         active.delete(active.update.stream().as_str(), how.clone()).await;
+
         let [listed, shown] = exits(&first).await;
-        assert!(listed == Ok(Exit::Other) && shown.is_err(), "{how:?}: {listed:?}, {shown:?}");
+        assert_eq!(listed, Ok(Exit::Other), "{how:?}");
+        assert!(shown.is_err(), "{how:?}: {shown:?}");
     }
 }

@@ -28,14 +28,23 @@ struct Network {
 #[async_trait]
 impl Tap for Network {
     async fn before(&self, kind: Kind, to: &str) -> usize {
-        let is_lost = self.lost_host.as_deref() == Some(to);
-        sleep(if is_lost { HOUR } else { self.round_trip * if kind == Kind::Node { 3 } else { 2 } }).await;
+        if self.lost_host.as_deref() == Some(to) {
+            sleep(HOUR).await;
+        } else {
+            let round_trips = if kind == Kind::Node { 3 } else { 2 };
+            sleep(self.round_trip * round_trips).await;
+        }
         0
     }
+
     async fn after(&self, _: usize) {}
+
     fn connect_time(&self) -> Option<Duration> {
-        Some(2 * self.round_trip).filter(|time| self.created.elapsed() >= *time)
+        // It is known only once a connection has had the time to open.
+        let connect_time = 2 * self.round_trip;
+        if self.created.elapsed() >= connect_time { Some(connect_time) } else { None }
     }
+
     fn has_no_way_to_the_leader(&self) -> bool {
         self.lost_host.is_some()
     }
@@ -43,6 +52,7 @@ impl Tap for Network {
 
 const HOUR: Duration = Duration::from_secs(3600);
 
+/// The same world, at a round trip of this many milliseconds. The responses of `lost_node` never arrive.
 fn far(rig: &Rig, milliseconds: u64, lost_node: Option<usize>) -> Rig {
     let lost_host = lost_node.map(|n| rig.world.with(|w| w.config().addresses[n].host.clone()));
     tapped(
@@ -64,18 +74,22 @@ async fn status(rig: &Rig) -> Status {
 async fn a_poll_waits_for_distant_nodes_but_not_for_a_frozen_one() {
     let rig = Rig::new(quick_world(901));
     let healthy = status(&far(&rig, 500, None)).await;
-    assert!(healthy.leader.is_some() && healthy.notices.is_empty(), "{healthy}");
+    assert!(healthy.leader.is_some(), "{healthy}");
+    assert!(healthy.notices.is_empty(), "{healthy}");
 
     let too_far = status(&far(&rig, 1500, None)).await.to_string();
     assert!(too_far.contains("every request timed out"), "{too_far}");
+
     let started = Instant::now();
     let frozen = status(&far(&rig, 1, Some(3))).await;
-    assert!(frozen.notices.len() == 1 && started.elapsed() < Duration::from_millis(1250), "{frozen}");
+    assert_eq!(frozen.notices.len(), 1, "{frozen}");
+    assert!(started.elapsed() < Duration::from_millis(1250), "{frozen}");
 
     rig.world.with(|w| (0..w.node_count()).for_each(|n| w.freeze(n)));
     let started = Instant::now();
     let all = status(&far(&rig, 1, None)).await.to_string();
-    assert!(all.contains("timed out") && started.elapsed() < Duration::from_millis(1250), "{:?}", started.elapsed());
+    assert!(all.contains("timed out"), "{all}");
+    assert!(started.elapsed() < Duration::from_millis(1250), "{:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -83,7 +97,8 @@ async fn a_cluster_whose_leader_times_out_is_not_called_leaderless() {
     let rig = Rig::new(quick_world(902));
     let shown = status(&far(&rig, 100, rig.world.with(|w| w.leader()))).await;
     let codes = Vec::from_iter(shown.notices.iter().map(|notice| notice.code.as_str()));
-    assert!(codes == ["nodeUnreachable"] && !shown.to_string().contains("NO LEADER"), "{shown}");
+    assert_eq!(codes, ["nodeUnreachable"], "{shown}");
+    assert!(!shown.to_string().contains("NO LEADER"), "{shown}");
     assert!(shown.notices[0].message.contains("timed out"), "{shown}");
 }
 
@@ -92,9 +107,11 @@ async fn an_event_store_whose_leader_times_out_is_not_called_leaderless() {
     let rig = Rig::new(quick_world(902));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let rig = far(&rig, 100, rig.world.with(|w| w.leader()));
+
     let read = told(&*rig.log, &*rig.clock, &Config::default(), rig.update).await.unwrap();
     let error = read.says_whether_led().unwrap_err().to_string();
-    assert!(error.contains("no response") && !error.contains("no leader"), "{error}");
+    assert!(error.contains("no response"), "{error}");
+    assert!(!error.contains("no leader"), "{error}");
 }
 
 /// Time is virtual, so it counts the calls that wait for one another.
@@ -102,9 +119,10 @@ async fn an_event_store_whose_leader_times_out_is_not_called_leaderless() {
 async fn a_plan_reads_concurrently() {
     let rig = far(&Rig::new(quick_world(903)), 300, None);
     let started = Instant::now();
-    let found = preview(&handle(&rig), &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await;
+    let previewed = preview(&handle(&rig), &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await;
     let round_trips = started.elapsed().as_millis() / 300;
-    assert!(found.assessment.missing.is_empty() && round_trips <= 50, "{round_trips}: {:?}", found.assessment.missing);
+    assert!(previewed.assessment.missing.is_empty(), "{:?}", previewed.assessment.missing);
+    assert!(round_trips <= 50, "{round_trips} round trips");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -116,6 +134,7 @@ async fn distance_hides_no_slow_canary_and_fails_no_healthy_one() {
     {
         let rig = Rig::new(WorldConfig { instance_type: "m6i.2xlarge".into(), ..quick_world(904) });
         rig.world.with(|w| w.set_leader_load(load));
+
         let data = json!({ "cluster": "prod", "targetInstanceType": "m6i.large", "canary": { "seconds": 20 } });
         let event = NewEvent { id: rig.update.0, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
         rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
@@ -124,7 +143,9 @@ async fn distance_hides_no_slow_canary_and_fails_no_healthy_one() {
         rig.until_end(HOUR).await;
         let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
         let shown = Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()).to_string();
-        wrong.extend(Some(shown).filter(|shown| !expected.iter().all(|part| shown.contains(part))));
+        if !expected.iter().all(|part| shown.contains(part)) {
+            wrong.push(shown);
+        }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

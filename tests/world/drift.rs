@@ -51,10 +51,9 @@ impl Receiver for Forwards {
     }
 }
 
-/// Runs a resize, and appends `command` after the first node. Checks every output against the simulated instances, and
-/// returns their sorted types.
-async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> Vec<String> {
-    let (sender, mut messages) = mpsc::unbounded_channel();
+/// Starts a notifier that forwards the message about the update's end. It runs until `ending` changes.
+fn spawn_notifier(rig: &Rig, ending: watch::Receiver<bool>) -> mpsc::UnboundedReceiver<Message> {
+    let (sender, messages) = mpsc::unbounded_channel();
     let receiver = Arc::new(Forwards(sender));
     let on = [Occasion::Ended].into();
     let notifier = Notifier {
@@ -65,10 +64,17 @@ async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> 
         addressees: vec![Addressee { name: "test".into(), clusters: [].into(), on, receiver }],
         heartbeat: None,
     };
-
-    let (_end, ending) = watch::channel(false);
     tokio::spawn(notifier.run(ending));
+    messages
+}
+
+/// Runs a resize, and appends `command` after the first node. Checks every output against the simulated instances, and
+/// returns their sorted types.
+async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> Vec<String> {
+    let (_end, ending) = watch::channel(false);
+    let mut messages = spawn_notifier(rig, ending);
     let _worker = rig.spawn(0);
+
     rig.append(request.into(), 1).await;
     rig.until("NodeUpdated", 1).await;
     let running = status(rig).await.0.to_string();
@@ -88,21 +94,26 @@ async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> 
     let instances: Vec<(String, String)> = rig
         .world
         .with(|w| (0..w.node_count()).map(|n| (w.instance_of(n).to_string(), w.instance_type(n).to_owned())).collect());
-    let last_lines: Vec<&str> =
-        text.lines().skip_while(|line| !line.starts_with("DRIFT: ")).take_while(|line| !line.is_empty()).collect();
-    assert_eq!(last_lines.len(), 1 + instances.len(), "{text}");
 
-    for output in [&last_lines.join("\n"), &report, &message.text] {
+    // The status has a heading, and one line for each instance.
+    let drift_lines: Vec<&str> =
+        text.lines().skip_while(|line| !line.starts_with("DRIFT: ")).take_while(|line| !line.is_empty()).collect();
+    assert_eq!(drift_lines.len(), 1 + instances.len(), "{text}");
+
+    // The status, the report and the notification name each instance with its type.
+    for output in [&drift_lines.join("\n"), &report, &message.text] {
         assert!(output.contains("Terraform manages these instances. Before the next apply"), "{output}");
         for (n, (id, actual)) in instances.iter().enumerate() {
             assert!(output.contains(&format!("esdb-{} ({id}): {actual}, ", n + 1)), "{output}\n{stream}");
         }
     }
 
+    // The JSON of the status and of the notification has the same facts.
     let (id, actual) = &instances[3];
     let replica = json!({ "node": "esdb-4", "tool": "Terraform", "instance": id, "fromType": OLD, "type": actual });
     assert_eq!(&json["drift"]["nodes"][3], &replica);
     assert_eq!(&json!(message)["drift"], &json["drift"]);
+
     let mut rows = history.recorded().iter().map(|event| Line::in_history(event, &history));
     assert!(rows.any(|row| row.type_name == "UpdatePlanned" && row.essence.contains("managed by Terraform")));
 
@@ -123,7 +134,8 @@ async fn a_fallback_is_reported_with_the_type_that_started() {
 async fn a_cancelled_update_reports_mixed_types() {
     let cancel = CancelRequested::default().into();
     let types = resize(&launched_by_terraform(vec![]), request(TARGET), Some(cancel)).await;
-    assert_eq!([&types[0], &types[3]], [OLD, TARGET]);
+    assert_eq!(types[0], OLD);
+    assert_eq!(types[3], TARGET);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -155,10 +167,11 @@ async fn a_launch_template_is_given_one_type() {
     ] {
         let rig = launched_by_terraform(vec![]);
         let _worker = resize_suspended_group(&rig, nodes).await;
+
         let stream = rig.until_end(LIMIT).await;
         let text = status(&rig).await.0.to_string();
-        let is_complete = text.contains(expected) && text.contains("Do not start an instance refresh");
-        assert!(is_complete, "{text}\n{stream}");
+        assert!(text.contains(expected), "{text}\n{stream}");
+        assert!(text.contains("Do not start an instance refresh"), "{text}\n{stream}");
     }
 }
 
@@ -201,15 +214,16 @@ async fn the_plan_warns_of_a_client_token_without_changing_its_digest() {
             let plan = preview(&cluster, &*rig.log, &rig.clock, &request(TARGET), &[]).await.assessment.plan.unwrap();
             (plan.digest, plan.checks.into_iter().find(|check| check.code == "infrastructureAsCode").unwrap())
         };
-        let (before, check) = plan("3f1c-by-hand").await;
+
+        let (digest_before, check) = plan("3f1c-by-hand").await;
         assert_eq!(check.outcome == Some(CheckOutcome::Failed), is_tagged, "{check:?}");
         assert_eq!(passed_parts(&check).0, "no infrastructure as code recognised");
 
-        let (after, check) = plan("terraform-1").await;
+        let (digest_after, check) = plan("terraform-1").await;
         let found = if is_tagged { "esdb-4 managed by Pulumi; esdb-1" } else { "esdb-1, esdb-4" };
         assert_eq!(check.found, format!("{found} managed by Terraform"));
         assert!(check.remedy.unwrap().contains("Planned: esdb-1 = m6i.xlarge, esdb-4 = m6i.xlarge."));
-        assert_eq!(before, after);
+        assert_eq!(digest_before, digest_after);
     }
 }
 
@@ -217,6 +231,8 @@ async fn the_plan_warns_of_a_client_token_without_changing_its_digest() {
 async fn the_owner_of_a_stack_is_never_told_just_to_edit_the_type() {
     let stack = ("aws:cloudformation:stack-name", "db");
     let terraform = ("ManagedBy", "Terraform");
+
+    // The tags of every instance, and whether the instances are in an Auto Scaling group.
     for (tags, is_in_group) in [(vec![stack], false), (vec![terraform, stack], true), (vec![("IaC", "cdk")], false)] {
         let rig = Rig::new(quick_world(61));
         let nodes = Some(vec!["esdb-4".into()]);
@@ -233,8 +249,10 @@ async fn the_owner_of_a_stack_is_never_told_just_to_edit_the_type() {
         let checks = stream.state().plan.clone().unwrap().checks;
         let check = checks.into_iter().find(|check| check.code == "infrastructureAsCode");
         for advice in [check.unwrap().remedy.unwrap(), status(&rig).await.0.progress.drift.unwrap().message] {
-            assert!(advice.contains("UpdatePolicy") && advice.contains("no change set that replaces"), "{advice}");
-            assert!(!advice.contains("next apply") && !advice.contains("launch template"), "{advice}");
+            assert!(advice.contains("UpdatePolicy"), "{advice}");
+            assert!(advice.contains("no change set that replaces"), "{advice}");
+            assert!(!advice.contains("next apply"), "{advice}");
+            assert!(!advice.contains("launch template"), "{advice}");
         }
     }
 }

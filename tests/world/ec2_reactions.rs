@@ -12,9 +12,8 @@ use esdb_rollout::update::state::{End, State};
 use esdb_rollout::views::progress::Progress;
 use esdb_rollout::views::timeline::Line;
 use esdb_rollout::worker::Stop;
-use serde_json::{Value, json};
-
 use esdb_rollout_rig::{Rig, Snapshot, Truth, request, world};
+use serde_json::{Value, json};
 
 const TARGET: &str = "m6i.xlarge";
 
@@ -40,13 +39,14 @@ struct Row {
     fields: Value,
     /// `completed`, `failed CODE`, `parked CODE` or `paused`.
     verdict: &'static str,
+    /// The exit code that belongs to the verdict. `docs/reference/exit-codes.md` lists them.
     exit: u8,
     /// Text that the history or the status must contain when the verdict is reached.
     expected: &'static [&'static str],
     /// Text that they must not contain.
     forbidden: &'static [&'static str],
     intervention: Intervention,
-    /// The verdict after the operator has acted.
+    /// The verdict after the operator has acted, or empty if there is no intervention.
     then: &'static str,
 }
 
@@ -56,13 +56,14 @@ impl Row {
         Row { name, faults: vec![], fields: json!({}), verdict, exit, expected, forbidden: &[], intervention, then: "" }
     }
 
+    /// A row with the fault of `rehearse --fault` that has this name.
     fn named(name: &'static str, verdict: &'static str, exit: u8, expected: &'static [&'static str]) -> Row {
         let faults = Fault::by_name(name, &config(), TARGET).into_iter().collect();
         Row { faults, ..Row::new(name, verdict, exit, expected) }
     }
 
     /// A row in which `action` fails `times` times with `code`.
-    fn calls(
+    fn call_fails(
         action: &str,
         code: &'static str,
         times: u32,
@@ -92,6 +93,13 @@ fn config() -> WorldConfig {
     WorldConfig { load_bytes_per_second: 50_000, initial_log_bytes: 10_000_000, ..world(31) }
 }
 
+/// A resize to [`TARGET`], with these further fields.
+fn request_with(fields: &Value) -> UpdateRequested {
+    let mut request = serde_json::to_value(request(TARGET)).unwrap();
+    request.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    serde_json::from_value(request).unwrap()
+}
+
 fn verdict(state: &State) -> String {
     match &state.end {
         Some(End::Completed(_)) => "completed".into(),
@@ -105,6 +113,7 @@ fn verdict(state: &State) -> String {
     }
 }
 
+/// The number of nodes that the update's end reports as not running.
 fn not_running(state: &State) -> usize {
     match &state.end {
         Some(End::Completed(e)) => e.not_running.len(),
@@ -113,6 +122,7 @@ fn not_running(state: &State) -> usize {
     }
 }
 
+/// The nodes whose instances are not running.
 fn down(rig: &Rig) -> Vec<usize> {
     rig.world.with(|w| (0..w.node_count()).filter(|n| w.instance_state(*n) != InstanceState::Running).collect())
 }
@@ -121,6 +131,8 @@ fn down(rig: &Rig) -> Vec<usize> {
 async fn settled(rig: &Rig) -> Snapshot {
     let mut stream = rig.read().await;
     let mut waits_since = None;
+
+    // Poll every five seconds, for at most two hours.
     for _ in 0..2 * 3600 / 5 {
         let state = stream.state();
         if state.end.is_some() {
@@ -153,16 +165,16 @@ async fn act(rig: &Rig, intervention: &Intervention) {
             w.reboot_instance(&id).unwrap();
         }),
         Intervention::Resume => rig.append(resume(), 7).await,
-        Intervention::Start => start(rig),
+        Intervention::Start => start_stopped_instance(rig),
         Intervention::StartAndResume => {
-            start(rig);
+            start_stopped_instance(rig);
             tokio::time::sleep(Duration::from_secs(120)).await;
             rig.append(resume(), 7).await;
         }
     }
 }
 
-fn start(rig: &Rig) {
+fn start_stopped_instance(rig: &Rig) {
     rig.world.with(|w| {
         let id = w.instance_of(stopped_node(w)).clone();
         w.start_instances(&[id]).unwrap();
@@ -176,35 +188,38 @@ fn rendered(rig: &Rig, stream: &Snapshot) -> String {
     format!("{}{events}{status}", stream.lines())
 }
 
+/// While an instance is not running, the update must not have ended, and its history must name the node.
+fn assert_down_nodes_are_reported(rig: &Rig, stream: &Snapshot, name: &str, shown: &str) {
+    let alerts = ["UpdateParked", "ForeignChangeSeen", "InstanceStartFailed"];
+    let is_alert = |line: &str| alerts.iter().any(|event_type| line.contains(event_type));
+
+    for n in down(rig) {
+        let node = format!("esdb-{}", n + 1);
+        assert!(stream.state().end.is_none(), "{name}: the update ended with {node} down\n{shown}");
+        assert!(shown.lines().any(|line| is_alert(line) && line.contains(&node)), "{name}: {node} is down\n{shown}");
+    }
+}
+
 async fn check_row(row: Row) {
     let rig = Rig::new(WorldConfig { faults: row.faults, ..config() });
     let truth: Truth = rig.watch_truth();
-    let mut spec = serde_json::to_value(request(TARGET)).unwrap();
-    spec.as_object_mut().unwrap().extend(row.fields.as_object().unwrap().clone());
-    let spec: UpdateRequested = serde_json::from_value(spec).unwrap();
-    rig.append(spec.into(), 1).await;
+    rig.append(request_with(&row.fields).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     let name = row.name;
     let mut stream = settled(&rig).await;
     let mut shown = rendered(&rig, &stream);
     assert_eq!(verdict(stream.state()), row.verdict, "{name}\n{shown}");
     assert_eq!(Exit::of(stream.state()).map(Exit::code), Some(row.exit), "{name}\n{shown}");
+
     for expected in row.expected {
         assert!(shown.contains(expected), "{name}: `{expected}` is missing\n{shown}");
     }
-
     for forbidden in row.forbidden {
         assert!(!shown.contains(forbidden), "{name}: `{forbidden}` is present\n{shown}");
     }
 
-    // The history must name every node that is down.
-    for n in down(&rig) {
-        let named = format!("esdb-{}", n + 1);
-        let is_alert =
-            |l: &str| ["UpdateParked", "ForeignChangeSeen", "InstanceStartFailed"].iter().any(|w| l.contains(w));
-        assert!(stream.state().end.is_none(), "{name}: the update ended with {named} down\n{shown}");
-        assert!(shown.lines().any(|l| is_alert(l) && l.contains(&named)), "{name}: {named} is down\n{shown}");
-    }
+    assert_down_nodes_are_reported(&rig, &stream, name, &shown);
 
     if !row.then.is_empty() {
         act(&rig, &row.intervention).await;
@@ -214,56 +229,66 @@ async fn check_row(row: Row) {
         assert_eq!(down(&rig), Vec::<usize>::new(), "{name}\n{shown}");
     }
 
-    let silent =
+    // The end reports every unresponsive node, and leaves no fencing tag.
+    let unresponsive =
         rig.world.with(|w| (0..w.node_count()).filter(|n| w.reachability(*n) != Reachability::Answers).count());
-    assert_eq!(not_running(stream.state()), silent, "{name}\n{shown}");
+    assert_eq!(not_running(stream.state()), unresponsive, "{name}\n{shown}");
     let tagged =
         rig.world.with(|w| w.facts().instances.iter().filter(|i| i.details.tags.contains_key(FENCE_TAG)).count());
-    assert!(stream.state().end.is_none() || tagged == 0, "{name}: {tagged} tags are left\n{shown}");
+    if stream.state().end.is_some() {
+        assert_eq!(tagged, 0, "{name}: tags are left\n{shown}");
+    }
 
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
 }
 
-/// One row for each fault of `rehearse --fault`, with a default request.
+/// One row for each fault of `rehearse --fault`, with a default request. Three tests each run a consecutive part.
 fn named() -> Vec<Row> {
-    let n = Row::named;
+    // The fault, the verdict, the exit code, and the expected text.
     vec![
-        n("capacity", "failed InsufficientInstanceCapacity", 4, &["InstanceStartFailed", "NodeRolledBack"]),
-        n("start-capacity", "completed", 0, &["InsufficientInstanceCapacity"]),
-        n("falls-back-to-stopped", "completed", 0, &["Server.InsufficientInstanceCapacity"]),
-        n("capacity-both-ways", "failed InsufficientInstanceCapacity", 4, &["instanceWillNotStart", "NodeRolledBack"]),
-        n("start-unsupported", "failed Unsupported", 4, &["NodeRolledBack"]),
-        n(
+        Row::named("capacity", "failed InsufficientInstanceCapacity", 4, &["InstanceStartFailed", "NodeRolledBack"]),
+        Row::named("start-capacity", "completed", 0, &["InsufficientInstanceCapacity"]),
+        Row::named("falls-back-to-stopped", "completed", 0, &["Server.InsufficientInstanceCapacity"]),
+        Row::named(
+            "capacity-both-ways",
+            "failed InsufficientInstanceCapacity",
+            4,
+            &["instanceWillNotStart", "NodeRolledBack"],
+        ),
+        Row::named("start-unsupported", "failed Unsupported", 4, &["NodeRolledBack"]),
+        Row::named(
             "quota",
             "failed VcpuLimitExceeded",
             4,
             &["NodeRolledBack", "failed: VcpuLimitExceeded: EC2 error: \"You have requested more vCPU"],
         ),
-        n("kms", "parked instanceWillNotStart", 7, &["Client.InternalError", "type=\"m6i.large\""])
+        Row::named("kms", "parked instanceWillNotStart", 7, &["Client.InternalError", "type=\"m6i.large\""])
             .then(Intervention::FixCause, "failed Client.InternalError"),
-        n("host-fault", "completed", 0, &["Server.InternalError"]),
-        n("throttled", "completed", 0, &[]),
-        n("credentials-expire", "completed", 0, &["RequestExpired", "instanceUnseen"]),
-        n("stop-hangs", "completed", 0, &["instanceStopsNot"]),
-        n("no-rejoin", "parked nodeSilent", 7, &["did not respond within"]).then(Intervention::Reboot, "completed"),
-        n("stays-silent", "completed", 0, &[]),
-        n("exits-once", "completed", 0, &[]),
-        n("data-lost", "failed dataLost", 4, &["CaughtUp", "NodeFailed"]),
-        n("resign-ignored", "completed", 0, &["LeadershipTransferred"]),
-        n("leader-reelected", "completed", 0, &["LeadershipTransferred"]),
+        Row::named("host-fault", "completed", 0, &["Server.InternalError"]),
+        Row::named("throttled", "completed", 0, &[]),
+        Row::named("credentials-expire", "completed", 0, &["RequestExpired", "instanceUnseen"]),
+        Row::named("stop-hangs", "completed", 0, &["instanceStopsNot"]),
+        Row::named("no-rejoin", "parked nodeSilent", 7, &["did not respond within"])
+            .then(Intervention::Reboot, "completed"),
+        Row::named("stays-silent", "completed", 0, &[]),
+        Row::named("exits-once", "completed", 0, &[]),
+        Row::named("data-lost", "failed dataLost", 4, &["CaughtUp", "NodeFailed"]),
+        Row::named("resign-ignored", "completed", 0, &["LeadershipTransferred"]),
+        Row::named("leader-reelected", "completed", 0, &["LeadershipTransferred"]),
         // The second voter is still frozen at the end.
-        n("store-lost", "failed storeLost", 5, &["NodeRolledBack"]),
-        n("store-hangs", "failed storeLost", 4, &["NodeRolledBack"]),
+        Row::named("store-lost", "failed storeLost", 5, &["NodeRolledBack"]),
+        Row::named("store-hangs", "failed storeLost", 4, &["NodeRolledBack"]),
         // A call that was never made must not be reported as having an unknown outcome.
-        n("store-slow", "failed storeLost", 4, &["storeSlow", "NodeRolledBack"])
+        Row::named("store-slow", "failed storeLost", 4, &["storeSlow", "NodeRolledBack"])
             .without(&["EC2 has not confirmed", "it is not known yet whether"]),
-        n("store-stalls", "completed", 0, &[]),
-        n("foreign-type", "paused", 7, &["ForeignChangeSeen", "m6i.2xlarge"]).then(Intervention::Resume, "completed"),
-        n("foreign-stop", "paused", 7, &["Client.UserInitiatedShutdown; User initiated (2026-01-01 00:"])
+        Row::named("store-stalls", "completed", 0, &[]),
+        Row::named("foreign-type", "paused", 7, &["ForeignChangeSeen", "m6i.2xlarge"])
             .then(Intervention::Resume, "completed"),
-        n("scheduled-stop", "parked replicaFailed", 7, &["AWS stopped it for a scheduled event"])
+        Row::named("foreign-stop", "paused", 7, &["Client.UserInitiatedShutdown; User initiated (2026-01-01 00:"])
+            .then(Intervention::Resume, "completed"),
+        Row::named("scheduled-stop", "parked replicaFailed", 7, &["AWS stopped it for a scheduled event"])
             .then(Intervention::Start, "completed"),
     ]
 }
@@ -305,17 +330,16 @@ async fn named_leader_store_and_external_faults() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn request_options_change_the_outcome() {
-    let n = Row::named;
-    let c = Row::calls;
     check_rows([
-        n("capacity", "completed", 0, &["InsufficientInstanceCapacity"])
+        Row::named("capacity", "completed", 0, &["InsufficientInstanceCapacity"])
             .with_fields(json!({ "fallbackTypes": ["m6i.2xlarge"] }))
             .without(&["capacityAwaited"]),
         // When the target type is abandoned, the result names the fallback type.
-        c("StartInstances", "InvalidParameterValue", 3, "completed", 0, &["running as m6i.2xlarge"])
+        Row::call_fails("StartInstances", "InvalidParameterValue", 3, "completed", 0, &["running as m6i.2xlarge"])
             .with_fields(json!({ "fallbackTypes": ["m6i.2xlarge"] })),
-        n("capacity", "parked heldAfterFailure", 7, &["NodeRolledBack"]).with_fields(json!({ "onFailure": "hold" })),
-        n("no-rejoin", "completed", 0, &["InstanceRebooted"]).with_fields(json!({ "onSilentNode": "reboot" })),
+        Row::named("capacity", "parked heldAfterFailure", 7, &["NodeRolledBack"])
+            .with_fields(json!({ "onFailure": "hold" })),
+        Row::named("no-rejoin", "completed", 0, &["InstanceRebooted"]).with_fields(json!({ "onSilentNode": "reboot" })),
         // A voter that is stopped externally between two node updates is reported and stays stopped.
         Row {
             faults: vec![Fault::SomebodyStops {
@@ -327,7 +351,7 @@ async fn request_options_change_the_outcome() {
         }
         .with_fields(json!({ "dwellSeconds": 120 }))
         .then(Intervention::StartAndResume, "completed"),
-        n("quota", "failed VcpuLimitExceeded", 4, &[])
+        Row::named("quota", "failed VcpuLimitExceeded", 4, &[])
             .with_fields(json!({ "fallbackTypes": ["m6i.xlarge"], "onFailure": "rollBackAll" })),
     ])
     .await;
@@ -336,27 +360,34 @@ async fn request_options_change_the_outcome() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn transient_errors_only_delay_the_update() {
-    let c = Row::calls;
+    // The call, its error, how often it fails, the verdict, the exit code, and the expected text.
     check_rows([
-        c("StopInstances", "IncorrectInstanceState", 2, "completed", 0, &[]),
-        c("ModifyInstanceAttribute", "IncorrectInstanceState", 2, "completed", 0, &[]),
-        c("StartInstances", "IncorrectInstanceState", 2, "completed", 0, &["IncorrectInstanceState"]),
-        c("DescribeInstances", "InvalidInstanceID.NotFound", 4, "completed", 0, &[]),
-        c("StartInstances", "InvalidInstanceID.NotFound", 2, "completed", 0, &["InvalidInstanceID.NotFound"]),
-        c("StartInstances", "RequestLimitExceeded", 6, "completed", 0, &["RequestLimitExceeded"]),
-        c("StopInstances", "RequestLimitExceeded", 4, "completed", 0, &["ec2Refused"]),
+        Row::call_fails("StopInstances", "IncorrectInstanceState", 2, "completed", 0, &[]),
+        Row::call_fails("ModifyInstanceAttribute", "IncorrectInstanceState", 2, "completed", 0, &[]),
+        Row::call_fails("StartInstances", "IncorrectInstanceState", 2, "completed", 0, &["IncorrectInstanceState"]),
+        Row::call_fails("DescribeInstances", "InvalidInstanceID.NotFound", 4, "completed", 0, &[]),
+        Row::call_fails(
+            "StartInstances",
+            "InvalidInstanceID.NotFound",
+            2,
+            "completed",
+            0,
+            &["InvalidInstanceID.NotFound"],
+        ),
+        Row::call_fails("StartInstances", "RequestLimitExceeded", 6, "completed", 0, &["RequestLimitExceeded"]),
+        Row::call_fails("StopInstances", "RequestLimitExceeded", 4, "completed", 0, &["ec2Refused"]),
         // EC2 is eventually consistent and may validate a start against the old type, so one error causes no fallback.
-        c("StartInstances", "InvalidParameterValue", 1, "completed", 0, &["InvalidParameterValue"])
+        Row::call_fails("StartInstances", "InvalidParameterValue", 1, "completed", 0, &["InvalidParameterValue"])
             .with_fields(json!({ "fallbackTypes": ["m6i.2xlarge"] }))
             .without(&["running as"]),
-        c("StartInstances", "VcpuLimitExceeded", 2, "completed", 0, &["VcpuLimitExceeded"]),
+        Row::call_fails("StartInstances", "VcpuLimitExceeded", 2, "completed", 0, &["VcpuLimitExceeded"]),
         // Credentials that are renewed in time cause neither a failure nor a fallback.
-        c("StopInstances", "RequestExpired", 3, "completed", 0, &["credentialsRefused"]),
-        c("ModifyInstanceAttribute", "AuthFailure", 3, "completed", 0, &["credentialsRefused"]),
-        c("StartInstances", "ExpiredToken", 3, "completed", 0, &["credentialsRefused"]),
+        Row::call_fails("StopInstances", "RequestExpired", 3, "completed", 0, &["credentialsRefused"]),
+        Row::call_fails("ModifyInstanceAttribute", "AuthFailure", 3, "completed", 0, &["credentialsRefused"]),
+        Row::call_fails("StartInstances", "ExpiredToken", 3, "completed", 0, &["credentialsRefused"]),
         // Another client is tagging the same instance.
-        c("CreateTags", "ConcurrentTagAccess", 2, "completed", 0, &["ec2Refused"]),
-        c("DeleteTags", "ConcurrentTagAccess", 2, "completed", 0, &["ec2Refused"]),
+        Row::call_fails("CreateTags", "ConcurrentTagAccess", 2, "completed", 0, &["ec2Refused"]),
+        Row::call_fails("DeleteTags", "ConcurrentTagAccess", 2, "completed", 0, &["ec2Refused"]),
     ])
     .await;
 }
@@ -365,26 +396,28 @@ async fn transient_errors_only_delay_the_update() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_call_is_attempted_at_most_ten_times() {
-    let silent = |code: &'static str, times, verdict, exit, expected| {
+    let reboot_fails = |code: &'static str, times, verdict, exit, expected| {
         let mut row = Row::named("no-rejoin", verdict, exit, expected).with_fields(json!({ "onSilentNode": "reboot" }));
         row.faults.push(Fault::CallFails { action: "RebootInstances".into(), code: code.into(), times });
         row
     };
-    let c = Row::calls;
+
+    // The call, its error, how often it fails, the verdict, the exit code, and the expected text.
     for (code, failed) in
         [("RequestLimitExceeded", "failed RequestLimitExceeded"), ("RequestExpired", "failed RequestExpired")]
     {
         check_rows([
-            c("CreateTags", code, 9, "completed", 0, &[]),
-            c("CreateTags", code, 10, "failed fenceNotWritten", 4, &["ForeignChangeSeen"]),
-            c("StopInstances", code, 9, "completed", 0, &[]),
-            c("StopInstances", code, 10, "failed stopRefused", 4, &["ForeignChangeSeen"]),
-            c("ModifyInstanceAttribute", code, 9, "completed", 0, &[]),
-            c("ModifyInstanceAttribute", code, 10, failed, 4, &["NodeRolledBack"]),
-            c("StartInstances", code, 9, "completed", 0, &[]),
-            c("StartInstances", code, 10, failed, 4, &["NodeRolledBack"]),
-            silent(code, 9, "completed", 0, &["InstanceRebooted"]),
-            silent(code, 10, "parked nodeSilent", 7, &["InstanceRebooted"]).then(Intervention::Reboot, "completed"),
+            Row::call_fails("CreateTags", code, 9, "completed", 0, &[]),
+            Row::call_fails("CreateTags", code, 10, "failed fenceNotWritten", 4, &["ForeignChangeSeen"]),
+            Row::call_fails("StopInstances", code, 9, "completed", 0, &[]),
+            Row::call_fails("StopInstances", code, 10, "failed stopRefused", 4, &["ForeignChangeSeen"]),
+            Row::call_fails("ModifyInstanceAttribute", code, 9, "completed", 0, &[]),
+            Row::call_fails("ModifyInstanceAttribute", code, 10, failed, 4, &["NodeRolledBack"]),
+            Row::call_fails("StartInstances", code, 9, "completed", 0, &[]),
+            Row::call_fails("StartInstances", code, 10, failed, 4, &["NodeRolledBack"]),
+            reboot_fails(code, 9, "completed", 0, &["InstanceRebooted"]),
+            reboot_fails(code, 10, "parked nodeSilent", 7, &["InstanceRebooted"])
+                .then(Intervention::Reboot, "completed"),
         ])
         .await;
     }
@@ -395,41 +428,69 @@ const MARKETPLACE: &str = "waiting: instanceWillNotStart: i-0000000000000000d ca
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn permanent_errors_roll_back_or_alert() {
-    let c = Row::calls;
-    let falls = |reason: &'static str, times, verdict, exit, expected| Row {
+    let falls_back = |reason: &'static str, times, verdict, exit, expected| Row {
         faults: vec![Fault::FallsBackToStopped { node: Some(0), reason: reason.into(), times }],
         ..Row::new(reason, verdict, exit, expected)
     };
 
-    let starts = |code: &'static str, verdict, expected| Row {
+    let target_fails = |code: &'static str, verdict, expected| Row {
         faults: vec![Fault::StartFails { instance_type: TARGET.into(), code: code.into(), times: u32::MAX }],
         ..Row::new(code, verdict, 4, expected)
     };
-    let every = |code: &'static str, minutes: u64, verdict, expected| Row {
+
+    let every_start_fails = |code: &'static str, minutes: u64, verdict, expected| Row {
         faults: vec![Fault::EveryStartFails { code: code.into(), for_: Duration::from_secs(60 * minutes) }],
         ..Row::new(code, verdict, 4, expected)
     };
 
     check_rows([
         // The stop is denied permanently, so the node stays in service.
-        c("StopInstances", "UnauthorizedOperation", 1, "failed stopRefused", 4, &["ForeignChangeSeen", "stopRefused"]),
-        c("StopInstances", "OperationNotPermitted", 1, "failed stopRefused", 4, &["ForeignChangeSeen", "stopRefused"]),
+        Row::call_fails(
+            "StopInstances",
+            "UnauthorizedOperation",
+            1,
+            "failed stopRefused",
+            4,
+            &["ForeignChangeSeen", "stopRefused"],
+        ),
+        Row::call_fails(
+            "StopInstances",
+            "OperationNotPermitted",
+            1,
+            "failed stopRefused",
+            4,
+            &["ForeignChangeSeen", "stopRefused"],
+        ),
         // Tagging fails before anything has changed.
-        c("CreateTags", "TagLimitExceeded", 1, "failed fenceNotWritten", 4, &["ForeignChangeSeen"]),
-        c("CreateTags", "TagPolicyViolation", 1, "failed fenceNotWritten", 4, &["ForeignChangeSeen"]),
+        Row::call_fails("CreateTags", "TagLimitExceeded", 1, "failed fenceNotWritten", 4, &["ForeignChangeSeen"]),
+        Row::call_fails("CreateTags", "TagPolicyViolation", 1, "failed fenceNotWritten", 4, &["ForeignChangeSeen"]),
         // The permission to change the type is revoked. The node can still start with its original type.
-        c("ModifyInstanceAttribute", "UnauthorizedOperation", u32::MAX, "failed UnauthorizedOperation", 4, &[]),
+        Row::call_fails(
+            "ModifyInstanceAttribute",
+            "UnauthorizedOperation",
+            u32::MAX,
+            "failed UnauthorizedOperation",
+            4,
+            &[],
+        ),
         // Without permission to start, no other type helps: the update alerts at once, and retries until it is allowed.
-        c("StartInstances", "UnauthorizedOperation", 4, "failed UnauthorizedOperation", 4, &["instanceWillNotStart"]),
+        Row::call_fails(
+            "StartInstances",
+            "UnauthorizedOperation",
+            4,
+            "failed UnauthorizedOperation",
+            4,
+            &["instanceWillNotStart"],
+        ),
         // EC2's error message tells the operator what to fix.
-        Row { exit: 7, ..every("OptInRequired", 600, "parked instanceWillNotStart", &[MARKETPLACE]) }
+        Row { exit: 7, ..every_start_fails("OptInRequired", 600, "parked instanceWillNotStart", &[MARKETPLACE]) }
             .then(Intervention::FixCause, "failed OptInRequired"),
-        every("PendingVerification", 1, "failed PendingVerification", &["instanceWillNotStart"]),
-        starts("ReservationCapacityExceeded", "failed ReservationCapacityExceeded", &[]),
-        starts("InsufficientHostCapacity", "failed InsufficientHostCapacity", &[]),
-        starts("InvalidParameterCombination", "failed InvalidParameterCombination", &[]),
-        falls("Client.VolumeLimitExceeded", 1, "failed Client.VolumeLimitExceeded", 4, &["NodeRolledBack"]),
-        falls("Client.InvalidSnapshot.NotFound", u32::MAX, "parked instanceWillNotStart", 7, &[])
+        every_start_fails("PendingVerification", 1, "failed PendingVerification", &["instanceWillNotStart"]),
+        target_fails("ReservationCapacityExceeded", "failed ReservationCapacityExceeded", &[]),
+        target_fails("InsufficientHostCapacity", "failed InsufficientHostCapacity", &[]),
+        target_fails("InvalidParameterCombination", "failed InvalidParameterCombination", &[]),
+        falls_back("Client.VolumeLimitExceeded", 1, "failed Client.VolumeLimitExceeded", 4, &["NodeRolledBack"]),
+        falls_back("Client.InvalidSnapshot.NotFound", u32::MAX, "parked instanceWillNotStart", 7, &[])
             .then(Intervention::FixCause, "failed Client.InvalidSnapshot.NotFound"),
     ])
     .await;
@@ -439,8 +500,9 @@ async fn permanent_errors_roll_back_or_alert() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_type_that_a_zone_lacks_is_not_tried_first_by_the_next_node_there() {
-    // There are three zones, and the first has two nodes.
-    for (times, failed, spare) in [(u32::MAX, 3 * 3, 4), (2, 2, 0)] {
+    // There are three zones, and the first has two nodes. The columns are how often the fault applies, the failed
+    // starts, and the nodes that get the fallback type.
+    for (times, expected_failures, expected_fallbacks) in [(u32::MAX, 3 * 3, 4), (2, 2, 0)] {
         let code = "InsufficientInstanceCapacity".to_owned();
         let faults = vec![Fault::StartFails { instance_type: TARGET.into(), code, times }];
         let rig = Rig::new(WorldConfig { faults, ..config() });
@@ -448,11 +510,12 @@ async fn a_type_that_a_zone_lacks_is_not_tried_first_by_the_next_node_there() {
 
         let stream = rig.run_to_end(serde_json::from_value(spec).unwrap(), Duration::from_secs(3600)).await;
         let shown = rendered(&rig, &stream);
-        let fails = stream.lines().matches("InstanceStartFailed").count();
-        let spares = rig.world.with(|w| (0..w.node_count()).filter(|n| w.instance_type(*n) == "m6i.2xlarge").count());
+        let failures = stream.lines().matches("InstanceStartFailed").count();
+        let fallbacks =
+            rig.world.with(|w| (0..w.node_count()).filter(|n| w.instance_type(*n) == "m6i.2xlarge").count());
         assert_eq!(verdict(stream.state()), "completed", "{shown}");
-        assert_eq!(fails, failed, "{shown}");
-        assert_eq!(spares, spare, "{shown}");
+        assert_eq!(failures, expected_failures, "{shown}");
+        assert_eq!(fallbacks, expected_fallbacks, "{shown}");
     }
 }
 
@@ -483,8 +546,8 @@ async fn a_terminated_instance_is_named_and_nothing_else_is_touched() {
 
     rig.world.with(|w| {
         let id = w.instance_of(n).clone();
-        let is = w.describe_instances(&[id]).unwrap().remove(0);
-        w.follow_instance(n, &Instance { state: InstanceState::Terminated, ..is });
+        let instance = w.describe_instances(&[id]).unwrap().remove(0);
+        w.follow_instance(n, &Instance { state: InstanceState::Terminated, ..instance });
     });
 
     let stream = rig.until_end(Duration::from_secs(3600)).await;
@@ -501,6 +564,8 @@ async fn a_terminated_instance_is_named_and_nothing_else_is_touched() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_member_unknown_to_ec2_can_be_excluded_but_counts_for_the_quorum() {
     let others = json!({ "nodes": ["esdb-1", "esdb-2", "esdb-4"] });
+
+    // The request's fields, whether the member is unresponsive, and each node's stops or the code of the rejection.
     let rows = [
         (json!({}), false, Err("noInstance")),
         (json!({ "nodes": ["10.0.1.3:2113"] }), false, Err("noInstance")),
@@ -508,23 +573,19 @@ async fn a_member_unknown_to_ec2_can_be_excluded_but_counts_for_the_quorum() {
         (others, false, Ok([1, 1, 0, 1])),
     ];
 
-    for (fields, silent, ends) in rows {
+    for (fields, is_unresponsive, expected) in rows {
         let rig = Rig::new(config());
         let truth = rig.watch_truth();
-
         rig.world.with(|w| {
             w.move_abroad(2);
-            if silent {
+            if is_unresponsive {
                 w.freeze(2);
             }
         });
-        let mut spec = serde_json::to_value(request(TARGET)).unwrap();
-        spec.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
 
-        let spec: UpdateRequested = serde_json::from_value(spec).unwrap();
-        let stream = rig.run_to_end(spec, Duration::from_secs(3600)).await;
+        let stream = rig.run_to_end(request_with(&fields), Duration::from_secs(3600)).await;
         let shown = rendered(&rig, &stream);
-        match ends {
+        match expected {
             Ok(stops) => {
                 assert_eq!(verdict(stream.state()), "completed", "{shown}");
                 assert_eq!(not_running(stream.state()), 0, "{shown}");
@@ -557,10 +618,12 @@ async fn a_stopped_node_is_restarted_while_another_zone_is_impaired() {
         rig.world.with(|w| w.impair_zone(zone, true));
         rig.until("CaughtUp", 1).await;
         tokio::time::sleep(Duration::from_secs(600)).await;
+
         let stream = rig.read().await;
         let shown = rendered(&rig, &stream);
         assert_eq!(rig.world.with(|w| w.instance_type(3).to_owned()), TARGET, "{shown}");
-        assert!(!shown.contains("instanceUnseen") && shown.contains("describingInstances"), "{shown}");
+        assert!(!shown.contains("instanceUnseen"), "{shown}");
+        assert!(shown.contains("describingInstances"), "{shown}");
         assert_eq!(truth.stops(), [0, 0, 0, 1], "{shown}");
 
         rig.world.with(|w| w.impair_zone(zone, false));
@@ -580,29 +643,27 @@ async fn an_external_start_is_reported_as_an_external_change() {
     for (fields, then) in [(json!({}), "completed"), (json!({ "nodes": ["esdb-4"] }), "completed")] {
         let rig = Rig::new(config());
         let truth = rig.watch_truth();
-        let mut spec = serde_json::to_value(request(TARGET)).unwrap();
-        spec.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
-        rig.append(serde_json::from_value::<UpdateRequested>(spec).unwrap().into(), 1).await;
+        rig.append(request_with(&fields).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
+
+        // Start the first instance that the update stops.
         while rig.world.with(|w| (0..w.node_count()).all(|n| w.instance_state(n) != InstanceState::Stopped)) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+        start_stopped_instance(&rig);
 
-        start(&rig);
         let stream = settled(&rig).await;
         let shown = rendered(&rig, &stream);
         assert_eq!(verdict(stream.state()), "paused", "{shown}");
-        assert!(
-            shown.contains("instanceStarted: the instance was started outside this update")
-                && !shown.contains("storeLost"),
-            "{shown}"
-        );
+        assert!(shown.contains("instanceStarted: the instance was started outside this update"), "{shown}");
+        assert!(!shown.contains("storeLost"), "{shown}");
 
         act(&rig, &Intervention::Resume).await;
         let stream = settled(&rig).await;
         assert_eq!(verdict(stream.state()), then, "{}", rendered(&rig, &stream));
-        let types = rig.world.with(|w| stream.state().order.len() == w.node_count() || w.instance_type(3) == TARGET);
-        assert!(types, "the type is changed after the resume");
+        let is_changed =
+            rig.world.with(|w| stream.state().order.len() == w.node_count() || w.instance_type(3) == TARGET);
+        assert!(is_changed, "the type is changed after the resume");
 
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
@@ -613,6 +674,7 @@ async fn an_external_start_is_reported_as_an_external_change() {
 /// EC2 can return an instance to `stopped` between two polls, so that only its state reason shows why.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_start_that_is_never_seen_pending_quotes_the_state_reason() {
+    // Returns the number of failed starts, and the texts of the delay and of the alert.
     let texts = async |reason: &str| {
         let faults = vec![Fault::FallsBackToStopped { node: None, reason: reason.into(), times: u32::MAX }];
         let rig = Rig::new(WorldConfig { faults, ec2_start: Duration::ZERO, ..world(31) });
@@ -621,8 +683,10 @@ async fn a_start_that_is_never_seen_pending_quotes_the_state_reason() {
 
         let stream = rig.read_after("UpdateParked").await;
         let state = stream.state();
+
         let failures = &state.in_hand.as_ref().unwrap().failed_starts;
-        assert!(failures.iter().all(|failed| failed.code == "startDidNotHappen" && failed.again), "{failures:?}");
+        assert!(failures.iter().all(|failed| failed.code == "startDidNotHappen"), "{failures:?}");
+        assert!(failures.iter().all(|failed| failed.again), "{failures:?}");
 
         let lines = stream.lines();
         let delay = lines.lines().find(|line| line.contains("StepDelayed") && line.contains("startFailed")).unwrap();
@@ -633,12 +697,15 @@ async fn a_start_that_is_never_seen_pending_quotes_the_state_reason() {
     let (starts, with_cause) = texts("Client.InternalError").await;
     for text in with_cause {
         assert!(text.contains("KMS key of the instance's volumes (Client.InternalError)"), "{text}");
-        assert!(text.contains("allow the worker's role") && !text.contains("modify-instance-attribute"), "{text}");
+        assert!(text.contains("allow the worker's role"), "{text}");
+        assert!(!text.contains("modify-instance-attribute"), "{text}");
     }
 
+    // This reason is left from the update's own stop, so it explains nothing.
     let (starts_after_a_stop, [delay, alert]) = texts("Client.UserInitiatedShutdown").await;
     assert!(!delay.contains("UserInitiatedShutdown"), "{delay}");
-    assert!(!alert.contains("UserInitiatedShutdown") && alert.contains("modify-instance-attribute"), "{alert}");
+    assert!(!alert.contains("UserInitiatedShutdown"), "{alert}");
+    assert!(alert.contains("modify-instance-attribute"), "{alert}");
     assert_eq!(starts, starts_after_a_stop);
 }
 

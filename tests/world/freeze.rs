@@ -34,13 +34,13 @@ async fn freeze_until(rig: &Rig, until: &str) -> Result<Exit, String> {
     freeze(args, &config(), &*rig.log, &*rig.clock).await.map_err(|e| e.to_string())
 }
 
-/// Returns the number of selected nodes, and the details of the delays that a freeze caused.
-fn freeze_delays(stream: &Snapshot) -> (usize, Vec<String>) {
+/// The details of the delays that a freeze caused.
+fn freeze_delays(stream: &Snapshot) -> Vec<String> {
     let delays = stream.events().filter_map(|event| match event {
         Event::StepDelayed(delayed) if delayed.reason == "frozen" => Some(delayed.detail.clone()),
         _ => None,
     });
-    (stream.count("NodeSelected"), delays.collect())
+    delays.collect()
 }
 
 /// The times in this test assume that the simulated clock starts at midnight on 1 January 2026.
@@ -49,6 +49,7 @@ fn freeze_delays(stream: &Snapshot) -> (usize, Vec<String>) {
 async fn an_update_waits_for_the_freeze_to_end_and_continues_automatically() {
     let rig = Rig::new(quick_world(51));
     assert!(freeze_until(&rig, "2025-12-31T00:00:00Z").await.unwrap_err().contains("is in the past"));
+
     freeze_until(&rig, "2026-01-01T02:00:00Z").await.unwrap();
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
@@ -58,13 +59,13 @@ async fn an_update_waits_for_the_freeze_to_end_and_continues_automatically() {
     freeze_until(&rig, "2026-01-01T03:00:00Z").await.unwrap();
     tokio::time::sleep(Duration::from_secs(2 * 3600 + 1800)).await;
 
-    let (selected, delays) = freeze_delays(&rig.read().await);
-    assert_eq!(selected, 0, "{delays:?}");
+    let waiting = rig.read().await;
+    let delays = freeze_delays(&waiting);
+    assert_eq!(waiting.count("NodeSelected"), 0, "{delays:?}");
     assert_eq!(delays.len(), 2, "{delays:?}");
-    assert!(
-        ["ann", "prod", "until Thu 1 Jan 03:00 (UTC)", "sales"].iter().all(|part| delays[1].contains(part)),
-        "{delays:?}"
-    );
+    for part in ["ann", "prod", "until Thu 1 Jan 03:00 (UTC)", "sales"] {
+        assert!(delays[1].contains(part), "{delays:?}");
+    }
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert!(stream.state().parked.is_none(), "{stream}");
@@ -83,13 +84,13 @@ async fn a_freeze_lets_the_current_node_finish_and_does_not_block_a_rollback() {
     freeze_until(&rig, "2026-01-02T00:00:00Z").await.unwrap();
     rig.until("StepDelayed", 1).await;
     let stream = rig.read().await;
-    assert_eq!(freeze_delays(&stream).0, 1, "{stream}");
+    assert_eq!(stream.count("NodeSelected"), 1, "{stream}");
     assert_eq!(stream.count("NodeUpdated"), 1, "{stream}");
 
     rig.append(RollbackRequested::default().into(), 2).await;
     let stream = rig.until_end(Duration::from_secs(3600)).await;
     stream.expect_cancelled();
-    assert!(rig.world.with(|w| w.instance_type(3).to_owned()) == "m6i.large", "{stream}");
+    assert_eq!(rig.world.with(|w| w.instance_type(3).to_owned()), "m6i.large", "{stream}");
 
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
@@ -106,11 +107,12 @@ async fn an_unreadable_freeze_lasts_until_it_is_thawed() {
         data: json!({ "until": "Monday" }),
         metadata: Value::Null,
     };
-
     rig.log.append(&freeze_stream(&prod), Expected::NoStream, vec![typed]).await.unwrap();
+
     let now = rig.clock.wall();
     let held = frozen(&*rig.log, &prod, now).await.unwrap().unwrap();
     assert!(held.told(&prod, now).contains("cannot decode the last event"), "{}", held.told(&prod, now));
+
     let args = ThawArgs { cluster: Some("PROD".into()), asked: ann("typed by hand") };
     thaw(args, &config(), &*rig.log, &*rig.clock).await.unwrap();
     assert_eq!(frozen(&*rig.log, &prod, now).await.unwrap(), None);
@@ -126,7 +128,9 @@ impl Tap for Unreadable {
     async fn before(&self, _: Kind, _: &str) -> usize {
         0
     }
+
     async fn after(&self, _: usize) {}
+
     fn denies(&self, kind: Kind, stream: &str) -> bool {
         kind == Kind::Read && stream.starts_with(self.0)
     }
@@ -140,6 +144,7 @@ async fn refusal(rig: &Rig, config: &Config) -> Option<String> {
     let until = "2026-02-01T00:00:00Z".parse().unwrap();
     let result = freeze(FreezeArgs { cluster: Some("prod".into()), until, asked: ann("x") }, config, log, clock).await;
     assert_eq!(frozen(log, &"prod".into(), clock.wall()).await.unwrap().is_some(), result.is_ok());
+
     thaw(ThawArgs { cluster: Some("prod".into()), asked: ann("x") }, config, log, clock).await.unwrap();
     result.err().map(|failure| failure.to_string())
 }
@@ -149,9 +154,11 @@ async fn a_freeze_is_refused_only_if_nothing_knows_the_cluster() {
     let staging = parse("x.toml".as_ref(), "[clusters.staging]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap();
     let rig = Rig::new(quick_world(54));
     let refused = refusal(&rig, &staging).await.expect("a refusal");
-    assert!(refused.contains("staging") && refused.contains("--config"), "{refused}");
+    assert!(refused.contains("staging"), "{refused}");
+    assert!(refused.contains("--config"), "{refused}");
     assert_eq!(refusal(&rig, &Config::default()).await, None, "no cluster is configured");
 
+    // A stream that cannot be read might know the cluster.
     for prefix in ["$all", "updatedCluster-"] {
         assert_eq!(refusal(&tapped(&rig, Arc::new(Unreadable(prefix))), &staging).await, None, "{prefix}");
     }

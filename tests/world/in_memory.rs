@@ -26,7 +26,14 @@ async fn no_node_is_stopped_without_a_waiver_and_only_one_voter_with_it() {
             Some(End::Failed(end)) => &end.code,
             _ => panic!("{stream}"),
         };
-        let expected = if is_waived { (DATA_LOST, 1) } else { ("inMemoryDatabase", 0) };
-        assert_eq!((code.as_str(), truth.stops().iter().sum::<u32>()), expected, "{stream}");
+
+        let stops: u32 = truth.stops().iter().sum();
+        if is_waived {
+            assert_eq!(code, DATA_LOST, "{stream}");
+            assert_eq!(stops, 1, "{stream}");
+        } else {
+            assert_eq!(code, "inMemoryDatabase", "{stream}");
+            assert_eq!(stops, 0, "{stream}");
+        }
     }
 }

@@ -53,7 +53,7 @@ const AT_ONCE: Duration = Duration::from_secs(10);
 /// The prefix of the checkpoint streams.
 const CHECKPOINT_PREFIX: &str = "updateWorkerNotified-";
 
-fn with(seed: u64, fault: Fault) -> Rig {
+fn rig_with_fault(seed: u64, fault: Fault) -> Rig {
     let mut config = quick_world(seed);
     config.faults.push(fault);
     Rig::new(config)
@@ -61,7 +61,7 @@ fn with(seed: u64, fault: Fault) -> Rig {
 
 /// The AWS credentials expire for a while: a node stays down, an alert is sent, and the update continues automatically.
 fn expired_credentials(seed: u64) -> Rig {
-    with(seed, Fault::CredentialsExpire { for_: Duration::from_secs(300) })
+    rig_with_fault(seed, Fault::CredentialsExpire { for_: Duration::from_secs(300) })
 }
 
 /// The messages that a receiver got, each with its sender.
@@ -73,8 +73,14 @@ impl Mailbox {
         self.0.lock().unwrap().iter().map(|(_, message)| message.clone()).collect()
     }
 
+    /// The kind of each message, such as `started`.
     fn moments(&self) -> Vec<&'static str> {
         self.messages().iter().map(|message| message.moment).collect()
+    }
+
+    /// The code of each message that has one.
+    fn codes(&self) -> Vec<String> {
+        self.messages().into_iter().filter_map(|message| message.code).collect()
     }
 
     fn senders(&self) -> BTreeSet<String> {
@@ -83,11 +89,12 @@ impl Mailbox {
 
     /// The kinds of the distinct messages, and the number of duplicates. Takeover notifications are ignored.
     fn sent(&self) -> (Vec<&'static str>, usize) {
-        let mut seen = BTreeSet::new();
         let mut messages = self.messages();
         messages.retain(|message| !message.subject.contains(" took over "));
-        let first: Vec<&Message> = messages.iter().filter(|message| seen.insert(message.id)).collect();
-        (first.iter().map(|message| message.moment).collect(), messages.len() - first.len())
+
+        let mut ids = BTreeSet::new();
+        let distinct: Vec<&Message> = messages.iter().filter(|message| ids.insert(message.id)).collect();
+        (distinct.iter().map(|message| message.moment).collect(), messages.len() - distinct.len())
     }
 
     /// The incidents that an incident management tool would still have open.
@@ -100,14 +107,16 @@ impl Mailbox {
         open
     }
 
+    /// Every message, for the output of a failed assertion.
     fn shown(&self) -> String {
         let messages = self.0.lock().unwrap();
-        let shown = |(from, m): &(WorkerName, Message)| {
-            format!("--- {} {} by {from}\n{}\n{}\n", m.at, m.moment, m.subject, m.text)
+        let show = |(from, message): &(WorkerName, Message)| {
+            format!("--- {} {} by {from}\n{}\n{}\n", message.at, message.moment, message.subject, message.text)
         };
-        messages.iter().map(shown).collect()
+        messages.iter().map(show).collect()
     }
 
+    /// Returns the first message of this kind, and waits for it if necessary.
     async fn until(&self, moment: &str) -> Message {
         for _ in 0..LIMIT.as_secs() {
             if let Some(found) = self.messages().into_iter().find(|message| message.moment == moment) {
@@ -124,6 +133,13 @@ struct Accepts {
     mailbox: Mailbox,
     from: WorkerName,
     crash: Arc<CrashPoint>,
+}
+
+impl Accepts {
+    /// A receiver without a crash point.
+    fn new(mailbox: &Mailbox, from: &WorkerName) -> Self {
+        Self { mailbox: mailbox.clone(), from: from.clone(), crash: CrashPoint::new(None) }
+    }
 }
 
 #[async_trait]
@@ -147,16 +163,17 @@ impl Receiver for Hangs {
 
 /// A receiver that fails a number of times before it accepts messages.
 struct FailsAtFirst {
-    times: AtomicUsize,
+    failures_left: AtomicUsize,
     mailbox: Mailbox,
 }
 
 #[async_trait]
 impl Receiver for FailsAtFirst {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
-        if self.times.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
+        if self.failures_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
             return Err(NotTaken::Later { found: "503".into(), after: None });
         }
+
         self.mailbox.0.lock().unwrap().push((WorkerName::from("any"), message.clone()));
         Ok("ok".to_owned())
     }
@@ -171,6 +188,7 @@ impl Receiver for RejectsAlerts {
         if message.moment != "needsPerson" {
             return Ok("ok".to_owned());
         }
+
         self.0.lock().unwrap().push(Instant::now());
         Err(NotTaken::Later { found: "403".into(), after: None })
     }
@@ -209,6 +227,7 @@ impl Tap for CrashPoint {
     async fn after(&self, _number: usize) {}
 }
 
+/// A channel that gets every kind of message about every cluster.
 fn addressee(name: &str, receiver: Arc<dyn Receiver>) -> Addressee {
     Addressee { name: name.to_owned(), clusters: BTreeSet::new(), on: Occasion::ALL.into(), receiver }
 }
@@ -232,15 +251,18 @@ fn notifier(rig: &Rig, writer: &Writer, addressees: Vec<Addressee>) -> Notifier 
 }
 
 impl Process {
+    /// `number` selects the worker's incarnation, so each process of a test needs its own.
     fn start(rig: &Rig, name: &str, number: u128, addressees: impl FnOnce(&WorkerName) -> Vec<Addressee>) -> Self {
         let mut worker = rig.worker(number);
         worker.writer.worker = WorkerName::from(name);
         let (stop, stopped) = watch::channel(Stop::No);
         let (end, ending) = watch::channel(false);
+
         let mut parts = JoinSet::new();
         let notifying = parts.spawn(
             notifier(rig, &worker.writer, addressees(&worker.writer.worker)).run_with(worker.clusters.clone(), ending),
         );
+
         let access = Arc::new(Access(GroupAccess::Suspend));
         parts.spawn(async move {
             let exit = worker.run_with(access, StartPoint::CheckpointOrBeginning, stopped).await;
@@ -269,6 +291,7 @@ fn with_crash_point(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox, cras
     })
 }
 
+/// Starts a process that does not crash, and whose only channel delivers to `mailbox`.
 fn healthy(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox) -> Process {
     with_crash_point(rig, name, number, mailbox, &CrashPoint::new(None))
 }
@@ -277,31 +300,34 @@ fn healthy(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox) -> Process {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_alert_names_the_node_the_time_the_cause_and_the_remedy() {
     let for_ = Duration::from_secs(600);
-    let rig = with(31, Fault::EveryStartFails { code: "InsufficientInstanceCapacity".to_owned(), for_ });
+    let rig = rig_with_fault(31, Fault::EveryStartFails { code: "InsufficientInstanceCapacity".to_owned(), for_ });
     let mailbox = Mailbox::default();
     let _worker = healthy(&rig, "w1", 0, &mailbox);
+
     rig.append(request("m6i.xlarge").into(), 1).await;
     let alert = mailbox.until("needsPerson").await;
-
     let stream = rig.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
+
+    // Many starts fail, but they cause only one alert.
     let count = |event_type| stream.outline().matches(event_type).count();
-    assert!(count("InstanceStartFailed") > 4 && count("UpdateParked") == 1, "{stream}");
+    assert!(count("InstanceStartFailed") > 4, "{stream}");
+    assert_eq!(count("UpdateParked"), 1, "{stream}");
     assert_eq!(mailbox.moments(), ["started", "needsPerson", "ended"], "{stream}");
 
     let incidents: Vec<_> = mailbox.messages().iter().map(|message| message.incident).collect();
     assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
     assert_eq!(incidents, [None, Some(Incident::Trigger), Some(Incident::Resolve)]);
 
-    let down = &alert.down[0];
     assert_eq!(alert.down.len(), 1);
+    let down = &alert.down[0];
     assert_eq!(alert.code.as_deref(), Some("instanceWillNotStart"));
     assert_eq!(alert.subject, format!("prod: {} is DOWN; the resize to m6i.xlarge needs attention", down.node));
 
     let instance = down.instance.as_ref().unwrap();
     let since = down.since.unwrap();
-    let sent = [
+    let expected_parts = [
         format!("{} ({instance}) has been down for ", down.node),
         format!("since {}", since.strftime("%Y-%m-%d %H:%M:%S UTC")),
         "Cause: instanceWillNotStart: ".to_owned(),
@@ -309,8 +335,7 @@ async fn an_alert_names_the_node_the_time_the_cause_and_the_remedy() {
         "Next: ".to_owned(),
         "requested by test".to_owned(),
     ];
-
-    for part in &sent {
+    for part in &expected_parts {
         assert!(alert.text.contains(part), "{part}\n{}", alert.text);
     }
     assert_eq!(alert.text.lines().last(), Some(alert.command.as_str()));
@@ -345,22 +370,26 @@ async fn a_failing_after_node_hook_sends_an_alert_that_names_the_operation_and_r
     let run = json!({ "command": "upgrade", "arguments": { "version": "24.10.14" } });
     let data = json!({ "cluster": "prod", "strategy": "Command", "run": run });
     let request = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+
     let worker = rig.worker(0);
     let mailbox = Mailbox::default();
-    let accepts =
-        Accepts { mailbox: mailbox.clone(), from: worker.writer.worker.clone(), crash: CrashPoint::new(None) };
+    let accepts = Accepts::new(&mailbox, &worker.writer.worker);
     let (_stop, stopped) = watch::channel(Stop::No);
     let (_end, ending) = watch::channel(false);
     tokio::spawn(notifier(&rig, &worker.writer, vec![addressee("a", Arc::new(accepts))]).run(ending));
     tokio::spawn(worker.run_with(Arc::new(UndrainFails), StartPoint::CheckpointOrBeginning, stopped));
     tokio::time::sleep(AT_ONCE).await;
-    rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
 
+    rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
     let alert = mailbox.until("needsPerson").await;
     let shown = mailbox.shown();
-    assert!(alert.text.contains("Or: to skip after_node") && !alert.command.contains("retry"), "{shown}");
-    assert!(alert.subject.contains("command `upgrade") && !alert.subject.contains("restart"), "{shown}");
-    assert!(["undrain", "esdb-4", "exit code 3"].iter().all(|part| alert.text.contains(part)), "{shown}");
+    assert!(alert.text.contains("Or: to skip after_node"), "{shown}");
+    assert!(!alert.command.contains("retry"), "{shown}");
+    assert!(alert.subject.contains("command `upgrade"), "{shown}");
+    assert!(!alert.subject.contains("restart"), "{shown}");
+    for part in ["undrain", "esdb-4", "exit code 3"] {
+        assert!(alert.text.contains(part), "{part}\n{shown}");
+    }
 
     // Retries of the hook send no further alerts.
     tokio::time::sleep(2 * QUIET).await;
@@ -369,18 +398,20 @@ async fn a_failing_after_node_hook_sends_an_alert_that_names_the_operation_and_r
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn data_loss_is_sent_to_a_channel_that_only_gets_alerts() {
-    let rig = with(43, Fault::ComesBackEmpty { node: 0 });
+    let rig = rig_with_fault(43, Fault::ComesBackEmpty { node: 0 });
     let mailbox = Mailbox::default();
     let _worker = Process::start(&rig, "w1", 0, |from| {
-        let receiver = Accepts { mailbox: mailbox.clone(), from: from.clone(), crash: CrashPoint::new(None) };
+        let receiver = Accepts::new(&mailbox, from);
         vec![Addressee { on: [Occasion::NeedsPerson].into(), ..addressee("phone", Arc::new(receiver)) }]
     });
 
     rig.append(request("m6i.xlarge").into(), 1).await;
     rig.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
+
     let last = mailbox.messages().pop().expect("an alert was sent");
-    assert_eq!((last.code.as_deref(), last.incident), (Some("dataLost"), Some(Incident::Trigger)), "{}", last.text);
+    assert_eq!(last.code.as_deref(), Some("dataLost"), "{}", last.text);
+    assert_eq!(last.incident, Some(Incident::Trigger), "{}", last.text);
     assert_eq!(last.subject, "prod: esdb-1 LOST ITS DATA: the resize to m6i.xlarge has ended (failed)");
     assert_eq!(mailbox.open_incidents(), last.opens.into_iter().collect::<Vec<_>>(), "the incident stays open");
 }
@@ -392,18 +423,25 @@ async fn a_node_that_goes_down_after_its_update_is_not_dated_by_its_planned_stop
     let _worker = healthy(&rig, "w1", 0, &mailbox);
     rig.append(UpdateRequested { dwell_seconds: Some(600.0), ..request("m6i.xlarge") }.into(), 1).await;
     rig.until("NodeUpdated", 1).await;
+
+    // The replica has been updated. Something else stops it again during the delay before the next node.
     let stopped = rig.clock.wall();
     rig.fleet.stop(&rig.world.with(|w| w.instance_of(3).clone())).await.unwrap();
     tokio::time::sleep(QUIET).await;
     rig.append(CancelRequested::default().into(), 2).await;
+
     let down = mailbox.until("ended").await.down;
-    assert!(down.len() == 1 && down[0].node.as_str() == "esdb-4" && down[0].since >= Some(stopped), "{down:?}");
+    assert_eq!(down.len(), 1, "{down:?}");
+    assert_eq!(down[0].node.as_str(), "esdb-4", "{down:?}");
+    assert!(down[0].since >= Some(stopped), "{down:?}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
     type Change = fn(&mut World);
+
+    // What happens after the cancellation, and the codes of the warnings and alerts that it causes.
     let rows: [(Change, &[&str]); 3] = [
         (|_| {}, &[]),
         (|w| _ = w.facts_mut().denied.insert("ResumeProcesses".into()), &["groupNotResumed"]),
@@ -413,29 +451,31 @@ async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
     for (change, expected) in rows {
         let rig = Rig::new(quick_world(44));
         rig.world.with(|w| _ = w.add_to_group("db", 0..4));
+
         let worker = rig.worker(0);
         let mailbox = Mailbox::default();
-        let accepts =
-            Accepts { mailbox: mailbox.clone(), from: worker.writer.worker.clone(), crash: CrashPoint::new(None) };
+        let accepts = Accepts::new(&mailbox, &worker.writer.worker);
         let (_stop, stopped) = watch::channel(Stop::No);
         let (_end, ending) = watch::channel(false);
         tokio::spawn(notifier(&rig, &worker.writer, vec![addressee("a", Arc::new(accepts))]).run(ending));
         let access = Arc::new(Access(GroupAccess::Suspend));
         tokio::spawn(worker.run_with(access, StartPoint::CheckpointOrBeginning, stopped));
-        rig.append(request("m6i.xlarge").into(), 1).await;
 
+        rig.append(request("m6i.xlarge").into(), 1).await;
         rig.until("InstanceStopped", 1).await;
         rig.append(CancelRequested::default().into(), 2).await;
         rig.world.with(change);
 
         let ended = mailbox.until("ended").await;
         let warnings: Vec<&str> = ended.warnings.iter().map(|warning| warning.code).collect();
-        let alerts: Vec<String> = mailbox.messages().into_iter().filter_map(|message| message.code).collect();
-        let mut alerts: Vec<&str> = alerts.iter().map(String::as_str).collect();
+        assert_eq!(warnings, expected, "{}", mailbox.shown());
+
+        let mut alerts = mailbox.codes();
         alerts.dedup();
-        let open = mailbox.open_incidents().len();
-        let expected_open = expected.len().min(1);
-        assert_eq!((&*warnings, &*alerts, open), (expected, expected, expected_open), "{}", mailbox.shown());
+        assert_eq!(alerts, expected, "{}", mailbox.shown());
+
+        let expected_open = if expected.is_empty() { 0 } else { 1 };
+        assert_eq!(mailbox.open_incidents().len(), expected_open, "{}", mailbox.shown());
 
         let suggests_retry = |message: &Message| message.command.contains("retry");
         assert!(!mailbox.messages().iter().any(suggests_retry), "a cancelled update refuses it: {}", mailbox.shown());
@@ -451,37 +491,37 @@ async fn an_aws_scheduled_event_is_sent_once_and_opens_no_incident() {
     first.writer.worker = "w1".into();
     second.writer.worker = "w2".into();
     for worker in [&first, &second] {
-        let receiver =
-            Accepts { mailbox: mailbox.clone(), from: worker.writer.worker.clone(), crash: CrashPoint::new(None) };
+        let receiver = Accepts::new(&mailbox, &worker.writer.worker);
         tokio::spawn(look_out_for_aws(worker.clone(), vec![addressee("a", Arc::new(receiver))]));
     }
 
     tokio::time::sleep(QUIET).await;
     assert_eq!(mailbox.messages().len(), 0, "{}", mailbox.shown());
 
-    let retired = |w: &mut World| {
+    // Both workers poll for an hour after AWS has scheduled a retirement.
+    let schedule_retirement = |w: &mut World| {
         let not_before = Some("2026-01-15T02:00:00Z".parse().unwrap());
         let code = "instance-retirement".to_owned();
         let description = "degraded hardware".to_owned();
         w.facts_mut().instances[1].events = vec![ScheduledEvent { code, description, not_before }];
     };
-
-    rig.world.with(retired);
+    rig.world.with(schedule_retirement);
     tokio::time::sleep(Duration::from_secs(3600)).await;
+
     let sent = mailbox.messages();
     assert_eq!(sent.len(), 1);
     assert_eq!(sent[0].incident, None);
     assert_eq!(sent[0].code.as_deref(), Some("scheduledEvent"));
-    assert!(sent[0].subject.contains("retire") && sent[0].subject.contains("esdb-2"), "{}", mailbox.shown());
+    assert!(sent[0].subject.contains("retire"), "{}", mailbox.shown());
+    assert!(sent[0].subject.contains("esdb-2"), "{}", mailbox.shown());
     assert_eq!(sent[0].command, "esdb-rollout start --cluster prod --strategy Ec2InstanceRestart --nodes esdb-2");
 
     let known = events_of_aws(&*rig.log, &"prod".into(), rig.clock.wall()).await.unwrap();
     assert_eq!(known.iter().map(|event| event.node.as_str()).collect::<Vec<_>>(), ["esdb-2"]);
 
     // Running that command moves the node, which clears the event.
-    let moves = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-2"] });
-
-    rig.run_to_end(serde_json::from_value(moves).unwrap(), LIMIT).await.assert_completed();
+    let restart = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-2"] });
+    rig.run_to_end(serde_json::from_value(restart).unwrap(), LIMIT).await.assert_completed();
     tokio::time::sleep(Duration::from_secs(3600)).await;
     assert_eq!(events_of_aws(&*rig.log, &"prod".into(), rig.clock.wall()).await, Ok(vec![]));
     assert_eq!(mailbox.messages().len(), 1, "{}", mailbox.shown());
@@ -497,45 +537,56 @@ async fn a_due_reboot_event_stays_visible_until_the_advised_reboot_clears_it() {
     let event = ScheduledEvent { code: "system-reboot".into(), description: String::new(), not_before };
     rig.world.with(|w| w.facts_mut().instances[1].events = vec![event]);
 
-    let current = async || {
+    let poll_events = async || {
         tokio::time::sleep(Duration::from_secs(60)).await;
         look_for_events_of_aws(&worker, &cluster).await.unwrap();
         events_of_aws(&*rig.log, &cluster, rig.clock.wall()).await.unwrap()
     };
-    let [due] = &current().await[..] else { panic!("the event is not listed") };
+    let [due] = &poll_events().await[..] else { panic!("the event is not listed") };
     assert!(due.what(rig.clock.wall()).contains("at any moment"), "{due:?}");
     assert_eq!(due.command(&cluster), "esdb-rollout start --cluster prod --strategy Ec2InstanceReboot --nodes esdb-2");
 
     rig.fleet.reboot(&due.instance).await.unwrap();
-    assert_eq!(current().await, []);
+    assert_eq!(poll_events().await, []);
 }
 
-/// The messages that arrive if a worker crashes at point `at` and another process continues. Returns `None` if the
+/// When the process that continues after a crash is started.
+#[derive(Clone, Copy)]
+enum Started {
+    BeforeTheCrash,
+    AfterTheCrash,
+}
+
+/// The messages that arrive if a worker crashes at point `at` and the worker `next` continues. Returns `None` if the
 /// update has fewer points.
-async fn crash_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
+async fn crash_at(at: usize, next: &str, started: Started) -> Option<Mailbox> {
     let rig = expired_credentials(32);
     let mailbox = Mailbox::default();
     let crash = CrashPoint::new(Some(at));
     let dying = with_crash_point(&rig, "w1", 0, &mailbox, &crash);
+
     // The delay keeps the update running for long enough to report its recovery.
     rig.append(UpdateRequested { dwell_seconds: Some(10.0), ..request("m6i.xlarge") }.into(), 1).await;
 
     // Let the first worker acquire the lease.
     rig.until("WorkerAssigned", 1).await;
-    let beside = is_there.then(|| healthy(&rig, next, 1, &mailbox));
+    let standby = match started {
+        Started::BeforeTheCrash => Some(healthy(&rig, next, 1, &mailbox)),
+        Started::AfterTheCrash => None,
+    };
 
-    let whole = async {
+    let ends_without_a_crash = async {
         mailbox.until("ended").await;
         tokio::time::sleep(AT_ONCE).await;
     };
-
     tokio::select! {
         () = crash.crashed.notified() => {}
-        () = whole => return None,
+        () = ends_without_a_crash => return None,
     }
+
     dying.kill().await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let _next = beside.unwrap_or_else(|| healthy(&rig, next, 1, &mailbox));
+    let _next = standby.unwrap_or_else(|| healthy(&rig, next, 1, &mailbox));
     rig.until_end(LIMIT).await;
 
     // A duplicate of the last message is sent once the first worker's lease has expired.
@@ -545,16 +596,17 @@ async fn crash_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
 }
 
 /// Crashes a worker at each point in turn. Returns the number of points and of duplicates.
-async fn crash_at_each_point(next: &str, is_there: bool) -> (usize, usize) {
+async fn crash_at_each_point(next: &str, started: Started) -> (usize, usize) {
     let mut at = 0;
     let mut repeated = 0;
-    while let Some(mailbox) = crash_at(at, next, is_there).await {
+    while let Some(mailbox) = crash_at(at, next, started).await {
         let (sent, repeats) = mailbox.sent();
-        let which = format!("crashed at point {at}, {next} continues\n{}", mailbox.shown());
+        let context = format!("crashed at point {at}, {next} continues\n{}", mailbox.shown());
         for moment in Occasion::ALL.map(Occasion::name) {
-            assert!(sent.contains(&moment), "{moment} was never sent: {which}");
+            assert!(sent.contains(&moment), "{moment} was never sent: {context}");
         }
-        assert!(repeats <= 1, "{repeats} repeats: {which}");
+        assert!(repeats <= 1, "{repeats} repeats: {context}");
+
         repeated += repeats;
         at += 1;
     }
@@ -564,7 +616,8 @@ async fn crash_at_each_point(next: &str, is_there: bool) -> (usize, usize) {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_crash_during_delivery_loses_nothing_and_causes_at_most_one_duplicate() {
-    let (points, repeats) = crash_at_each_point("w1", false).await;
+    let (points, repeats) = crash_at_each_point("w1", Started::AfterTheCrash).await;
+
     // One point is the initial checkpoint. Each of the four messages adds a claim, a delivery and a confirmation. A
     // crash before the confirmation causes a duplicate.
     assert_eq!(points, 13);
@@ -575,8 +628,9 @@ async fn a_crash_during_delivery_loses_nothing_and_causes_at_most_one_duplicate(
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn another_worker_continues_after_a_crash_during_delivery() {
     // The lease moves to the second worker while EC2 rejects all calls, so the first does not send every message.
-    let (points, repeats) = crash_at_each_point("w2", true).await;
-    assert!(points >= 4 && repeats >= 1, "{points} points, {repeats} repeats");
+    let (points, repeats) = crash_at_each_point("w2", Started::BeforeTheCrash).await;
+    assert!(points >= 4, "{points} points");
+    assert!(repeats >= 1, "{repeats} repeats at {points} points");
 }
 
 /// A planned update can wait days for its maintenance window.
@@ -591,10 +645,11 @@ async fn started_is_sent_when_the_first_node_is_selected() {
 
     let sent = mailbox.until("started").await;
     let stream = rig.read().await;
-    let taken = stream.times_of("NodeSelected")[0];
+    let selected = stream.times_of("NodeSelected")[0];
     let opens: jiff::Timestamp = "2026-01-01T00:10:00Z".parse().unwrap();
-    assert!(taken >= opens, "{stream}");
-    assert!(sent.at >= taken && sent.at.duration_since(taken).unsigned_abs() < AT_ONCE, "{taken}\n{}", mailbox.shown());
+    assert!(selected >= opens, "{stream}");
+    assert!(sent.at >= selected, "{selected}\n{}", mailbox.shown());
+    assert!(sent.at.duration_since(selected).unsigned_abs() < AT_ONCE, "{selected}\n{}", mailbox.shown());
     assert_eq!(mailbox.moments(), ["started"]);
 }
 
@@ -605,10 +660,11 @@ async fn only_the_lease_holder_sends() {
     let _workers: Vec<Process> =
         ["w1", "w2", "w3"].iter().zip(0..).map(|(name, number)| healthy(&rig, name, number, &mailbox)).collect();
     tokio::time::sleep(Duration::from_secs(30)).await;
-    rig.append(request("m6i.xlarge").into(), 1).await;
 
+    rig.append(request("m6i.xlarge").into(), 1).await;
     rig.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
+
     assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn", "ended"], "{}", mailbox.shown());
     for (from, message) in mailbox.0.lock().unwrap().iter() {
         assert_eq!(message.worker.as_ref(), Some(from), "{}", message.text);
@@ -617,49 +673,58 @@ async fn only_the_lease_holder_sends() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failing_channel_blocks_neither_other_channels_nor_the_update() {
-    let quick = expired_credentials(34);
-    let slow = expired_credentials(34);
-    let undisturbed = quick.run_to_end(request("m6i.xlarge"), LIMIT).await;
+    let undisturbed = expired_credentials(34);
+    let rig = expired_credentials(34);
+    let undisturbed_stream = undisturbed.run_to_end(request("m6i.xlarge"), LIMIT).await;
+
     let mailbox = Mailbox::default();
     let late = Mailbox::default();
-
-    let _worker = Process::start(&slow, "w1", 0, |from| {
-        let accepts = Accepts { mailbox: mailbox.clone(), from: from.clone(), crash: CrashPoint::new(None) };
-        let refuses = FailsAtFirst { times: AtomicUsize::new(4), mailbox: late.clone() };
+    let _worker = Process::start(&rig, "w1", 0, |from| {
+        let accepts = Accepts::new(&mailbox, from);
+        let refuses = FailsAtFirst { failures_left: AtomicUsize::new(4), mailbox: late.clone() };
         vec![
             addressee("hangs", Arc::new(Hangs)),
             addressee("refuses", Arc::new(refuses)),
             addressee("takes", Arc::new(accepts)),
         ]
     });
-    slow.append(request("m6i.xlarge").into(), 1).await;
 
-    let slow_stream = slow.until_end(LIMIT).await;
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let stream = rig.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
+
+    // The other channels get every message, without duplicates.
     assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn", "ended"], "{}", mailbox.shown());
     assert_eq!(late.sent(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", late.shown());
 
+    // The update has the same events, and takes about as long.
     let duration = |stream: &Snapshot| {
         let recorded = stream.recorded();
         recorded.last().unwrap().at.duration_since(recorded[0].at).as_secs_f64()
     };
-    let delay = duration(&slow_stream) - duration(&undisturbed);
-    assert_eq!(slow_stream.outline(), undisturbed.outline());
+    let delay = duration(&stream) - duration(&undisturbed_stream);
+    assert_eq!(stream.outline(), undisturbed_stream.outline());
     assert!(delay.abs() < 30.0, "{delay} s");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_undelivered_alert_is_retried_every_five_minutes() {
-    let rig = with(41, Fault::CredentialsExpire { for_: Duration::from_secs(4 * 3600) });
+    // Five minutes, and some tolerance.
+    const MAX_GAP_SECONDS: u64 = 310;
+
+    let rig = rig_with_fault(41, Fault::CredentialsExpire { for_: Duration::from_secs(4 * 3600) });
     let calls = Arc::new(Mutex::new(Vec::new()));
     let _worker = Process::start(&rig, "w1", 0, |_| vec![addressee("unmoved", Arc::new(RejectsAlerts(calls.clone())))]);
+
     rig.append(request("m6i.xlarge").into(), 1).await;
     tokio::time::sleep(Duration::from_secs(3 * 3600)).await;
+
     let calls = calls.lock().unwrap().clone();
     let gaps: Vec<u64> = calls.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
-    assert!(gaps.len() > 30 && gaps.iter().all(|gap| *gap <= 310), "{gaps:?}");
-    assert!(calls.last().unwrap().elapsed().as_secs() <= 310, "the retries stopped\n{gaps:?}");
+    assert!(gaps.len() > 30, "{gaps:?}");
+    assert!(gaps.iter().all(|gap| *gap <= MAX_GAP_SECONDS), "{gaps:?}");
+    assert!(calls.last().unwrap().elapsed().as_secs() <= MAX_GAP_SECONDS, "the retries stopped\n{gaps:?}");
 }
 
 /// The worst case: the event store runs on the cluster that is being updated.
@@ -671,6 +736,8 @@ async fn an_alert_is_sent_from_memory_while_the_store_is_unavailable() {
     let rig = tapped(&world, away.clone());
     let mailbox = Mailbox::default();
     let _workers = (healthy(&rig, "w1", 0, &mailbox), healthy(&rig, "w2", 1, &mailbox));
+
+    // The event store becomes unavailable while a node is down.
     world.append(request("m6i.xlarge").into(), 1).await;
     world.until("InstanceStopRequested", 1).await;
     tokio::time::sleep(Duration::from_secs(6)).await;
@@ -691,15 +758,19 @@ async fn an_alert_is_sent_from_memory_while_the_store_is_unavailable() {
     // The workers cannot coordinate, so each sends the alert once.
     tokio::time::sleep(2 * QUIET).await;
     let sent = |moment: &str| mailbox.moments().iter().filter(|m| **m == moment).count();
-    assert_eq!((sent("needsPerson"), mailbox.senders().len()), (2, 2), "{}", mailbox.shown());
+    assert_eq!(sent("needsPerson"), 2, "{}", mailbox.shown());
+    assert_eq!(mailbox.senders().len(), 2, "{}", mailbox.shown());
 
+    // When the event store is back, the alert is resolved and is not repeated.
     away.0.store(false, Ordering::SeqCst);
     world.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
-    assert!(sent("needsPerson") == 2 && sent("ended") == 1, "{}", mailbox.shown());
+    assert_eq!(sent("needsPerson"), 2, "{}", mailbox.shown());
+    assert_eq!(sent("ended"), 1, "{}", mailbox.shown());
     let resolved = mailbox.messages().iter().any(|message| message.incident == Some(Incident::Resolve));
-    assert!(resolved && mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
+    assert!(resolved, "{}", mailbox.shown());
+    assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
 }
 
 /// An operator who has acknowledged the first incident is still alerted for the second.
@@ -715,8 +786,9 @@ async fn a_second_problem_opens_its_own_incident() {
     mailbox.until("needsPerson").await;
     away.0.store(true, Ordering::SeqCst);
     tokio::time::sleep(QUIET).await;
-    let codes: Vec<_> = mailbox.messages().into_iter().filter_map(|message| message.code).collect();
-    assert_eq!((codes.len(), codes.last().map(String::as_str)), (2, Some("storeAway")), "{}", mailbox.shown());
+    let codes = mailbox.codes();
+    assert_eq!(codes.len(), 2, "{}", mailbox.shown());
+    assert_eq!(codes[1], "storeAway", "{}", mailbox.shown());
     assert_eq!(mailbox.open_incidents().len(), 2, "{}", mailbox.shown());
 
     away.0.store(false, Ordering::SeqCst);
@@ -731,60 +803,67 @@ async fn every_running_worker_sends_a_test_message() {
     let ask = async |number: u128| {
         let writer = rig.worker(number).writer;
         let started = rig.clock.now();
-        let asked = ask_workers(&*rig.log, &*rig.clock, &writer, vec!["a".to_owned(), "b".to_owned()]).await.unwrap();
-        (asked, rig.clock.now().since(started))
+        let channels = vec!["a".to_owned(), "b".to_owned()];
+        let (workers, outcomes) = ask_workers(&*rig.log, &*rig.clock, &writer, channels).await.unwrap();
+        (workers, outcomes, rig.clock.now().since(started))
     };
-    let ((workers, outcomes), took) = ask(90).await;
-    assert!(workers.is_empty() && outcomes.is_empty() && took < Duration::from_secs(15), "{workers:?}, {took:?}");
+
+    // No worker is running yet.
+    let (workers, outcomes, took) = ask(90).await;
+    assert!(workers.is_empty(), "{workers:?}");
+    assert!(outcomes.is_empty(), "{} outcomes", outcomes.len());
+    assert!(took < Duration::from_secs(15), "{took:?}");
 
     let mailbox = Mailbox::default();
     let _workers = (healthy(&rig, "w1", 0, &mailbox), healthy(&rig, "w2", 1, &mailbox));
     tokio::time::sleep(AT_ONCE).await;
     assert_eq!(mailbox.moments(), [""; 0], "workers ignore a test that is over");
 
-    let ((workers, outcomes), took) = ask(91).await;
-    assert!(workers.len() == 2 && took < Duration::from_secs(5), "{workers:?}, {took:?}");
+    // Both workers respond. They have channel `a`, but no channel `b`.
+    let (workers, outcomes, took) = ask(91).await;
+    assert_eq!(workers.len(), 2, "{workers:?}");
+    assert!(took < Duration::from_secs(5), "{took:?}");
 
-    let by: Vec<_> = outcomes
+    let deliveries: Vec<_> = outcomes
         .iter()
         .map(|TrialOutcome { receiver, taken, worker, .. }| (&**receiver, *taken, worker.clone()))
         .collect();
-    assert_eq!(by, [("a", true, Some("w1".into())), ("a", true, Some("w2".into()))]);
-    assert!(
-        mailbox.messages().iter().all(|message| message.test) && mailbox.senders().len() == 2,
-        "{}",
-        mailbox.shown()
-    );
+    assert_eq!(deliveries, [("a", true, Some("w1".into())), ("a", true, Some("w2".into()))]);
+    assert!(mailbox.messages().iter().all(|message| message.test), "{}", mailbox.shown());
+    assert_eq!(mailbox.senders().len(), 2, "{}", mailbox.shown());
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unresponsive_lease_holder_is_reported_by_another_worker() {
     let rig = Rig::new(quick_world(36));
     let mailbox = Mailbox::default();
-    let dies = healthy(&rig, "w1", 0, &mailbox);
+    let holder = healthy(&rig, "w1", 0, &mailbox);
     rig.append(request("m6i.xlarge").into(), 1).await;
     rig.until("InstanceStopRequested", 1).await;
     mailbox.until("started").await;
-    dies.kill().await;
+    holder.kill().await;
 
     // This worker runs only a notifier, so it cannot take the update over.
     let mut writer = rig.worker(1).writer;
     writer.worker = WorkerName::from("w2");
-    let accepts = Accepts { mailbox: mailbox.clone(), from: writer.worker.clone(), crash: CrashPoint::new(None) };
+    let accepts = Accepts::new(&mailbox, &writer.worker);
     let (_end, ending) = watch::channel(false);
     let notifying = tokio::spawn(notifier(&rig, &writer, vec![addressee("a", Arc::new(accepts))]).run(ending));
+
     let alert = mailbox.until("needsPerson").await;
     assert_eq!(alert.code.as_deref(), Some("noWorker"), "{}", alert.text);
-    assert!(alert.text.contains("worker w1") && alert.down.len() == 1, "{}", alert.text);
+    assert!(alert.text.contains("worker w1"), "{}", alert.text);
+    assert_eq!(alert.down.len(), 1, "{}", alert.text);
     notifying.abort();
 
     // This worker takes the update over.
     let _other = healthy(&rig, "w3", 2, &mailbox);
-
     rig.until_end(LIMIT).await;
     tokio::time::sleep(QUIET).await;
+
     println!("{}", mailbox.shown());
     assert_eq!(mailbox.sent(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", mailbox.shown());
+
     let took_over = |message: &&Message| {
         message.subject == "prod: worker w3 took over the resize to m6i.xlarge from unresponsive worker w1"
     };
@@ -795,6 +874,7 @@ async fn an_unresponsive_lease_holder_is_reported_by_another_worker() {
 async fn a_new_channel_is_not_notified_of_past_updates() {
     let rig = Rig::new(quick_world(37));
     rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
+
     let mailbox = Mailbox::default();
     let _worker = healthy(&rig, "w1", 1, &mailbox);
     tokio::time::sleep(QUIET).await;
@@ -805,9 +885,13 @@ async fn a_new_channel_is_not_notified_of_past_updates() {
 async fn a_channel_that_has_missed_many_updates_hears_of_the_last_five() {
     let rig = Rig::new(quick_world(37));
     let mailbox = Mailbox::default();
+
+    // The channel gets its checkpoint.
     let worker = healthy(&rig, "w1", 0, &mailbox);
     tokio::time::sleep(QUIET).await;
     worker.kill().await;
+
+    // A worker without a notifier runs nine updates, with the ids 1 to 9.
     let (worker, _stop) = rig.spawn(1);
     for number in 1..=9 {
         let rig = Rig { update: esdb_rollout::domain::ids::UpdateId(Uuid::from_u128(number)), ..rig.share() };
@@ -815,10 +899,11 @@ async fn a_channel_that_has_missed_many_updates_hears_of_the_last_five() {
         rig.until_end(LIMIT).await;
         tokio::time::sleep(AT_ONCE).await;
     }
-
     worker.abort();
+
     let _worker = healthy(&rig, "w1", 2, &mailbox);
     tokio::time::sleep(10 * QUIET).await;
+
     let ended = mailbox.messages().into_iter().filter(|message| message.moment == "ended");
     let last_digits: String = ended.filter_map(|message| json!(message)["update"].as_str()?.chars().last()).collect();
     assert_eq!(last_digits, "56789", "{}", mailbox.shown());
@@ -829,6 +914,7 @@ fn the_documented_configurations_are_valid() {
     let page = concat!(include_str!("../../docs/how-to/alerts.md"), include_str!("../../docs/how-to/monitor.md"));
     let blocks: Vec<&str> = page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     assert!(blocks.len() > 3);
+
     for block in blocks {
         let text = format!("{block}\n[clusters.prod]\nseeds = [\"a\"]\n");
         esdb_rollout::config::parse("x.toml".as_ref(), &text).unwrap_or_else(|e| panic!("{e}\n{block}"));
@@ -852,12 +938,14 @@ impl Tap for Counted {
 async fn an_idle_notifier_reads_once_a_minute() {
     let rig = Rig::new(quick_world(38));
     rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
+
     let counted = Arc::new(Counted::default());
     let writer = rig.worker(1).writer;
-    let accepts = Accepts { mailbox: Mailbox::default(), from: writer.worker.clone(), crash: CrashPoint::new(None) };
+    let accepts = Accepts::new(&Mailbox::default(), &writer.worker);
     let notifying = notifier(&tapped(&rig, counted.clone()), &writer, vec![addressee("a", Arc::new(accepts))]);
     let (_end, ending) = watch::channel(false);
     tokio::spawn(notifying.run(ending));
+
     tokio::time::sleep(Duration::from_secs(60)).await;
     let before = counted.0.load(Ordering::SeqCst);
     tokio::time::sleep(Duration::from_secs(600)).await;
@@ -872,8 +960,11 @@ async fn a_takeover_from_an_apply_asks_for_no_restart() {
     let killed = healthy(&rig, "laptop-apply-0a1b2c3d", 0, &mailbox);
     rig.append(request("m6i.xlarge").into(), 1).await;
     rig.until("InstanceStopped", 1).await;
+
     killed.kill().await;
     let _next = healthy(&rig, "w2", 1, &mailbox);
+
     let text = mailbox.until("goesOn").await.text;
-    assert!(text.contains("took over") && !text.contains("restart"), "{text}");
+    assert!(text.contains("took over"), "{text}");
+    assert!(!text.contains("restart"), "{text}");
 }

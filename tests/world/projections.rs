@@ -31,6 +31,7 @@ use uuid::Uuid;
 const UPDATE_STATE: &str = include_str!("../../projections/update-state.js");
 const CLUSTER_UPDATES: &str = include_str!("../../projections/cluster-updates.js");
 const STREAM: &str = "clusterUpdate-00000000-0000-0000-0000-000000000abc";
+/// The names of the resize histories in `tests/fixtures/projections`, which [`resizes::generate`] can record again.
 const HISTORIES: [&str; 11] = [
     "completed",
     "rolled-back",
@@ -124,12 +125,17 @@ fn entry(record: &Record) -> Entry {
     Entry::decode(&stored, Moment::default())
 }
 
-fn engine(text: &str, emit: bool) -> Run {
-    Run::new("test", Script::load(text).unwrap(), emit)
+/// A projection that may not emit events.
+fn engine(source: &str) -> Run {
+    Run::new("test", Script::load(source).unwrap(), false)
+}
+
+fn emitting_engine(source: &str) -> Run {
+    Run::new("test", Script::load(source).unwrap(), true)
 }
 
 fn state_after(records: &[Record]) -> Value {
-    let mut run = engine(UPDATE_STATE, false);
+    let mut run = engine(UPDATE_STATE);
     for record in records {
         run.process(record).unwrap_or_else(|fault| panic!("the projection faulted: {fault}"));
     }
@@ -141,12 +147,15 @@ fn projected_and_folded(records: &[Record]) -> Option<(Progress, Progress)> {
     compared(&state_after(records), records)
 }
 
+/// Like [`projected_and_folded`], for a state that has already been projected. Also asserts that the spec, the warnings
+/// and the revision agree.
 fn compared(state: &Value, records: &[Record]) -> Option<(Progress, Progress)> {
     let now: jiff::Timestamp = "2026-01-01T06:00:00Z".parse().unwrap();
     let mut projected = Projected::read(state)?;
-    let whole: History = records.iter().map(entry).collect();
-    let aggregate = whole.update();
-    let history = whole.recorded();
+    let full_history: History = records.iter().map(entry).collect();
+    let aggregate = full_history.update();
+    let history = full_history.recorded();
+
     assert_eq!(projected.spec(), aggregate.spec());
     assert_eq!(&serde_json::from_value::<Spec>(state["spec"].clone()).unwrap(), aggregate.spec());
 
@@ -158,7 +167,7 @@ fn compared(state: &Value, records: &[Record]) -> Option<(Progress, Progress)> {
         projected.requested(history[0].at);
     }
 
-    let folded = Progress::of(update(), whole.state(), history, now);
+    let folded = Progress::of(update(), full_history.state(), history, now);
     Some((projected.progress(update(), now), without_ec2_messages(folded, history)))
 }
 
@@ -180,6 +189,7 @@ fn without_ec2_messages(mut folded: Progress, history: &[Recorded]) -> Progress 
     folded
 }
 
+/// A stream that an earlier release wrote.
 fn released_stream(name: &str) -> Vec<Line> {
     lines_of(&file(&format!("../streams/725c8da/{name}.jsonl")))
 }

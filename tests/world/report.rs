@@ -36,11 +36,17 @@ fn recorded(name: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
+/// An update whose second node has been started, but has not rejoined yet.
+fn in_progress() -> Vec<Value> {
+    recorded("completed")[..21].to_vec()
+}
+
 /// Converts events to their stored form. An event without a timestamp gets that of the previous event.
 fn stored(events: &[Value]) -> Vec<StoredEvent> {
     let mut created = "2026-01-01T00:00:00Z".parse().unwrap();
-    let read = events.iter().enumerate().map(|(revision, event)| {
-        let stored = StoredEvent {
+    let mut stored = Vec::new();
+    for (revision, event) in events.iter().enumerate() {
+        let event = StoredEvent {
             stream: StreamName::from(STREAM),
             revision: Revision(revision as u64),
             position: None,
@@ -51,10 +57,10 @@ fn stored(events: &[Value]) -> Vec<StoredEvent> {
             is_json: true,
             created,
         };
-        created = written_at(&stored);
-        stored
-    });
-    read.collect()
+        created = written_at(&event);
+        stored.push(event);
+    }
+    stored
 }
 
 fn history(events: &[Value]) -> Vec<Recorded> {
@@ -77,6 +83,7 @@ fn positions(events: &[Value], event_type: &str) -> Vec<usize> {
     (0..events.len()).filter(|n| events[*n]["type"] == event_type).collect()
 }
 
+/// The HTML report five seconds after the last event.
 fn report(events: &[Value]) -> String {
     let history = history(events);
     let update = UpdateId::from_stream(&StreamName::from(STREAM)).unwrap();
@@ -121,9 +128,6 @@ fn between<'a>(html: &'a str, from: &str, to: &str) -> &'a str {
 
 #[test]
 fn reports_match_the_golden_file() {
-    let mut actual = String::new();
-    let in_progress = recorded("completed")[..21].to_vec();
-
     let histories = [
         "completed",
         "rolled-back-on-request",
@@ -136,7 +140,8 @@ fn reports_match_the_golden_file() {
         "steered",
     ];
 
-    let histories = histories.map(|name| (name, recorded(name))).into_iter().chain([("under way", in_progress)]);
+    let mut actual = String::new();
+    let histories = histories.map(|name| (name, recorded(name))).into_iter().chain([("under way", in_progress())]);
     for (name, events) in histories {
         let html = report(&events);
         // The checks are almost the same in every report, and another test covers the events.
@@ -162,7 +167,8 @@ fn a_request_for_some_nodes_names_them() {
     let mut events = recorded("restart-with-capacity");
     events[0]["data"]["nodes"] = json!(["esdb-4"]);
     let text = read(&report(&events));
-    assert!(text.contains("a restart of esdb-4") && !text.contains("restart of each node"), "{text}");
+    assert!(text.contains("a restart of esdb-4"), "{text}");
+    assert!(!text.contains("restart of each node"), "{text}");
 }
 
 #[test]
@@ -179,8 +185,10 @@ fn the_title_of_a_rollback_to_mixed_types_lists_no_nodes() {
 fn a_node_has_the_same_colour_in_the_timeline_and_in_its_row() {
     let held = recorded("held-and-retried");
     let through = |event_type| held[..=positions(&held, event_type)[0]].to_vec();
+
+    // The events, the state of the update, and the states of its four nodes.
     let cases = [
-        (recorded("completed")[..21].to_vec(), "running", ["completed", "running", "queued", "queued"]),
+        (in_progress(), "running", ["completed", "running", "queued", "queued"]),
         (recorded("data-lost"), "failed", ["completed", "failed", "queued", "queued"]),
         (recorded("rolled-back-on-request"), "rolled back", ["rolled back", "rolled back", "queued", "queued"]),
         (through("InstanceStartFailed"), "running", ["waiting", "queued", "queued", "queued"]),
@@ -191,6 +199,7 @@ fn a_node_has_the_same_colour_in_the_timeline_and_in_its_row() {
         let html = report(&events);
         let states = between(&html, "<main>", "</main>").split("data-state=\"").skip(1);
         let states: Vec<&str> = states.filter_map(|rest| rest.split('"').next()).collect();
+
         // The summary and its badge, the timeline, its legend, and the rows.
         assert_eq!(states, [&[update; 2][..], &nodes, &nodes[..1], &nodes].concat());
     }
@@ -210,7 +219,8 @@ fn the_report_lists_every_event() {
             let at = line.at.strftime("%H:%M:%S");
             let node = line.node.map(|node| node.0).unwrap_or_default();
             assert!(row.starts_with(&format!("{at}|{}|", line.revision)), "{row}");
-            assert!(row.contains(&format!("|{node}|")) && row.contains(&line.essence), "{row}\n{}", line.essence);
+            assert!(row.contains(&format!("|{node}|")), "{row}\n{}", line.essence);
+            assert!(row.contains(&line.essence), "{row}\n{}", line.essence);
         }
     }
 }
@@ -239,8 +249,11 @@ fn each_freeze_is_reported_and_ends_when_capacity_is_reserved() {
     };
     let delays = [delay("ann froze prod"), delay("bob froze prod")];
     events.splice(requested..requested, delays);
+
     let text = read(&report(&events));
-    assert!(["ann", "bob"].iter().all(|by| text.contains(&format!("Change freeze: {by} froze prod"))), "{text}");
+    for by in ["ann", "bob"] {
+        assert!(text.contains(&format!("Change freeze: {by} froze prod")), "{text}");
+    }
     assert!(text.contains("Running: selecting the next node"), "{text}");
 }
 
@@ -249,9 +262,11 @@ fn history_shows_whether_a_declared_restart_is_pending() {
     let mut events = recorded("command-with-hooks");
     let ended = positions(&events, "TaskEnded")[0];
     assert_eq!(rows(&events, "TaskEnded")[0], "patch succeeded, waiting up to 40s for the machine to restart");
+
     events.truncate(ended + 1);
     events[ended]["data"].as_object_mut().unwrap().remove("restartPending");
     assert_eq!(rows(&events, "TaskEnded"), ["patch succeeded, no restart pending"]);
+
     let started = positions(&events, "TaskStarted")[0];
     events[started]["data"].as_object_mut().unwrap().remove("restart");
     assert_eq!(rows(&events, "TaskEnded"), ["patch succeeded"], "no restart was declared");
@@ -264,8 +279,10 @@ fn a_rollback_calls_a_node_changed_only_if_its_command_succeeded() {
     let nodes =
         |events: &[Value]| cannot_roll_back(full_history(events).update()).split_once(": ").unwrap().1.to_owned();
     let uncertain = "it has already run on esdb-4; it may have run on esdb-1";
+
     assert_eq!(nodes(&events[..=second]), "it has already run on esdb-4, esdb-1");
     assert_eq!(nodes(&events[..second]), uncertain, "the command is still running");
+
     events[second]["data"]["outcome"] = json!("unknown");
     events[second]["data"]["code"] = json!("outcomeUnknown");
     assert_eq!(nodes(&events[..=second]), uncertain);
@@ -276,7 +293,8 @@ fn colour_codes_in_a_reason_are_not_shown() {
     let mut events = recorded("completed");
     events[0]["data"]["why"] = json!("\u{1b}[31mCVE-1\u{1b}[0m fix");
     let html = report(&events);
-    assert!(html.contains(">CVE-1 fix</q>") && !html.contains("[31m"), "{}", read(&html));
+    assert!(html.contains(">CVE-1 fix</q>"), "{}", read(&html));
+    assert!(!html.contains("[31m"), "{}", read(&html));
 }
 
 /// Puts `words` into every free-text field, and into the names of the nodes and the cluster.
@@ -287,10 +305,10 @@ fn with_words(value: &Value, words: &str) -> Value {
         }
         Value::Array(all) => all.iter().map(|one| with_words(one, words)).collect(),
         Value::Object(map) => {
-            let free = ["by", "why", "found", "wanted", "remedy", "detail", "because", "leftIn"];
+            let free_text_fields = ["by", "why", "found", "wanted", "remedy", "detail", "because", "leftIn"];
             let mut changed = map.clone();
             for (key, value) in &mut changed {
-                let is_free = free.contains(&key.as_str()) && value.is_string();
+                let is_free = free_text_fields.contains(&key.as_str()) && value.is_string();
                 *value = if is_free { json!(words) } else { with_words(value, words) };
             }
             Value::Object(changed)
@@ -306,11 +324,19 @@ fn stream_content_is_escaped() {
         let render = |words: &str| {
             let mut events = recorded(name);
             events[0]["data"]["why"] = json!("x");
-            report(&events.iter().map(|event| json!({ "type": event["type"], "metadata": event["metadata"], "data": with_words(&event["data"], words) })).collect::<Vec<_>>())
+            let changed = events.iter().map(|event| {
+                let data = with_words(&event["data"], words);
+                json!({ "type": event["type"], "metadata": event["metadata"], "data": data })
+            });
+            report(&changed.collect::<Vec<_>>())
         };
+
+        // The hostile text adds no tag.
         let harmless = render("x");
         let attacked = render(hostile);
         assert_eq!(tags(&attacked), tags(&harmless), "{name}");
+
+        // It is shown as it is, except for the character that would reverse the text's direction.
         let shown = read(&attacked);
         assert!(shown.contains(&hostile.replace('\u{202e}', "·")), "{name}: {shown}");
         assert!(!attacked.contains('\u{202e}'), "{name}");
@@ -324,6 +350,7 @@ fn the_report_allows_only_its_own_style_and_loads_nothing() {
     let policy = between(&html, "http-equiv=\"Content-Security-Policy\" content=\"", "\"");
     let hash = STANDARD.encode(Sha256::digest(style));
     assert_eq!(policy, format!("default-src 'none'; style-src 'sha256-{hash}'; base-uri 'none'; form-action 'none'"));
+
     for forbidden in ["<script", "<link", "<img", " src=", " href=", " style=", "url(", "@import"] {
         assert!(!html.contains(forbidden), "{forbidden}");
     }
@@ -334,7 +361,8 @@ fn the_report_allows_only_its_own_style_and_loads_nothing() {
     };
     let defined = named("\n  --");
     let used = named("var(--");
-    assert!(!used.is_empty() && used.iter().all(|name| defined.contains(name) || *name == "fill"), "{used:?}");
+    assert!(!used.is_empty(), "{used:?}");
+    assert!(used.iter().all(|name| defined.contains(name) || *name == "fill"), "{used:?}");
 }
 
 #[test]

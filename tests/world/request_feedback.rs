@@ -53,22 +53,28 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
     let started = rig.clock.now();
     let failure = start(&rig, &["--target-type", "m6i.2xlarge"]).await.unwrap_err();
     assert!(rig.clock.now().since(started) < Duration::from_secs(5), "`start` returns as soon as the worker responds");
+
     let message = failure.to_string();
     assert_eq!(failure.exit(), Exit::Refused);
-    assert!(message.contains("clusterBusy") && message.contains(&format!("--supersede {}", rig.update)), "{message}");
+    assert!(message.contains("clusterBusy"), "{message}");
+    assert!(message.contains(&format!("--supersede {}", rig.update)), "{message}");
+
+    // It is listed among the refused requests of its own cluster only.
     let clusters = [ClusterName::from("prod")];
-    let found = refused(&*rig.log, &*rig.clock, &clusters, 5).await.unwrap();
-    let [found] = found.as_slice() else { panic!("{found:?}") };
-    assert!(message.contains(&found.update.to_string()) && matches!(found.state.end, Some(End::Rejected(_))));
+    let requests = refused(&*rig.log, &*rig.clock, &clusters, 5).await.unwrap();
+    let [rejected] = requests.as_slice() else { panic!("{requests:?}") };
+    assert!(message.contains(&rejected.update.to_string()));
+    assert!(matches!(rejected.state.end, Some(End::Rejected(_))));
     assert!(refused(&*rig.log, &*rig.clock, &["test".into()], 5).await.unwrap().is_empty());
 
     // The id can be omitted while only one update runs, and abbreviated while the prefix is unique.
     let find = async |named: ShortId| named.find(&config(), &*rig.log, &*rig.clock).await.map_err(|e| e.to_string());
     assert_eq!(find(ShortId::TheOnly).await, Ok(rig.update));
-    for update in [rig.update, found.update] {
+    for update in [rig.update, rejected.update] {
         assert_eq!(find(ShortId::Begins(update.to_string()[..20].to_owned())).await, Ok(update));
     }
 
+    // With a second update that has the same prefix, both ways are ambiguous.
     worker.abort();
     let other = Rig { update: UpdateId(Uuid::from_u128(rig.update.0.as_u128() + 1)), ..rig.share() };
     other.append(UpdateRequested { supersedes: Some(rig.update), ..request("m6i.2xlarge") }.into(), 3).await;
@@ -76,6 +82,7 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
         let message = find(named).await.unwrap_err();
         assert!([&rig, &other].iter().all(|rig| message.contains(&rig.update.to_string())), "{message}");
     }
+
     assert!(find(ShortId::Begins("none".to_owned())).await.unwrap_err().contains("starts with none"));
 }
 
@@ -88,6 +95,7 @@ async fn a_missing_worker_is_reported_with_its_cause() {
 
     run_init(&rig).await;
     assert_eq!(why().await.unwrap().0, "noWorker");
+
     let started = rig.clock.now();
     assert_eq!(start(&rig, &["--target-type", "m6i.xlarge"]).await.unwrap(), Exit::Completed);
     assert!(
@@ -95,6 +103,7 @@ async fn a_missing_worker_is_reported_with_its_cause() {
         "`start` waits in case a worker is about to respond"
     );
 
+    // This worker serves only another cluster.
     let mut worker = rig.worker(1);
     let handle = worker.clusters[&prod].clone();
     worker.clusters = Arc::new(BTreeMap::from([("test".into(), handle)]));
@@ -102,7 +111,9 @@ async fn a_missing_worker_is_reported_with_its_cause() {
     let (_stop, stopped) = watch::channel(esdb_rollout::worker::Stop::No);
     tokio::spawn(worker.run(StartPoint::Checkpoint, stopped));
     let (code, found) = why().await.unwrap();
-    assert!(code == "noWorker" && found.contains("w2"), "{found}");
+    assert_eq!(code, "noWorker", "{found}");
+    assert!(found.contains("w2"), "{found}");
+
     let (_worker, _stop) = rig.spawn(0);
     assert_eq!(why().await, None);
 }

@@ -89,6 +89,7 @@ async fn start_from(rig: &Rig, document: &Value, options: &str) -> Result<Value,
         panic!("expected the start subcommand")
     };
     start::run_with(args, added.start, &config(), &*rig.log, &*rig.clock).await?;
+
     tokio::time::sleep(Duration::from_secs(2)).await;
     let (started, request) = newest(rig).await;
     if read_history(&*rig.log, started.update, rig.clock.now()).await.unwrap().state().end.is_none() {
@@ -106,7 +107,8 @@ fn spec_of(request: &Value) -> Value {
     Value::Object(fields.filter_map(|field| Some((field.to_owned(), request.get(field)?.clone()))).collect())
 }
 
-async fn article(rig: &Rig) -> Value {
+/// The status document, which `start --from` accepts.
+async fn status_document_of(rig: &Rig) -> Value {
     let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
     json!(status_document(&history, rig.clock.wall()))
 }
@@ -122,6 +124,7 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
     let held = json!({ "strategy": "Ec2InstanceTypeUpdateWithCapacity" });
     let threshold = json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 20, "threshold": 7 } });
 
+    // The document, the options, and the spec that is stored.
     for (document, options, stored) in [
         (
             &reboot,
@@ -163,6 +166,7 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         assert_eq!(spec_of(&request), stored, "{document} {options}");
     }
 
+    // The document, the options, and a part of the usage error.
     for (document, options, error) in [
         (reboot.clone(), "--hold-capacity", "no capacity to reserve"),
         (reboot, "--throttle 5", "add --strategy scavenge"),
@@ -179,10 +183,8 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         (json!({ "strategy": "Ec2InstanceReboot", "scavenge": {} }), "", "requires `strategy` to be Scavenge"),
     ] {
         let failure = start_from(&rig, &document, options).await.unwrap_err();
-        assert!(
-            failure.exit() == Exit::Usage && failure.to_string().contains(error),
-            "{document} {options}: {failure}"
-        );
+        assert_eq!(failure.exit(), Exit::Usage, "{document} {options}: {failure}");
+        assert!(failure.to_string().contains(error), "{document} {options}: {failure}");
     }
 }
 
@@ -191,17 +193,21 @@ async fn replicas_together_is_refused_and_never_offered() {
     let (rig, _stop) = world(405).await;
     let with = |field: &str| json!({ "targetInstanceType": "m6i.xlarge", field: true });
     let refused = start_from(&rig, &with("replicasTogether"), "").await.unwrap_err();
-    assert!(refused.exit() == Exit::Refused && refused.to_string().contains("unsupportedField"), "{refused}");
+    assert_eq!(refused.exit(), Exit::Refused, "{refused}");
+    assert!(refused.to_string().contains("unsupportedField"), "{refused}");
 
     let unknown = start_from(&rig, &with("other"), "").await.unwrap_err().to_string();
     for fields in [&unknown, esdb_rollout::cli::request::FROM_HELP] {
-        assert!(fields.contains("acceptDowntime") && !fields.contains("replicasTogether"), "{fields}");
+        assert!(fields.contains("acceptDowntime"), "{fields}");
+        assert!(!fields.contains("replicasTogether"), "{fields}");
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_status_document_continues_the_same_operation() {
     let probe = json!({ "maxWriteGapSeconds": 30.0 });
+
+    // The spec, and its default node timeout in hours.
     for (spec, hours) in [
         (
             json!({ "strategy": "Command", "run": { "command": "upgrade", "arguments": { "version": "24.10.14" } } }),
@@ -215,10 +221,10 @@ async fn a_status_document_continues_the_same_operation() {
         append(&rig, spec.clone()).await;
         rig.until("NodeUpdated", 1).await;
         rig.append(CancelRequested::default().into(), 2).await;
-
         rig.until_end(LIMIT).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let request = start_from(&rig, &article(&rig).await, "").await.unwrap();
+
+        let request = start_from(&rig, &status_document_of(&rig).await, "").await.unwrap();
         assert_eq!(spec_of(&request), spec);
         assert_eq!(request["nodeTimeoutSeconds"], json!(hours * 3600.0));
         assert_eq!(request["resumes"][0]["done"], true, "{request}");
@@ -234,21 +240,22 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
     let mut request = spec.clone();
     request["targetInstanceType"] = "m6i.xlarge".into();
     append(&rig, request).await;
-
     rig.until_end(LIMIT).await;
-    let until =
-        FreezeArgs { cluster: None, until: "2026-02-01T00:00:00Z".parse().unwrap(), asked: ByAndWhy::default() };
-    freeze(until, &config(), &*rig.log, &*rig.clock).await.unwrap();
+
+    let args = FreezeArgs { cluster: None, until: "2026-02-01T00:00:00Z".parse().unwrap(), asked: ByAndWhy::default() };
+    freeze(args, &config(), &*rig.log, &*rig.clock).await.unwrap();
     spec["rollbackOf"] = json!(rig.update);
 
     rollback(same_update(&rig), &*rig.log, &*rig.clock).await.unwrap();
     let (back, request) = newest(&rig).await;
     assert_eq!(spec_of(&request), spec);
+
     back.until("NodeUpdated", 1).await;
     back.append(CancelRequested::default().into(), 2).await;
-
     back.until_end(LIMIT).await;
-    assert!(!article(&back).await.to_string().to_lowercase().contains("rollback"), "`--from` gets no exemption");
+
+    let document = status_document_of(&back).await.to_string();
+    assert!(!document.to_lowercase().contains("rollback"), "`--from` gets no exemption");
 
     retry(same_update(&back), &*rig.log, &*rig.clock).await.unwrap();
     let (retried, request) = newest(&rig).await;
@@ -267,16 +274,16 @@ async fn a_retry_and_a_status_document_keep_the_canary_and_a_rollback_drops_it()
     append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "canary": { "seconds": 10 } })).await;
     rig.until("NodeUpdated", 1).await;
     rig.append(CancelRequested::default().into(), 2).await;
-
     rig.until_end(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(spec_of(&start_from(&rig, &article(&rig).await, "").await.unwrap()), spec);
+
+    assert_eq!(spec_of(&start_from(&rig, &status_document_of(&rig).await, "").await.unwrap()), spec);
 
     retry(same_update(&rig), &*rig.log, &*rig.clock).await.unwrap();
     let (retried, request) = newest(&rig).await;
     assert_eq!(spec_of(&request), spec);
-
     retried.until_end(LIMIT).await;
+
     rollback(same_update(&retried), &*rig.log, &*rig.clock).await.unwrap();
     let back = json!({ "strategy": "Ec2InstanceTypeUpdateWithProbe", "rollbackOf": retried.update });
     assert_eq!(spec_of(&newest(&rig).await.1), back);
@@ -300,7 +307,8 @@ async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_sta
         let mut when = RollbackArgs::default();
         when.in_window = in_window;
         let failure = rollback_when(same_update(&rig), when, &*rig.log, &*rig.clock).await.unwrap_err();
-        assert!(failure.exit() == Exit::Refused && failure.to_string().ends_with(&expected), "{failure}");
+        assert_eq!(failure.exit(), Exit::Refused, "{failure}");
+        assert!(failure.to_string().ends_with(&expected), "{failure}");
     }
     assert_eq!(newest(&rig).await.0.update, rig.update, "no other update was requested");
 }
@@ -312,6 +320,7 @@ async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry
     append(&active, json!({ "targetInstanceType": "m6i.xlarge", "notBefore": "2026-06-01T00:00:00Z" })).await;
     active.until("WorkerAssigned", 1).await;
 
+    // The field, and what the rejection must name: the field itself and its correction.
     let rows = [
         (json!({ "not_before": "2026-06-01T00:00:00Z" }), ["`not_before`", "`notBefore`"]),
         (json!({ "windwo": {} }), ["`windwo`", "`window`"]),
@@ -348,28 +357,32 @@ async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn other_fields_are_only_mentioned_and_an_accepted_update_continues() {
-    // The facts of an older worker, which has died: its assignment, and then its acceptance.
+    // The unknown field, how many facts an older worker recorded before it died, and whether the update completes.
+    // Its first fact is its assignment, and the second is its acceptance.
     for (field, facts, completes) in
         [("notes", 1, true), ("not_before", 1, false), ("not_before", 2, true), ("gate", 2, true)]
     {
         let rig = Rig::new(quick_world(764));
         append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "nodes": ["esdb-4"], field: "x" })).await;
+
+        // Record what the older worker did.
         let older = rig.worker(5).writer;
         let now = rig.clock.wall();
         let cluster = ClusterName::from("prod");
         let admitted = AdmissionEvent::UpdateAdmitted(Admission { update: rig.update });
         let admitted = encode_admission(&cluster, &admitted, None, &older, now).unwrap();
         rig.log.append(&cluster.admission_stream(), Expected::NoStream, vec![admitted]).await.unwrap();
+
         let assigned = json!({ "worker": older.worker, "incarnation": older.incarnation, "reason": "admitted" });
-        let all: [Event; 2] = [
+        let all_facts: [Event; 2] = [
             serde_json::from_value::<WorkerAssigned>(assigned).unwrap().into(),
             UpdateAccepted { request: request("m6i.xlarge"), cluster_id: String::new() }.into(),
         ];
-
-        let events = encode_facts(rig.update, &all[..facts], Some((Revision(0), Uuid::nil())), &older, now).unwrap();
+        let events =
+            encode_facts(rig.update, &all_facts[..facts], Some((Revision(0), Uuid::nil())), &older, now).unwrap();
         rig.log.append(&rig.update.stream(), Expected::after(Some(Revision(0))), events).await.unwrap();
-        let _worker = rig.spawn(0);
 
+        let _worker = rig.spawn(0);
         let stream = rig.until_end(LIMIT).await;
         let status = status(&rig).await;
         assert_eq!(matches!(stream.state().end, Some(End::Completed(_))), completes, "{status}");
@@ -399,15 +412,21 @@ async fn null_means_unset_and_an_empty_limit_is_rejected() {
         "resumes": [{ "node": "esdb-4", "done": null }],
     });
 
+    // The request, and a part of its end.
     let rows = [
         (json!({ "nodes": [] }), "`nodes` is empty"),
         (json!({ "nodeTimeoutSeconds": 0 }), "nodeTimeoutSeconds 0"),
         (unset, "Completed("),
     ];
+
     let mut wrong = Vec::new();
     for ((mut data, expected), n) in rows.into_iter().zip(1..) {
         data["targetInstanceType"] = json!("m6i.xlarge");
-        wrong.extend(Some(format!("{:?}", run(&rig, n, data).await.1)).filter(|end| !end.contains(expected)));
+        let (_, end) = run(&rig, n, data).await;
+        let end = format!("{end:?}");
+        if !end.contains(expected) {
+            wrong.push(end);
+        }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
@@ -416,15 +435,17 @@ async fn null_means_unset_and_an_empty_limit_is_rejected() {
 async fn status_shows_a_misspelt_command_until_it_is_corrected() {
     let rig = Rig::new(quick_world(766));
     append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "gates": ["afterFirst"] })).await;
+
     let id = Uuid::from_u128(2);
     let misspelt = NewEvent { id, event_type: "cancelRequested".into(), data: json!({}), metadata: json!({}) };
     rig.log.append(&rig.update.stream(), Expected::Exact(Revision(0)), vec![misspelt]).await.unwrap();
     let unread = status(&rig).await;
-    let _worker = rig.spawn(0);
 
+    let _worker = rig.spawn(0);
     rig.until("ApprovalAwaited", 1).await;
     for shown in [unread, status(&rig).await] {
-        assert!(shown.contains("cancelRequested") && shown.contains("CancelRequested"), "{shown}");
+        assert!(shown.contains("cancelRequested"), "{shown}");
+        assert!(shown.contains("CancelRequested"), "{shown}");
     }
 
     rig.append(CancelRequested::default().into(), 3).await;
@@ -438,6 +459,7 @@ async fn an_old_resize_does_not_overwrite_a_later_one() {
     let log = &*rig.log;
     let clock = &*rig.clock;
     let resize = |node: &str, to: &str| json!({ "targetInstanceType": to, "nodes": [node] });
+
     let mut in_a_window = resize("esdb-4", "m6i.xlarge");
     in_a_window["window"] = json!({ "cron": "0 * * * *", "minutes": 60, "timeZone": "UTC" });
     let first = Rig { update: UpdateId(Uuid::from_u128(1)), ..rig.share() };
@@ -448,9 +470,12 @@ async fn an_old_resize_does_not_overwrite_a_later_one() {
     let (rejected, _) = run(&rig, 2, resize("esdb-4", "m6i.large")).await;
     first.until_end(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
+
+    // A later resize changes the same node, and another one a different node.
     let (later, _) = run(&rig, 3, resize("esdb-4", "m6i.2xlarge")).await;
     run(&rig, 4, resize("esdb-1", "m6i.2xlarge")).await;
 
+    // Each refusal names the later resize, and a command that keeps the request's window if it was asked for.
     let mut in_window = RollbackArgs::default();
     in_window.in_window = true;
     for (refused, window) in [
@@ -460,7 +485,8 @@ async fn an_old_resize_does_not_overwrite_a_later_one() {
     ] {
         let text = refused.to_string();
         let cause = format!("{} left esdb-4 as m6i.2xlarge", later.update);
-        assert!(refused.exit() == Exit::Refused && text.contains(&cause), "{text}");
+        assert_eq!(refused.exit(), Exit::Refused, "{text}");
+        assert!(text.contains(&cause), "{text}");
         let apply = format!("`esdb-rollout apply --cluster prod --target-type m6i.large --nodes esdb-4{window}`");
         assert!(text.contains(&apply), "{text}");
     }

@@ -12,15 +12,15 @@ use esdb_rollout::sim::model::Fault;
 use esdb_rollout::update::event::*;
 use esdb_rollout::update::state::{Body, End, Recorded, State, Step};
 use esdb_rollout::worker::{Stop, read_all};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use serde_json::json;
 use uuid::Uuid;
-
-use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 const OLD: &str = "m6i.large";
 const TARGET: &str = "m6i.xlarge";
 
+/// A resize to [`TARGET`], with these further fields.
 fn request_with(more: serde_json::Value) -> UpdateRequested {
     let mut request = serde_json::to_value(request(TARGET)).unwrap();
     request.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -35,20 +35,40 @@ fn all_run(rig: &Rig) -> bool {
     rig.world.with(|w| (0..w.node_count()).all(|n| w.instance_state(n) == InstanceState::Running))
 }
 
-fn results(state: &State) -> Vec<(String, NodeResult)> {
-    state.results.iter().map(|(n, r)| (n.to_string(), r.result)).collect()
+/// The result of each node that has one.
+fn results(stream: &Snapshot) -> Vec<NodeResult> {
+    stream.state().results.values().map(|node| node.result).collect()
+}
+
+/// The first start of this node's instance fails.
+fn first_start_fails(node: usize) -> Fault {
+    Fault::FallsBackToStopped { node: Some(node), reason: "Client.InternalError".into(), times: 1 }
+}
+
+/// The arguments with which an operator retries or rolls back an update.
+fn by_ann(update: UpdateId) -> AgainArgs {
+    AgainArgs { id: update, asked: ByAndWhy { by: Some("ann".into()), why: None } }
 }
 
 fn retry_of(answers: Revision) -> RetryRequested {
     RetryRequested { answers, check: None, node: None, until: None, by: Some("ann".into()), why: None }
 }
 
+/// The revision of the last event that `find` accepts, and what it returns for that event.
 fn last<T>(stream: &Snapshot, find: impl Fn(&Event) -> Option<T>) -> (Revision, T) {
     let found = stream.recorded().iter().rev().find_map(|r| match &r.body {
         Body::Event(event) => find(event).map(|found| (r.revision, found)),
         Body::Unreadable { .. } | Body::Newer { .. } => None,
     });
     found.unwrap_or_else(|| panic!("no matching event\n{stream}"))
+}
+
+/// The last request for an approval, and its revision.
+fn last_approval_awaited(stream: &Snapshot) -> (Revision, ApprovalAwaited) {
+    last(stream, |event| match event {
+        Event::ApprovalAwaited(awaited) => Some(awaited.clone()),
+        _ => None,
+    })
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -69,8 +89,9 @@ async fn a_rollback_reverts_updated_nodes_and_ends_as_cancelled() {
     assert_eq!(end.why.as_deref(), Some("slower"), "{stream}");
     assert_eq!(end.not_running.len(), 0, "{stream}");
     assert_eq!(types(&rig), [OLD; 4], "{stream}");
-    let back = results(stream.state()).into_iter().filter(|(_, r)| *r == NodeResult::RolledBack).count();
-    assert_eq!(back, 3, "{stream}");
+
+    let rolled_back = results(&stream).into_iter().filter(|result| *result == NodeResult::RolledBack).count();
+    assert_eq!(rolled_back, 3, "{stream}");
     assert_eq!(stream.state().unanswered.len(), 0, "{stream}");
     assert!(stream.outline().contains("CommandRefused"), "a second rollback is refused\n{stream}");
 
@@ -96,8 +117,7 @@ async fn rollback_reports_whether_it_was_accepted() {
             rig.append(CancelRequested::default().into(), 2).await;
         }
 
-        let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
-        let outcome = rollback(asked, &*rig.log, &*rig.clock).await;
+        let outcome = rollback(by_ann(rig.update), &*rig.log, &*rig.clock).await;
 
         let so_far = rig.read().await;
         let shown = so_far.lines();
@@ -120,17 +140,18 @@ async fn rollback_reports_whether_it_was_accepted() {
 async fn roll_back_all_reverts_every_node_after_a_failure() {
     let mut config = quick_world(12);
     // The first two nodes start with the new type, and the third fails to.
-    config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
+    config.faults.push(first_start_fails(1));
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
 
     let stream = rig.run_to_end(request_with(json!({ "onFailure": "rollBackAll" })), LIMIT).await;
     truth.check();
+
     let end = stream.expect_failed();
     assert_eq!(end.code, "Client.InternalError", "{stream}");
     assert_eq!(end.not_running.len(), 0, "{stream}");
     assert_eq!(types(&rig), [OLD; 4], "{stream}");
-    assert!(results(stream.state()).iter().all(|(_, r)| *r == NodeResult::RolledBack), "{stream}");
+    assert!(results(&stream).iter().all(|result| *result == NodeResult::RolledBack), "{stream}");
     assert!(all_run(&rig));
 }
 
@@ -145,11 +166,13 @@ async fn data_loss_prevents_an_automatic_rollback() {
     let end = stream.expect_failed();
     assert_eq!(end.code, "dataLost", "{stream}");
     assert_eq!(end.not_running.len(), 0, "{stream}");
-    let results = results(stream.state());
-    assert!(results.iter().any(|(_, r)| *r == NodeResult::Updated), "{stream}");
-    assert!(results.iter().all(|(_, r)| *r != NodeResult::RolledBack), "{stream}");
-    let after: String = stream.outline().split("NodeFailed").skip(1).collect();
-    assert!(!after.is_empty() && !after.contains("InstanceStopRequested"), "{stream}");
+
+    assert!(results(&stream).contains(&NodeResult::Updated), "{stream}");
+    assert!(!results(&stream).contains(&NodeResult::RolledBack), "{stream}");
+
+    let after_the_failure: String = stream.outline().split("NodeFailed").skip(1).collect();
+    assert!(!after_the_failure.is_empty(), "{stream}");
+    assert!(!after_the_failure.contains("InstanceStopRequested"), "{stream}");
 }
 
 /// The operator who requested the rollback did not know about the data loss.
@@ -160,16 +183,19 @@ async fn data_loss_aborts_a_rollback_requested_earlier() {
     let rig = Rig::new(config);
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
-    let starts =
-        |state: &State| state.in_hand.as_ref().is_some_and(|h| h.node == "esdb-2".into() && h.step == Step::Started);
-    while !starts(rig.read().await.state()) {
+
+    // Request the rollback once the node has started, before its data loss is known.
+    let has_started = |state: &State| {
+        state.in_hand.as_ref().is_some_and(|current| current.node == "esdb-2".into() && current.step == Step::Started)
+    };
+    while !has_started(rig.read().await.state()) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     rig.append(RollbackRequested::default().into(), 2).await;
 
     let stream = rig.until_end(LIMIT).await;
     assert_eq!(stream.expect_failed().code, "dataLost", "{stream}");
-    assert!(results(stream.state()).iter().all(|(_, r)| *r != NodeResult::RolledBack), "{stream}");
+    assert!(!results(&stream).contains(&NodeResult::RolledBack), "{stream}");
 
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
@@ -179,11 +205,12 @@ async fn data_loss_aborts_a_rollback_requested_earlier() {
 async fn cancelling_an_automatic_rollback_leaves_updated_nodes_updated() {
     capture_output();
     let mut config = quick_world(12);
-    config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
+    config.faults.push(first_start_fails(1));
     let rig = Rig::new(config);
     rig.append(request_with(json!({ "onFailure": "rollBackAll" })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
 
+    // Cancel once the rollback has selected its next node.
     rig.until("NodeRolledBack", 1).await;
     let selected = rig.read().await.count("NodeSelected");
     rig.until("NodeSelected", selected + 1).await;
@@ -193,9 +220,12 @@ async fn cancelling_an_automatic_rollback_leaves_updated_nodes_updated() {
     let end = stream.expect_failed();
     assert_eq!(end.code, "Client.InternalError", "{stream}");
     assert_eq!(end.not_running.len(), 0, "{stream}");
-    assert!(results(stream.state()).iter().all(|(_, r)| *r != NodeResult::Failed), "{stream}");
+    assert!(!results(&stream).contains(&NodeResult::Failed), "{stream}");
+
+    // The updated nodes can still be rolled back.
     let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: None, why: None } };
     rollback(asked, &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{stream}"));
+
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -203,7 +233,7 @@ async fn cancelling_an_automatic_rollback_leaves_updated_nodes_updated() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn on_failure_hold_waits_for_a_retry() {
     let mut config = quick_world(13);
-    config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
+    config.faults.push(first_start_fails(1));
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
     rig.append(request_with(json!({ "onFailure": "hold" })).into(), 1).await;
@@ -221,12 +251,8 @@ async fn on_failure_hold_waits_for_a_retry() {
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig), [TARGET; 4], "{stream}");
-    let refused = stream.count("CommandRefused");
-    assert_eq!(
-        (refused, stream.state().unanswered.len()),
-        (1, 0),
-        "the retry with the wrong revision is refused\n{stream}"
-    );
+    assert_eq!(stream.count("CommandRefused"), 1, "the retry with the wrong revision is refused\n{stream}");
+    assert_eq!(stream.state().unanswered.len(), 0, "{stream}");
 
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
@@ -243,6 +269,7 @@ async fn an_unresponsive_node_is_rebooted_once_if_allowed_and_otherwise_alerts()
         let truth = rig.watch_truth();
         rig.append(request_with(json!({ "onSilentNode": policy })).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
+
         if policy == "hold" {
             rig.until("UpdateParked", 1).await;
             // The operator reboots the instance.
@@ -265,12 +292,12 @@ async fn an_unresponsive_node_is_rebooted_once_if_allowed_and_otherwise_alerts()
 /// Waits until the update has stopped an instance, changes its type externally, and returns the node's index.
 async fn change_type_externally(rig: &Rig) -> usize {
     loop {
-        let done = rig.world.with(|w| {
+        let changed = rig.world.with(|w| {
             let down = (0..w.node_count()).find(|n| w.instance_state(*n) == InstanceState::Stopped)?;
             let id = w.instance_of(down).clone();
             w.modify_instance_type(&id, &"r6i.large".into()).ok().map(|()| down)
         });
-        if let Some(n) = done {
+        if let Some(n) = changed {
             return n;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -293,12 +320,13 @@ async fn an_external_type_change_pauses_the_update() {
     let paused = rig.read().await;
     assert!(all_run(&rig), "paused once the current node is running again\n{paused}");
     assert_eq!(types(&rig)[changed], "r6i.large", "the external change is kept");
+
     let (_, seen) = last(&paused, |e| if let Event::ForeignChangeSeen(f) = e { Some(f.clone()) } else { None });
     assert_eq!(seen.what, "instanceType");
     assert_eq!(seen.found.as_str(), "r6i.large");
     assert_ne!(seen.expected, seen.found);
-    rig.append(Event::ResumeRequested(ResumeRequested { by: Some("ann".into()), why: None }), 2).await;
 
+    rig.append(Event::ResumeRequested(ResumeRequested { by: Some("ann".into()), why: None }), 2).await;
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig), [TARGET; 4], "{stream}");
 
@@ -315,6 +343,7 @@ async fn a_restart_keeps_an_accepted_external_type_change() {
     let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" });
     rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     let changed = change_type_externally(&rig).await;
     rig.until("UpdatePaused", 1).await;
     rig.append(ResumeRequested::default().into(), 2).await;
@@ -348,10 +377,11 @@ async fn a_resume_does_not_accept_an_unreported_external_change() {
 
     let stream = rig.read().await;
     let shown = stream.lines();
-    assert!(stream.state().paused.as_ref().is_some_and(|p| p.by.is_none()), "{shown}");
+    // The worker has paused the update itself.
+    assert!(stream.state().paused.as_ref().is_some_and(|pause| pause.by.is_none()), "{shown}");
     assert_eq!(types(&rig)[changed], "r6i.large", "{shown}");
-    rig.append(ResumeRequested::default().into(), 4).await;
 
+    rig.append(ResumeRequested::default().into(), 4).await;
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig), [TARGET; 4], "{stream}");
 
@@ -391,8 +421,8 @@ async fn no_node_is_selected_outside_the_window() {
 
     rig.until("StepDelayed", 1).await;
     tokio::time::sleep(Duration::from_secs(3600)).await;
-    let waits = rig.read().await;
-    assert!(!waits.outline().contains("NodeSelected"), "{waits}");
+    let waiting = rig.read().await;
+    assert!(!waiting.outline().contains("NodeSelected"), "{waiting}");
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert!(stream.times_of("NodeSelected")[0] >= "2026-01-01T01:05:00Z".parse().unwrap(), "{stream}");
@@ -414,30 +444,28 @@ async fn an_update_starts_at_not_before() {
 async fn retry_and_rollback_of_an_ended_update_request_a_new_one() {
     capture_output();
     let mut config = quick_world(17);
-    config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
+    config.faults.push(first_start_fails(1));
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until_end(LIMIT).await.assert_verdict("failed");
 
-    let again = |update| AgainArgs { id: update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
-    retry(again(rig.update), &*rig.log, &*rig.clock).await.unwrap();
+    // The retry completes the resize.
+    retry(by_ann(rig.update), &*rig.log, &*rig.clock).await.unwrap();
     let retried = Rig { update: admitted(&rig, 2).await, ..rig.share() };
-
     let stream = retried.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig), [TARGET; 4], "{stream}");
     assert_eq!(stream.state().request.as_ref().unwrap().why, Some(format!("retry of {}", rig.update)));
     assert!(
-        retry(again(retried.update), &*rig.log, &*rig.clock).await.is_err(),
+        retry(by_ann(retried.update), &*rig.log, &*rig.clock).await.is_err(),
         "a completed update cannot be retried"
     );
 
     // Only the nodes that the second update changed are rolled back.
     let changed = stream.state().results.values().filter(|r| r.result == NodeResult::Updated).count();
-    rollback(again(retried.update), &*rig.log, &*rig.clock).await.unwrap();
+    rollback(by_ann(retried.update), &*rig.log, &*rig.clock).await.unwrap();
     let back = Rig { update: admitted(&rig, 3).await, ..rig.share() };
-
     let stream = back.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig).iter().filter(|t| *t == OLD).count(), changed, "{stream}");
 
@@ -459,8 +487,8 @@ async fn retrying_a_restart_restarts_only_the_remaining_nodes() {
     rig.until("NodeUpdated", 2).await;
     rig.append(CancelRequested::default().into(), 2).await;
     rig.until_end(LIMIT).await;
-    let again = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
-    retry(again, &*rig.log, &*rig.clock).await.unwrap();
+
+    retry(by_ann(rig.update), &*rig.log, &*rig.clock).await.unwrap();
     let retried = Rig { update: admitted(&rig, 2).await, ..rig.share() };
 
     let stream = retried.until_end(LIMIT).await.assert_completed();
@@ -473,26 +501,27 @@ async fn retrying_a_restart_restarts_only_the_remaining_nodes() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_skips_a_manually_reverted_node_once() {
     let mut config = quick_world(23);
-    config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
+    config.faults.push(first_start_fails(1));
     let rig = Rig::new(config);
     rig.append(request_with(json!({ "onFailure": "hold" })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
 
     rig.until("UpdateParked", 1).await;
+
+    // An operator changes the replica back to its original type.
     rig.world.with(|w| {
         let id = w.instance_of(3).clone();
         w.stop_instances(&[id]).unwrap();
     });
     tokio::time::sleep(Duration::from_secs(10)).await;
-
     rig.world.with(|w| {
         let id = w.instance_of(3).clone();
         w.modify_instance_type(&id, &OLD.into()).unwrap();
         w.start_instances(&[id]).unwrap();
     });
     tokio::time::sleep(Duration::from_secs(15)).await;
-    rig.append(RollbackRequested::default().into(), 2).await;
 
+    rig.append(RollbackRequested::default().into(), 2).await;
     let stream = rig.until_end(LIMIT).await;
     assert_eq!(types(&rig), [OLD; 4], "{stream}");
     assert!(stream.count("NodeSkipped") <= 1, "{stream}");
@@ -519,12 +548,11 @@ async fn a_second_rollback_reverts_nodes_that_the_first_could_not() {
     rig.append(RollbackRequested::default().into(), 2).await;
 
     let stream = rig.until_end(LIMIT).await;
-    let left = types(&rig).iter().filter(|t| *t == TARGET).count();
-    assert!(left > 0 && results(stream.state()).iter().any(|(_, r)| *r == NodeResult::Failed), "{stream}");
+    assert!(types(&rig).iter().any(|instance_type| instance_type == TARGET), "{stream}");
+    assert!(results(&stream).contains(&NodeResult::Failed), "{stream}");
 
     rig.world.with(|w| w.cease_faults());
-    let again = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
-    rollback(again, &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{stream}"));
+    rollback(by_ann(rig.update), &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{stream}"));
     let back = Rig { update: admitted(&rig, 2).await, ..rig.share() };
     let back_stream = back.until_end(LIMIT).await;
     assert_eq!(types(&rig), [OLD; 4], "{back_stream}");
@@ -538,8 +566,8 @@ async fn admitted(rig: &Rig, n: usize) -> UpdateId {
     for _ in 0..10_000 {
         let stream = ClusterName::from("prod").admission_stream();
         let events = read_all(&*rig.log, &stream, Revision(0)).await.unwrap_or_default();
-        let found = events.iter().filter(|e| e.event_type == "UpdateAdmitted").nth(n - 1);
-        if let Some(id) = found.and_then(|e| e.data.get("update")?.as_str()?.parse().ok()) {
+        let admission = events.iter().filter(|e| e.event_type == "UpdateAdmitted").nth(n - 1);
+        if let Some(id) = admission.and_then(|e| e.data.get("update")?.as_str()?.parse().ok()) {
             return UpdateId(id);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -577,14 +605,16 @@ async fn a_pause_suspends_resignation_requests_and_the_node_timeout() {
 async fn a_data_unknown_approval_does_not_cover_later_nodes() {
     let rig = Rig::new(quick_world(19));
     let stream = rig.run_to_end(request_with(json!({})), LIMIT).await;
-    let mut played = State::default();
+
+    // Replay the update as if no node's data could be verified, and approve only the first node.
+    let mut replayed = State::default();
     let apply = |state: &mut State, like: &Recorded, event: Event| {
         let revision = state.last_revision().map_or(Revision(0), Revision::next);
         state.evolve(&Recorded { revision, body: Body::Event(Box::new(event)), ..like.clone() });
         revision
     };
 
-    let mut doubts = Vec::new();
+    let mut unverified_counts = Vec::new();
     for recorded in stream.recorded() {
         let Body::Event(event) = &recorded.body else { panic!("{recorded:?}") };
         let mut event = (**event).clone();
@@ -592,25 +622,25 @@ async fn a_data_unknown_approval_does_not_cover_later_nodes() {
             e.data_kept.kept = DataKept::Unknown;
         }
 
-        let done = matches!(event, Event::NodeUpdated(_));
-        apply(&mut played, recorded, event);
-        if done {
-            doubts.push(played.data_unknown.len());
+        let is_node_updated = matches!(event, Event::NodeUpdated(_));
+        apply(&mut replayed, recorded, event);
+        if is_node_updated {
+            unverified_counts.push(replayed.data_unknown.len());
         }
 
-        if done && doubts.len() == 1 {
+        if is_node_updated && unverified_counts.len() == 1 {
             let node = Some("esdb-2".into());
             let asked = ApprovalAwaited { gate: Gate::DataUnknown, node, detail: String::new() };
-            let answers = apply(&mut played, recorded, asked.into());
+            let answers = apply(&mut replayed, recorded, asked.into());
             let granted = ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None };
-            apply(&mut played, recorded, granted.into());
-            apply(&mut played, recorded, UpdateResumed::default().into());
-            assert_eq!(played.data_unknown, [], "the approval covers the node");
+            apply(&mut replayed, recorded, granted.into());
+            apply(&mut replayed, recorded, UpdateResumed::default().into());
+            assert_eq!(replayed.data_unknown, [], "the approval covers the node");
         }
     }
 
-    assert_eq!(played.broken, None);
-    assert_eq!(doubts, [1, 1, 2, 3], "later nodes are not covered");
+    assert_eq!(replayed.broken, None);
+    assert_eq!(unverified_counts, [1, 1, 2, 3], "later nodes are not covered");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -619,6 +649,7 @@ async fn a_rollback_ignores_the_requests_approval_gates() {
     let truth = rig.watch_truth();
     rig.append(request_with(json!({ "gates": ["afterFirst"] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
+
     rig.until("ApprovalAwaited", 1).await;
     rig.append(RollbackRequested::default().into(), 2).await;
 
@@ -635,7 +666,7 @@ async fn a_rollback_ignores_the_requests_approval_gates() {
 async fn the_dwell_time_also_applies_before_a_retry() {
     let mut config = quick_world(20);
     // Node 3 is the read-only replica, which is updated first.
-    config.faults.push(Fault::FallsBackToStopped { node: Some(3), reason: "Client.InternalError".into(), times: 1 });
+    config.faults.push(first_start_fails(3));
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
     rig.append(request_with(json!({ "onFailure": "hold", "dwellSeconds": 60 })).into(), 1).await;
@@ -656,7 +687,7 @@ async fn the_dwell_time_also_applies_before_a_retry() {
 }
 
 /// The time of each stop request, in seconds past the hour.
-fn stops(stream: &Snapshot) -> Vec<i64> {
+fn stop_times(stream: &Snapshot) -> Vec<i64> {
     stream.times_of("InstanceStopRequested").iter().map(|at| at.as_second() % 3600).collect()
 }
 
@@ -675,22 +706,25 @@ async fn a_rollback_starts_immediately_or_in_the_window_as_requested() {
 
         rig.until("NodeUpdated", 1).await;
         tokio::time::sleep(Duration::from_secs(1800)).await;
-        let mut added = RollbackArgs::default();
-        added.in_window = in_window;
-        let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
-        rollback_when(asked, added, &*rig.log, &*rig.clock).await.unwrap();
+
+        let mut when = RollbackArgs::default();
+        when.in_window = in_window;
+        rollback_when(by_ann(rig.update), when, &*rig.log, &*rig.clock).await.unwrap();
 
         let stream = rig.until_end(LIMIT).await;
         let shown = stream.lines();
         if in_window {
-            assert!(matches!(stream.state().end, Some(End::Superseded(_))) && all_run(&rig), "{shown}");
-            let back = Rig { update: admitted(&rig, 2).await, ..rig.share() };
+            assert!(matches!(stream.state().end, Some(End::Superseded(_))), "{shown}");
+            assert!(all_run(&rig), "{shown}");
 
+            // A new update stops its nodes in the first ten minutes of an hour.
+            let back = Rig { update: admitted(&rig, 2).await, ..rig.share() };
             let stream = back.until_end(LIMIT).await.assert_completed();
-            assert!(stops(&stream).iter().all(|at| *at <= 601), "{stream}");
+            assert!(stop_times(&stream).iter().all(|at| *at <= 601), "{stream}");
         } else {
+            // The same update stops its node half an hour after the window opened.
             assert!(matches!(stream.state().end, Some(End::Cancelled(_))), "{shown}");
-            assert!(stops(&stream).last().is_some_and(|at| (1800..2400).contains(at)), "{shown}");
+            assert!(stop_times(&stream).last().is_some_and(|at| (1800..2400).contains(at)), "{shown}");
         }
         assert_eq!(types(&rig), [OLD; 4], "{shown}");
 
@@ -703,16 +737,17 @@ async fn a_rollback_starts_immediately_or_in_the_window_as_requested() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_automatic_rollback_respects_the_window() {
     let mut config = quick_world(12);
-    config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
+    config.faults.push(first_start_fails(1));
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
     let window = json!({ "cron": "0 * * * *", "minutes": 1, "timeZone": "UTC" });
     let stream =
         rig.run_to_end(request_with(json!({ "onFailure": "rollBackAll", "window": window })), 12 * LIMIT).await;
     truth.check();
+
     assert_eq!(stream.verdict(), "failed", "{stream}");
     assert_eq!(types(&rig), [OLD; 4], "{stream}");
-    assert!(stops(&stream).iter().all(|at| *at <= 61), "{stream}");
+    assert!(stop_times(&stream).iter().all(|at| *at <= 61), "{stream}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -736,6 +771,8 @@ async fn a_closed_window_suspends_the_current_node_and_its_timeout() {
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
     assert_eq!(types(&rig), [TARGET; 4], "{stream}");
+
+    // Nothing disruptive happens after the first minute of an hour.
     for recorded in stream.recorded() {
         let Body::Event(event) = &recorded.body else { panic!("{recorded:?}") };
         if matches!(**event, Event::ResignationRequested(_) | Event::InstanceStopRequested(_)) {
@@ -755,20 +792,19 @@ async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
     let truth = rig.watch_truth();
     rig.append(request_with(json!({ "gates": ["beforeLeader"], "nodeTimeoutSeconds": 120 })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
-    rig.until("NodeSelected", 2).await;
 
-    let node = last(&rig.read().await, |e| match e {
-        Event::NodeSelected(e) => Some(e.node.clone()),
+    rig.until("NodeSelected", 2).await;
+    let (_, node) = last(&rig.read().await, |event| match event {
+        Event::NodeSelected(selected) => Some(selected.node.clone()),
         _ => None,
-    })
-    .1;
+    });
 
     // Force elections until the node is the leader. It cannot be stopped while the nodes disagree on the leader.
-    let next = rig.world.with(|w| w.config().names.iter().position(|n| *n == node.as_str()).unwrap());
-    rig.world.with(|w| w.set_priority(next, 5));
+    let current = rig.world.with(|w| w.config().names.iter().position(|n| *n == node.as_str()).unwrap());
+    rig.world.with(|w| w.set_priority(current, 5));
     for _ in 0..100 {
         match rig.world.with(|w| w.leader()) {
-            Some(leader) if leader == next => break,
+            Some(leader) if leader == current => break,
             Some(leader) => rig.world.with(|w| w.resign(leader)),
             None => {}
         }
@@ -779,10 +815,7 @@ async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
     tokio::time::sleep(Duration::from_secs(3600)).await;
 
     let stream = rig.read().await;
-    let (answers, awaited) = last(&stream, |e| match e {
-        Event::ApprovalAwaited(e) => Some(e.clone()),
-        _ => None,
-    });
+    let (answers, awaited) = last_approval_awaited(&stream);
     assert_eq!(awaited.gate, Gate::BeforeLeader, "{stream}");
     assert_eq!(awaited.node, Some(node.clone()), "{stream}");
     assert_eq!(stream.recorded().last().unwrap().revision, answers, "{stream}");
@@ -792,11 +825,7 @@ async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
 
     // The next leader needs an approval too.
     rig.until("ApprovalAwaited", 2).await;
-
-    let (answers, second) = last(&rig.read().await, |e| match e {
-        Event::ApprovalAwaited(e) => Some(e.clone()),
-        _ => None,
-    });
+    let (answers, second) = last_approval_awaited(&rig.read().await);
     assert_ne!(second.node, Some(node));
     rig.append(approval(answers).into(), 3).await;
 
@@ -813,22 +842,24 @@ async fn a_rollback_restores_per_node_instance_types() {
     capture_output();
     let rig = Rig::new(quick_world(27));
     let truth = rig.watch_truth();
+
     let mixed = ["m6i.xlarge", "m6i.xlarge", "m6i.xlarge", "m6i.2xlarge"];
     let stream =
         rig.run_to_end(request_with(json!({ "targetInstanceType": "m6i.xlarge, esdb-4=M6i.2xlarge" })), LIMIT).await;
     assert_eq!(types(&rig), mixed, "{stream}");
 
+    // A second update gives every node the same type.
     let all = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
     let all_stream = all.run_to_end_as(1, request_with(json!({ "targetInstanceType": OLD })), LIMIT).await;
     assert_eq!(types(&rig), [OLD; 4], "{all_stream}");
 
+    // Its rollback restores the mixed types.
     let (worker, stop) = all.spawn(3);
-    let asked = AgainArgs { id: all.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
-    rollback_when(asked, RollbackArgs::default(), &*rig.log, &*rig.clock).await.unwrap();
+    rollback_when(by_ann(all.update), RollbackArgs::default(), &*rig.log, &*rig.clock).await.unwrap();
     let back = Rig { update: admitted(&rig, 3).await, ..rig.share() };
 
     back.until_end(LIMIT).await.assert_completed();
-    assert_eq!(types(&rig), mixed.map(str::to_owned).to_vec());
+    assert_eq!(types(&rig), mixed);
     assert_eq!(truth.check(), vec![3; 4]);
 
     stop.send(Stop::AtSafePoint).unwrap();

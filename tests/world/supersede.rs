@@ -1,5 +1,6 @@
 //! Superseding requests. The active update ends as it would on a cancellation, and only then does the new one start.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,19 +14,19 @@ use esdb_rollout::update::event::*;
 use esdb_rollout::update::state::{End, State};
 use esdb_rollout::views::why::Why;
 use esdb_rollout::worker::{StartPoint, Stop, WorkerError, heir, preview, read_all};
+use esdb_rollout_rig::bomb::{Bomb, When, mined};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
-
-use esdb_rollout_rig::bomb::{Bomb, When, mined};
-use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 const OLD: &str = "m6i.large";
 const TARGET: &str = "m6i.xlarge";
 const OTHER: &str = "m6i.2xlarge";
 
+/// A resize to [`TARGET`], with these further fields.
 fn request_with(more: serde_json::Value) -> UpdateRequested {
     let mut request = serde_json::to_value(request(TARGET)).unwrap();
     request.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -34,6 +35,12 @@ fn request_with(more: serde_json::Value) -> UpdateRequested {
 
 fn superseding(old: UpdateId) -> UpdateRequested {
     request_with(json!({ "targetInstanceType": OTHER, "supersedes": old, "by": "ann", "why": "larger still" }))
+}
+
+/// No instance ever starts with this type.
+fn no_capacity(instance_type: &str) -> Fault {
+    let code = "InsufficientInstanceCapacity".into();
+    Fault::StartFails { instance_type: instance_type.into(), code, times: u32::MAX }
 }
 
 /// A rig for another update in the same simulation.
@@ -66,6 +73,7 @@ fn superseded_by(stream: &Snapshot) -> Vec<UpdateId> {
     claims.collect()
 }
 
+/// The code of a rejected update's first reason. Also asserts that every reason has a remedy.
 fn rejected(state: &State) -> &str {
     match &state.end {
         Some(End::Rejected(e)) => {
@@ -80,8 +88,12 @@ fn rejected(state: &State) -> &str {
 async fn admissions(rig: &Rig) -> Vec<(char, UpdateId)> {
     let stream = ClusterName::from("prod").admission_stream();
     let events = read_all(&*rig.log, &stream, Revision(0)).await.unwrap();
-    let which = |e: &esdb_rollout::ports::StoredEvent| serde_json::from_value(e.data["update"].clone()).unwrap();
-    events.iter().map(|e| (if e.event_type == "UpdateAdmitted" { '+' } else { '-' }, which(e))).collect()
+    let mut admissions = Vec::new();
+    for event in events {
+        let sign = if event.event_type == "UpdateAdmitted" { '+' } else { '-' };
+        admissions.push((sign, serde_json::from_value(event.data["update"].clone()).unwrap()));
+    }
+    admissions
 }
 
 /// The wait reason that `status` shows for the update.
@@ -107,22 +119,23 @@ async fn assert_handover(rig: &Rig, next: &Rig) {
     let shown = format!("{}\n{}", old.lines(), new.lines());
     assert_eq!(superseded_by(&old), [next.update], "{shown}");
     assert_eq!(new.verdict(), "completed", "{shown}");
-    assert!(
-        old.recorded().last().unwrap().at <= new.recorded().iter().find(|r| r.revision > Revision(0)).unwrap().at,
-        "{shown}"
-    );
 
-    let a = rig.update;
-    let b = next.update;
-    let mut found = admissions(rig).await;
+    // Nothing but the request is recorded before the old update has ended.
+    let old_end = old.recorded().last().unwrap();
+    let new_start = new.recorded().iter().find(|recorded| recorded.revision > Revision(0)).unwrap();
+    assert!(old_end.at <= new_start.at, "{shown}");
+
+    // The release of the new update follows its end, so wait for it.
+    let expected = [('+', rig.update), ('-', rig.update), ('+', next.update), ('-', next.update)];
+    let mut actual = admissions(rig).await;
     for _ in 0..100 {
-        if found.len() == 4 {
+        if actual.len() == expected.len() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
-        found = admissions(rig).await;
+        actual = admissions(rig).await;
     }
-    assert_eq!(found, [('+', a), ('-', a), ('+', b), ('-', b)], "{shown}");
+    assert_eq!(actual, expected, "{shown}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -139,7 +152,7 @@ async fn a_running_update_finishes_its_current_node_before_the_new_one_starts() 
         until_superseded(&rig, next.update).await;
         let why = waiting(&next).await;
 
-        // If the old update was between two nodes, it has already ended, and the new update has a different wait reason.
+        // If the old update was between two nodes, it has already ended, and the new one has another wait reason.
         if rig.read().await.state().end.is_none() {
             let why = why.expect("the new update is waiting");
             assert_eq!(why.code, "waitsForSuperseded", "{at}");
@@ -158,8 +171,8 @@ async fn a_running_update_finishes_its_current_node_before_the_new_one_starts() 
         let outline = old.outline();
         let stopped = outline.matches("InstanceStopped ").count();
         assert_eq!(outline.matches("CaughtUp").count(), stopped, "{at}: every stopped node caught up\n{old}");
-        let since = outline.split("CancelRequested").nth(1).unwrap();
-        assert!(!since.contains("NodeSelected"), "{at}: no other node was selected\n{old}");
+        let after_the_cancellation = outline.split("CancelRequested").nth(1).unwrap();
+        assert!(!after_the_cancellation.contains("NodeSelected"), "{at}: no other node was selected\n{old}");
 
         next.until_end(LIMIT).await;
         assert_handover(&rig, &next).await;
@@ -175,6 +188,7 @@ struct Waiting {
     fault: Option<Fault>,
     /// The event that shows that the update has reached its wait.
     at: &'static str,
+    /// How it ends when it is superseded.
     end: &'static str,
 }
 
@@ -255,15 +269,12 @@ async fn a_waiting_update_ends_immediately() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelled() {
     let mut config = quick_world(26);
-    for instance_type in [TARGET, OLD, OTHER] {
-        let code = "InsufficientInstanceCapacity".into();
-        config.faults.push(Fault::StartFails { instance_type: instance_type.into(), code, times: u32::MAX });
-    }
-
+    config.faults.extend([TARGET, OLD, OTHER].map(no_capacity));
     let rig = Rig::new(config);
     rig.append(request(TARGET).into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
 
+    // The old update cannot end, because its node does not start.
     rig.until("InstanceStartFailed", 1).await;
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 2).await;
@@ -273,19 +284,22 @@ async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelle
 
     let parked = rig.read().await.state().parked.clone().expect("parked while its node is down");
     let why = waiting(&next).await.unwrap();
-    assert!(why.detail.contains(&parked.code) && why.remedy.as_deref() == Some(&*parked.remedy), "{why:?}");
+    assert!(why.detail.contains(&parked.code), "{why:?}");
+    assert_eq!(why.remedy.as_deref(), Some(&*parked.remedy), "{why:?}");
     assert_eq!(
         heir(&*rig.log, &*rig.clock, rig.update, &"prod".into()).await,
         Ok(Some(next.update)),
         "`list` shows it"
     );
 
+    // Cancel the waiting request.
     next.append(Event::CancelRequested(CancelRequested { by: Some("ann".into()), ..Default::default() }), 3).await;
     let next_stream = next.until_end(Duration::from_secs(30)).await;
     assert!(matches!(next_stream.state().end, Some(End::Cancelled(_))), "{:?}", next_stream.state().end);
     assert_eq!(heir(&*rig.log, &*rig.clock, rig.update, &"prod".into()).await, Ok(None));
     let stream = rig.read().await;
-    assert!(stream.state().end.is_none() && stream.state().cancelled.is_some(), "the old update stays cancelled");
+    assert!(stream.state().end.is_none(), "the old update stays cancelled");
+    assert!(stream.state().cancelled.is_some(), "the old update stays cancelled");
 
     // Another request can now supersede the update.
     let third = another(&rig, 78);
@@ -297,8 +311,9 @@ async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelle
     assert!(matches!(&old.state().end, Some(End::Failed(e)) if e.not_running.is_empty()), "{old}");
     assert_eq!(superseded_by(&old), [next.update, third.update], "{old}");
 
-    let obeyed = next.read().await;
-    assert!(!obeyed.outline().contains("CommandRefused"), "the cancellation is accepted\n{obeyed}");
+    // The waiting request accepted its cancellation, and refuses a second one.
+    let cancelled = next.read().await;
+    assert!(!cancelled.outline().contains("CommandRefused"), "the cancellation is accepted\n{cancelled}");
     next.append(CancelRequested::default().into(), 5).await;
     next.until("CommandRefused", 1).await;
 
@@ -312,11 +327,7 @@ async fn a_node_without_capacity_starts_with_the_superseding_updates_type() {
     for has_capacity in [true, false] {
         let mut config = quick_world(29);
         let lacking: &[&str] = if has_capacity { &[TARGET, OLD] } else { &[TARGET, OLD, OTHER] };
-        for &instance_type in lacking {
-            let code = "InsufficientInstanceCapacity".into();
-            config.faults.push(Fault::StartFails { instance_type: instance_type.into(), code, times: u32::MAX });
-        }
-
+        config.faults.extend(lacking.iter().copied().map(no_capacity));
         let rig = Rig::new(config);
         rig.append(request(TARGET).into(), 1).await;
         let (_worker, _stop) = rig.spawn(0);
@@ -328,7 +339,8 @@ async fn a_node_without_capacity_starts_with_the_superseding_updates_type() {
             // The update keeps retrying with the node's original type.
             tokio::time::sleep(Duration::from_secs(3600)).await;
             let tried = rig.read().await.lines();
-            assert!(tried.contains(OTHER) && rig.read().await.state().end.is_none(), "{tried}");
+            assert!(tried.contains(OTHER), "{tried}");
+            assert!(rig.read().await.state().end.is_none(), "{tried}");
             rig.world.with(|w| w.cease_faults());
         }
 
@@ -343,6 +355,7 @@ async fn a_node_without_capacity_starts_with_the_superseding_updates_type() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_handover_survives_event_store_outages() {
+    // The event store is a separate cluster, so that its outages leave the updated one alone.
     let cluster = Rig::new(quick_world(27));
     let store = Rig::new(quick_world(28));
     let rig = Rig { log: store.log.clone(), clock: store.clock.clone(), ..cluster.share() };
@@ -372,13 +385,12 @@ async fn the_handover_survives_event_store_outages() {
 /// Asserts that no event is recorded twice, except intents, delays and assignments, which may repeat after a crash.
 fn assert_no_duplicates(stream: &Snapshot) {
     let outline = stream.outline();
-    let may_repeat =
-        |l: &&str| l.contains("Requested") || l.starts_with("StepDelayed") || l.starts_with("WorkerAssigned");
-    let mut once: Vec<&str> = outline.lines().filter(|l| !may_repeat(l)).collect();
-    let all = once.len();
-    once.sort_unstable();
-    once.dedup();
-    assert_eq!(once.len(), all, "{stream}");
+    let may_repeat = |line: &str| {
+        line.contains("Requested") || line.starts_with("StepDelayed") || line.starts_with("WorkerAssigned")
+    };
+    let events: Vec<&str> = outline.lines().filter(|line| !may_repeat(line)).collect();
+    let distinct = BTreeSet::from_iter(&events);
+    assert_eq!(distinct.len(), events.len(), "{stream}");
 }
 
 /// Crashes the worker at append or call number `at` of the handover and restarts it. Returns whether it crashed.
@@ -393,9 +405,9 @@ async fn crashes_at(at: usize, when: When) -> bool {
     let superseding = json!({ "targetInstanceType": OTHER, "nodes": ["esdb-4"], "supersedes": rig.update });
     next.append(request_with(superseding).into(), 2).await;
 
+    // The second worker starts the handover, and crashes.
     let bomb = Bomb::new(at, when);
     let (worker, _stop) = mined(&rig, &bomb).spawn(1);
-
     let died = tokio::select! {
         () = bomb.gone.notified() => true,
         _ = next.until_end(LIMIT) => false,
@@ -406,6 +418,7 @@ async fn crashes_at(at: usize, when: When) -> bool {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 
+    // The third worker finishes it.
     let (successor, _stop) = rig.spawn(2);
     next.until_end(LIMIT).await;
     assert_handover(&rig, &next).await;
@@ -434,9 +447,10 @@ async fn the_first_superseding_request_in_the_log_wins() {
     for seed in 30..36 {
         let rig = Rig::new(quick_world(seed));
         let truth = rig.watch_truth();
-        let workers = [0, 1, 2].map(|n| spawn_named(&rig, &format!("w{n}"), u128::from(n as u8)));
+        let workers = [0, 1, 2].map(|n| spawn_named(&rig, &format!("w{n}"), n));
         rig.append(request(TARGET).into(), 1).await;
         rig.until("InstanceStopRequested", 1).await;
+
         let next = another(&rig, 77);
         let late = another(&rig, 78);
         next.append(superseding(rig.update).into(), 2).await;
@@ -446,13 +460,13 @@ async fn the_first_superseding_request_in_the_log_wins() {
         if seed % 2 == 1 {
             let stream = rig.read().await;
             let holder = stream.state().holder.clone().unwrap().worker;
-            let of = workers.iter().enumerate().find(|(n, _)| holder == format!("w{n}").as_str().into()).unwrap();
-            of.1.0.abort();
+            let index = (0..workers.len()).find(|n| holder.as_str() == format!("w{n}")).unwrap();
+            let (task, _) = &workers[index];
+            task.abort();
         }
 
         let late_stream = late.until_end(LIMIT).await;
-        let shown = || format!("seed {seed}\n{late_stream}");
-        assert_eq!(rejected(late_stream.state()), "clusterBusy", "{}", shown());
+        assert_eq!(rejected(late_stream.state()), "clusterBusy", "seed {seed}\n{late_stream}");
 
         rig.until_end(LIMIT).await;
         next.until_end(LIMIT).await;
@@ -494,19 +508,21 @@ async fn an_invalid_superseding_request_is_rejected_and_cancels_nothing() {
     let rig = Rig::new(quick_world(38));
     rig.append(request_with(json!({ "gates": ["afterFirst"] })).into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
-
     rig.until("ApprovalAwaited", 1).await;
+
+    // Besides the active update, there is one of another cluster, and one that has ended.
     let elsewhere = another(&rig, 0xe15e);
     elsewhere.append(request_with(json!({ "cluster": "elsewhere" })).into(), 2).await;
     let ended = another(&rig, 0xdead);
     ended.append(request(OTHER).into(), 3).await;
-
     let ended_stream = ended.until_end(LIMIT).await;
     assert_eq!(rejected(ended_stream.state()), "clusterBusy");
 
     let active = rig.update;
     let unknown = UpdateId(Uuid::from_u128(0x404));
     let itself = UpdateId(Uuid::from_u128(0x5e1f));
+
+    // The number of the new update, its further fields, and the code of its rejection.
     let table = [
         (0x900, json!({ "supersedes": unknown }), "supersedesUnknown"),
         (0x901, json!({ "supersedes": elsewhere.update }), "supersedesOtherCluster"),
@@ -524,8 +540,11 @@ async fn an_invalid_superseding_request_is_rejected_and_cancels_nothing() {
         assert_eq!(rejected(new_stream.state()), code, "{more}: {new_stream}");
         assert_eq!(superseded_by(&rig.read().await), [], "{more}");
         if code == "clusterBusy" {
-            let e = new_stream.expect_rejected();
-            assert!(e.reasons[0].found.contains(&active.to_string()), "the reason names the active update: {e:?}");
+            let rejection = new_stream.expect_rejected();
+            assert!(
+                rejection.reasons[0].found.contains(&active.to_string()),
+                "the reason names the active update: {rejection:?}"
+            );
         }
     }
 
@@ -533,6 +552,7 @@ async fn an_invalid_superseding_request_is_rejected_and_cancels_nothing() {
     rig.append(CancelRequested::default().into(), 4).await;
     rig.until_end(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
+
     let new = another(&rig, 77);
     new.append(superseding(rig.update).into(), 5).await;
 
@@ -543,17 +563,15 @@ async fn an_invalid_superseding_request_is_rejected_and_cancels_nothing() {
 /// Previews a request as `plan` does. Returns the refusal codes and the outcomes of the fencing tag checks.
 async fn previewed(rig: &Rig, request: &UpdateRequested) -> (Vec<String>, Vec<CheckOutcome>) {
     let handle = rig.worker(99).clusters[&ClusterName::from("prod")].clone();
-    let found = preview(&handle, &*rig.log, &rig.clock, request, &[]).await;
-    let fences = found.assessment.checks.iter().filter(|c| c.code == "fence").filter_map(|c| c.outcome);
-    (found.refused.into_iter().map(|r| r.code).collect(), fences.collect())
+    let previewed = preview(&handle, &*rig.log, &rig.clock, request, &[]).await;
+    let fences = previewed.assessment.checks.iter().filter(|c| c.code == "fence").filter_map(|c| c.outcome);
+    (previewed.refused.into_iter().map(|r| r.code).collect(), fences.collect())
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_predicts_admission_while_another_update_is_active() {
     let rig = Rig::new(quick_world(49));
     let nothing: &[&str] = &[];
-    let passed = CheckOutcome::Passed;
-    let failed = CheckOutcome::Failed;
     assert_eq!(previewed(&rig, &request_with(json!({}))).await.0, nothing, "before any request");
 
     rig.append(request(TARGET).into(), 1).await;
@@ -561,13 +579,14 @@ async fn plan_predicts_admission_while_another_update_is_active() {
     rig.until("Tagged", 1).await;
     let (codes, fences) = previewed(&rig, &request_with(json!({}))).await;
     assert_eq!(codes, ["clusterBusy"]);
-    assert!(!fences.contains(&failed), "its remedy would be to delete the active update's tag");
+    assert!(!fences.contains(&CheckOutcome::Failed), "its remedy would be to delete the active update's tag");
 
     rig.until("Tagged", 2).await;
     let (codes, fences) = previewed(&rig, &superseding(rig.update)).await;
     assert_eq!(codes, nothing);
+    assert!(!fences.is_empty());
     assert!(
-        !fences.is_empty() && fences.iter().all(|f| *f == passed),
+        fences.iter().all(|outcome| *outcome == CheckOutcome::Passed),
         "the tag belongs to the superseded update: {fences:?}"
     );
 
@@ -613,16 +632,18 @@ async fn the_new_requests_conditions_do_not_delay_the_end_of_the_old_update() {
     assert_eq!(truth.check().iter().sum::<u32>(), 1, "only the first update's current node was stopped");
 }
 
+async fn checkpoint_position(rig: &Rig) -> Position {
+    let event = rig.log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await.unwrap().expect("a checkpoint");
+    assert_eq!(event.event_type, CHECKPOINT);
+    Position::from(serde_json::from_value::<CheckpointMoved>(event.data).unwrap())
+}
+
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_checkpoint_does_not_pass_a_request_that_waits() {
     let mut config = quick_world(40);
     // Keep the log growing.
     config.load_bytes_per_second = 2_000_000;
-    let code = || "InsufficientInstanceCapacity".to_owned();
-    for instance_type in [TARGET, OLD, OTHER] {
-        config.faults.push(Fault::StartFails { instance_type: instance_type.into(), code: code(), times: u32::MAX });
-    }
-
+    config.faults.extend([TARGET, OLD, OTHER].map(no_capacity));
     let rig = Rig::new(config);
     rig.append(request(TARGET).into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
@@ -642,9 +663,7 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
     }
 
     let request_position = rig.log.read_last(&next.update.stream()).await.unwrap().unwrap().position.unwrap();
-    let moved = rig.log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await.unwrap();
-    let moved = moved.filter(|e| e.event_type == CHECKPOINT).expect("a checkpoint");
-    let at = Position::from(serde_json::from_value::<CheckpointMoved>(moved.data).unwrap());
+    let at = checkpoint_position(&rig).await;
     assert!(at < request_position, "{at:?} is past the request at {request_position:?}");
 
     worker.abort();
@@ -662,25 +681,27 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
 
     other.until_end(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let moved = rig.log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await.unwrap().unwrap();
-    assert!(Position::from(serde_json::from_value::<CheckpointMoved>(moved.data).unwrap()) > request_position);
+    assert!(checkpoint_position(&rig).await > request_position);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_that_waits_for_a_slot_can_be_superseded() {
     let rig = Rig::new(quick_world(41));
-    // An update of another cluster takes the only worker slot.
+
+    // One worker serves two clusters.
     let far = Rig::new(quick_world(42));
     let far = Rig { log: rig.log.clone(), clock: rig.clock.clone(), ..far };
     let mut worker = rig.worker(0);
     let handle = |rig: &Rig| rig.worker(0).clusters.values().next().unwrap().clone();
     worker.clusters = Arc::new([("prod".into(), handle(&rig)), ("far".into(), handle(&far))].into());
     let (_stop, stopped) = watch::channel(Stop::No);
-
     let _worker = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+
+    // An update of the other cluster takes the only worker slot.
     let far = Rig { update: UpdateId(Uuid::from_u128(0xfa4)), ..far };
     far.append(request_with(json!({ "cluster": "far", "gates": ["afterFirst"] })).into(), 1).await;
     far.until("ApprovalAwaited", 1).await;
+
     rig.append(request(TARGET).into(), 2).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(rig.read().await.recorded().len(), 1, "the update waits for a slot");
@@ -713,6 +734,7 @@ async fn a_waiting_request_describes_the_operation_of_its_predecessor() {
     let why = waiting(&new).await.unwrap();
     assert!(why.detail.contains("taskRuns: esdb-4 is rebooting"), "{}", why.detail);
 
+    // The predecessor's stream is deleted.
     let leader = old.world.with(|w| w.leader().unwrap());
     old.world.write(leader, true, old.update.stream().as_str(), ExpectedRevision::Any, Write::Delete).await;
     let why = waiting(&new).await.unwrap();

@@ -45,13 +45,18 @@ async fn request(rig: &Rig, more: Value) {
     rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
 }
 
+/// Waits for the end of the update, and then for the release of its cluster.
 async fn ended(rig: &Rig) -> End {
     let end = rig.until_end(LIMIT).await.expect_end().clone();
     sleep(Duration::from_secs(5)).await;
     end
 }
 
-async fn roll_back(rig: &Rig, in_window: bool) -> Result<Exit, Failure> {
+async fn roll_back(rig: &Rig) -> Result<Exit, Failure> {
+    roll_back_when(rig, false).await
+}
+
+async fn roll_back_when(rig: &Rig, in_window: bool) -> Result<Exit, Failure> {
     let mut when = RollbackArgs::default();
     when.in_window = in_window;
     rollback_when(AgainArgs { id: rig.update, asked: ByAndWhy::default() }, when, &*rig.log, &*rig.clock).await
@@ -75,8 +80,9 @@ async fn run(rig: &Rig, number: u128, more: Value) -> Rig {
 
 /// Rolls back an ended resize, to the end.
 async fn undo(resize: &Rig) {
-    roll_back(resize, false).await.unwrap();
-    assert!(matches!(ended(&follow_ups(resize).await.pop().unwrap()).await, End::Completed(_)));
+    roll_back(resize).await.unwrap();
+    let rollback = follow_ups(resize).await.pop().unwrap();
+    assert!(matches!(ended(&rollback).await, End::Completed(_)));
 }
 
 /// Retries an update, and returns the newest request.
@@ -112,32 +118,35 @@ async fn a_repeated_rollback_continues_its_undo_and_never_approves() {
         rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 7)
             .await;
     };
-    let (worker, stop) = rig.spawn(0);
 
+    // The resize completes, and its worker stops.
+    let (worker, stop) = rig.spawn(0);
     rig.until("ApprovalAwaited", 1).await;
     approve(&rig).await;
     ended(&rig).await;
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 
-    // It is queued.
-    roll_back(&rig, false).await.unwrap();
-    roll_back(&rig, false).await.unwrap();
+    // Without a worker, two rollbacks queue one undo.
+    roll_back(&rig).await.unwrap();
+    roll_back(&rig).await.unwrap();
     let undo = only_follow_up(&rig).await;
     let shown = account(&undo).await;
     assert!(shown.to_string().contains("Rollback of prod to m6i.large: queued"), "{shown}");
     assert_eq!(shown.progress.what(), "rollback to m6i.large");
 
+    // A rollback while the undo runs changes nothing, and one during a pause resumes it.
     let _worker = rig.spawn(1);
     undo.until("InstanceStopped", 1).await;
-    roll_back(&rig, false).await.unwrap();
+    roll_back(&rig).await.unwrap();
     undo.append(PauseRequested::default().into(), 2).await;
     undo.until("NodeUpdated", 1).await;
-    roll_back(&rig, false).await.unwrap();
+    roll_back(&rig).await.unwrap();
     undo.until("ApprovalAwaited", 1).await;
 
+    // At the approval gate, a rollback appends nothing.
     let at_the_gate = undo.read().await.recorded().len();
-    roll_back(&rig, false).await.unwrap();
+    roll_back(&rig).await.unwrap();
     assert_eq!(undo.read().await.recorded().len(), at_the_gate);
 
     approve(&undo).await;
@@ -145,7 +154,7 @@ async fn a_repeated_rollback_continues_its_undo_and_never_approves() {
     assert_eq!(types(&rig), [OLD; 4]);
 
     // Only its own id reverses it.
-    roll_back(&undo, false).await.unwrap();
+    roll_back(&undo).await.unwrap();
     assert_eq!(account(&follow_ups(&rig).await[1]).await.progress.what(), "rollback to m6i.xlarge");
 }
 
@@ -153,8 +162,9 @@ async fn a_repeated_rollback_continues_its_undo_and_never_approves() {
 async fn a_rollback_cancels_a_request_without_a_plan() {
     let rig = world(502).await;
     request(&rig, json!({})).await;
-    roll_back(&rig, false).await.unwrap();
+    roll_back(&rig).await.unwrap();
     let _worker = rig.spawn(0);
+
     assert!(matches!(ended(&rig).await, End::Cancelled(_)));
     assert_eq!(types(&rig), [OLD; 4]);
 }
@@ -166,11 +176,12 @@ async fn a_rollback_of_a_running_resize_is_stored_once_and_resumed() {
     let _worker = rig.spawn(0);
 
     rig.until("InstanceStarted", 2).await;
-    roll_back(&rig, false).await.unwrap();
+    roll_back(&rig).await.unwrap();
     rig.append(PauseRequested::default().into(), 2).await;
     sleep(Duration::from_secs(120)).await;
-    roll_back(&rig, false).await.unwrap();
+    roll_back(&rig).await.unwrap();
     ended(&rig).await;
+
     assert_eq!(rig.read().await.count("RollbackRequested"), 1);
     assert_eq!(types(&rig), [OLD; 4]);
 }
@@ -181,14 +192,18 @@ async fn a_cancelled_undo_is_replaced_once_it_has_ended_and_retried_once() {
     request(&rig, json!({})).await;
     let _worker = rig.spawn(0);
     ended(&rig).await;
-    roll_back(&rig, false).await.unwrap();
+
+    roll_back(&rig).await.unwrap();
     let undo = only_follow_up(&rig).await;
     undo.until("InstanceStopped", 1).await;
     undo.append(CancelRequested::default().into(), 2).await;
-    assert_eq!(roll_back(&rig, false).await.unwrap_err().exit(), Exit::Refused);
+
+    // The cancelled undo has not ended yet.
+    assert_eq!(roll_back(&rig).await.unwrap_err().exit(), Exit::Refused);
     ended(&only_follow_up(&rig).await).await;
 
-    roll_back(&rig, false).await.unwrap();
+    // Afterwards, a rollback and a retry together request one new undo.
+    roll_back(&rig).await.unwrap();
     retried(&undo).await;
     let all = follow_ups(&rig).await;
     assert_eq!(all.len(), 2);
@@ -199,34 +214,42 @@ async fn a_cancelled_undo_is_replaced_once_it_has_ended_and_retried_once() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_resize_whose_undo_was_reversed_is_not_rolled_back() {
     let rig = world(508).await;
+
+    // A node that the resize does not select has another type.
     rig.world.with(|world| {
         let mut instance = world.describe_instances(&[world.instance_of(0).clone()]).unwrap().remove(0);
         instance.instance_type = "m6i.2xlarge".into();
         world.follow_instance(0, &instance);
     });
+
     request(&rig, json!({})).await;
     let _worker = rig.spawn(0);
     ended(&rig).await;
     assert_eq!(rig.read().await.state().rollback_target(), " to m6i.large", "esdb-1 was not selected");
 
     let mut updates = vec![rig.share()];
-    for expected in [true, false, true] {
-        roll_back(updates.last().unwrap(), false).await.unwrap();
+
+    // Each rollback reverses the one before it.
+    for is_rolled_back in [true, false, true] {
+        roll_back(updates.last().unwrap()).await.unwrap();
         updates.push(follow_ups(&rig).await.pop().unwrap());
         ended(updates.last().unwrap()).await;
+
         let mut histories = Vec::new();
         for Rig { update, .. } in &updates {
             histories.push((*update, read_history(&*rig.log, *update, rig.clock.now()).await.unwrap()));
         }
         let recent = Vec::from_iter(histories.iter().map(|(id, read)| RecentUpdate { id: *id, update: read.update() }));
-        assert_eq!(Recent(&recent).is_rolled_back(recent[0]), expected);
-        assert_eq!(types(&rig)[3] == OLD, expected);
+
+        assert_eq!(Recent(&recent).is_rolled_back(recent[0]), is_rolled_back);
+        assert_eq!(types(&rig)[3] == OLD, is_rolled_back);
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_immediate_rollback_replaces_one_that_waits_for_its_window() {
+    // Whether the resize has ended when its window closes, and whether a worker runs during the rollbacks.
     for (has_ended, has_a_worker) in [(true, true), (true, false), (false, true), (false, false)] {
         let rig = world(505).await;
         let window = json!({ "cron": "0 0 * * *", "minutes": 10, "timeZone": "UTC" });
@@ -238,9 +261,11 @@ async fn an_immediate_rollback_replaces_one_that_waits_for_its_window() {
             worker.await.unwrap().unwrap();
         }
 
+        // Each kind of rollback is requested twice, and stored once.
         for in_window in [true, true, false, false] {
-            roll_back(&rig, in_window).await.unwrap();
+            roll_back_when(&rig, in_window).await.unwrap();
         }
+
         let _second = rig.spawn(1);
         let all = follow_ups(&rig).await;
         assert_eq!(all.len(), 2, "{has_ended} {has_a_worker}");
@@ -259,6 +284,7 @@ async fn a_stored_rollback_is_rejected_if_it_would_overwrite_a_later_resize() {
     request(&rig, json!({})).await;
     let _worker = rig.spawn(0);
     ended(&rig).await;
+
     let update = |number| Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
     request(&update(2), json!({ "targetInstanceType": "m6i.2xlarge" })).await;
     ended(&update(2)).await;
@@ -284,12 +310,15 @@ async fn the_command_that_restores_a_reverted_node_keeps_the_safeguards() {
     let _worker = rig.spawn(0);
 
     rig.until("NodeUpdated", 1).await;
+
+    // Somebody changes the updated replica back to its original type.
     let replica = rig.world.with(|w| w.instance_of(3).clone());
     rig.world.with(|w| w.stop_instances(std::slice::from_ref(&replica)).unwrap());
     sleep(Duration::from_secs(10)).await;
     rig.world.with(|w| w.modify_instance_type(&replica, &OLD.into()).unwrap());
     rig.world.with(|w| w.start_instances(&[replica]).unwrap());
     rig.until("UpdatePaused", 1).await;
+
     let shown = account(&rig).await.to_string();
     let options = "--window '0 0 * * */3h/UTC' --dwell 5m --on-failure hold --probe --supersede";
     assert!(shown.contains(options), "{shown}");
@@ -301,10 +330,13 @@ async fn a_bare_rollback_finds_the_latest_resize_behind_other_updates_and_a_stal
     let _worker = rig.spawn(0);
     let first = run(&rig, 1, json!({})).await;
     let second = run(&rig, 2, json!({ "targetInstanceType": "m6i.2xlarge" })).await;
+
+    // Ten rejected requests follow, and an undo of the first resize.
     for number in 3..13 {
         run(&rig, number, json!({ "targetInstanceType": "m6i.typo" })).await;
     }
     run(&rig, 13, json!({ "targetInstanceType": OLD, "rollbackOf": first.update })).await;
+
     let refusal = bare_refusal(&rig).await;
     assert!(refusal.ends_with(&format!("to {NEW}: esdb-rollout rollback {}", second.update)), "{refusal}");
 }
@@ -316,6 +348,7 @@ async fn the_nodes_of_a_resize_in_stages_are_named_after_each_rollback() {
     run(&rig, 1, json!({ "nodes": ["esdb-4"], "targetInstanceType": "m6i.2xlarge" })).await;
     run(&rig, 2, json!({ "nodes": ["esdb-4"] })).await;
     run(&rig, 3, json!({ "nodes": ["esdb-1"] })).await;
+
     let expected = "esdb-1, esdb-4 still have m6i.xlarge. To change them:\nesdb-rollout apply --cluster prod \
                     --target-type esdb-1=m6i.large,esdb-4=m6i.2xlarge --nodes esdb-1,esdb-4 --dwell 5s";
     for (number, nodes) in [(4, json!(["esdb-2"])), (5, Value::Null)] {
@@ -341,13 +374,14 @@ async fn the_rollback_of_a_retry_that_changed_nothing_names_the_node_of_the_firs
     rig.until("NodeUpdated", 1).await;
     rig.world.with(|world| world.sell_out(NEW, true));
     ended(&rig).await;
+
     let again = retried(&rig).await;
     assert!(matches!(ended(&again).await, End::Failed(_)));
-    let changed = types(&rig).iter().position(|has| has == NEW).unwrap() + 1;
+    let changed = types(&rig).iter().position(|instance_type| instance_type == NEW).unwrap() + 1;
 
-    let named = roll_back(&again, false).await.unwrap_err();
-    assert_eq!(named.exit(), Exit::Refused);
-    for refusal in [named.to_string(), bare_refusal(&rig).await] {
+    let refused_by_id = roll_back(&again).await.unwrap_err();
+    assert_eq!(refused_by_id.exit(), Exit::Refused);
+    for refusal in [refused_by_id.to_string(), bare_refusal(&rig).await] {
         assert!(refusal.ends_with(&format!("--target-type {OLD} --nodes esdb-{changed}")), "{refusal}");
         assert!(!refusal.contains("nothing to roll back"), "{refusal}");
     }
@@ -364,6 +398,7 @@ async fn a_retry_keeps_a_start_time_that_has_not_passed() {
 
     let again = retried(&rig).await;
     assert_eq!(retried(&rig).await.update, again.update);
+
     again.until("InstanceStopRequested", 1).await;
     assert!(rig.clock.wall() >= start, "a node was stopped at {}", rig.clock.wall());
     assert_eq!(retried(&rig).await.update, again.update, "it is the same request after its start time");

@@ -1,7 +1,5 @@
 //! What the exit codes of `apply` and `watch` promise about the cluster.
 
-use std::sync::atomic::Ordering;
-
 use esdb_rollout::cli::Output;
 use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::watch::{self as watch_command, WatchArgs};
@@ -43,10 +41,15 @@ impl Fixture {
 
     async fn assert_nothing_is_left(&self) {
         let ids: Vec<_> = self.rig.world.with(|w| (0..3).map(|n| w.instance_of(n).clone()).collect());
-        let is_tagged = self.rig.fleet.describe(&ids).await.unwrap().iter().any(|i| i.fence().is_some());
+        let is_tagged = self.rig.fleet.describe(&ids).await.unwrap().iter().any(|instance| instance.fence().is_some());
         let is_suspended = self.rig.world.with(|w| w.groups().values().any(|group| !group.suspended.is_empty()));
-        let left = (self.not_running(), is_tagged, is_suspended, *self.drain.0.lock().unwrap());
-        assert_eq!(left, (vec![], false, false, 0), "{}", self.rig.read().await);
+        let not_running = self.not_running();
+        let drained = self.drain.drained_nodes();
+
+        assert!(not_running.is_empty(), "{not_running:?}\n{}", self.rig.read().await);
+        assert!(!is_tagged, "{}", self.rig.read().await);
+        assert!(!is_suspended, "{}", self.rig.read().await);
+        assert_eq!(drained, 0, "{}", self.rig.read().await);
     }
 }
 
@@ -56,20 +59,27 @@ async fn a_following_command_starts_the_node_when_the_worker_and_the_store_are_l
     let (worker, _stop) = fixture.standing_worker();
     let following = fixture.apply(RESIZE);
     let down = fixture.voter_goes_down().await;
+
+    // The worker dies, and the event store loses its quorum.
     worker.abort();
     let other = (down + 1) % 3;
     fixture.rig.world.with(|w| w.shutdown(other));
     sleep(Duration::from_secs(180)).await;
-    assert_eq!(fixture.not_running(), [0; 0]);
+    fixture.assert_all_running();
+
     fixture.rig.world.with(|w| _ = w.reboot_instance(&w.instance_of(other).clone()));
-    assert!(following.result().await.is_ok() && fixture.state().await.end.is_some(), "it has taken over");
+    assert!(following.result().await.is_ok());
+    assert!(fixture.state().await.end.is_some(), "it has taken over");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_does_not_succeed_beside_a_terminated_voter() {
     let fixture = Fixture::killed_in_a_group(vec![]).await;
+
+    // Somebody lifts the suspension, so the group terminates the stopped instance.
     fixture.rig.world.with(|w| w.group_mut("db").unwrap().suspended.clear());
     timeout(PATIENCE, fixture.rig.world.until(|w| w.terminated_by_groups().first().copied())).await.unwrap();
+
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::NodeNotRunning));
     assert!(matches!(fixture.state().await.end, Some(End::Failed(_))));
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::NodeNotRunning), "with nothing to recover");
@@ -86,8 +96,10 @@ async fn no_command_succeeds_while_a_member_is_down_that_the_update_did_not_stop
 
     fixture.rig.world.with(|w| w.freeze(down));
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::NodeNotRunning));
+
     fixture.rig.world.with(|w| w.unfreeze(down));
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
+
     fixture.rig.world.with(|w| w.freeze(down));
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::NodeNotRunning));
 }
@@ -95,6 +107,7 @@ async fn no_command_succeeds_while_a_member_is_down_that_the_update_did_not_stop
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_finishes_an_update_that_is_ending() {
     for is_cancelled in [false, true] {
+        // The update ends either because it is cancelled, or because its node loses its data.
         let faults = if is_cancelled { vec![] } else { (0..3).map(|node| Fault::ComesBackEmpty { node }).collect() };
         let fixture = Fixture::killed_in_a_group(faults).await;
         if is_cancelled {
@@ -141,19 +154,23 @@ async fn a_repeated_scavenge_erases_what_was_deleted_since_the_first() {
     process.signals.send_replace(Interrupt::Pause("Ctrl-C"));
     assert_eq!(process.result().await, Ok(Exit::Interrupted));
 
+    // A stream is written and deleted while the first scavenge is paused.
     let data = serde_json::json!("secret");
     let secret =
         NewEvent { id: Uuid::from_u128(1), event_type: "written".into(), data, metadata: serde_json::Value::Null };
     fixture.rig.log.append(&StreamName::from("customer-1"), Expected::NoStream, vec![secret]).await.unwrap();
     fixture.rig.tombstone("customer-1").await;
     sleep(Duration::from_secs(5)).await;
+
     let copies =
         || fixture.rig.world.with(|w| (0..3).filter(|n| w.is_on_disk(*n, "customer-1", b"\"secret\"")).count());
     assert_eq!(copies(), 3);
 
+    // The command finishes the first scavenge, and runs a second one.
     assert_eq!(fixture.scavenge("--yes --why erasure").result().await, Ok(Exit::Completed));
     assert_eq!(copies(), 0);
     assert_eq!(Exit::of(&fixture.state().await), Some(Exit::Completed));
+
     fixture.rig.update = fixture.updates().await[1];
     assert_eq!(fixture.state().await.request.unwrap().why.as_deref(), Some("erasure"));
 }
@@ -164,6 +181,8 @@ async fn watch_waits_for_the_cancellation_of_a_parked_update() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(RESIZE);
     let down = fixture.voter_goes_down().await;
+
+    // Somebody stops the updated node again, which parks the update.
     fixture.rig.until("NodeUpdated", 1).await;
     fixture.rig.world.with(|w| _ = w.stop_instances(&[w.instance_of(down).clone()]));
     assert_eq!(process.result().await, Ok(Exit::NodeNotRunning));
@@ -175,27 +194,28 @@ async fn watch_waits_for_the_cancellation_of_a_parked_update() {
     };
     assert_eq!(watch().await, Exit::Waiting);
 
+    // No process reads the cancellation for five minutes.
     fixture.rig.append(CancelRequested::default().into(), 1).await;
-
-    let later = async {
+    let recovers_later = async {
         sleep(Duration::from_secs(300)).await;
         fixture.apply("--recover").result().await
     };
-
-    assert_eq!(tokio::join!(watch(), later), (Exit::NodeNotRunning, Ok(Exit::NodeNotRunning)));
+    let (watched, recovered) = tokio::join!(watch(), recovers_later);
+    assert_eq!(watched, Exit::NodeNotRunning);
+    assert_eq!(recovered, Ok(Exit::NodeNotRunning));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_succeeds_only_once_a_failing_cleanup_has_run() {
     let mut fixture = Fixture::new(vec![]).await;
-    fixture.drain.1.store(true, Ordering::SeqCst);
+    fixture.drain.break_undrain();
     let process = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     assert_eq!(process.result().await, Ok(Exit::Waiting));
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Waiting));
 
     // The resumption clears the park, which must not be recorded again without a new attempt.
-    fixture.drain.1.store(false, Ordering::SeqCst);
+    fixture.drain.repair_undrain();
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
     fixture.assert_nothing_is_left().await;
 }
@@ -206,7 +226,7 @@ async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
     use esdb_rollout::update::event::RollbackRequested;
 
     let mut fixture = Fixture::new(vec![]).await;
-    fixture.drain.1.store(true, Ordering::SeqCst);
+    fixture.drain.break_undrain();
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Waiting));
 
     fixture.rig.update = fixture.updates().await[0];
@@ -217,12 +237,13 @@ async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
 
     let exit = fixture.apply_by_id().result().await;
     let shown = fixture.later_status().await;
-    let found = (exit, shown.problem().map(|problem| problem.code.as_str()));
-    assert_eq!(found, (Ok(Exit::Waiting), Some("hookFailed")), "{shown}");
+    assert_eq!(exit, Ok(Exit::Waiting), "{shown}");
+    assert_eq!(shown.problem().map(|problem| problem.code.as_str()), Some("hookFailed"), "{shown}");
 
-    fixture.drain.1.store(false, Ordering::SeqCst);
+    fixture.drain.repair_undrain();
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
-    assert_eq!((*fixture.drain.0.lock().unwrap(), fixture.not_running()), (0, vec![]));
+    assert_eq!(fixture.drain.drained_nodes(), 0);
+    fixture.assert_all_running();
 }
 
 #[cfg(feature = "esdb")]
@@ -241,7 +262,7 @@ async fn the_status_accounts_for_commands_that_no_process_has_read() {
         ("rollback pause", "paused", "resume apply", Exit::Cancelled),
     ];
 
-    let mut found = Vec::new();
+    let mut actual = Vec::new();
     for (stored, _, advised, _) in cases {
         let mut fixture = Fixture::new(vec![]).await;
         assert_eq!(fixture.apply(&format!("{RESIZE} --gates afterFirst")).result().await, Ok(Exit::Waiting));
@@ -265,10 +286,16 @@ async fn the_status_accounts_for_commands_that_no_process_has_read() {
         send(stored, 1).await;
         let account = fixture.later_status().await;
         assert!(!account.progress.paused, "the released field says what a worker has recorded");
+
+        // The subcommand of each advised command line.
         let commands = account.status.notices.iter().filter_map(|notice| notice.command.as_ref()?.split(' ').nth(1));
         let commands = Vec::from_iter(commands).join(" ");
+
         send(advised, 10).await;
-        found.push((stored, account.progress.state().word(), commands, fixture.apply_by_id().result().await.unwrap()));
+        let state = account.progress.state().word();
+        let exit = fixture.apply_by_id().result().await.unwrap();
+        actual.push((stored, state, commands, exit));
     }
-    assert_eq!(found, cases.map(|(stored, state, advised, exit)| (stored, state, advised.to_owned(), exit)));
+
+    assert_eq!(actual, cases.map(|(stored, state, advised, exit)| (stored, state, advised.to_owned(), exit)));
 }

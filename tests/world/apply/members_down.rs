@@ -22,6 +22,7 @@ impl Fixture {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn supersede_tries_its_type_on_a_node_that_cannot_start() {
+    // Whether the old update is cancelled first, and after how many seconds a first superseding `apply` is killed.
     for (is_cancelled, killed_after) in [(false, None), (true, None), (false, Some(5)), (false, Some(25))] {
         let (fixture, _) = Fixture::without_capacity().await;
         if is_cancelled {
@@ -31,9 +32,10 @@ async fn supersede_tries_its_type_on_a_node_that_cannot_start() {
             let _killed = fixture.supersede("m6i.2xlarge");
             sleep(Duration::from_secs(seconds)).await;
         }
+
         assert_eq!(fixture.supersede("m6i.2xlarge").result().await, Ok(Exit::Completed));
         assert!(fixture.rig.world.with(|w| (0..3).all(|n| w.live(n) && w.instance_type(n) == "m6i.2xlarge")));
-        assert_eq!(*fixture.drain.0.lock().unwrap(), 0);
+        assert_eq!(fixture.drain.drained_nodes(), 0);
         assert_eq!(fixture.truth.check(), vec![1, 1, 1]);
     }
 }
@@ -46,6 +48,8 @@ async fn a_supersede_that_is_refused_or_withdrawn_keeps_starting_the_node() {
         fixture.rig.world.with(|w| w.sell_out("m6i.2xlarge", true));
         let process = fixture.supersede(target);
         sleep(Duration::from_secs(200)).await;
+
+        // If the request has superseded the update, a further one is refused. Then withdraw it.
         if let Some(update) = fixture.state().await.cancelled.and_then(|cancel| cancel.superseded_by) {
             let (_, refusal) = fixture.supersede("m6i.4xlarge").result().await.unwrap_err();
             let advice = [format!("cancel {update}"), format!("--supersede {}", fixture.rig.update)];
@@ -59,19 +63,23 @@ async fn a_supersede_that_is_refused_or_withdrawn_keeps_starting_the_node() {
 
         fixture.rig.world.with(|w| w.sell_out("m6i.large", false));
         assert_eq!(process.result().await.unwrap_or_else(|(exit, _)| exit), exit);
-        assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 1));
+        fixture.assert_all_running();
+        assert_eq!(checked_stops(fixture.truth), 1);
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_that_waits_for_an_operator_exits_with_5_if_a_voter_is_down() {
+    // Node 0 is a voter, and node 3 is the replica.
     for (node, exit) in [(0, Exit::NodeNotRunning), (3, Exit::Waiting)] {
-        let mut fixture = Fixture::of(quick_world(49)).await;
+        let mut fixture = Fixture::in_world(quick_world(49)).await;
         assert_eq!(fixture.apply(&format!("{RESIZE} --gates afterFirst")).result().await, Ok(Exit::Waiting));
+
         fixture.rig.update = fixture.updates().await[0];
         fixture.rig.world.with(|w| w.stop_instances(&[w.instance_of(node).clone()])).unwrap();
         sleep(Duration::from_secs(30)).await;
         assert_eq!(fixture.apply_by_id().result().await, Ok(exit));
+
         fixture.rig.append(PauseRequested { by: Some("ann".into()), why: None }.into(), 1).await;
         assert_eq!(fixture.apply_by_id().result().await, Ok(exit), "with an operator's pause");
     }
@@ -80,29 +88,36 @@ async fn an_update_that_waits_for_an_operator_exits_with_5_if_a_voter_is_down() 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_parked_update_can_be_cancelled_although_a_stopped_member_keeps_its_group_suspended() {
+    // A voter, and the replica.
     for node in [0, 3] {
-        let fixture = Fixture::of(quick_world(49)).await;
+        let fixture = Fixture::in_world(quick_world(49)).await;
         fixture.rig.world.with(|w| _ = w.add_to_group("db", 0..4));
         fixture.rig.append(request("m6i.xlarge").into(), 1).await;
         let process = fixture.apply_by_id();
+
         fixture.rig.until("NodeUpdated", 1).await;
         fixture.rig.world.with(|w| w.stop_instances(&[w.instance_of(node).clone()])).unwrap();
-        assert!(process.result().await.is_ok() && fixture.state().await.needs_a_person());
+        assert!(process.result().await.is_ok());
+        assert!(fixture.state().await.needs_a_person());
 
         fixture.rig.append(CancelRequested::default().into(), 2).await;
-        let found = (fixture.apply_by_id().result().await, fixture.state().await.end.is_some());
-        assert_eq!(found, (Ok(Exit::NodeNotRunning), true), "{}", fixture.rig.read().await);
+        let exit = fixture.apply_by_id().result().await;
+        let has_ended = fixture.state().await.end.is_some();
+        assert_eq!(exit, Ok(Exit::NodeNotRunning), "{}", fixture.rig.read().await);
+        assert!(has_ended, "{}", fixture.rig.read().await);
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn cancel_and_another_apply_finish_a_resize_whose_voter_was_replaced() {
-    let mut fixture = Fixture::of(quick_world(49)).await;
+    let mut fixture = Fixture::in_world(quick_world(49)).await;
     assert_eq!(fixture.apply(&format!("{RESIZE} --gates afterFirst")).result().await, Ok(Exit::Waiting));
 
     fixture.rig.update = fixture.updates().await[0];
     fixture.rig.world.with(|w| w.replace_instance((w.leader().unwrap() + 1) % 3));
     sleep(Duration::from_secs(400)).await;
+
+    // After the approval, the update parks because of the replaced follower.
     let approval = serde_json::json!({ "answers": fixture.state().await.awaited.unwrap().revision });
     let approval: esdb_rollout::update::event::ApprovalGranted = serde_json::from_value(approval).unwrap();
     fixture.rig.append(approval.into(), 1).await;
@@ -118,33 +133,42 @@ async fn cancel_and_another_apply_finish_a_resize_whose_voter_was_replaced() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     use esdb_rollout::update::event::{ResumeRequested, RollbackRequested};
+
     let mut fixture = Fixture::new(vec![]).await;
     assert_eq!(fixture.apply(&format!("{RESIZE} --gates beforeLeader")).result().await, Ok(Exit::Waiting));
 
+    // A follower is stopped, and then a rollback is requested.
     fixture.rig.update = fixture.updates().await[0];
     let Rig { clock, update, world, .. } = &fixture.rig;
-    let follower = world.with(|w| [w.instance_of(usize::from(w.leader() == Some(0))).clone()]);
+    let follower = world.with(|w| {
+        let node = if w.leader() == Some(0) { 1 } else { 0 };
+        [w.instance_of(node).clone()]
+    });
     let stopped_at = clock.wall();
     world.with(|w| w.stop_instances(&follower)).unwrap();
     fixture.rig.append(RollbackRequested { by: None, why: None }.into(), 1).await;
-    assert_eq!(
-        fixture.later_status().await.status.next_command(),
-        Some(&*format!("esdb-rollout apply --update {update}"))
-    );
+    let pending = fixture.later_status().await;
+    assert_eq!(pending.status.next_command(), Some(&*format!("esdb-rollout apply --update {update}")));
 
+    // The advised `apply` finds the stopped voter, and pauses.
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::NodeNotRunning));
     let shown = fixture.later_status().await;
     let is_dated_after_the_stop = shown.problem().unwrap().since >= Some(stopped_at);
     let advises_resume = shown.to_string().contains(&format!("esdb-rollout resume {update}"));
     assert!(is_dated_after_the_stop, "{shown}");
     assert!(advises_resume, "{shown}");
+
+    // The status and the live view each report the voter once.
     assert_eq!(shown.to_string().matches("is DOWN").count(), 1, "{shown}");
     let live = Screen::of_lines(shown.status.attention_lines(shown.problem())).to_string();
-    assert_eq!(["is DOWN", "start-instances"].map(|part| live.matches(part).count()), [1, 1], "{live}");
+    assert_eq!(live.matches("is DOWN").count(), 1, "{live}");
+    assert_eq!(live.matches("start-instances").count(), 1, "{live}");
 
+    // After the advised resumption, the advice is to start the voter.
     fixture.rig.append(ResumeRequested { by: None, why: None }.into(), 2).await;
     let shown = fixture.later_status().await;
     assert!(shown.status.next_command().unwrap().starts_with("aws ec2 start-instances"), "{shown}");
+
     world.with(|w| w.start_instances(&follower)).unwrap();
     sleep(Duration::from_secs(400)).await;
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
@@ -152,7 +176,8 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
 
     // Nothing watched the voter return, so the length of its outage is unknown.
     let shown = fixture.status().await.to_string();
-    assert!(shown.contains("was down from") && !shown.contains("was down for"), "{shown}");
+    assert!(shown.contains("was down from"), "{shown}");
+    assert!(!shown.contains("was down for"), "{shown}");
 }
 
 #[cfg(feature = "esdb")]
@@ -162,8 +187,10 @@ async fn a_parked_cancellation_whose_apply_was_forced_to_exit_asks_to_recover_it
     fixture.rig.append(CancelRequested::default().into(), 1).await;
     let process = fixture.apply_by_id();
     sleep(Duration::from_secs(200)).await;
+
     process.signals.send_replace(Interrupt::Exit);
     assert_eq!(process.result().await, Ok(Exit::Interrupted));
+
     let shown = fixture.later_status().await;
     assert_eq!(shown.status.next_command(), Some("esdb-rollout apply --recover --cluster prod"), "{shown}");
 }
@@ -177,11 +204,12 @@ async fn an_approval_or_pause_is_not_given_as_the_cause_of_an_outage() {
     let mut gated = request("m6i.xlarge");
     gated.gates = Some(vec![esdb_rollout::update::event::Gate::AfterFirst]);
     rig.append(gated.into(), 1).await;
-
     rig.until("ApprovalAwaited", 1).await;
+
     rig.world.with(|w| w.stop_instances(&[w.instance_of(2).clone()])).unwrap();
     let awaiting = fixture.later_status().await;
     rig.append(PauseRequested { by: Some("ann".into()), why: None }.into(), 2).await;
+
     for shown in [awaiting, fixture.later_status().await] {
         let down = shown.status.alerts().filter(|alert| alert.title.as_deref() == Some("esdb-3 is DOWN"));
         assert_eq!(down.map(|alert| &alert.code).collect::<Vec<_>>(), ["voterDown"], "{shown}");

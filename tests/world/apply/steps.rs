@@ -54,12 +54,16 @@ impl FleetWrapper for ExpiringKeys {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_with_new_keys_starts_the_node_of_a_running_apply_whose_keys_have_expired() {
     let mut fixture = Fixture::new(vec![]).await;
+
+    // Only the first command gets the keys that expire.
     let fleet = fixture.rig.fleet.clone();
     fixture.rig.fleet = Arc::new(ExpiringKeys { fleet: fleet.clone(), have_expired: false.into() });
     let first = fixture.apply(RESIZE);
     fixture.rig.fleet = fleet;
+
     let down = fixture.voter_goes_down().await;
     fixture.rig.until("UpdateParked", 1).await;
+
     let shown = fixture.later_status().await;
     assert_eq!(fixture.not_running(), vec![down]);
     assert!(!first.task.is_finished());
@@ -67,7 +71,9 @@ async fn recover_with_new_keys_starts_the_node_of_a_running_apply_whose_keys_hav
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
     assert_eq!(first.result().await, Ok(Exit::Waiting));
     fixture.assert_paused_cleanly().await;
-    assert!(actions(&shown) == "recover" && !json!(shown).to_string().contains("automatically"), "{shown}");
+    assert_eq!(actions(&shown), "recover", "{shown}");
+    assert!(!json!(shown).to_string().contains("automatically"), "{shown}");
+
     assert_eq!(actions(&fixture.later_status().await), "apply");
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Completed));
     fixture.assert_completed().await;
@@ -79,13 +85,19 @@ async fn a_rollback_is_offered_for_a_dead_voter_only_if_it_was_resized() {
         let mut fixture = Fixture::new(vec![]).await;
         let process = fixture.apply(&format!("{RESIZE} --gates afterFirst --stay"));
         let resized = fixture.voter_goes_down().await;
-
         fixture.rig.until("ApprovalAwaited", 1).await;
+
+        // The follower that has been resized dies, or the other one.
         let world = &fixture.rig.world;
-        let dead = world.with(|w| (0..3).find(|n| w.leader() != Some(*n) && (*n == resized) == is_resized)).unwrap();
+        let dead = if is_resized {
+            world.with(|w| (0..3).find(|n| w.leader() != Some(*n) && *n == resized)).unwrap()
+        } else {
+            world.with(|w| (0..3).find(|n| w.leader() != Some(*n) && *n != resized)).unwrap()
+        };
         world.with(|w| w.shutdown(dead));
         sleep(Duration::from_secs(30)).await;
         drop(process);
+
         let shown = fixture.later_status().await;
         assert_eq!(&*actions(&shown), expected, "{shown}");
         assert!(!shown.only_needs_apply(), "{shown}");
@@ -112,9 +124,11 @@ async fn a_lack_of_capacity_names_the_type_that_returns_and_then_the_options() {
     let meanwhile = fixture.status().await.to_string();
     process.result().await.unwrap();
     let ended = fixture.status().await.to_string();
-    let has_options = ["--target-type", "--fallback-types", "--hold-capacity"].iter().all(|flag| ended.contains(flag));
-    assert!(meanwhile.contains("returns as m6i.large"), "{meanwhile}{ended}");
-    assert!(has_options, "{meanwhile}{ended}");
+
+    assert!(meanwhile.contains("returns as m6i.large"), "{meanwhile}");
+    for option in ["--target-type", "--fallback-types", "--hold-capacity"] {
+        assert!(ended.contains(option), "{option}\n{ended}");
+    }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -124,14 +138,17 @@ async fn the_status_has_the_last_five_operator_actions() {
     let rig = &fixture.rig;
     rig.append(request("m6i.xlarge").into(), 10).await;
     rig.until("UpdatePlanned", 1).await;
+
     for n in 1..=6 {
         let by = Some(format!("user{n}"));
         let why = Some(format!("reason {n}"));
-        rig.append(if n == 5 { ResumeRequested { by, why }.into() } else { PauseRequested { by, why }.into() }, n)
-            .await;
+        let command = if n == 5 { ResumeRequested { by, why }.into() } else { PauseRequested { by, why }.into() };
+        rig.append(command, n).await;
     }
 
     let shown = fixture.later_status().await.to_string();
+
+    // The rows that start with a time, without that time and without their padding.
     let rows = shown.lines().filter_map(|line| line.split_once("Z  "));
     let rows = Vec::from_iter(rows.map(|(_, row)| Vec::from_iter(row.split_whitespace()).join(" ")));
     let expected = [

@@ -1,11 +1,9 @@
 //! `apply` finds an unfinished update that is cancelled, or has another request.
 
-use std::sync::atomic::Ordering;
-
 use esdb_rollout::exit::Exit;
 use esdb_rollout::update::event::CancelRequested;
 
-use super::{Fixture, RESIZE};
+use super::{Fixture, RESIZE, checked_stops};
 
 impl Fixture {
     /// Runs a resize until it needs an operator.
@@ -22,19 +20,21 @@ async fn a_new_request_first_finishes_a_cancellation() {
     fixture.rig.append(CancelRequested::default().into(), 1).await;
 
     let (exit, refusal) = fixture.apply("--target-type m6i.2xlarge").result().await.unwrap_err();
-    assert!(exit == Exit::Refused && refusal.contains("Next: finish the cancellation"), "{refusal}");
+    assert_eq!(exit, Exit::Refused, "{refusal}");
+    assert!(refusal.contains("Next: finish the cancellation"), "{refusal}");
     assert_eq!(fixture.state().await.end, None, "nothing was confirmed");
 
     assert_eq!(fixture.apply("--target-type m6i.2xlarge --yes").result().await, Ok(Exit::Completed));
     assert_eq!(Exit::of(&fixture.state().await), Some(Exit::Cancelled));
     assert!(fixture.rig.world.with(|w| (0..3).all(|n| w.instance_type(n) == "m6i.2xlarge")));
-    assert_eq!(fixture.truth.check().iter().sum::<u32>(), 4);
+    assert_eq!(checked_stops(fixture.truth), 4);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_refusal_of_another_request_lists_the_differences() {
     let mut fixture = Fixture::new(vec![]).await;
     fixture.halt("--gates afterFirst,beforeLeader --dwell 5").await;
+
     let (_, refusal) = fixture.apply(&format!("{RESIZE} --dwell 1m --hold-capacity")).result().await.unwrap_err();
     let expected = [
         "  --dwell: 5s in that update, 1m00s in this command",
@@ -49,9 +49,12 @@ async fn the_refusal_of_another_request_lists_the_differences() {
 async fn a_cancellation_gives_a_failed_after_node_one_more_attempt() {
     for is_repaired in [true, false] {
         let mut fixture = Fixture::new(vec![]).await;
-        fixture.drain.1.store(true, Ordering::SeqCst);
+        fixture.drain.break_undrain();
         fixture.halt("").await;
-        fixture.drain.1.store(!is_repaired, Ordering::SeqCst);
+
+        if is_repaired {
+            fixture.drain.repair_undrain();
+        }
         fixture.rig.append(CancelRequested::default().into(), 1).await;
         let cancelled_at = fixture.state().await.last_revision().unwrap();
 
@@ -59,6 +62,6 @@ async fn a_cancellation_gives_a_failed_after_node_one_more_attempt() {
         let later = fixture.rig.log.read(&fixture.rig.update.stream(), cancelled_at, 100).await.unwrap();
         let attempts = later.iter().filter(|event| event.event_type == "HookStarted").count();
         assert_eq!(attempts, 1);
-        assert_eq!(*fixture.drain.0.lock().unwrap(), i32::from(!is_repaired));
+        assert_eq!(fixture.drain.drained_nodes(), if is_repaired { 0 } else { 1 });
     }
 }

@@ -13,6 +13,7 @@ use esdb_rollout::update::plan::check_request;
 use esdb_rollout::update::window;
 use serde_json::Value;
 
+/// The arguments of a `start` command, which a document extends.
 fn args() -> &'static RequestArgs {
     static ARGS: OnceLock<RequestArgs> = OnceLock::new();
     ARGS.get_or_init(|| {
@@ -23,12 +24,15 @@ fn args() -> &'static RequestArgs {
     })
 }
 
-fn request(text: &str) {
+fn check_request_document(text: &str) {
     let Ok(document) = serde_json::from_str::<Value>(text) else { return };
     let Ok(request) = with_document(args(), Some(document), &Config::default()) else { return };
-    let again: UpdateRequested = serde_json::from_value(serde_json::to_value(&request).expect("a request is JSON"))
-        .expect("a stored request parses");
-    assert_eq!(again, request);
+
+    let stored = serde_json::to_value(&request).expect("a request is JSON");
+    let parsed: UpdateRequested = serde_json::from_value(stored).expect("a stored request parses");
+    assert_eq!(parsed, request);
+
+    // A window that passes the checks can be evaluated without a panic.
     if check_request(&request, &[]).is_empty()
         && let Some(window) = &request.window
     {
@@ -40,7 +44,7 @@ fn request(text: &str) {
 pub fn read(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if text.starts_with('{') {
-        request(text);
+        check_request_document(text);
     } else if let Err(error) = parse(Path::new("esdb-rollout.toml"), text) {
         assert!(!error.to_string().is_empty());
     }

@@ -36,11 +36,13 @@ fn stored(n: usize, line: &[u8]) -> StoredEvent {
 
 /// Asserts that folding is deterministic and can be resumed, then runs the decision logic and the views on the result.
 pub fn check_stream(bytes: &[u8]) {
+    // The hash selects where the stream is split, and the state of the instances.
     let hash = bytes.iter().fold(0_u8, |sum, b| sum.wrapping_mul(31).wrapping_add(*b));
     let lines = bytes.split(|b| *b == b'\n').take(EVENTS_MAX);
     let history: Vec<Recorded> =
         lines.enumerate().map(|(n, line)| decode(&stored(n, line), Moment::default())).collect();
     let whole = fold(&history);
+
     let cut = usize::from(hash) % (history.len() + 1);
     let mut resumed = fold(&history[..cut]);
     history[cut..].iter().for_each(|recorded| resumed.evolve(recorded));

@@ -16,6 +16,7 @@ async fn a_denial_is_alerted_with_its_cause_before_the_worker_exits() {
         let link = Link::default();
         let mailbox = Mailbox::default();
         let _worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
+
         rig.append(request("m6i.xlarge").into(), 1).await;
         rig.until("InstanceStopRequested", 2).await;
         sleep(Duration::from_secs(1)).await;
@@ -24,7 +25,8 @@ async fn a_denial_is_alerted_with_its_cause_before_the_worker_exits() {
         assert_eq!(mailbox.moments(), ["started", "needsPerson"], "{denial:?}\n{}", mailbox.shown());
 
         let alert = mailbox.until("needsPerson").await;
-        assert_eq!((alert.code.as_deref(), alert.down.len()), (Some("storeAway"), 1), "{}", alert.text);
+        assert_eq!(alert.code.as_deref(), Some("storeAway"), "{}", alert.text);
+        assert_eq!(alert.down.len(), 1, "{}", alert.text);
         for part in ["access denied", "esdb-rollout doctor", "aws ec2 start-instances"] {
             assert!(alert.text.contains(part), "{part}\n{}", alert.text);
         }
@@ -47,6 +49,7 @@ async fn no_all_clear_is_sent_while_the_update_cannot_be_read() {
     let answers = rig.read().await.state().awaited.clone().unwrap().revision;
     rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 2).await;
     rig.until("InstanceStopRequested", 2).await;
+
     sleep(Duration::from_secs(10)).await;
     link.deny(Denial::UPDATES);
     sleep(Duration::from_secs(55)).await;
@@ -61,9 +64,11 @@ async fn a_denial_between_two_nodes_is_alerted() {
         let link = Link::default();
         let mailbox = Mailbox::default();
         let _worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
+
         rig.append(UpdateRequested { dwell_seconds: Some(600.0), ..request("m6i.xlarge") }.into(), 1).await;
         rig.until("NodeUpdated", 1).await;
         sleep(AT_ONCE).await;
+
         link.deny(denial);
         sleep(Duration::from_secs(55)).await;
         assert_eq!(mailbox.moments(), ["started", "needsPerson"], "{denial:?}\n{}", mailbox.shown());
@@ -90,9 +95,12 @@ async fn each_error_of_a_denial_is_logged_once() {
             link.deny(denial);
             sleep(Duration::from_secs(50)).await;
             link.repair();
+
             let log = errors.text();
-            assert!(log.contains("heartbeat failed") && log.contains("refused this update's events"), "{log}");
-            assert_eq!(log.lines().count(), BTreeSet::from_iter(log.lines()).len(), "{log}");
+            assert!(log.contains("heartbeat failed"), "{log}");
+            assert!(log.contains("refused this update's events"), "{log}");
+            let distinct_lines = BTreeSet::from_iter(log.lines());
+            assert_eq!(log.lines().count(), distinct_lines.len(), "{log}");
         }
     }
 }

@@ -35,6 +35,7 @@ impl LinkFaults {
     pub const NO_ROUTE: Self = Self { store_hangs: true, nodes_hang: true, ec2_hangs: true, denial: None };
 }
 
+/// The current faults of one worker's connections.
 #[derive(Clone, Default)]
 pub struct Link(watch::Sender<LinkFaults>);
 
@@ -84,6 +85,7 @@ impl Tap for Delays {
     async fn after(&self, _: usize) {}
 }
 
+/// Fails the calls to the event store that time out or are denied.
 struct Errors(Link);
 
 #[async_trait]
@@ -99,8 +101,7 @@ impl Tap for Errors {
     }
 
     fn denies(&self, kind: Kind, stream: &str) -> bool {
-        let denial = self.0.faults().denial;
-        denial
-            .is_some_and(|denial| stream.starts_with(denial.prefix) && (kind == Kind::Append || denial.includes_reads))
+        let Some(denial) = self.0.faults().denial else { return false };
+        stream.starts_with(denial.prefix) && (kind == Kind::Append || denial.includes_reads)
     }
 }

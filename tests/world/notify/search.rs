@@ -11,20 +11,21 @@ use super::link::{Denial, LinkFaults};
 
 const DEFAULT_SEEDS: u64 = 10;
 
-fn variable(name: &str, default: u64) -> u64 {
+fn number_from_env(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
 }
 
 #[test]
 fn alerts_match_the_simulated_world() {
-    let first = variable("ESDB_ROLLOUT_ALERT_SEED", 1);
+    let first = number_from_env("ESDB_ROLLOUT_ALERT_SEED", 1);
     let mut failed = Vec::new();
-    for seed in first..first + variable("ESDB_ROLLOUT_ALERT_SEEDS", DEFAULT_SEEDS) {
+    for seed in first..first + number_from_env("ESDB_ROLLOUT_ALERT_SEEDS", DEFAULT_SEEDS) {
         if let Err(report) = play(seed, &Scenario::drawn(seed)) {
             println!("seed {seed}: {report}\n");
             failed.push(seed);
         }
     }
+
     assert!(
         failed.is_empty(),
         "the seeds {failed:?} failed. To repeat one:\n    \

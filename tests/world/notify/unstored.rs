@@ -20,10 +20,13 @@ async fn dwelling(link: &Link, mailbox: &Mailbox) -> (Rig, Process) {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_end_of_an_update_closes_the_incident_of_a_former_holder() {
     let denied = LinkFaults { denial: Some(Denial::EVERYTHING), ..LinkFaults::default() };
+
+    // The faults of the lease holder, and the name of the process that succeeds it.
     for (faults, successor) in [(LinkFaults::NO_ROUTE, "w2"), (denied, "w1")] {
         let link = Link::default();
         let mailbox = Mailbox::default();
         let (rig, holder) = dwelling(&link, &mailbox).await;
+
         link.set(faults);
         let alert = mailbox.until("needsPerson").await;
         assert_eq!(alert.code.as_deref(), Some("storeAway"));
@@ -45,12 +48,14 @@ async fn a_standby_resolves_its_own_incident_after_the_update_has_ended() {
         let link = Link::default();
         let _standby = healthy(&link.to(&rig), "w2", 1, &mailbox);
         sleep(2 * AT_ONCE).await;
+
         link.set(LinkFaults::NO_ROUTE);
         let incident = mailbox.until("needsPerson").await.opens.unwrap();
 
         rig.append(CancelRequested::default().into(), 2).await;
         let ended = mailbox.until("ended").await;
-        assert_eq!((ended.incident, ended.closes), (None, vec![]), "one process has held the lease");
+        assert_eq!(ended.incident, None, "one process has held the lease");
+        assert!(ended.closes.is_empty(), "one process has held the lease");
 
         if has_next_update {
             let next = Rig { update: UpdateId(Uuid::from_u128(7)), ..rig.share() };
@@ -67,6 +72,7 @@ async fn a_standby_resolves_its_own_incident_after_the_update_has_ended() {
 
         sleep(QUIET).await;
         assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
+
         let resolutions = Vec::from_iter(mailbox.messages().into_iter().filter(|m| m.closes.contains(&incident)));
         let subjects = Vec::from_iter(resolutions.iter().map(|message| (message.moment, &*message.subject)));
         let subject = "prod: the event store is available again";
@@ -82,17 +88,21 @@ async fn a_late_resolution_names_the_node_that_is_down() {
         let link = Link::default();
         let _standby = healthy(&link.to(&rig), "w2", 1, &mailbox);
         sleep(2 * AT_ONCE).await;
+
         link.set(LinkFaults::NO_ROUTE);
         let incident = mailbox.until("needsPerson").await.opens.unwrap();
 
+        // A follower is stopped after the update's end, and in the first case already before it.
         let follower = rig.world.with(|w| (w.leader().unwrap() + 1) % 3);
         let stop = || rig.world.with(|w| w.stop_instances(&[w.instance_of(follower).clone()]).unwrap());
         if is_left_down {
             stop();
             sleep(QUIET).await;
         }
+
         rig.append(CancelRequested::default().into(), 2).await;
         assert_eq!(mailbox.until("ended").await.down.len(), usize::from(is_left_down), "{}", mailbox.shown());
+
         stop();
         link.repair();
         sleep(QUIET).await;
@@ -112,6 +122,7 @@ async fn an_incident_about_the_store_is_resolved_while_an_approval_is_still_need
     let _worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
     rig.append(UpdateRequested { gates: Some(vec![Gate::AfterFirst]), ..request("m6i.xlarge") }.into(), 1).await;
     let approval = mailbox.until("needsPerson").await.opens.unwrap();
+
     link.set(LinkFaults::NO_ROUTE);
     sleep(QUIET).await;
     assert_eq!(mailbox.open_incidents().len(), 2, "{}", mailbox.shown());

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{
-    CLUSTER_UPDATES, HISTORIES, STREAM, UPDATE_STATE, compared, engine, event, file, operations, projected_and_folded,
-    record, recorded, records, released_stream, resizes, state_after,
+    CLUSTER_UPDATES, HISTORIES, STREAM, UPDATE_STATE, compared, emitting_engine, engine, event, file, operations,
+    projected_and_folded, record, recorded, records, released_stream, resizes, state_after,
 };
 
 /// Moves a generated history to the test stream, and saves it as a fixture if `ESDB_ROLLOUT_REFRESH_HISTORIES` is set.
@@ -51,7 +51,8 @@ async fn the_projection_handles_every_added_event_type() {
     for added in Extension::TYPES {
         assert!(types.contains(*added), "no scenario in projections/operations.rs records {added}");
     }
-    assert!(phases.contains("awaiting the restart") && phases.contains("scavenging"), "{phases:?}");
+    assert!(phases.contains("awaiting the restart"), "{phases:?}");
+    assert!(phases.contains("scavenging"), "{phases:?}");
 
     let expected = [
         "hookSkipped",
@@ -71,6 +72,7 @@ async fn the_projection_handles_every_added_event_type() {
 async fn generated_histories_agree_with_the_fold_throughout() {
     for name in HISTORIES {
         let generated = as_fixture(name, resizes::generate(name).await);
+
         // A long history is sampled at no more than 60 points.
         for end in (1..=generated.len()).rev().step_by(generated.len() / 60 + 1) {
             let (projected, folded) = projected_and_folded(&generated[..end]).unwrap_or_else(|| {
@@ -81,12 +83,13 @@ async fn generated_histories_agree_with_the_fold_throughout() {
     }
 }
 
-fn golden(name: &str, found: &Value) {
+fn assert_matches_golden(name: &str, actual: &Value) {
     let path = file(name);
-    let text = format!("{found:#}\n");
+    let text = format!("{actual:#}\n");
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_STATES").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
+
     let expected = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     assert!(text == expected, "{name} has changed; if that is intended, set ESDB_ROLLOUT_REFRESH_STATES=1\n{text}");
 }
@@ -95,7 +98,7 @@ fn golden(name: &str, found: &Value) {
 fn recorded_histories_match_their_golden_states() {
     for name in HISTORIES {
         let records = records(&recorded(name));
-        golden(&format!("{name}.state.json"), &state_after(&records));
+        assert_matches_golden(&format!("{name}.state.json"), &state_after(&records));
         let (projected, folded) = projected_and_folded(&records).expect("a trusted state");
         assert_eq!(projected, folded);
     }
@@ -103,20 +106,18 @@ fn recorded_histories_match_their_golden_states() {
 
 /// Asserts that the projection agrees with the fold after every event, and returns the phases that it names.
 fn assert_agrees(name: &str, records: &[Record]) -> BTreeSet<String> {
-    let mut run = engine(UPDATE_STATE, false);
+    let mut run = engine(UPDATE_STATE);
     let mut phases = BTreeSet::new();
 
     for (at, record) in records.iter().enumerate() {
         run.process(record).unwrap();
         let state = run.state(STREAM).unwrap();
         let folded = fold(&records[..=at].iter().map(event).collect::<Vec<_>>());
+
         assert_eq!(state["odd"], Value::Null, "{name} {at}");
         assert_eq!(state["status"], json!(verdict_word(&folded)), "{name} {at}");
-        assert_eq!(
-            state["inHand"]["step"],
-            json!(folded.in_hand.as_ref().map(|current| current.step as u8)),
-            "{name} {at}"
-        );
+        let step = folded.in_hand.as_ref().map(|current| current.step as u8);
+        assert_eq!(state["inHand"]["step"], json!(step), "{name} {at}");
 
         match compared(&state, &records[..=at]) {
             Some((projected, folded)) => assert_eq!(projected, folded, "{name} {at}"),
@@ -127,6 +128,7 @@ fn assert_agrees(name: &str, records: &[Record]) -> BTreeSet<String> {
                 assert!(folded.in_hand.is_some_and(|current| matches!(current.step, Step::Started | Step::Rebooting)))
             }
         }
+
         phases.extend(state["inHand"]["phase"].as_str().map(str::to_owned));
     }
     phases
@@ -152,19 +154,20 @@ fn released_streams_agree_with_the_fold_and_name_their_phases() {
 
 #[test]
 fn clusters_have_an_active_update_a_last_result_and_a_stream_of_links() {
-    let mut run = engine(CLUSTER_UPDATES, true);
+    let mut run = emitting_engine(CLUSTER_UPDATES);
     let mut links = Vec::new();
-    let mut active = Vec::new();
+    let mut has_active_update = Vec::new();
 
     for (number, name) in HISTORIES.into_iter().enumerate() {
         let stream = format!("clusterUpdate-{}", Uuid::from_u128(number as u128));
         for (i, line) in recorded(name).iter().enumerate() {
             let done = run.process(&record(&stream, i, line)).unwrap();
             links.extend(done.emitted.into_iter().map(|e| json!([e.stream, e.event_type, e.is_json, e.data])));
-            active.push(run.state("").is_some_and(|s| !s["clusters"]["prod"]["active"].is_null()));
+            has_active_update.push(run.state("").is_some_and(|state| !state["clusters"]["prod"]["active"].is_null()));
         }
     }
 
-    assert!(active.iter().any(|a| *a) && active.iter().any(|a| !*a));
-    golden("cluster-updates.state.json", &json!({ "state": run.state("").unwrap(), "links": links }));
+    assert!(has_active_update.contains(&true));
+    assert!(has_active_update.contains(&false));
+    assert_matches_golden("cluster-updates.state.json", &json!({ "state": run.state("").unwrap(), "links": links }));
 }

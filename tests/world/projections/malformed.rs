@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{
-    CLUSTER_UPDATES, HISTORIES, Line, STREAM, UPDATE_STATE, engine, projected_and_folded, record, recorded, records,
-    state_after,
+    CLUSTER_UPDATES, HISTORIES, Line, STREAM, UPDATE_STATE, emitting_engine, engine, projected_and_folded, record,
+    recorded, records, state_after,
 };
 
 #[test]
@@ -14,6 +14,8 @@ use super::{
 fn malformed_events_are_odd_and_fault_neither_projection() {
     let good = json!({ "cluster": "prod" }).to_string();
     let deep = format!("{{\"cluster\":\"prod\",\"x\":{}1{}}}", "[".repeat(120), "]".repeat(120));
+
+    // The event's type, its data, and whether the data is declared as JSON.
     let hostile: Vec<(&str, Vec<u8>, bool)> = vec![
         ("UpdateRequested", b"7".to_vec(), true),
         ("UpdateRequested", b"\"prod\"".to_vec(), true),
@@ -48,15 +50,14 @@ fn malformed_events_are_odd_and_fault_neither_projection() {
                 format!("{event_type} {:?} {:?}", String::from_utf8_lossy(&data), String::from_utf8_lossy(metadata));
 
             let state = state_after(&[bad.clone(), after.clone()]);
-            let agreed = projected_and_folded(&[bad.clone(), after.clone()]);
-            assert!(
-                state["odd"]["count"].as_u64() >= Some(1) || agreed.is_some_and(|(a, b)| a == b),
-                "{shown}: {state}"
-            );
+            let compared = projected_and_folded(&[bad.clone(), after.clone()]);
+            let is_odd = state["odd"]["count"].as_u64() >= Some(1);
+            let agrees = compared.is_some_and(|(projected, folded)| projected == folded);
+            assert!(is_odd || agrees, "{shown}: {state}");
 
-            let mut run = engine(CLUSTER_UPDATES, true);
-            for r in [&bad, &after] {
-                let done = run.process(r).unwrap_or_else(|fault| panic!("{shown}: {fault}"));
+            let mut run = emitting_engine(CLUSTER_UPDATES);
+            for record in [&bad, &after] {
+                let done = run.process(record).unwrap_or_else(|fault| panic!("{shown}: {fault}"));
                 assert!(done.emitted.iter().all(|e| e.stream == "clusterUpdates-prod"), "{shown}: {done:?}");
             }
         }
@@ -66,30 +67,34 @@ fn malformed_events_are_odd_and_fault_neither_projection() {
 /// The server faults a projection whose state is larger than this.
 const STATE_SIZE_LIMIT: usize = 16 << 20;
 
+/// `CLUSTERS_MOST` in `cluster-updates.js`.
+const MAX_CLUSTERS: usize = 500;
+
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn oversized_events_keep_the_state_within_the_servers_limit() {
     let long = "ü".repeat(120_000);
     let request = recorded("completed").remove(0);
 
-    // Commands within the size limit, and commands over it.
-    for (unread, length, odd) in
+    // Commands within the size limit, and commands over it, in an unknown field and in a known one.
+    for (field, length, is_odd) in
         [("x", 9_000, false), ("x", 120_000, true), ("why", 1_900, false), ("why", 120_000, true)]
     {
-        let mut run = engine(UPDATE_STATE, false);
+        let mut run = engine(UPDATE_STATE);
         run.process(&record(STREAM, 0, &request)).unwrap();
         for i in 1..150 {
             let mut waiver = json!({ "answers": 0, "check": "stopProtection", "by": "ada", "why": "x" });
-            waiver[unread] = json!("ü".repeat(length));
+            waiver[field] = json!("ü".repeat(length));
             run.process(&record(STREAM, i, &Line::new("CheckWaived", &waiver))).unwrap();
         }
 
         let state = run.state(STREAM).unwrap();
-        assert!(state.to_string().len() < STATE_SIZE_LIMIT, "{unread}");
-        assert_eq!(!state["odd"].is_null(), odd, "{unread} {length}: {}", state["odd"]);
+        assert!(state.to_string().len() < STATE_SIZE_LIMIT, "{field}");
+        assert_eq!(!state["odd"].is_null(), is_odd, "{field} {length}: {}", state["odd"]);
     }
 
-    let mut run = engine(CLUSTER_UPDATES, true);
+    // Long results of 120 clusters. The size of their state is extrapolated to the maximum number of clusters.
+    let mut run = emitting_engine(CLUSTER_UPDATES);
     for i in 0..120 {
         let stream = format!("clusterUpdate-{}", Uuid::from_u128(i));
         let request = json!({ "cluster": format!("c{i}") });
@@ -107,13 +112,15 @@ fn oversized_events_keep_the_state_within_the_servers_limit() {
 
     let state = run.state("").unwrap();
     assert!(state["clusters"]["c0"]["last"]["notRunning"][0].is_string(), "{}", state["odd"]);
-    assert!(state.to_string().len() * 500 / 120 < STATE_SIZE_LIMIT, "{}", state.to_string().len());
+    assert!(state.to_string().len() * MAX_CLUSTERS / 120 < STATE_SIZE_LIMIT, "{}", state.to_string().len());
 }
 
 #[test]
 fn a_missing_event_makes_only_its_own_stream_permanently_odd() {
-    let mut run = engine(UPDATE_STATE, false);
+    let mut run = engine(UPDATE_STATE);
     let lines = recorded("completed");
+
+    // Revision 5 is missing.
     for (i, line) in lines.iter().enumerate().filter(|(i, _)| *i != 5) {
         run.process(&record(STREAM, i, line)).unwrap();
     }
@@ -121,7 +128,13 @@ fn a_missing_event_makes_only_its_own_stream_permanently_odd() {
     let other = "clusterUpdate-00000000-0000-0000-0000-000000000def";
     run.process(&record(other, 0, &lines[0])).unwrap();
 
-    let odd = json!({ "count": lines.len() - 6, "revision": 6, "type": lines[6].event_type, "what": "an event is missing before it" });
+    // Every event from revision 6 on counts as odd.
+    let odd = json!({
+        "count": lines.len() - 6,
+        "revision": 6,
+        "type": lines[6].event_type,
+        "what": "an event is missing before it",
+    });
     assert_eq!(run.state(STREAM).unwrap()["odd"], odd);
     assert_eq!(run.state(other).unwrap()["odd"], Value::Null);
     assert_eq!(run.partitions().collect::<Vec<_>>(), [STREAM, other]);
@@ -133,20 +146,22 @@ proptest! {
     /// Drops, duplicates and swaps events.
     #[test]
     fn a_trusted_state_agrees_with_the_fold(
-        which in 0..HISTORIES.len(), cuts in prop::collection::vec((0..3_u8, any::<prop::sample::Index>(), any::<prop::sample::Index>()), 0..3),
+        history in 0..HISTORIES.len(),
+        edits in prop::collection::vec((0..3_u8, any::<prop::sample::Index>(), any::<prop::sample::Index>()), 0..3),
         end in any::<prop::sample::Index>(),
     ) {
-        let mut lines = recorded(HISTORIES[which]);
-        for (what, a, b) in cuts {
-            let a = a.index(lines.len());
-            let b = b.index(lines.len());
-            match what {
-                0 if lines.len() > 2 => drop(lines.remove(a)),
-                1 => { let line = lines[a].clone(); lines.insert(b, line); }
-                _ => lines.swap(a, b),
+        let mut lines = recorded(HISTORIES[history]);
+        for (kind, from, to) in edits {
+            let from = from.index(lines.len());
+            let to = to.index(lines.len());
+            match kind {
+                0 if lines.len() > 2 => drop(lines.remove(from)),
+                1 => lines.insert(to, lines[from].clone()),
+                _ => lines.swap(from, to),
             }
         }
         lines.truncate(end.index(lines.len()) + 1);
+
         if let Some((projected, folded)) = projected_and_folded(&records(&lines)) {
             prop_assert_eq!(projected, folded);
         }

@@ -16,7 +16,7 @@ use esdb_rollout::update::event::{
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms};
 use esdb_rollout_rig::{Rig, quick_world};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -76,12 +76,68 @@ impl Commands for Scripts {
             ("alarm", _) => self.polls.fetch_add(1, Ordering::SeqCst) == 1,
             _ => false,
         };
+
         RunResult::new(fails.then(|| "exit code 3".into()), vec![]).with_exit_code(Some(if fails { 3 } else { 0 }))
     }
 }
 
 /// Runs the named scenario on one or two nodes, and returns the update's stream.
 pub async fn generate(name: &str) -> Vec<Record> {
+    let mut data = request_of(name);
+    let mut shape = Shape::default();
+    if name == "restart-with-priorities" {
+        // Only the leader is restarted, and it has the highest priority.
+        let leader = World::new(quick_world(11)).leader().unwrap();
+        shape.priorities = (0..3).map(|n| i32::from(n == leader)).collect();
+        data["nodes"] = json!([format!("esdb-{}", leader + 1)]);
+    }
+
+    // Prepare the cluster.
+    let rig = Rig::shaped(quick_world(11), shape);
+    let leader = rig.world.with(|w| w.leader().unwrap());
+    match name {
+        "restart-in-doubt" => {
+            rig.world.with(|w| w.shutdown(0));
+            sleep(Duration::from_secs(30)).await;
+        }
+        "restart-without-failover" => {
+            let follower = (leader + 1) % 3;
+            data["nodes"] = json!([leader, follower].map(|n| format!("esdb-{}", n + 1)));
+            rig.world.with(|w| {
+                w.close_followers_replication_ports();
+                w.shutdown(follower);
+            });
+        }
+        "restart-in-group" | "restart-in-lifted-group" => rig.world.with(|w| _ = w.add_to_group("esdb", 0..4)),
+        _ => {}
+    }
+
+    // Start the update.
+    let request = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+    rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
+    let scripts = Scripts { world: rig.world.clone(), has_hooks: name == "command-with-hooks", polls: 0.into() };
+    let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
+    let worker = tokio::spawn(rig.worker(0).run_with(Arc::new(scripts), StartPoint::CheckpointOrBeginning, stopped));
+
+    // Intervene while it runs.
+    match name {
+        "command-with-hooks" => retry(&rig, 1).await,
+        "restart-in-lifted-group" => lift_the_suspension(&rig).await,
+        "resize-with-canary" => fail_the_canary_once(&rig).await,
+        "restart-without-replica" => lose_the_replica(&rig).await,
+        "restart-with-outage" => freeze_two_voters_briefly(&rig).await,
+        "restart-without-failover" => lose_the_leader_and_cancel(&rig, leader).await,
+        "scavenge-with-probe" => pause_the_scavenge(&rig).await,
+        _ => {}
+    }
+
+    rig.until_end(Duration::from_secs(3600)).await;
+    worker.abort();
+    let stream = rig.update.stream().to_string();
+    rig.world.with(|w| w.committed()).into_iter().filter(|record| record.stream == stream).collect()
+}
+
+fn request_of(name: &str) -> Value {
     let mut data = match name {
         "command-with-hooks" => json!({ "strategy": "Command", "run": { "command": "patch" } }),
         "scavenge-with-probe" => json!({ "strategy": "ScavengeWithProbe", "scavenge": { "throttlePercent": 25 } }),
@@ -97,111 +153,75 @@ pub async fn generate(name: &str) -> Vec<Record> {
     if name == "restart-without-replica" {
         data["dwellSeconds"] = json!(30);
     }
+    data
+}
 
-    let mut shape = Shape::default();
-    if name == "restart-with-priorities" {
-        let leader = World::new(quick_world(11)).leader().unwrap();
-        shape.priorities = (0..3).map(|n| i32::from(n == leader)).collect();
-        data["nodes"] = json!([format!("esdb-{}", leader + 1)]);
+/// Somebody resumes the group's processes during an outage, and a member becomes unhealthy.
+async fn lift_the_suspension(rig: &Rig) {
+    rig.until("InstanceStopRequested", 1).await;
+    rig.world.with(|w| [1, 2].map(|n| w.freeze(n)));
+    sleep(Duration::from_secs(2)).await;
+    rig.world.with(|w| {
+        w.resume_processes("esdb", &[]).unwrap();
+        w.set_member_health(0, false);
+    });
+    sleep(Duration::from_secs(23)).await;
+    rig.world.with(|w| [1, 2].map(|n| w.unfreeze(n)));
+    sleep(Duration::from_secs(120)).await;
+
+    // The first retry acknowledges the lift, and the second leaves the group suspended.
+    retry(rig, 1).await;
+    sleep(Duration::from_secs(900)).await;
+    retry(rig, 2).await;
+}
+
+/// The canary fails under a load that arrives when it leads, and passes after the retry.
+async fn fail_the_canary_once(rig: &Rig) {
+    while !rig.world.with(|w| w.leader().is_some_and(|leader| w.instance_type(leader) == "m6i.xlarge")) {
+        sleep(Duration::from_secs(1)).await;
     }
+    rig.world.with(|w| w.set_leader_load(20.0));
+    rig.until("UpdateParked", 1).await;
 
-    let rig = Rig::shaped(quick_world(11), shape);
-    let leader = rig.world.with(|w| w.leader().unwrap());
-    if name == "restart-in-doubt" {
-        rig.world.with(|w| w.shutdown(0));
-        sleep(Duration::from_secs(30)).await;
-    }
+    rig.world.with(|w| w.set_leader_load(1.0));
+    retry(rig, 1).await;
+}
 
-    if name == "restart-without-failover" {
-        let follower = (leader + 1) % 3;
-        data["nodes"] = json!([leader, follower].map(|n| format!("esdb-{}", n + 1)));
-        rig.world.with(|w| {
-            w.close_followers_replication_ports();
-            w.shutdown(follower);
-        });
-    }
+async fn lose_the_replica(rig: &Rig) {
+    rig.until("NodeUpdated", 1).await;
+    rig.world.with(|w| w.shutdown(3));
+    retry(rig, 1).await;
+}
 
-    if name.ends_with("group") {
-        rig.world.with(|w| _ = w.add_to_group("esdb", 0..4));
-    }
+async fn freeze_two_voters_briefly(rig: &Rig) {
+    rig.until("InstanceStopRequested", 1).await;
+    rig.world.with(|w| [1, 2].map(|n| w.freeze(n)));
+    sleep(Duration::from_secs(25)).await;
+    rig.world.with(|w| [1, 2].map(|n| w.unfreeze(n)));
+}
 
-    let request = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
-    rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
-    let scripts = Scripts { world: rig.world.clone(), has_hooks: name == "command-with-hooks", polls: 0.into() };
-    let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
-    let worker = tokio::spawn(rig.worker(0).run_with(Arc::new(scripts), StartPoint::CheckpointOrBeginning, stopped));
-    if name == "command-with-hooks" {
-        retry(&rig, 1).await;
-    }
+/// The doubt about the follower is answered, and the leader dies with its lowered priority.
+async fn lose_the_leader_and_cancel(rig: &Rig, leader: usize) {
+    rig.until("ApprovalAwaited", 1).await;
+    let answers = rig.read().await.state().awaited.clone().unwrap().revision;
+    rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 2).await;
 
-    if name == "restart-in-lifted-group" {
-        rig.until("InstanceStopRequested", 1).await;
-        rig.world.with(|w| [1, 2].map(|n| w.freeze(n)));
-        sleep(Duration::from_secs(2)).await;
-        rig.world.with(|w| {
-            w.resume_processes("esdb", &[]).unwrap();
-            w.set_member_health(0, false);
-        });
-        sleep(Duration::from_secs(23)).await;
-        rig.world.with(|w| [1, 2].map(|n| w.unfreeze(n)));
-        sleep(Duration::from_secs(120)).await;
-        // The first retry acknowledges the lift, and the second leaves the group suspended.
-        retry(&rig, 1).await;
-        sleep(Duration::from_secs(900)).await;
-        retry(&rig, 2).await;
-    }
+    rig.until("ResignationRequested", 1).await;
+    sleep(Duration::from_secs(120)).await;
+    rig.world.with(|w| {
+        w.cease_faults();
+        w.shutdown(leader);
+    });
+    rig.append(CancelRequested::default().into(), 3).await;
+}
 
-    if name == "resize-with-canary" {
-        // The canary fails under a load that arrives when it leads, and passes after the retry.
-        while !rig.world.with(|w| w.leader().is_some_and(|leader| w.instance_type(leader) == "m6i.xlarge")) {
-            sleep(Duration::from_secs(1)).await;
-        }
-        rig.world.with(|w| w.set_leader_load(20.0));
-        rig.until("UpdateParked", 1).await;
-        rig.world.with(|w| w.set_leader_load(1.0));
-        retry(&rig, 1).await;
-    }
+async fn pause_the_scavenge(rig: &Rig) {
+    rig.until("TaskStarted", 1).await;
+    sleep(Duration::from_secs(25)).await;
+    rig.append(PauseRequested::default().into(), 2).await;
 
-    if name == "restart-without-replica" {
-        rig.until("NodeUpdated", 1).await;
-        rig.world.with(|w| w.shutdown(3));
-        retry(&rig, 1).await;
-    }
-
-    if name == "restart-with-outage" {
-        rig.until("InstanceStopRequested", 1).await;
-        rig.world.with(|w| [1, 2].map(|n| w.freeze(n)));
-        sleep(Duration::from_secs(25)).await;
-        rig.world.with(|w| [1, 2].map(|n| w.unfreeze(n)));
-    }
-
-    if name == "restart-without-failover" {
-        // The doubt about the follower is answered, and the leader dies with its lowered priority.
-        rig.until("ApprovalAwaited", 1).await;
-        let answers = rig.read().await.state().awaited.clone().unwrap().revision;
-        rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 2)
-            .await;
-        rig.until("ResignationRequested", 1).await;
-        sleep(Duration::from_secs(120)).await;
-        rig.world.with(|w| {
-            w.cease_faults();
-            w.shutdown(leader);
-        });
-        rig.append(CancelRequested::default().into(), 3).await;
-    }
-
-    if name == "scavenge-with-probe" {
-        rig.until("TaskStarted", 1).await;
-        sleep(Duration::from_secs(25)).await;
-        rig.append(PauseRequested::default().into(), 2).await;
-        rig.until("TaskEnded", 1).await;
-        rig.append(ResumeRequested::default().into(), 3).await;
-    }
-
-    rig.until_end(Duration::from_secs(3600)).await;
-    worker.abort();
-    let stream = rig.update.stream().to_string();
-    rig.world.with(|w| w.committed()).into_iter().filter(|record| record.stream == stream).collect()
+    rig.until("TaskEnded", 1).await;
+    rig.append(ResumeRequested::default().into(), 3).await;
 }
 
 /// Waits until the update has parked `times` times, and retries it.

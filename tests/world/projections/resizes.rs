@@ -11,11 +11,9 @@ use esdb_rollout::update::event::{
     ApprovalGranted, CancelRequested, Event, Gate, OnFailure, OnSilentNode, PauseRequested, ResumeRequested,
     RetryRequested, RollbackRequested, UpdateRequested,
 };
-
+use esdb_rollout_rig::{Rig, quick_world, request, world};
 use serde_json::json;
 use uuid::Uuid;
-
-use esdb_rollout_rig::{Rig, quick_world, request, world};
 
 async fn current_instance(rig: &Rig) -> InstanceId {
     rig.read().await.state().in_hand.clone().unwrap().instance
@@ -25,16 +23,22 @@ async fn current_instance(rig: &Rig) -> InstanceId {
 fn change_type_externally(rig: &Rig, instance: &InstanceId, state: InstanceState) {
     rig.world.with(|w| {
         let n = (0..w.node_count()).find(|n| w.instance_of(*n) == instance).unwrap();
-        let is = w.describe_instances(std::slice::from_ref(instance)).unwrap().remove(0);
-        w.follow_instance(n, &Instance { state, instance_type: "m6i.2xlarge".into(), ..is });
+        let described = w.describe_instances(std::slice::from_ref(instance)).unwrap().remove(0);
+        w.follow_instance(n, &Instance { state, instance_type: "m6i.2xlarge".into(), ..described });
     });
 }
 
 /// Appends an operator's command with a timestamp.
 async fn append_command(rig: &Rig, event: impl Into<Event>, id: u128) {
     let command = encode_command(&event.into(), Uuid::from_u128(id), json!({ "at": rig.clock.wall() })).unwrap();
-    let last = || async { rig.read().await.recorded().last().map(|recorded| recorded.revision) };
-    while rig.log.append(&rig.update.stream(), Expected::after(last().await), vec![command.clone()]).await.is_err() {}
+
+    // Repeat the append if the worker has appended since the read.
+    loop {
+        let last = rig.read().await.recorded().last().map(|recorded| recorded.revision);
+        if rig.log.append(&rig.update.stream(), Expected::after(last), vec![command.clone()]).await.is_ok() {
+            return;
+        }
+    }
 }
 
 /// A scenario with a pause, a temporarily unresponsive voter, an approval, and finally a rollback.
@@ -52,6 +56,7 @@ async fn steered(rig: &Rig, limit: Duration) {
 
     append_command(rig, request, 1).await;
     let (_worker, _stop) = rig.spawn(0);
+
     rig.until("InstanceStopped", 1).await;
     append_command(rig, PauseRequested { by: ada.clone(), why: reason("the month-end run is on") }, 2).await;
     rig.until("NodeUpdated", 1).await;
@@ -60,17 +65,20 @@ async fn steered(rig: &Rig, limit: Duration) {
     rig.until("NodeUpdated", 2).await;
 
     // Freeze the voter that was updated last.
-    let done = rig.read().await.state().order.last().cloned().unwrap();
-    let frozen = rig.world.with(|w| (0..w.node_count()).find(|n| w.config().names[*n] == done.as_str())).unwrap();
+    let last_updated = rig.read().await.state().order.last().cloned().unwrap();
+    let frozen =
+        rig.world.with(|w| (0..w.node_count()).find(|n| w.config().names[*n] == last_updated.as_str())).unwrap();
     rig.world.with(|w| w.freeze(frozen));
     tokio::time::sleep(Duration::from_secs(100)).await;
     rig.world.with(|w| w.unfreeze(frozen));
+
     rig.until("ApprovalAwaited", 1).await;
     tokio::time::sleep(Duration::from_secs(200)).await;
 
     let answers = rig.read().await.state().awaited.clone().unwrap().revision;
     let granted = ApprovalGranted { answers, check: None, node: None, until: None, by: bob, why: reason("looks fine") };
     append_command(rig, granted, 4).await;
+
     rig.until("InstanceStopped", 4).await;
     append_command(rig, RollbackRequested { by: ada, why: reason("queries got slower") }, 5).await;
     rig.until_end(limit).await;
@@ -80,17 +88,14 @@ async fn steered(rig: &Rig, limit: Duration) {
 pub async fn generate(name: &str) -> Vec<Record> {
     let limit = Duration::from_secs(3600);
     let mut config = if name == "steered" { world(11) } else { quick_world(11) };
-    if matches!(name, "rolled-back" | "held-and-retried") {
-        config.faults.extend(Fault::by_name("capacity", &config, "m6i.xlarge"));
-    }
-
-    if name == "rebooted" {
-        config.faults.push(Fault::StaysSilent { node: 0, for_: None });
-    }
-
-    if name == "data-lost" {
-        config.initial_log_bytes = 50_000_000;
-        config.faults.extend(Fault::by_name("data-lost", &config, "m6i.xlarge"));
+    match name {
+        "rolled-back" | "held-and-retried" => config.faults.extend(Fault::by_name("capacity", &config, "m6i.xlarge")),
+        "rebooted" => config.faults.push(Fault::StaysSilent { node: 0, for_: None }),
+        "data-lost" => {
+            config.initial_log_bytes = 50_000_000;
+            config.faults.extend(Fault::by_name("data-lost", &config, "m6i.xlarge"));
+        }
+        _ => {}
     }
 
     let rig = Rig::new(config);
@@ -98,10 +103,12 @@ pub async fn generate(name: &str) -> Vec<Record> {
         "paused-and-cancelled" => {
             rig.append(request("m6i.xlarge").into(), 1).await;
             let (_worker, _stop) = rig.spawn(0);
+
             rig.until("InstanceStopped", 1).await;
             rig.append(Event::PauseRequested(PauseRequested { by: Some("ann".into()), why: None }), 2).await;
             rig.until("UpdatePaused", 1).await;
             rig.append(ResumeRequested::default().into(), 3).await;
+
             rig.until("InstanceStopped", 2).await;
             let enough = CancelRequested { by: Some("ann".into()), why: Some("enough".into()), superseded_by: None };
             rig.append(Event::CancelRequested(enough), 4).await;
@@ -110,6 +117,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
         "superseded" => {
             rig.append(request("m6i.xlarge").into(), 1).await;
             let (_worker, _stop) = rig.spawn(0);
+
             rig.until("InstanceStopped", 2).await;
             let request = UpdateRequested { supersedes: Some(rig.update), ..request("m6i.2xlarge") };
             let next = Rig { update: UpdateId(uuid::Uuid::from_u128(0x5)), ..rig.share() };
@@ -119,6 +127,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
         "rolled-back-on-request" => {
             rig.append(request("m6i.xlarge").into(), 1).await;
             let (_worker, _stop) = rig.spawn(0);
+
             rig.until("InstanceStopped", 2).await;
             let slow = RollbackRequested { by: Some("ann".into()), why: Some("slow".into()) };
             rig.append(Event::RollbackRequested(slow), 2).await;
@@ -127,10 +136,12 @@ pub async fn generate(name: &str) -> Vec<Record> {
         "changed-by-others" => {
             rig.append(request("m6i.xlarge").into(), 1).await;
             let (_worker, _stop) = rig.spawn(0);
+
             rig.until("InstanceStopRequested", 1).await;
             let first = current_instance(&rig).await;
             change_type_externally(&rig, &first, InstanceState::Stopped);
             rig.until("UpdatePaused", 1).await;
+
             let other = rig.world.with(|w| (0..3).map(|n| w.instance_of(n).clone()).find(|i| *i != first)).unwrap();
             change_type_externally(&rig, &other, InstanceState::Running);
             rig.append(ResumeRequested::default().into(), 2).await;
@@ -146,10 +157,12 @@ pub async fn generate(name: &str) -> Vec<Record> {
             let request = UpdateRequested { on_failure: Some(OnFailure::Hold), ..request("m6i.xlarge") };
             rig.append(request.into(), 1).await;
             let (_worker, _stop) = rig.spawn(0);
+
             rig.until("UpdateParked", 1).await;
             let answers = rig.read().await.state().failure.clone().unwrap().revision;
             let retry = RetryRequested { answers, check: None, node: None, until: None, by: None, why: None };
             rig.append(Event::RetryRequested(retry), 2).await;
+
             rig.until("UpdateParked", 2).await;
             rig.append(CancelRequested::default().into(), 3).await;
             rig.until_end(limit).await;

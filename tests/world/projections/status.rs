@@ -5,15 +5,15 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{
-    CLUSTER_UPDATES, Line, STREAM, UPDATE_STATE, engine, event, projected_and_folded, record, recorded, records,
-    state_after,
+    CLUSTER_UPDATES, Line, STREAM, UPDATE_STATE, emitting_engine, engine, event, projected_and_folded, record,
+    recorded, records, state_after,
 };
 
 #[test]
 fn side_effects_of_a_node_update_are_shown_with_the_node() {
     let lines = recorded("completed");
-    let done = lines.iter().position(|l| l.event_type == "NodeUpdated").unwrap() + 1;
-    let node = serde_json::from_str::<Value>(&lines[done - 1].data).unwrap()["node"].clone();
+    let updated = lines.iter().position(|line| line.event_type == "NodeUpdated").unwrap();
+    let node = serde_json::from_str::<Value>(&lines[updated].data).unwrap()["node"].clone();
     let differs = |what: &str, found: &str, expected: &str| {
         let data = json!({ "node": node, "attempt": 1, "what": what, "found": found, "expected": expected });
         Line::new("ForeignChangeSeen", &data)
@@ -28,15 +28,14 @@ fn side_effects_of_a_node_update_are_shown_with_the_node() {
     ];
 
     for count in 1..=changes.len() {
-        let records = records(&[&lines[..done], &changes[..count]].concat());
+        let records = records(&[&lines[..=updated], &changes[..count]].concat());
         let (projected, folded) = projected_and_folded(&records).unwrap_or_else(|| panic!("{}", state_after(&records)));
         assert_eq!(projected, folded, "after {count}");
-        let left_in = folded.nodes.iter().find_map(|n| n.left_in.as_ref()).expect("a side effect");
-        assert_eq!(
-            left_in.matches("server 24.10.14, was 23.10.5.0").count(),
-            count.saturating_sub(2).min(2),
-            "{left_in}"
-        );
+
+        // Only the third and the fourth change are about the version.
+        let version_changes = count.saturating_sub(2).min(2);
+        let left_in = folded.nodes.iter().find_map(|node| node.left_in.as_ref()).expect("a side effect");
+        assert_eq!(left_in.matches("server 24.10.14, was 23.10.5.0").count(), version_changes, "{left_in}");
         assert_eq!(folded.verdict, if count == changes.len() { "parked" } else { "running" });
     }
 }
@@ -49,8 +48,10 @@ fn a_superseding_request_reports_what_it_waits_for() {
         &json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "supersedes": old }),
     );
     let records = records(&[line]);
+
     let (projected, folded) = projected_and_folded(&records).expect("a trusted state");
     assert_eq!(projected, folded);
+
     let waiting = &state_after(&records)["waiting"];
     assert_eq!(waiting["code"], json!(folded.waiting.unwrap().code));
     assert!(waiting["detail"].as_str().unwrap().contains(&old.to_string()));
@@ -65,8 +66,8 @@ fn an_update_that_is_cancelled_before_its_plan_is_not_odd() {
         Line::new("UpdateCancelled", &end),
     ];
 
-    let mut states = engine(UPDATE_STATE, false);
-    let mut clusters = engine(CLUSTER_UPDATES, true);
+    let mut states = engine(UPDATE_STATE);
+    let mut clusters = emitting_engine(CLUSTER_UPDATES);
     for (at, line) in lines.iter().enumerate() {
         states.process(&record(STREAM, at, line)).unwrap();
         clusters.process(&record(STREAM, at, line)).unwrap();
@@ -84,6 +85,7 @@ fn the_park_of_a_precondition_ends_with_its_worker_or_with_the_wait_that_follows
         |reason| Line::new("StepDelayed", &json!({ "step": "between nodes", "reason": reason, "detail": "x" }));
     let assigned = || lines[at("WorkerAssigned")].clone();
 
+    // The park's gate and code, the event that follows it, and the verdict after that event.
     for (gate, code, next, verdict) in [
         ("clock", "clockDiffers", delayed("windowClosed"), "running"),
         ("clusterSize", "clusterSizeDiffers", delayed("voterRestarted"), "running"),
@@ -107,20 +109,22 @@ fn pauses_and_approvals_are_reported_during_a_node_update_and_a_rollback() {
     let pause = Line::new("PauseRequested", &json!({}));
     let paused = Line::new("UpdatePaused", &json!({}));
     let selected = lines[..=at("NodeSelected")].to_vec();
-    let done = lines[..=at("NodeUpdated")].to_vec();
-    let back = Line::new("RollbackRequested", &json!({}));
+    let updated = lines[..=at("NodeUpdated")].to_vec();
+    let rollback = Line::new("RollbackRequested", &json!({}));
 
+    // The start of a history, the events that follow it, and the code of the wait.
     for (prefix, more, code) in [
         (&selected, vec![awaited("beforeLeader")], "approvalAwaited"),
         (&selected, vec![pause.clone(), paused.clone()], "paused"),
-        (&selected, vec![pause, paused, back.clone()], "safeToStopAwaited"),
-        (&done, vec![back.clone()], "rollingBack"),
-        (&done, vec![back, awaited("dataUnknown")], "approvalAwaited"),
+        (&selected, vec![pause, paused, rollback.clone()], "safeToStopAwaited"),
+        (&updated, vec![rollback.clone()], "rollingBack"),
+        (&updated, vec![rollback, awaited("dataUnknown")], "approvalAwaited"),
     ] {
         let records = records(&[prefix.clone(), more].concat());
         let (projected, folded) = projected_and_folded(&records).expect("a trusted state");
         assert_eq!(projected, folded);
         assert_eq!(folded.waiting.unwrap().code, code);
+
         let reported = state_after(&records)["waiting"]["code"].clone();
         let is_left_to_the_current_node = reported.is_null() && projected.in_hand.is_some();
         assert!(reported == json!(code) || is_left_to_the_current_node, "{reported}, expected {code}");
@@ -129,18 +133,20 @@ fn pauses_and_approvals_are_reported_during_a_node_update_and_a_rollback() {
 
 #[test]
 fn a_failure_reselects_updated_nodes_only_with_roll_back_all_and_no_terminated_instance() {
-    for (policy, code, taken) in [
+    for (policy, code, reselects) in [
         ("rollBackAll", "nodeTimeout", true),
         ("rollBackAll", "instanceTerminated", false),
         ("rollBackNode", "nodeTimeout", false),
         ("hold", "nodeTimeout", false),
     ] {
+        // Remove the operator's rollback, and give the request this policy.
         let mut lines = recorded("rolled-back-on-request");
         lines.retain(|line| line.event_type != "RollbackRequested");
         let mut request: Value = serde_json::from_str(&lines[0].data).unwrap();
         request["onFailure"] = policy.into();
         lines[0].data = request.to_string();
 
+        // Turn the last updated node into a failed one, and keep the selection that follows it.
         let failed = lines.iter().rposition(|line| line.event_type == "NodeUpdated").unwrap();
         let mut end: Value = serde_json::from_str(&lines[failed].data).unwrap();
         end["code"] = code.into();
@@ -151,10 +157,10 @@ fn a_failure_reselects_updated_nodes_only_with_roll_back_all_and_no_terminated_i
 
         let records = records(&lines);
         let history: Vec<Recorded> = records.iter().map(event).collect();
-        assert_eq!(fold(&history).broken.is_none(), taken, "{policy} {code}");
+        assert_eq!(fold(&history).broken.is_none(), reselects, "{policy} {code}");
 
         let compared = projected_and_folded(&records);
-        assert_eq!(compared.is_some(), taken, "{policy} {code}: {}", state_after(&records));
+        assert_eq!(compared.is_some(), reselects, "{policy} {code}: {}", state_after(&records));
         if let Some((projected, folded)) = compared {
             assert_eq!(projected, folded);
         }

@@ -52,7 +52,7 @@ fn every_added_event_type_is_accepted_and_validated() {
     let lines = released_stream("command");
     let at = lines.iter().position(|line| line.event_type == "TaskEnded").unwrap();
     let before = state_after(&records(&lines[..at]));
-    let mut run = engine(UPDATE_STATE, false);
+    let mut run = engine(UPDATE_STATE);
     let mut is_odd = |name: &str, data: &Value| {
         run.load(STREAM, &before);
         run.process(&record(STREAM, at, &Line::new(name, data))).unwrap();
@@ -84,10 +84,11 @@ fn every_added_event_type_is_accepted_and_validated() {
 fn added_types_and_fields_are_trusted_only_if_they_decode() {
     let command = released_stream("command");
     let restart = released_stream("restart-with-hooks");
-    let mut run = engine(UPDATE_STATE, false);
+    let mut run = engine(UPDATE_STATE);
     let mut tried = 0;
-    for file in std::fs::read_dir(file("../events/added")).unwrap().map(|entry| entry.unwrap().path()) {
-        let name = file.file_name().unwrap().to_str().unwrap().split('.').next().unwrap();
+    for path in std::fs::read_dir(file("../events/added")).unwrap().map(|entry| entry.unwrap().path()) {
+        let name = path.file_name().unwrap().to_str().unwrap().split('.').next().unwrap();
+
         // The example replaces the first event of its type. If there is none, it replaces a comparable outcome.
         let (lines, outcome) = match name {
             "InstanceStopRequested" | "InstanceStartFailed" => (&restart, "InstanceStarted"),
@@ -97,9 +98,13 @@ fn added_types_and_fields_are_trusted_only_if_they_decode() {
         let position = |name: &str| lines.iter().position(|line| line.event_type == name);
         let at = position(name).or(position(outcome)).unwrap();
         let mut records = records(&lines[..=at]);
-        let before = (at > 0).then(|| state_after(&records[..at]));
-        let example = Line::new(name, &serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap());
-        let example = before.as_ref().map_or(example.clone(), |state| fitted(&example, state));
+
+        // Adapt the example to the state in which it occurs.
+        let before = if at > 0 { Some(state_after(&records[..at])) } else { None };
+        let mut example = Line::new(name, &serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap());
+        if let Some(state) = &before {
+            example = fitted(&example, state);
+        }
         let example: Value = serde_json::from_str(&example.data).unwrap();
 
         for data in mutations(&example).into_iter().chain([example.clone()]) {
@@ -107,12 +112,19 @@ fn added_types_and_fields_are_trusted_only_if_they_decode() {
             resume(&mut run, &before);
             run.process(&records[at]).unwrap();
             tried += 1;
-            let Some((projected, folded)) = compared(&run.state(STREAM).unwrap(), &records) else {
-                assert!(data != example || run.state(STREAM).unwrap()["odd"].is_null(), "{name}: {data}");
+
+            let state = run.state(STREAM).unwrap();
+            let Some((projected, folded)) = compared(&state, &records) else {
+                // Only a mutation may be odd.
+                if data == example {
+                    assert!(state["odd"].is_null(), "{name}: {data}");
+                }
                 continue;
             };
-            let read = entry(&records[at]);
-            assert!(matches!(read.recorded.body, Body::Event(_)) || read.extension.is_some(), "{name}: {data}");
+
+            let decoded = entry(&records[at]);
+            let is_readable = matches!(decoded.recorded.body, Body::Event(_)) || decoded.extension.is_some();
+            assert!(is_readable, "{name}: {data}");
             assert_eq!(projected, folded, "{name}: {data}");
         }
 
@@ -128,33 +140,40 @@ fn added_types_and_fields_are_trusted_only_if_they_decode() {
 /// Every variant of `value` with one value replaced or one key removed, at any depth.
 fn mutations(value: &Value) -> Vec<Value> {
     let others = [json!(null), json!("x"), json!(-1), json!(1.5), json!(1e12), json!([]), json!({}), json!(true)];
-    let mut all: Vec<Value> = others.into_iter().filter(|o| o != value).collect();
+    let mut variants: Vec<Value> = others.into_iter().filter(|other| other != value).collect();
+
     if let Value::Object(map) = value {
         for (key, inner) in map {
-            let mut without = map.clone();
-            without.remove(key);
-            all.push(Value::Object(without));
-            all.extend(mutations(inner).into_iter().map(|i| {
-                let mut other = map.clone();
-                other.insert(key.clone(), i);
-                Value::Object(other)
-            }));
+            let mut without_key = map.clone();
+            without_key.remove(key);
+            variants.push(Value::Object(without_key));
+
+            for mutated in mutations(inner) {
+                let mut changed = map.clone();
+                changed.insert(key.clone(), mutated);
+                variants.push(Value::Object(changed));
+            }
         }
     }
 
+    // Only the first item of a list is mutated.
     if let Value::Array(list) = value
         && let Some(first) = list.first()
     {
-        all.extend(mutations(first).into_iter().map(|i| Value::Array([vec![i], list[1..].to_vec()].concat())));
+        for mutated in mutations(first) {
+            let mut changed = list.clone();
+            changed[0] = mutated;
+            variants.push(Value::Array(changed));
+        }
     }
-    all
+    variants
 }
 
 /// Resets the engine to the state `before`, or to its initial state if there is none.
 fn resume(run: &mut Run, before: &Option<Value>) {
     match before {
         Some(state) => run.load(STREAM, state),
-        None => *run = engine(UPDATE_STATE, false),
+        None => *run = engine(UPDATE_STATE),
     }
 }
 
@@ -163,16 +182,17 @@ fn resume(run: &mut Run, before: &Option<Value>) {
 fn an_event_that_does_not_decode_is_never_trusted() {
     let mut tried = 0;
     let mut trusted = 0;
-    let mut seen = BTreeSet::new();
-    let mut run = engine(UPDATE_STATE, false);
+    let mut mutated_types = BTreeSet::new();
+    let mut run = engine(UPDATE_STATE);
 
     for name in HISTORIES {
         let lines = recorded(name);
         let records = records(&lines);
         let mut before = None;
         for (at, line) in lines.iter().enumerate() {
+            // Only the first event of each type is mutated.
             let mut cases = Vec::new();
-            if seen.insert(line.event_type.clone()) {
+            if mutated_types.insert(line.event_type.clone()) {
                 let data: Value = serde_json::from_str(&line.data).unwrap();
                 cases.extend(mutations(&data).iter().map(Value::to_string));
                 // JavaScript does not distinguish 1.0 from 1.
@@ -186,6 +206,7 @@ fn an_event_that_does_not_decode_is_never_trusted() {
                 resume(&mut run, &before);
                 run.process(&records[at]).unwrap();
                 tried += 1;
+
                 if let Some((projected, folded)) = compared(&run.state(STREAM).unwrap(), &records) {
                     trusted += 1;
                     let readable = matches!(event(&records[at]).body, Body::Event(_));
@@ -194,33 +215,33 @@ fn an_event_that_does_not_decode_is_never_trusted() {
                 }
             }
 
+            // Continue with the unchanged event.
             resume(&mut run, &before);
             run.process(&records[at]).unwrap();
             before = run.state(STREAM);
         }
     }
 
-    assert!(
-        seen.len() >= 25 && tried > 2000 && trusted > 200,
-        "{} types, {tried} tried, {trusted} trusted",
-        seen.len()
-    );
+    assert!(mutated_types.len() >= 25, "{} types", mutated_types.len());
+    assert!(tried > 2000, "{tried} tried");
+    assert!(trusted > 200, "{trusted} trusted");
 }
 
 /// The stored examples of every event of an update's stream.
 fn example_events() -> Vec<Line> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/events");
-    let mut found: Vec<Line> = Vec::new();
+    let mut examples: Vec<Line> = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let stem = path.file_stem().unwrap().to_str().unwrap().to_owned();
         let name = stem.split(['.', '-']).next().unwrap().to_owned();
         if path.extension().is_some_and(|e| e == "json") && Event::kind_of(&name).is_some() {
-            found.push(Line::new(&name, &serde_json::from_str(&std::fs::read_to_string(&path).unwrap()).unwrap()));
+            examples.push(Line::new(&name, &serde_json::from_str(&std::fs::read_to_string(&path).unwrap()).unwrap()));
         }
     }
-    assert!(found.len() >= Event::TYPES.len());
-    found
+
+    assert!(examples.len() >= Event::TYPES.len());
+    examples
 }
 
 /// Adapts an example event to the current node, so that only its position in the stream can be invalid.
@@ -237,11 +258,13 @@ fn fitted(example: &Line, state: &Value) -> Line {
         data["type"] = current["returnTypes"][0].clone();
     }
 
-    let waiting = state["unanswered"].as_array().and_then(|u| u.first());
-    if let (Some(command), Some(first)) = (data.get_mut("command"), waiting) {
+    // A response refers to the oldest unanswered command.
+    let oldest = state["unanswered"].as_array().and_then(|commands| commands.first());
+    if let (Some(command), Some(first)) = (data.get_mut("command"), oldest) {
         command["revision"] = first["revision"].clone();
     }
 
+    // A command refers to the awaited approval, the park or the failure.
     if let Some(answers) = data.get_mut("answers") {
         let parked = if state["parked"].is_null() { &Value::Null } else { &state["parkedAt"] };
         let asked = [&state["awaited"]["revision"], parked, &state["failure"]["revision"]];
@@ -250,12 +273,35 @@ fn fitted(example: &Line, state: &Value) -> Line {
     Line { data: data.to_string(), ..example.clone() }
 }
 
+/// A summary of a state. The examples are tried in only one of the states that have the same summary.
+fn situation(state: &Value) -> String {
+    let current = &state["inHand"];
+    let commands: Vec<&Value> =
+        state["unanswered"].as_array().unwrap().iter().map(|command| &command["type"]).collect();
+    let summary = json!([
+        current["step"],
+        current["intent"],
+        current["lowered"],
+        state["status"],
+        state["plan"].is_null(),
+        state["acceptedAt"].is_null(),
+        state["paused"].is_null(),
+        state["results"],
+        state["request"]["onFailure"],
+        state["failure"].is_null(),
+        state["foreign"],
+        state["rollback"].is_null(),
+        commands
+    ]);
+    summary.to_string()
+}
+
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn any_event_in_any_state_agrees_with_the_fold_or_is_odd() {
     let examples = example_events();
-    let mut run = engine(UPDATE_STATE, false);
-    let mut points = BTreeSet::new();
+    let mut run = engine(UPDATE_STATE);
+    let mut situations = BTreeSet::new();
     let mut tried = 0;
     let mut trusted = 0;
 
@@ -268,24 +314,7 @@ fn any_event_in_any_state_agrees_with_the_fold_or_is_odd() {
             before = run.state(STREAM);
 
             let state = before.as_ref().unwrap();
-            let current = &state["inHand"];
-            let commands: Vec<&Value> = state["unanswered"].as_array().unwrap().iter().map(|u| &u["type"]).collect();
-            let point = json!([
-                current["step"],
-                current["intent"],
-                current["lowered"],
-                state["status"],
-                state["plan"].is_null(),
-                state["acceptedAt"].is_null(),
-                state["paused"].is_null(),
-                state["results"],
-                state["request"]["onFailure"],
-                state["failure"].is_null(),
-                state["foreign"],
-                state["rollback"].is_null(),
-                commands
-            ]);
-            if !points.insert(point.to_string()) {
+            if !situations.insert(situation(state)) {
                 continue;
             }
 
@@ -295,6 +324,7 @@ fn any_event_in_any_state_agrees_with_the_fold_or_is_odd() {
                 resume(&mut run, &before);
                 run.process(&records[at + 1]).unwrap();
                 tried += 1;
+
                 if let Some((projected, folded)) = compared(&run.state(STREAM).unwrap(), &records) {
                     trusted += 1;
                     assert_eq!(projected, folded, "{name} {at}: {example:?}");
@@ -303,5 +333,6 @@ fn any_event_in_any_state_agrees_with_the_fold_or_is_odd() {
         }
     }
 
-    assert!(tried > 2000 && trusted > 500, "{} points, {tried} tried, {trusted} trusted", points.len());
+    assert!(tried > 2000, "{} situations, {tried} tried", situations.len());
+    assert!(trusted > 500, "{} situations, {tried} tried, {trusted} trusted", situations.len());
 }

@@ -13,6 +13,7 @@ fn until(name: &str, event_type: &str) -> Vec<Value> {
     events[..=positions(&events, event_type)[0]].to_vec()
 }
 
+/// Appends an event, with the metadata of the last one.
 fn and(mut events: Vec<Value>, event_type: &str, data: Value) -> Vec<Value> {
     events.push(json!({ "type": event_type, "data": data, "metadata": events.last().unwrap()["metadata"] }));
     events
@@ -38,6 +39,7 @@ fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
     let delay = |reason: &str| json!({ "step": "between nodes", "reason": reason, "detail": "x" });
     let mut wrong = Vec::new();
 
+    // The events, the word for their state, and the verdict in the JSON.
     for (events, word, verdict) in [
         (requested.clone(), "queued", "running"),
         (and(requested, "CancelRequested", json!({})), "cancelled", "running"),
@@ -59,12 +61,17 @@ fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
         let headline = status.progress.headline();
         let json = json!(status);
 
+        let headline_has_word = headline.contains(&format!(": {word}")) && !headline.contains(", paused");
+        let report_has_word = report.contains(&format!("result\n{word}"));
+
         // The released JSON has no state of its own for a pause that waits for a node.
-        let state = if word == "pausing" { "paused" } else { word };
-        let is_one_word = headline.contains(&format!(": {word}"))
-            && !headline.contains(", paused")
-            && status.to_string().contains("\nwaiting: ") == (word == "waiting" && status.problem().is_none());
-        if !is_one_word || !report.contains(&format!("result\n{word}")) || json["state"] != state {
+        let json_word = if word == "pausing" { "paused" } else { word };
+        let json_has_word = json["state"] == json_word;
+
+        let has_waiting_line = status.to_string().contains("\nwaiting: ");
+        let needs_waiting_line = word == "waiting" && status.problem().is_none();
+
+        if !headline_has_word || !report_has_word || !json_has_word || has_waiting_line != needs_waiting_line {
             wrong.push(format!("{word}: {headline}"));
         }
         assert_eq!(json["verdict"], verdict, "{word}");
@@ -76,7 +83,8 @@ fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
 fn a_node_that_somebody_else_resized_is_not_called_rolled_back() {
     let events = until("changed-by-others", "UpdatePaused");
     for text in [status(&events).to_string(), read(between(&report(&events), "</header>", "<h2 id=\"checks\">"))] {
-        assert!(!text.contains("rolledBack") && !text.contains("rolled back"), "{text}");
+        assert!(!text.contains("rolledBack"), "{text}");
+        assert!(!text.contains("rolled back"), "{text}");
         assert!(text.contains("changed externally"), "{text}");
     }
     assert!(json!(status(&events))["nodes"].to_string().contains(r#""phase":"rolledBack""#));
@@ -86,7 +94,8 @@ fn a_node_that_somebody_else_resized_is_not_called_rolled_back() {
 fn a_rollback_shows_the_types_in_its_own_direction() {
     let text = status(&until("rolled-back-on-request", "NodeRolledBack")).to_string();
     assert!(!text.contains("  updated"), "{text}");
-    assert!(text.contains("m6i.xlarge → m6i.large") && !text.contains("→ m6i.xlarge"), "{text}");
+    assert!(text.contains("m6i.xlarge → m6i.large"), "{text}");
+    assert!(!text.contains("→ m6i.xlarge"), "{text}");
 }
 
 #[test]
@@ -97,6 +106,7 @@ fn an_observer_that_reaches_nothing_suspects_its_own_network() {
     let members = &history.state().plan.as_ref().unwrap().members;
     poll.nodes = members.iter().map(|member| PolledNode::silent(member.address.clone())).collect();
     let heard = Heard::with_store_away(Duration::from_secs(70)).with_poll(history.state(), Some(&poll));
+
     let notices = status_with(&events, &heard).status.notices;
     let about_the_network = notices.iter().filter(|n| n.remedy.as_ref().is_some_and(|remedy| remedy.contains("VPN")));
     assert_eq!(Vec::from_iter(about_the_network.map(|n| &n.code)), ["storeAway", "nodeUnreachable"], "{notices:#?}");
@@ -107,10 +117,12 @@ fn an_outage_that_a_worker_found_at_its_first_poll_has_a_minimum_length() {
     let worker = json!({ "worker": "w2", "incarnation": Uuid::from_u128(7), "reason": "silent" });
     let watched = until("completed", "NodeUpdated");
     let taken_over = and(watched.clone(), "WorkerAssigned", worker);
+
     for (events, is_minimum) in [(until("completed", "UpdatePlanned"), true), (taken_over, true), (watched, false)] {
         let since = full_history(&events).state().last_at.unwrap();
         let down = and(events, "MemberDown", json!({ "node": "esdb-2", "since": since }));
         let up = and(down.clone(), "MemberUp", json!({ "node": "esdb-2", "until": since + Duration::from_secs(5) }));
+
         let length = if is_minimum { "at least 5s" } else { "5s" };
         assert!(status(&down).to_string().contains(&format!("esdb-2 is DOWN ({length})")), "{}", status(&down));
         assert!(status(&up).to_string().contains(&format!("esdb-2 was down for {length}")), "{}", status(&up));
@@ -125,7 +137,8 @@ fn resume_is_advised_with_the_change_that_it_accepts_even_if_the_worker_is_dead(
         let mut heard = Heard::default();
         heard.silent = silent;
         let text = status_with(&events, &heard).to_string();
-        assert_eq!([change, "esdb-rollout resume"].map(|part| text.matches(part).count()), [1, 1], "{text}");
+        assert_eq!(text.matches(change).count(), 1, "{text}");
+        assert_eq!(text.matches("esdb-rollout resume").count(), 1, "{text}");
     }
 }
 
@@ -136,8 +149,10 @@ fn the_remedy_for_a_node_that_was_left_down_follows_from_its_instance() {
         let mut end = events.pop().unwrap()["data"].take();
         end["notRunning"] = json!(["esdb-2"]);
         let down = json!({ "node": "esdb-2", "since": "2026-01-01T00:01:00Z", "instanceState": instance });
+
         let text = status(&and(and(events, "MemberDown", down), "UpdateCompleted", end)).to_string();
-        assert!(text.contains(remedy) && text.contains("start-instances") == (instance == "stopped"), "{text}");
+        assert!(text.contains(remedy), "{text}");
+        assert_eq!(text.contains("start-instances"), instance == "stopped", "{text}");
     }
 }
 
@@ -145,6 +160,8 @@ fn the_remedy_for_a_node_that_was_left_down_follows_from_its_instance() {
 fn a_projection_that_stopped_on_the_new_leader_is_a_warning_with_a_command() {
     let mut events = recorded("completed");
     let transfer = events[positions(&events, "LeadershipTransferred")[0]]["data"].clone();
+
+    // Insert the change after the last node has caught up.
     let rest = events.split_off(positions(&events, "CaughtUp").pop().unwrap() + 1);
     let history = full_history(&events);
     let member = |field: &str| history.state().member(&transfer[field].as_str().unwrap().into()).unwrap();
@@ -152,11 +169,12 @@ fn a_projection_that_stopped_on_the_new_leader_is_a_warning_with_a_command() {
         "node": transfer["node"], "attempt": 1, "what": "projectionsStopped",
         "found": "$by_category, a b", "expected": "running"
     });
-
     let events = [and(events, "ForeignChangeSeen", change), rest].concat();
+
     let url = |name: &str| format!("://{}/projection/{name}/command/enable", member("newLeader").address);
     let status = status(&events);
     for text in [status.to_string(), json!(status)["notices"].to_string(), read(&report(&events))] {
-        assert!(text.contains(&url("%24by_category")) && text.contains(&url("a%20b")), "{text}");
+        assert!(text.contains(&url("%24by_category")), "{text}");
+        assert!(text.contains(&url("a%20b")), "{text}");
     }
 }

@@ -23,11 +23,12 @@ fn killed_after(name: &str, event_type: &str) -> Vec<Value> {
         events.push(delayed(json!({ "type": event_type, "data": data, "metadata": metadata }), seconds));
     }
 
-    let of_the_node = rest.into_iter().take_while(|event| event["type"] != "NodeSelected");
-    events.extend(of_the_node.map(|event| delayed(event, 47)));
+    let until_the_next_node = rest.into_iter().take_while(|event| event["type"] != "NodeSelected");
+    events.extend(until_the_next_node.map(|event| delayed(event, 47)));
     events
 }
 
+/// The phases of the first node.
 fn first_phases(html: &str) -> String {
     read(between(html, "<ul class=\"phases\">", "</ul>"))
 }
@@ -39,7 +40,8 @@ fn the_time_without_a_worker_belongs_to_no_phase() {
         let html = report(&killed_after("completed", event_type));
         assert_eq!(first_phases(&html), undisturbed.replace(phase, &format!("no worker for up to 47s\n{phase}")));
         let text = read(&html);
-        assert!(text.contains("No worker was active (up to 47s)") && text.contains("58s out of service"), "{text}");
+        assert!(text.contains("No worker was active (up to 47s)"), "{text}");
+        assert!(text.contains("58s out of service"), "{text}");
     }
 }
 
@@ -50,6 +52,7 @@ fn a_gap_is_shown_before_another_worker_takes_over() {
     let at = history.last().unwrap().at + Duration::from_secs(47);
     let mut progress = Progress::of(UpdateId(Uuid::nil()), &fold(&history), &history, at);
     assert_eq!(first_phases(&html(&progress, &history, at, None)), "stop 47s\n");
+
     progress.worker_silent_seconds = Some(45.0);
     assert_eq!(first_phases(&html(&progress, &history, at, None)), "no worker for up to 47s\n");
 }
@@ -59,7 +62,8 @@ fn a_wait_for_an_approval_is_no_gap() {
     let mut events = killed_after("steered", "ApprovalAwaited");
     events.truncate(positions(&events, "WorkerAssigned")[1] + 1);
     let text = read(&report(&events));
-    assert!(text.contains("w2 took over") && !text.contains("No worker was active"), "{text}");
+    assert!(text.contains("w2 took over"), "{text}");
+    assert!(!text.contains("No worker was active"), "{text}");
 }
 
 #[test]

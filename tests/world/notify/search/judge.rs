@@ -49,20 +49,26 @@ impl Facts {
     /// What is wrong, each with whether this process can see it, and so must alert.
     fn problems(&self, process: &LiveProcess) -> Vec<(Problem, bool)> {
         let sees_a_node = !process.link.nodes_hang && self.responds.contains(&true);
+        let store_responds = self.store_responds_to(process);
         let mut problems = Vec::new();
+
         if !is_majority(self.responds) {
-            problems.push((Problem::Quorum, sees_a_node && !is_majority(self.is_listed)));
+            let is_visible = sees_a_node && !is_majority(self.is_listed);
+            problems.push((Problem::Quorum, is_visible));
         }
 
         for voter in (0..VOTERS).filter(|voter| !self.responds[*voter]) {
             let is_unplanned = self.can_read(process) && self.restarting != Some(voter);
-            problems.push((Problem::Voter(voter), sees_a_node && is_unplanned && !self.is_listed[voter]));
+            let is_visible = sees_a_node && is_unplanned && !self.is_listed[voter];
+            problems.push((Problem::Voter(voter), is_visible));
         }
 
         if process.link.denial.is_some() {
-            problems.push((Problem::Denial, self.store_responds_to(process)));
-        } else if !self.store_responds_to(process) || self.volumes_hang {
-            problems.push((Problem::Store, !sees_a_node && !self.store_responds_to(process)));
+            let is_visible = store_responds;
+            problems.push((Problem::Denial, is_visible));
+        } else if !store_responds || self.volumes_hang {
+            let is_visible = !sees_a_node && !store_responds;
+            problems.push((Problem::Store, is_visible));
         }
         problems
     }
@@ -113,11 +119,24 @@ impl Problem {
     }
 }
 
+/// For how long, without a break, a problem has existed, a process could see it, and could see it as the lease holder.
 #[derive(Clone, Copy, Default)]
 struct Durations {
     existed: u64,
     visible: u64,
     visible_with_lease: u64,
+}
+
+impl Durations {
+    fn is_alert_overdue(&self, problem: Problem) -> bool {
+        let limit = problem.alerted_within();
+        self.visible_with_lease > limit || self.visible > limit + STANDBY_DELAY
+    }
+}
+
+/// Adds a second to a duration that continues, and otherwise resets it.
+fn extend(seconds: u64, continues: bool) -> u64 {
+    if continues { seconds + 1 } else { 0 }
 }
 
 /// What one process has been able to observe.
@@ -130,6 +149,7 @@ struct Observer {
 
 #[derive(Default)]
 pub struct Judge {
+    /// The running processes, by incarnation.
     observers: BTreeMap<u128, Observer>,
     /// The open incidents about a [`Problem`], each with the process that opened it.
     open: BTreeMap<Uuid, (Problem, u128)>,
@@ -154,7 +174,8 @@ impl Judge {
         let (incarnation, observer) = self.observers.iter().find(|(_, observer)| observer.name == sender).unwrap();
         for (resolved, _) in message.closes.iter().filter_map(|incident| self.open.remove(incident)) {
             for (problem, Durations { existed, .. }) in &observer.problems {
-                if problem.incident() == resolved && *existed > problem.noticed_within() && !self.has_update_ended {
+                let should_have_noticed = *existed > problem.noticed_within();
+                if problem.incident() == resolved && should_have_noticed && !self.has_update_ended {
                     return Err(format!("false recovery: {problem:?} has lasted {existed} s: {}", message.subject));
                 }
             }
@@ -172,11 +193,12 @@ impl Judge {
 
     /// Fails if a process has been able to see a problem for too long, and no incident about it is open.
     pub fn check_second(&mut self, facts: &Facts) -> Result<(), String> {
-        let extend = |seconds: u64, continues: bool| if continues { seconds + 1 } else { 0 };
         self.observers.retain(|incarnation, _| facts.processes.iter().any(|live| live.incarnation == *incarnation));
 
         for process in &facts.processes {
             let observer = self.observers.entry(process.incarnation).or_default();
+
+            // A process that knows the update stays informed, even if it can no longer read it.
             let is_informed = observer.could_read_for >= INFORMED_AFTER;
             observer.name.clone_from(&process.name);
             observer.could_read_for = extend(observer.could_read_for, is_informed || facts.can_read(process));
@@ -186,15 +208,12 @@ impl Judge {
                 let before = earlier.get(&problem).copied().unwrap_or_default();
                 let visible = extend(before.visible, is_visible && is_informed);
                 let visible_with_lease = extend(before.visible_with_lease, visible > 0 && process.holds_lease);
-                observer
-                    .problems
-                    .insert(problem, Durations { existed: before.existed + 1, visible, visible_with_lease });
-                let is_overdue =
-                    visible_with_lease.max(visible.saturating_sub(STANDBY_DELAY)) > problem.alerted_within();
+                let durations = Durations { existed: before.existed + 1, visible, visible_with_lease };
+                observer.problems.insert(problem, durations);
 
                 // The alert about the quorum stands for the voters and for the event store.
                 let is_open = self.open.values().any(|(open, _)| [problem.incident(), Problem::Quorum].contains(open));
-                if is_overdue && !is_open && !self.has_update_ended {
+                if durations.is_alert_overdue(problem) && !is_open && !self.has_update_ended {
                     return Err(format!("missing alert: {} has seen {problem:?} for {visible} s", process.name));
                 }
             }

@@ -19,8 +19,10 @@ const RESOLVED_WITHIN: u64 = 600;
 /// What the update's committed events say.
 #[derive(Default)]
 struct Stream {
+    /// The position in the world's log up to which the events have been read.
     next_record: usize,
     holder: Option<String>,
+    /// The node that the update has taken out of service.
     restarting: Option<usize>,
     ended_at: Option<u64>,
 }
@@ -29,6 +31,7 @@ struct Stream {
 struct Host {
     name: String,
     link: Link,
+    /// The running process, with its number. Numbers start at 1.
     process: Option<(u128, Process)>,
 }
 
@@ -42,6 +45,7 @@ struct Play {
     needs_repair: [bool; NODES],
     stream: Stream,
     judge: Judge,
+    /// How many messages of the mailbox the judge has checked.
     judged_messages: usize,
     trace: Vec<String>,
 }
@@ -71,17 +75,20 @@ pub fn play(seed: u64, scenario: &Scenario) -> Result<(), String> {
 
 impl Play {
     async fn run(&mut self, scenario: &Scenario) -> Result<(), String> {
+        // Without faults, this only starts the workers.
         self.disturb_workers(&[], 0);
         self.rig.append(scenario.request().into(), 1).await;
-
         self.rig.until("UpdatePlanned", 1).await;
+
         let mut second = 0;
         while second < scenario.repaired_at().max(self.stream.ended_at.unwrap_or_default()) + RESOLVED_WITHIN {
             let faults = Vec::from_iter(scenario.faults_at(second));
             self.disturb_nodes(&faults);
             self.disturb_workers(&faults, second);
+
             let facts = self.facts(&faults);
             self.judge.check_second(&facts).map_err(|violation| format!("{violation}, at {second}"))?;
+
             sleep(Duration::from_secs(1)).await;
             self.read_stream(second);
             self.judge_messages(second)?;
@@ -100,6 +107,7 @@ impl Play {
         Ok(())
     }
 
+    /// Takes down the nodes that the current faults name, and repairs those whose fault has ended.
     fn disturb_nodes(&mut self, faults: &[Fault]) {
         self.rig.world.with(|world| {
             for (node, needs_repair) in self.needs_repair.iter_mut().enumerate() {
@@ -116,26 +124,30 @@ impl Play {
                     Some(_) | None => {}
                 }
             }
+
             for voter in 0..VOTERS {
                 if volumes_hang(faults) { world.hang_volume(voter) } else { world.free_volume(voter) }
             }
         });
     }
 
+    /// Sets the faults of each worker's link, ends the processes that crash or have exited, and starts missing ones.
     fn disturb_workers(&mut self, faults: &[Fault], second: u64) {
         for (number, host) in self.hosts.iter_mut().enumerate() {
             let mut link = LinkFaults::default();
             let mut has_crashed = false;
             for fault in faults {
                 match *fault {
-                    Fault::LostRoute(of, route) if of == number => link = LinkFaults { denial: link.denial, ..route },
+                    Fault::LostRoute(worker, route) if worker == number => {
+                        link = LinkFaults { denial: link.denial, ..route };
+                    }
                     Fault::Denial(denial) => link.denial = Some(denial),
-                    Fault::WorkerCrash(of) if of == number => has_crashed = true,
+                    Fault::WorkerCrash(worker) if worker == number => has_crashed = true,
                     _ => {}
                 }
             }
-
             host.link.set(link);
+
             if host.process.take_if(|(_, process)| has_crashed || process.has_exited()).is_some() {
                 self.trace.push(format!("{second:>4} {} ends", host.name));
             } else if host.process.is_none() && !has_crashed {
@@ -165,6 +177,7 @@ impl Play {
         })
     }
 
+    /// Applies the events that have been committed since the last call, and adds them to the trace.
     fn read_stream(&mut self, second: u64) {
         let name = self.rig.update.stream();
         let stream = &mut self.stream;
@@ -214,6 +227,7 @@ fn responds(world: &World, node: usize) -> bool {
     world.reachability(node) == Reachability::Answers
 }
 
+/// Whether a node responds, or one that responds lists it as alive.
 fn is_listed(world: &World, node: usize) -> bool {
     let lists_it = |peer| world.view(peer).members.iter().any(|m| m.is_alive && m.address == *world.address(node));
     responds(world, node) || (0..NODES).any(|peer| responds(world, peer) && lists_it(peer))

@@ -50,6 +50,7 @@ impl Scenario {
         let mut random = Random::named(seed, "alerts");
         let pace = random.pick(&[Pace::Continues, Pace::Dwells, Pace::AwaitsApproval]).unwrap();
         let workers = if random.percent(30) { 2 } else { 1 };
+
         let mut faults = Vec::new();
         let mut start = 2;
         for _ in 0..2 + random.below(3) {
