@@ -15,13 +15,14 @@ mod judge;
 /// - The server: `L` leads, `F` follows, `C` catches up, `X` shuts down, and `.` does not respond. The new process has
 ///   lowercase letters.
 fn nodes(lines: &[[&str; 2]]) -> Vec<Node> {
-    let node = |(index, [ec2, server]): (usize, &[&str; 2])| {
+    let mut nodes = Vec::new();
+    for (index, [ec2, server]) in lines.iter().enumerate() {
         assert_eq!(ec2.len(), server.len());
         let polls = (0_u32..).zip(ec2.chars().zip(server.chars()));
         let samples = polls.map(|(n, (ec2, server))| sample(n * Duration::from_millis(200), ec2, server)).collect();
-        Node { name: format!("node {}", index + 1), is_voter: true, samples }
-    };
-    lines.iter().enumerate().map(node).collect()
+        nodes.push(Node { name: format!("node {}", index + 1), is_voter: true, samples });
+    }
+    nodes
 }
 
 fn sample(at: Duration, ec2: char, server: char) -> Sample {
@@ -84,6 +85,7 @@ fn a_leader_must_not_be_stopped() {
         assert_broken(alone(server), "node 1 was stopped while it led, at 0 s");
     }
 
+    // After a long gap between two polls, the role at the stop is unknown.
     let mut late = nodes(&[["oosn", "LL.f"]]);
     late[0].samples[2..].iter_mut().for_each(|sample| sample.at += Duration::from_secs(2));
     judge::availability(&late).unwrap();

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use esdb_rollout::domain::ids::Address;
 use esdb_rollout::rehearsal::{START_TYPE, VERSION, Wishes, world_config};
-use esdb_rollout::sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
+use esdb_rollout::sim::model::{ProposedEvent, Write};
 use esdb_rollout::sim::wire::{ADMINS, Certificates, OPS, Security, User};
 use esdb_rollout::sim::world::World;
 use serde_json::{Value, json};
@@ -16,11 +16,12 @@ use crate::fixture::{FILE, Fixture};
 use crate::support::all_know_all;
 
 /// A user whose name needs quoting in a shell.
-const ODD: &str = "-o'neil $(id)";
+const ODD_USER: &str = "-o'neil $(id)";
+/// Each user, with its groups.
 const USERS: [(&str, &[&str]); 6] = [
     ("admin", &[ADMINS]),
     ("rollout", &[OPS]),
-    (ODD, &[OPS]),
+    (ODD_USER, &[OPS]),
     ("member", &[OPS, "platform"]),
     ("root", &[ADMINS]),
     ("app", &[]),
@@ -58,7 +59,7 @@ fn start(version: &str, configure: fn(Security) -> Security) -> Fixture {
 
 /// Appends an event without a JSON content type, which the server does not require.
 fn append(fixture: &Fixture, stream: &str, event_type: &str, data: &Value) {
-    let (leader, records) = fixture.world().with(|world| (world.leader().unwrap(), world.committed_len()));
+    let records = fixture.world().with(|world| world.committed_len());
     let event = ProposedEvent {
         id: Uuid::from_u128(records as u128),
         event_type: event_type.into(),
@@ -66,12 +67,8 @@ fn append(fixture: &Fixture, stream: &str, event_type: &str, data: &Value) {
         data: data.to_string().into_bytes(),
         metadata: Vec::new(),
     };
-    fixture.runtime.block_on(async {
-        let outcome =
-            fixture.world().write(leader, true, stream, ExpectedRevision::Any, Write::Append(vec![event])).await;
-        assert!(matches!(outcome, WriteOutcome::Done { .. }), "{outcome:?}");
-        fixture.world().until(|world| all_know_all(world).then_some(())).await;
-    });
+    fixture.write_stream(stream, Write::Append(vec![event]));
+    fixture.runtime.block_on(fixture.world().until(|world| all_know_all(world).then_some(())));
 }
 
 fn set_default_acl(fixture: &Fixture, acl: &Value) {
@@ -91,16 +88,19 @@ fn events(fixture: &Fixture) -> Vec<(String, Value)> {
     })
 }
 
-fn last(fixture: &Fixture, stream: &str) -> Value {
+/// The data of a stream's last event, or null if it has none.
+fn last_event(fixture: &Fixture, stream: &str) -> Value {
     events(fixture).into_iter().rfind(|(name, _)| name == stream).map(|(_, data)| data).unwrap_or_default()
 }
 
 /// Runs a shell command, checks its exit code and output, and returns its stdout followed by its stderr.
 #[track_caller]
 fn shell(fixture: &Fixture, line: &str, code: i32, parts: &[&str]) -> String {
-    let (found, text) = fixture.program("/bin/sh", &["-c", line]).outcome();
-    let is_expected = found == code && parts.iter().all(|part| text.contains(part));
-    assert!(is_expected, "{line}: expected {code} and {parts:?}, found {found}\n{text}");
+    let (exit_code, text) = fixture.program("/bin/sh", &["-c", line]).outcome();
+    assert_eq!(exit_code, code, "{line}\n{text}");
+    for part in parts {
+        assert!(text.contains(part), "{line}: expected {part:?}\n{text}");
+    }
     text
 }
 
@@ -135,8 +135,10 @@ fn assert_ready(fixture: &Fixture, options: &str) {
 fn assert_resizes(fixture: &Fixture) {
     let output = shell(fixture, "esdb-rollout apply --target-type m6i.xlarge --yes", 0, &[]);
     assert!(!output.contains("denied") && !output.contains("accumulate"), "{output}");
+
     let instances = fixture.world().with(|world| world.describe_instances(&[]).unwrap());
     assert!(instances.iter().all(|instance| instance.instance_type.as_str() == "m6i.xlarge"), "{output}");
+
     let is_limit = |(stream, data): &(String, Value)| stream.starts_with("$$updateWorker-") && data["$maxCount"] == 1;
     assert!(events(fixture).iter().any(is_limit), "the heartbeat stream is limited");
 }
@@ -149,14 +151,18 @@ fn advice(output: &str) -> &str {
 }
 
 /// An ACL or policy that gives every permission to these roles.
-fn only(roles: &[&str]) -> Value {
+fn allow_only(roles: &[&str]) -> Value {
     json!({ "$r": roles, "$w": roles, "$d": roles, "$mr": roles, "$mw": roles })
 }
 
 /// Policies like the server's default, with a rule for an application.
 fn policies() -> Value {
     json!({
-        "streamPolicies": { "public": only(&["$all"]), "admins": only(&[ADMINS]), "sales": only(&["sales"]) },
+        "streamPolicies": {
+            "public": allow_only(&["$all"]),
+            "admins": allow_only(&[ADMINS]),
+            "sales": allow_only(&["sales"]),
+        },
         "streamRules": [{ "startsWith": "order-", "policy": "sales" }],
         "defaultStreamRules": { "userStreams": "public", "systemStreams": "admins" },
     })
@@ -174,6 +180,7 @@ fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
     append(&fixture, "$policies", "$policy-updated", &policies());
     let before = events(&fixture);
 
+    // Every command explains the denial, and gives the same advice.
     let init = "esdb-rollout init --worker-user rollout --credentials-file ADMIN.cred";
     let outputs = [
         setup(&fixture, "rollout", ""),
@@ -186,9 +193,11 @@ fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
 
     let command = advice(&outputs[0]);
     for output in &outputs {
-        assert!(output.contains("the default ACL in $settings denies it") && advice(output) == command, "{output}");
+        assert!(output.contains("the default ACL in $settings denies it"), "{output}");
+        assert_eq!(advice(output), command, "{output}");
     }
 
+    // Nothing is written until the admin runs that command.
     let text = fixture.read(FILE);
     fixture.write("standing.toml", text.replace("standing_worker = false", ""));
     shell(&fixture, &format!("{PLAN} --config standing.toml"), 3, &[&format!("{command} --config standing.toml")]);
@@ -196,12 +205,13 @@ fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
     shell(&fixture, &format!("{command} --dry-run"), 0, &["Would add", "the default ACL"]);
     assert_eq!(events(&fixture), before);
 
+    // It adds the user to the ACLs, and keeps their other entries.
     shell(&fixture, command, 0, &["User rollout can now"]);
     let both = [ADMINS, "rollout"];
     let acl = json!({ "$r": both, "$w": [ADMINS, "shop", "rollout"], "$d": ADMINS, "$mr": both, "$mw": both });
-    assert_eq!(last(&fixture, "$settings"), json!({ "$userStreamAcl": acl, "$systemStreamAcl": system }));
-    assert_eq!(last(&fixture, "$$$all"), json!({ "$acl": { "$r": ["auditors", "rollout"] } }));
-    assert_eq!(last(&fixture, "$policies"), policies());
+    assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": acl, "$systemStreamAcl": system }));
+    assert_eq!(last_event(&fixture, "$$$all"), json!({ "$acl": { "$r": ["auditors", "rollout"] } }));
+    assert_eq!(last_event(&fixture, "$policies"), policies());
     assert_ready(&fixture, "");
     assert_resizes(&fixture);
 }
@@ -226,21 +236,25 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
 
     let outputs = [setup(&fixture, "rollout", ""), shell(&fixture, DOCTOR, 1, &[]), shell(&fixture, PLAN, 3, &[])];
     for output in &outputs {
-        assert!(output.contains("stream policy") && advice(output) == advice(&outputs[0]), "{output}");
+        assert!(output.contains("stream policy"), "{output}");
+        assert_eq!(advice(output), advice(&outputs[0]), "{output}");
     }
     assert_eq!(events(&fixture), before);
+
     shell(&fixture, advice(&outputs[0]), 0, &["clusterUpdate-* in $policies", "User rollout can now"]);
     assert_eq!(events(&fixture).len(), before.len() + 1, "only the policies change");
 
-    let now = last(&fixture, "$policies");
+    let stored = last_event(&fixture, "$policies");
     let policy_of = |stream: &str| {
-        let mut rules = now["streamRules"].as_array().unwrap().iter();
+        let mut rules = stored["streamRules"].as_array().unwrap().iter();
         let rule = rules.find(|rule| stream.starts_with(rule["startsWith"].as_str().unwrap()));
-        let default = &now["defaultStreamRules"][if stream.starts_with('$') { "systemStreams" } else { "userStreams" }];
-        now["streamPolicies"][rule.map_or(default, |rule| &rule["policy"]).as_str().unwrap()].clone()
+        let default =
+            &stored["defaultStreamRules"][if stream.starts_with('$') { "systemStreams" } else { "userStreams" }];
+        stored["streamPolicies"][rule.map_or(default, |rule| &rule["policy"]).as_str().unwrap()].clone()
     };
 
-    for (stream, role, keys) in [
+    // Each row has a stream, the role that keeps every permission, and the permissions that `rollout` gains.
+    for (stream, role, granted) in [
         ("invoice-1", "$all", ""),
         ("$settings", ADMINS, ""),
         ("updatedCluster-theirs", "sales", ""),
@@ -251,11 +265,12 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
         ("clusterUpdate-f1", ADMINS, "$r $w"),
         ("updateWorkerNotified-x", "sales", "$r $w $mr $mw"),
     ] {
-        let mut expected = only(&[role]);
-        keys.split_whitespace().for_each(|key| expected[key] = json!([role, "rollout"]));
+        let mut expected = allow_only(&[role]);
+        granted.split_whitespace().for_each(|key| expected[key] = json!([role, "rollout"]));
         assert_eq!(policy_of(stream), expected, "{stream}");
     }
-    assert_eq!(now["note"], "kept");
+
+    assert_eq!(stored["note"], "kept");
     assert_ready(&fixture, "");
     assert_resizes(&fixture);
 }
@@ -267,12 +282,13 @@ fn each_denied_permission_gets_the_narrowest_advice() {
     assert!(!setup(&fixture, "root", "").contains("warning"));
     assert_ready(&fixture, "");
     let output = setup(&fixture, "member", "");
-    assert!(output.contains("cannot read $all, so") && !output.contains("default ACL"), "{output}");
+    assert!(output.contains("cannot read $all, so"), "{output}");
+    assert!(!output.contains("default ACL"), "{output}");
     shell(&fixture, advice(&output), 0, &["Added user member to the readers of $all.", "is ready"]);
     assert_ready(&fixture, "");
 
     // A group is enough, whether the user's access is tested or derived from the rules.
-    set_default_acl(&fixture, &only(&["platform"]));
+    set_default_acl(&fixture, &allow_only(&["platform"]));
     assert_ready(&fixture, "");
     let before = events(&fixture);
     let init = |user: &str| format!("esdb-rollout init --worker-user {user} --credentials-file ADMIN.cred");
@@ -289,17 +305,17 @@ fn each_denied_permission_gets_the_narrowest_advice() {
     assert_eq!(advice(&output), init("member"));
     shell(&fixture, advice(&output), 0, &[]);
     assert_eq!(
-        last(&fixture, "$$updatedCluster-prod"),
+        last_event(&fixture, "$$updatedCluster-prod"),
         json!({ "$maxAge": 9000, "$acl": { "$w": ["rollout", "member"] } })
     );
 
     // Updates can run without metadata writes, so that is only a warning.
     set_default_acl(&fixture, &json!({ "$mw": ADMINS }));
     shell(&fixture, &init("member"), 0, &["warning", "heartbeats"]);
-    assert_eq!(last(&fixture, "$settings"), json!({ "$userStreamAcl": { "$mw": ADMINS } }));
+    assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": { "$mw": ADMINS } }));
     let output = shell(&fixture, DOCTOR, 0, &["WARNING", "cannot write the metadata of updateWorker-*"]);
     shell(&fixture, advice(&output), 0, &[]);
-    assert_eq!(last(&fixture, "$settings"), json!({ "$userStreamAcl": { "$mw": [ADMINS, "member"] } }));
+    assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": { "$mw": [ADMINS, "member"] } }));
     assert_ready(&fixture, "");
 }
 
@@ -309,12 +325,14 @@ fn denied_writes_are_found_without_writing_and_the_advice_is_quoted() {
     set_default_acl(&fixture, &json!({ "$w": "shop" }));
     let before = events(&fixture);
     let config = "--config 'my file.toml'";
-    setup(&fixture, ODD, config);
+
+    setup(&fixture, ODD_USER, config);
     let output = shell(&fixture, &format!("{PLAN} {config}"), 3, &["write clusterUpdate-*", "the default ACL"]);
     shell(&fixture, &format!("{DOCTOR} {config}"), 1, &[advice(&output)]);
     assert_eq!(events(&fixture), before);
+
     shell(&fixture, advice(&output), 0, &[]);
-    assert_eq!(last(&fixture, "$settings"), json!({ "$userStreamAcl": { "$w": ["shop", ODD] } }));
+    assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": { "$w": ["shop", ODD_USER] } }));
     assert_ready(&fixture, config);
 
     // A wrong password is not blamed on an ACL.
@@ -337,7 +355,8 @@ fn init_finds_policies_that_a_server_option_selects_and_never_assumes_success() 
     let init = "esdb-rollout init --worker-user member --credentials-file ADMIN.cred";
     // Without a valid policy, the server allows only admins, although the ACLs allow the user.
     let output = shell(&fixture, init, 1, &["still cannot", "license"]);
-    assert!(!output.contains("can now") && last(&fixture, "updateWorkerCheckpoint").is_null(), "{output}");
+    assert!(!output.contains("can now"), "{output}");
+    assert!(last_event(&fixture, "updateWorkerCheckpoint").is_null(), "{output}");
 
     // The role `$all` includes a member of `$ops` that has another group too, so only `$all` is denied.
     append(&fixture, "$policies", "$policy-updated", &policies());
@@ -346,6 +365,7 @@ fn init_finds_policies_that_a_server_option_selects_and_never_assumes_success() 
     shell(&fixture, init, 0, &["the readers of $all in $policies"]);
     assert_ready(&fixture, "");
 
+    // A selection that the program does not know is refused.
     append(&fixture, "$authorization-policy-settings", "$authorization-policy-changed", &json!({}));
     shell(&fixture, &init.replace("member", "rollout"), 3, &["selects neither"]);
 }

@@ -7,12 +7,13 @@ use esdb_rollout::ports::EventLog;
 use esdb_rollout::sim::model::WorldConfig;
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, PLAN, wait_for};
+use crate::fixture::{FILE, Fixture, PLAN, wait_for, wait_until};
 use crate::support::{VERSION, config};
 
 const MANUAL: &str = include_str!("../../docs/how-to/prepare-applications.md");
 const NOTE: &str = "applications that read $all will receive";
 const RESIZE: [&str; 3] = ["apply", "--target-type", "m6i.xlarge"];
+/// A notification channel, so that the program also writes the streams of its notifications.
 const CHANNEL: &str = "\n[[notify]]\nname = 'log'\ncommand = ['true']\n";
 
 /// A simulated cluster, and no configuration.
@@ -34,40 +35,62 @@ fn streams(fixture: &Fixture) -> BTreeSet<String> {
     wait_for("the whole log", 120, || {
         let (events, _) = fixture.runtime.block_on(log.read_back(&[""], 100_000, 100_000)).ok()?;
         let (load, others): (Vec<_>, Vec<_>) = events.into_iter().partition(|e| e.stream.as_str().starts_with("load-"));
-        load.iter().any(|event| event.revision.0 == 0).then(|| others.into_iter().map(|event| event.stream.0).collect())
+        // A read is complete only if it reaches the first event of the load.
+        if !load.iter().any(|event| event.revision.0 == 0) {
+            return None;
+        }
+        Some(others.into_iter().map(|event| event.stream.0).collect())
     })
 }
 
 #[test]
 fn a_shared_store_is_announced_and_the_manuals_filter_hides_it() {
     let fixture = unconfigured("");
+
+    // Before the first write, the note is part of `setup` and `doctor`.
     assert_outcome(setup(&fixture, &[]), 0, &[NOTE, "cannot be undone", "a second database", "--store"]);
     assert_outcome(fixture.outcome(&["doctor"]), 0, &[NOTE, "0 warnings"]);
+
+    // A refused plan has only its fix.
     let (code, typo) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg"]);
-    assert!(code == 3 && !typo.contains(NOTE) && typo.contains("fix: did you mean m6i.xlarge?"), "{typo}");
+    assert_eq!(code, 3, "{typo}");
+    assert!(!typo.contains(NOTE), "{typo}");
+    assert!(typo.contains("fix: did you mean m6i.xlarge?"), "{typo}");
     let (_, json) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg", "--output", "json"]);
-    assert!(json.contains("unknownInstanceType") && !json.contains("did you mean"), "{json}");
+    assert!(json.contains("unknownInstanceType"), "{json}");
+    assert!(!json.contains("did you mean"), "{json}");
+
+    // A ready plan has the note on stderr, and it does not count as a warning.
     let strict = [&PLAN[..], &["--strict"]].concat();
     let (code, plan, notes) = fixture.run(&strict);
-    assert!(code == 0 && notes.contains(NOTE) && plan.contains("must resubscribe"), "{plan}{notes}");
+    assert_eq!(code, 0, "{plan}{notes}");
+    assert!(notes.contains(NOTE), "{plan}{notes}");
+    assert!(plan.contains("must resubscribe"), "{plan}{notes}");
     assert!(!plan.contains("writes to the cluster"), "{plan}");
     assert_outcome(fixture.command(&PLAN).args(&["--canary=1m"]).outcome(), 0, &["The canary writes to the cluster"]);
+
+    // `apply` prints it directly above its question.
     let (_, _, asked) = fixture.command(&RESIZE).input("no\n").run();
     let above = asked.split_once("Apply this plan?").unwrap().0.trim_end().lines().last().unwrap();
     assert!(above.contains(NOTE), "{asked}");
 
+    // A freeze is the first write, and no command prints the note after it.
     assert_outcome(fixture.outcome(&["freeze", "--until", "1h"]), 0, &[NOTE]);
     fixture.run_ok(&["thaw"]);
     assert_eq!(fixture.run(&strict), (0, plan, String::new()), "the same digest, without the note");
     for (code, output) in [setup(&fixture, &["--config", "second.toml"]), fixture.outcome(&["doctor"])] {
-        assert!(code == 0 && !output.contains(NOTE), "{output}");
+        assert_eq!(code, 0, "{output}");
+        assert!(!output.contains(NOTE), "{output}");
     }
 
+    // Write more kinds of streams.
     fixture.extend_config(CHANNEL);
     let resize = fixture.command(&RESIZE).args(&["--nodes", "esdb-4", "--probe", "--yes"]);
     assert_outcome(resize.outcome(), 0, &["The probe writes to the cluster"]);
     fixture.run_retrying(&["probe", "--for", "1"]);
     fixture.run_ok(&["resume", "--after-failures"]);
+
+    // An official client receives them all, unless it uses the manual's filter.
     let Some(python) = crate::support::tools::python() else { return };
     let categories = |read: &str| {
         let script = format!(
@@ -99,8 +122,9 @@ fn every_command_that_can_write_the_first_event_says_so() {
         let fixture = Fixture::with_cluster(WorldConfig { load_bytes_per_second: 0, ..config(VERSION) });
         fixture.extend_config(CHANNEL);
         let command = fixture.command(&Vec::from_iter(line.split(' '))).spawn("command");
+
         command.wait_for_log(NOTE, 30);
-        wait_for(line, 30, || (!fixture.outcome(&["init", "--dry-run"]).1.contains(NOTE)).then_some(()));
+        wait_until(line, 30, || !fixture.output_of(&["init", "--dry-run"]).contains(NOTE));
     }
 }
 
@@ -110,11 +134,14 @@ fn a_single_voter_needs_a_separate_store_and_then_gets_no_event() {
     let store = unconfigured("--nodes 1 --replicas 0");
     let before = streams(&fixture);
     let resize = [&RESIZE[..], &["--accept-downtime", "--yes"]].concat();
+
+    // As its own event store, the voter is refused.
     assert_eq!(setup(&fixture, &[]).0, 0);
     for line in [&PLAN[..], &resize] {
         assert_outcome(fixture.outcome(line), 3, &["tooFewVoters", "`--store esdb://"]);
     }
 
+    // With a separate store, no command prints the note.
     std::fs::remove_file(fixture.path(FILE)).unwrap();
     let set_up = setup(&fixture, &["--store", &format!("esdb://{}?tls=false", store.node(1))]);
     fixture.extend_config(CHANNEL);
@@ -122,8 +149,11 @@ fn a_single_voter_needs_a_separate_store_and_then_gets_no_event() {
     assert_outcome(probed, 0, &["The probe writes to the cluster"]);
     let lines: [&[&str]; 3] = [&["doctor"], &resize, &["freeze", "--until", "1h"]];
     for (code, output) in lines.map(|line| fixture.outcome(line)).into_iter().chain([set_up]) {
-        assert!(code == 0 && !output.contains(NOTE), "{output}");
+        assert_eq!(code, 0, "{output}");
+        assert!(!output.contains(NOTE), "{output}");
     }
+
+    // The voter was resized, and only the store has new streams.
     assert!(fixture.call_ec2("DescribeInstances").contains("m6i.xlarge"));
     assert_eq!(streams(&fixture), before);
     assert!(streams(&store).contains("updatedCluster-prod"));

@@ -31,10 +31,17 @@ fn unconfigured(options: &str) -> Fixture {
     fixture
 }
 
-/// Starts `apply --yes`, and returns once it has stopped a voter. Its output is then closed, if `closes_output` is set.
-fn stops_a_voter(fixture: &Fixture, closes_output: bool) -> Process {
+/// What happens to the output of `apply` once it has stopped a voter.
+#[derive(PartialEq)]
+enum Streams {
+    Open,
+    Closed,
+}
+
+/// Starts `apply --yes`, and returns once it has stopped a voter.
+fn stops_a_voter(fixture: &Fixture, streams: Streams) -> Process {
     let apply = fixture.command(&RESIZE).args(&["--yes"]);
-    let apply = if closes_output { apply.stdout(Stdio::piped()).stderr(Stdio::piped()) } else { apply };
+    let apply = if streams == Streams::Closed { apply.stdout(Stdio::piped()).stderr(Stdio::piped()) } else { apply };
     let mut apply = apply.spawn("apply");
     wait_until("a stopped voter", TIMEOUT_SECONDS, || count(fixture, "instanceState", "running") < 3);
     drop((apply.child.stdout.take(), apply.child.stderr.take()));
@@ -56,12 +63,15 @@ fn count(fixture: &Fixture, element: &str, text: &str) -> usize {
 }
 
 /// Asserts that every instance runs, that `resized` have the new type, and that only those were stopped, once each.
+#[track_caller]
 fn assert_running(fixture: &Fixture, resized: usize) {
     let (_, history) = fixture.outcome(&["history", "--output", "json"]);
     let events = history.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let stops = events.filter(|event| event["type"] == "InstanceStopRequested").count();
-    let found = (count(fixture, "instanceState", "running"), count(fixture, "instanceType", "m6i.xlarge"), stops);
-    assert_eq!(found, (3, resized, resized));
+
+    assert_eq!(count(fixture, "instanceState", "running"), 3);
+    assert_eq!(count(fixture, "instanceType", "m6i.xlarge"), resized);
+    assert_eq!(stops, resized);
     assert!(!instances(fixture).contains("esdb-rollout:update"), "no fencing tag is left");
 }
 
@@ -77,6 +87,7 @@ fn events(fixture: &Fixture) -> Vec<String> {
     };
     let runtime = &fixture.runtime;
     let log = runtime.block_on(async { EventStoreLog::new(config).unwrap() });
+
     // On a busy machine, a read can time out and return only the newest events.
     let reads = (0..20).filter_map(|_| runtime.block_on(log.read_back(&[""], 100_000, 100_000)).ok());
     let is_complete = |events: &Vec<StoredEvent>| events.iter().any(|e| is_load(e) && e.revision.0 == 0);
@@ -105,29 +116,41 @@ fn follow_the_readme(is_secure: bool) {
     let answers: &[&str] = if is_secure { &["--ca-file", &ca, "--credentials-file", &worker] } else { &[] };
     let address = fixture.node(1);
     let [setup, plan, apply] = readme_commands(&address);
-    let before = (events(&fixture), instances(&fixture));
+    let events_before = events(&fixture);
+    let instances_before = instances(&fixture);
 
+    // Only a secure cluster needs an admin's grant, and its plan is refused until then.
     let grant = "esdb-rollout init --worker-user worker ";
     let (code, output) = fixture.outcome(&[&setup[..], answers].concat());
-    assert_eq!((code, output.contains(grant)), (0, is_secure), "{output}");
+    assert_eq!(code, 0, "{output}");
+    assert_eq!(output.contains(grant), is_secure, "{output}");
     let (code, output) = fixture.outcome(&plan);
-    assert_eq!((code, output.contains(grant)), (if is_secure { 3 } else { 0 }, is_secure), "{output}");
+    assert_eq!(code, if is_secure { 3 } else { 0 }, "{output}");
+    assert_eq!(output.contains(grant), is_secure, "{output}");
     assert_eq!(output.starts_with("READY"), !is_secure, "{output}");
-    assert_eq!((events(&fixture), instances(&fixture)), before, "setup and plan write nothing");
+    assert_eq!(events(&fixture), events_before, "setup and plan write nothing");
+    assert_eq!(instances(&fixture), instances_before, "setup and plan change no instance");
 
     if is_secure {
         let (code, output) = fixture.outcome(&apply);
-        assert!(code == 1 && output.contains(grant) && output.contains("$all"), "{output}");
+        assert_eq!(code, 1, "{output}");
+        assert!(output.contains(grant), "{output}");
+        assert!(output.contains("$all"), "{output}");
         assert!(!output.contains("READY") && !output.contains("password is wrong"), "{output}");
-        assert_eq!(events(&fixture), before.0, "apply changes no ACL");
+        assert_eq!(events(&fixture), events_before, "apply changes no ACL");
         assert_eq!(fixture.outcome(&["init", "--worker-user", "worker", "--credentials-file", &admin]).0, 0);
     }
+
+    // The plan is ready now, and `apply` carries it out.
     let (code, output) = if is_secure { fixture.outcome(&plan) } else { (code, output) };
-    assert!(code == 0 && output.contains("esdb-3") && output.contains(" apply --target-type"), "{output}");
+    assert_eq!(code, 0, "{output}");
+    assert!(output.contains("esdb-3"), "{output}");
+    assert!(output.contains(" apply --target-type"), "{output}");
     let (code, output) = fixture.command(&apply).input("yes\n").outcome();
-    assert!(code == 0 && output.contains("nothing starts a stopped node"), "{output}");
+    assert_eq!(code, 0, "{output}");
+    assert!(output.contains("nothing starts a stopped node"), "{output}");
     assert!(!output.contains("AWS credentials"), "a long-term key does not expire: {output}");
-    assert_ne!(events(&fixture), before.0);
+    assert_ne!(events(&fixture), events_before);
     assert_running(&fixture, 3);
 }
 
@@ -145,25 +168,36 @@ fn the_readme_resizes_a_cluster_with_tls_and_users() {
 fn a_member_of_a_group_is_resized_and_the_output_ends_with_the_drift() {
     let fixture = configured("--auto-scaling-group");
     let stdout = fixture.command(&RESIZE).args(&["--nodes", "esdb-2", "--yes"]).run_ok();
+
     let last: Vec<&str> = stdout.lines().skip_while(|line| !line.starts_with("DRIFT: ")).collect();
     assert_eq!(last.len(), 4, "{stdout}");
-    assert!(last[2].starts_with("  esdb-2 ") && last[2].ends_with("m6i.xlarge, was m6i.large"), "{stdout}");
-    assert_eq!((count(&fixture, "instanceState", "running"), count(&fixture, "instanceType", "m6i.xlarge")), (3, 1));
+    assert!(last[2].starts_with("  esdb-2 "), "{stdout}");
+    assert!(last[2].ends_with("m6i.xlarge, was m6i.large"), "{stdout}");
+    assert_eq!(count(&fixture, "instanceState", "running"), 3);
+    assert_eq!(count(&fixture, "instanceType", "m6i.xlarge"), 1);
 }
 
 #[test]
 fn nothing_is_written_without_a_confirmation() {
     let fixture = configured("");
     let before = events(&fixture);
+
     let (code, output) = fixture.outcome(&["plan", "--target-type", "m6i.xlarge"]);
-    assert!(code == 3 && output.contains("\nSTEP  NODE "), "a missing standing worker refuses the plan: {output}");
+    assert_eq!(code, 3, "a missing standing worker refuses the plan: {output}");
+    assert!(output.contains("\nSTEP  NODE "), "{output}");
+
+    // The question is declined, or cannot be answered.
     let (code, output) = fixture.command(&RESIZE).input("no\n").outcome();
     assert_eq!(code, 3, "{output}");
     let (code, output) = fixture.command(&RESIZE).input("").outcome();
-    assert!(code == 2 && output.contains("--yes"), "{output}");
+    assert_eq!(code, 2, "{output}");
+    assert!(output.contains("--yes"), "{output}");
+
+    // There is nothing to recover.
     let recover = fixture.run_ok(&["apply", "--recover", "--output", "json"]);
     let status: Value = serde_json::from_str(&recover).expect("one object");
     assert_eq!(status["members"].as_array().map(Vec::len), Some(3), "{status}");
+
     assert_eq!(events(&fixture), before);
 }
 
@@ -176,14 +210,17 @@ async fn each_signal_brings_the_node_back_and_pauses() {
             scope.spawn(move || {
                 let fixture = configured("");
                 // A closed terminal also fails every write.
-                let mut apply = stops_a_voter(&fixture, name == "HUP");
+                let mut apply = stops_a_voter(&fixture, if name == "HUP" { Streams::Closed } else { Streams::Open });
+
                 apply.signal(name);
                 assert_eq!(apply.wait(TIMEOUT_SECONDS), Some(130), "{name}");
                 assert_running(&fixture, 1);
+
                 let log = apply.log();
                 let (_, status) = fixture.outcome(&["status"]);
                 assert!(status.contains("paused: interrupted by"), "{name}: {status}");
                 assert_eq!(log.contains("Ctrl-Z does not suspend"), name == "TSTP", "{log}");
+
                 if name == "INT" {
                     assert!(log.contains("nothing watches"), "{log}");
                     continues_after_a_clean_exit(&fixture);
@@ -200,8 +237,12 @@ fn continues_after_a_clean_exit(fixture: &Fixture) {
     let (_, status) = fixture.outcome(&["status"]);
     assert!(!status.contains("lease") && !status.contains("running, paused"), "{status}");
     assert!(status.contains("Next: esdb-rollout apply --update"), "{status}");
+
+    // The same command continues the update, without planning it again.
     let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes", "--timeout", "6"]].concat());
-    assert!(code == 8 && output.contains("continuing update") && output.contains("previous process"), "{output}");
+    assert_eq!(code, 8, "{output}");
+    assert!(output.contains("continuing update"), "{output}");
+    assert!(output.contains("previous process"), "{output}");
     assert!(!output.contains("UpdatePlanned") && !output.contains("holds the lease"), "{output}");
 }
 
@@ -213,8 +254,10 @@ fn a_pause_beside_a_standing_worker_does_not_say_that_nothing_watches() {
     fixture.wait_for_event(&mut worker, update.trim(), "InstanceStopRequested");
     fixture.run_ok(&["pause"]);
     fixture.wait_for_event(&mut worker, update.trim(), "NodeUpdated");
+
     let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes"]].concat());
-    assert!(code == 7 && output.contains("esdb-rollout resume"), "{output}");
+    assert_eq!(code, 7, "{output}");
+    assert!(output.contains("esdb-rollout resume"), "{output}");
     assert!(!output.contains("nothing watches") && !output.contains("apply --update"), "{output}");
 }
 
@@ -227,18 +270,30 @@ fn a_terminal_gets_text_that_fits_and_no_noise() {
         let script = fixture.program("script", &["-qec", &line, "/dev/null"]);
         script.env("TERM", "xterm").env("NO_COLOR", no_color).input("").outcome().1
     };
+
     let (code, refusal) =
         fixture.command(&["plan", "--from", "-"]).input(r#"{"gates": ["eachNode"], "gates": []}"#).outcome();
-    assert!(code == 2 && refusal.contains("`gates` has two values"), "{refusal}");
+    assert_eq!(code, 2, "{refusal}");
+    assert!(refusal.contains("`gates` has two values"), "{refusal}");
+
+    // A pipe gets no colours, and the next command once.
     let (code, piped) = fixture.outcome(&[&RESIZE[..], &["--yes", "--gates", "afterFirst"]].concat());
-    assert!(code == 7 && !piped.contains("standing worker") && !piped.contains('\x1b'), "{piped}");
+    assert_eq!(code, 7, "{piped}");
+    assert!(!piped.contains("standing worker"), "{piped}");
+    assert!(!piped.contains('\x1b'), "{piped}");
     assert_eq!(piped.matches("esdb-rollout approve").count(), 1, "{piped}");
+
+    // A terminal gets colours, except in JSON.
     assert!(on_terminal("", "status").contains("\x1b[36mesdb-rollout approve"));
     serde_json::from_str::<Value>(&on_terminal("", "status --output json")).unwrap();
+
+    // With `NO_COLOR` it gets none. Only a command to copy may be wider than the terminal.
     for command in ["status", "list", "history", "doctor", "pause"] {
         let text = on_terminal("1", command);
         let fits = |line: &str| line.chars().count() <= 80 || line.trim_start_matches('`').starts_with("esdb-rollout ");
-        assert!(text.lines().all(fits) && !text.contains('\x1b') && !text.contains("no worker responded"), "{text}");
+        assert!(text.lines().all(fits), "{text}");
+        assert!(!text.contains('\x1b'), "{text}");
+        assert!(!text.contains("no worker responded"), "{text}");
     }
 }
 
@@ -247,7 +302,7 @@ fn doctor_gives_one_cause_for_a_dead_member() {
     let fixture = configured("");
     let kill = fixture.http.post(format!("http://{}/admin/shutdown", fixture.node(1)));
     fixture.runtime.block_on(async { kill.send().await }).unwrap();
-    wait_until("gossip to report it", TIMEOUT_SECONDS, || fixture.outcome(&["doctor"]).1.contains("as down"));
+    wait_until("gossip to report it", TIMEOUT_SECONDS, || fixture.output_of(&["doctor"]).contains("as down"));
     let (_, text) = fixture.outcome(&["doctor"]);
     assert!(!text.contains("VPN") && !text.contains("does not list"), "{text}");
 }
@@ -259,10 +314,12 @@ fn a_terminal_that_is_not_read_does_not_delay_a_signal() {
     let script = fixture.program("script", &["-qec", &line, "/dev/null"]);
     let mut terminal = script.env("TERM", "xterm").stdin(Stdio::piped()).spawn("terminal");
     wait_until("a stopped voter", TIMEOUT_SECONDS, || count(&fixture, "instanceState", "running") < 3);
+
     // Ctrl-S stops the terminal's output, so that every write blocks.
     terminal.child.stdin.as_mut().unwrap().write_all(b"\x13").unwrap();
     std::thread::sleep(Duration::from_millis(600));
     send_signal(fixture.read("pid").trim().parse().unwrap(), "TERM");
+
     assert_eq!(terminal.wait(TIMEOUT_SECONDS), Some(130));
     assert_running(&fixture, 1);
     assert!(!terminal.log().contains("interrupted by"), "the terminal was blocked");
@@ -277,30 +334,41 @@ fn a_failing_hook_is_alerted_before_the_exit_and_the_advice_fits_an_update_witho
         fixture.path("alerts")
     );
     fixture.extend_config(&additions);
+
+    // The alert has been sent by the time of the exit.
     let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes"]].concat());
-    assert!(code == 7 && fixture.read("alerts").contains("hookFailed"), "{output}{}", fixture.read("alerts"));
+    assert_eq!(code, 7, "{output}{}", fixture.read("alerts"));
+    assert!(fixture.read("alerts").contains("hookFailed"), "{output}{}", fixture.read("alerts"));
+
+    // Its command runs the update, because no worker will.
     let alerts = fixture.read("alerts");
     let mut messages = serde_json::Deserializer::from_str(&alerts).into_iter::<Value>().map(Result::unwrap);
     let alert = messages.find(|message| message["code"] == "hookFailed").unwrap();
     let [text, command] = ["text", "command"].map(|field| alert[field].as_str().unwrap().to_owned());
-    assert!(command.contains("apply --update") && !alerts.contains("automatically"), "{alert}");
-    let [parked, parked_list, cancel, status, list] =
-        ["status", "list", "cancel", "status", "list"].map(|command| fixture.outcome(&[command]).1);
-    let counts = [
+    assert!(command.contains("apply --update"), "{alert}");
+    assert!(!alerts.contains("automatically"), "{alert}");
+
+    // Each output gives its advice exactly once, before and after a cancellation.
+    let parked_status = fixture.output_of(&["status"]);
+    let parked_list = fixture.output_of(&["list"]);
+    let cancel = fixture.output_of(&["cancel"]);
+    let cancelling_status = fixture.output_of(&["status"]);
+    let cancelling_list = fixture.output_of(&["list"]);
+    for (shown, part) in [
         (&output, "Next: fix the cause"),
         (&output, "apply --update"),
-        (&parked, "esdb-rollout retry"),
-        (&parked, "Or: to skip before_node"),
+        (&parked_status, "esdb-rollout retry"),
+        (&parked_status, "Or: to skip before_node"),
         (&text, "Or: to skip before_node"),
         (&output, "nothing watches"),
-        (&parked, "Then: esdb-rollout apply --update"),
+        (&parked_status, "Then: esdb-rollout apply --update"),
         (&parked_list, "Then: esdb-rollout apply --update"),
         (&cancel, ": esdb-rollout "),
-        (&status, "apply --update"),
-        (&list, "parked, cancelling"),
-    ]
-    .map(|(text, part)| text.matches(part).count());
-    assert_eq!(counts, [1; 11], "{output}{parked}{parked_list}{cancel}{status}{list}");
+        (&cancelling_status, "apply --update"),
+        (&cancelling_list, "parked, cancelling"),
+    ] {
+        assert_eq!(shown.matches(part).count(), 1, "{part}:\n{shown}");
+    }
 }
 
 #[test]
@@ -310,19 +378,23 @@ fn a_forced_exit_during_a_command_does_not_call_its_node_down() {
     fixture.extend_config(command);
     let mut apply = fixture.command(&["apply", "--run", "wait", "--yes"]).spawn("apply");
     apply.wait_for_log("TaskStarted", TIMEOUT_SECONDS);
+
+    // Repeat Ctrl-C until it forces the exit.
     wait_until("the exit", TIMEOUT_SECONDS, || {
         apply.signal("INT");
         std::thread::sleep(Duration::from_millis(100));
         apply.has_exited()
     });
+
     let log = apply.log();
-    assert!(!log.contains("is down") && log.contains("WARNING: the command `wait` on esdb-"), "{log}");
+    assert!(!log.contains("is down"), "{log}");
+    assert!(log.contains("WARNING: the command `wait` on esdb-"), "{log}");
 }
 
 #[test]
 fn closed_output_does_not_disturb_the_update() {
     let fixture = configured("");
-    let mut apply = stops_a_voter(&fixture, true);
+    let mut apply = stops_a_voter(&fixture, Streams::Closed);
     assert_eq!(apply.wait(fixture.timeout_seconds), Some(0));
     assert_running(&fixture, 3);
 }
@@ -330,31 +402,45 @@ fn closed_output_does_not_disturb_the_update() {
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn after_a_kill_each_command_gives_the_remaining_steps_once() {
+    const RECOVER: &str = "apply --recover";
+    const RESUME: &str = "esdb-rollout resume";
+    const RUN: &str = "apply --update";
+
     let fixture = configured("");
-    drop(stops_a_voter(&fixture, false));
-    wait_until("a dead worker", TIMEOUT_SECONDS, || fixture.outcome(&["status"]).1.contains("noWorker"));
-    let steps = |line: &[&str], expected| {
+    drop(stops_a_voter(&fixture, Streams::Open));
+    wait_until("a dead worker", TIMEOUT_SECONDS, || fixture.output_of(&["status"]).contains("noWorker"));
+
+    // Runs a command, which must give each expected step once, and no other.
+    let assert_steps = |line: &[&str], expected: &[&str]| {
         let (_, output) = fixture.outcome(line);
-        let parts = ["apply --recover", "esdb-rollout resume", "apply --update", "repeat this"];
-        assert_eq!(parts.map(|part| output.matches(part).count()), expected, "{output}");
+        for step in [RECOVER, RESUME, RUN, "repeat this"] {
+            assert_eq!(output.matches(step).count(), usize::from(expected.contains(&step)), "{step}: {output}");
+        }
         output
     };
-    steps(&["pause"], [1, 0, 0, 0]);
-    let output = steps(&["apply", "--recover"], [0, 1, 1, 0]);
-    assert!(output.contains("holds the lease") && !output.contains("to pause it"), "{output}");
-    steps(&["list"], [0, 1, 1, 0]);
-    steps(&["resume"], [0, 0, 1, 0]);
-    steps(&["pause"], [0, 1, 1, 0]);
-    steps(&["list"], [0, 1, 1, 0]);
-    steps(&["rollback"], [0, 0, 1, 0]);
+
+    // The stopped node comes first.
+    assert_steps(&["pause"], &[RECOVER]);
+    let output = assert_steps(&["apply", "--recover"], &[RESUME, RUN]);
+    assert!(output.contains("holds the lease"), "{output}");
+    assert!(!output.contains("to pause it"), "{output}");
+
+    // After that, `resume` is a step only while the update is paused.
+    assert_steps(&["list"], &[RESUME, RUN]);
+    assert_steps(&["resume"], &[RUN]);
+    assert_steps(&["pause"], &[RESUME, RUN]);
+    assert_steps(&["list"], &[RESUME, RUN]);
+    assert_steps(&["rollback"], &[RUN]);
 }
 
 #[test]
 fn after_a_kill_the_node_is_brought_back_before_the_question() {
     let fixture = configured("");
-    drop(stops_a_voter(&fixture, false));
+    drop(stops_a_voter(&fixture, Streams::Open));
+
     let (code, output) = fixture.command(&RESIZE).input("no\n").outcome();
-    assert!(code == 3 && output.contains("Continue this update?"), "{output}");
+    assert_eq!(code, 3, "{output}");
+    assert!(output.contains("Continue this update?"), "{output}");
     assert!(output.contains("lease to expire") && output.contains("this command took over"), "{output}");
     assert!(!output.contains("noWorker") && !output.contains("responding again"), "{output}");
     assert_running(&fixture, 1);

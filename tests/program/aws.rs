@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::HeaderMap;
 use esdb_rollout::domain::ids::Address;
 use esdb_rollout::sim::world::Shape;
-use rcgen::generate_simple_self_signed;
+use rcgen::{CertifiedKey, KeyPair, generate_simple_self_signed};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
@@ -43,7 +43,8 @@ fn altered_ec2(fixture: &Fixture, alter: fn(&mut HeaderMap, String) -> String) -
     url
 }
 
-fn through(fixture: &Fixture, ec2: &str, line: &[&str]) -> Outcome {
+/// Runs a command with another EC2 endpoint.
+fn run_against(fixture: &Fixture, ec2: &str, line: &[&str]) -> Outcome {
     fixture.command(line).env("AWS_ENDPOINT_URL", ec2).outcome()
 }
 
@@ -62,11 +63,14 @@ fn assert_unchanged(fixture: &Fixture) {
 fn another_account_with_the_same_addresses_is_refused() {
     let fixture = configured();
     let other = altered_ec2(&fixture, |_, body| body.replace("123456789012", "210987654321"));
-    let both = "for AWS account 210987654321, but the cluster belongs to 123456789012";
-    assert_outcome(through(&fixture, &other, &PLAN), 3, &["awsAccountDiffers", both]);
-    assert_outcome(through(&fixture, &other, &APPLY), 3, &[both]);
-    assert_outcome(through(&fixture, &other, &["doctor"]), 1, &[both]);
+
+    let refusal = "for AWS account 210987654321, but the cluster belongs to 123456789012";
+    assert_outcome(run_against(&fixture, &other, &PLAN), 3, &["awsAccountDiffers", refusal]);
+    assert_outcome(run_against(&fixture, &other, &APPLY), 3, &[refusal]);
+    assert_outcome(run_against(&fixture, &other, &["doctor"]), 1, &[refusal]);
     assert_unchanged(&fixture);
+
+    // The account may be omitted or have hyphens, but must otherwise be a number.
     assert_outcome(fixture.outcome_with(ACCOUNT_LINE, "", &PLAN), 0, &["AWS account: 123456789012"]);
     assert_outcome(fixture.outcome_with(ACCOUNT_LINE, "", &["doctor"]), 0, &["every worker is upgraded", ACCOUNT_LINE]);
     assert_outcome(fixture.outcome_with("123456789012", "1234-5678-9012", &["doctor"]), 0, &["0 warnings"]);
@@ -89,6 +93,7 @@ fn an_indented_profile_is_reported_without_its_secret() {
     // The configuration has a region, so only the credentials need the profile.
     check(with_profile(&fixture, secret, &["doctor"]), 1, unparsable);
 
+    // Now the region needs it too. An indented section would continue the region's value.
     fixture.write(FILE, fixture.read(FILE).replace("region = \"eu-west-1\"", "profile = \"default\""));
     let continued = format!("region = eu-west-1\n  [profile prod]\n{secret}");
     for (settings, code_of_apply, cause) in [(secret, 9, unparsable), (&continued, 2, "region continues")] {
@@ -105,17 +110,23 @@ fn a_slow_clock_is_noticed_and_is_not_in_the_digest() {
         headers.insert("date", "Fri, 01 Jan 2100 00:00:00 GMT".parse().unwrap());
         body
     });
-    assert_outcome(through(&fixture, &later, &["doctor"]), 0, &["behind AWS's", "timedatectl", "1 warning"]);
+    assert_outcome(run_against(&fixture, &later, &["doctor"]), 0, &["behind AWS's", "timedatectl", "1 warning"]);
+
+    // A plan gets a warning, and keeps its digest.
     let verbose = [&PLAN[..], &["--verbose"]].concat();
     let (_, accurate) = fixture.outcome(&verbose);
     let digest = accurate.lines().find(|line| line.starts_with("digest: ")).unwrap();
-    assert_outcome(through(&fixture, &later, &verbose), 0, &["warning  clockDiffers", digest]);
+    assert_outcome(run_against(&fixture, &later, &verbose), 0, &["warning  clockDiffers", digest]);
+
+    // A plan that depends on the time is refused.
     let scheduled = [&PLAN[..], &["--window", "0 2 * * */3h/UTC"]].concat();
-    assert_outcome(through(&fixture, &later, &scheduled), 3, &["REFUSED  clockDiffers"]);
+    assert_outcome(run_against(&fixture, &later, &scheduled), 3, &["REFUSED  clockDiffers"]);
+
     let freeze = ["freeze", "--until", "2h"];
-    assert_outcome(through(&fixture, &later, &freeze), 0, &["warning: this machine's clock is", "behind AWS's"]);
+    assert_outcome(run_against(&fixture, &later, &freeze), 0, &["warning: this machine's clock is", "behind AWS's"]);
     let (code, output) = fixture.command(&freeze).env_remove("AWS_ACCESS_KEY_ID").outcome();
-    assert!(code == 0 && !output.contains("clock"), "without AWS, a node confirms the clock: {output}");
+    assert_eq!(code, 0, "without AWS, a node confirms the clock: {output}");
+    assert!(!output.contains("clock"), "without AWS, a node confirms the clock: {output}");
 }
 
 #[expect(clippy::disallowed_methods, reason = "the SDK compares an expiry with the real time")]
@@ -135,11 +146,14 @@ fn log_in(fixture: &Fixture, seconds: i64) {
 fn an_update_waits_for_a_helper_that_caches_its_credentials() {
     let fixture = configured();
     log_in(&fixture, 200);
+
+    // The helper keeps returning credentials that are about to expire.
     let apply = with_profile(&fixture, "credential_process = cat session", &APPLY);
     let mut apply = apply.args(&["--nodes", "node-4"]).spawn("apply");
     let waits = || apply.log().contains("waiting for their source") || apply.has_exited();
     wait_until("the wait", 180, waits);
     assert_unchanged(&fixture);
+
     log_in(&fixture, 3600);
     assert_eq!(apply.wait(300), Some(0));
 }
@@ -151,11 +165,14 @@ fn a_stated_expiry_counts_until_a_call_succeeds_well_after_it() {
         let apply = fixture.command(&APPLY[..3]).args(&["--nodes", "node-4"]);
         apply.env("AWS_SESSION_TOKEN", "t").env("AWS_CREDENTIAL_EXPIRATION", &expiry)
     };
+
     let warning = "the AWS credentials expire at";
     // AWS's GitHub action adds the quotes.
     assert_outcome(apply(format!("\"{}\"", in_seconds(-60))).input("no\n").outcome(), 3, &[warning]);
+
     let (code, output) = apply(in_seconds(-86_400).to_string()).args(&["--yes"]).outcome();
-    assert!(code == 0 && !output.contains(warning), "{output}");
+    assert_eq!(code, 0, "{output}");
+    assert!(!output.contains(warning), "{output}");
 }
 
 #[test]
@@ -163,14 +180,16 @@ fn a_plan_warns_that_the_packaged_scripts_get_no_container_token() {
     let fixture = configured();
     let script = format!("{REPOSITORY}/packaging/upkeep/ssm-patch.sh");
     fixture.extend_config(&format!("\n[commands.patch]\ncommand = ['{script}']\nrestarts = 'machine'\n"));
-    for (file, warns) in [("", true), ("token", false)] {
+    for (token_file, warns) in [("", true), ("token", false)] {
         let plan = fixture
             .command(&["plan", "--run", "patch", "--strict"])
             .env("AWS_CONTAINER_CREDENTIALS_FULL_URI", &fixture.ec2());
-        let plan =
-            plan.env("AWS_CONTAINER_AUTHORIZATION_TOKEN", "t").env("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file);
+        let plan = plan
+            .env("AWS_CONTAINER_AUTHORIZATION_TOKEN", "t")
+            .env("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token_file);
         let (code, output) = plan.outcome();
-        assert_eq!((code, output.contains("AUTHORIZATION_TOKEN is not passed on")), (0, warns), "{output}");
+        assert_eq!(code, 0, "{output}");
+        assert_eq!(output.contains("AUTHORIZATION_TOKEN is not passed on"), warns, "{output}");
     }
 
     let help = Vec::from_iter(fixture.run_ok(&["plan", "--help"]).split_whitespace()).join(" ");
@@ -180,15 +199,17 @@ fn a_plan_warns_that_the_packaged_scripts_get_no_container_token() {
 #[test]
 fn an_omitted_ena_attribute_is_off_unless_the_current_type_requires_ena() {
     const ENABLED: &str = "<enaSupport>true</enaSupport>";
-    for (current, code) in [("m4.large", 3), ("m6i.large", 0)] {
+    for (current, expected_code, is_ena_missing) in [("m4.large", 3, true), ("m6i.large", 0, false)] {
         let mut world = config(VERSION);
         world.instance_type = current.into();
         world.offered_types.push(("m4.large".into(), "x86_64".into()));
         let fixture = Fixture::with_cluster(world);
         let ec2 = altered_ec2(&fixture, |_, body| body.replace(ENABLED, ""));
         fixture.write(FILE, format!("standing_worker = false\n{}", fixture.read(FILE).replace(&fixture.ec2(), &ec2)));
-        let (found, output) = fixture.outcome(&PLAN);
-        assert_eq!((found, output.contains("enaMissing")), (code, code == 3), "{output}");
+
+        let (code, output) = fixture.outcome(&PLAN);
+        assert_eq!(code, expected_code, "{output}");
+        assert_eq!(output.contains("enaMissing"), is_ena_missing, "{output}");
     }
 }
 
@@ -197,27 +218,27 @@ fn no_node_is_stopped_with_the_last_credentials_of_a_session() {
     let fixture = configured();
     let helper = "credential_process = cat session && rm session";
     let apply = [&APPLY[..], &["--nodes", "node-4"]].concat();
+
+    // The helper works only once, so the credentials cannot be renewed.
     log_in(&fixture, 200);
     let expected = ["credentialsExpiring", "cannot be renewed", "No such file", "aws configure export-credentials"];
     assert_outcome(with_profile(&fixture, helper, &apply).outcome(), 7, &expected);
     assert_unchanged(&fixture);
+
     // Credentials of `aws login` always last 15 minutes at most.
     log_in(&fixture, 600);
     let (code, output) = with_profile(&fixture, helper, &apply).outcome();
-    assert!(code == 0 && !output.contains("WARNING: the AWS credentials"), "{output}");
+    assert_eq!(code, 0, "{output}");
+    assert!(!output.contains("WARNING: the AWS credentials"), "{output}");
 }
 
-#[test]
-fn a_ca_bundle_is_honoured_as_by_the_aws_cli() {
-    let fixture = configured();
-    let [own, other] = [(); 2].map(|()| generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
-    let unparsable = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-    fixture.write("company.pem", format!("{unparsable}# Company\n{}", own.cert.pem()));
-    fixture.write("other.pem", other.cert.pem());
+/// Serves the simulator's EC2 over TLS with this certificate, and returns the URL.
+fn ec2_with_tls(fixture: &Fixture, certified: CertifiedKey<KeyPair>) -> String {
     let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
-    let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-    let acceptor = TlsAcceptor::from(Arc::new(tls.with_single_cert(vec![own.cert.into()], key.into()).unwrap()));
+    let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
+    let acceptor = TlsAcceptor::from(Arc::new(tls.with_single_cert(vec![certified.cert.into()], key.into()).unwrap()));
+
     let listener = fixture.runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
     let ec2 = fixture.ec2().replace("http://", "");
@@ -228,13 +249,30 @@ fn a_ca_bundle_is_honoured_as_by_the_aws_cli() {
             tokio::spawn(async { tokio::io::copy_bidirectional(&mut client.await?, &mut server.await?).await });
         }
     });
+    url
+}
+
+#[test]
+fn a_ca_bundle_is_honoured_as_by_the_aws_cli() {
+    let fixture = configured();
+    let [company, other] = [(); 2].map(|()| generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
+    let unparsable = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    fixture.write("company.pem", format!("{unparsable}# Company\n{}", company.cert.pem()));
+    fixture.write("other.pem", other.cert.pem());
+    let url = ec2_with_tls(&fixture, company);
+
+    // The first file is that of `AWS_CA_BUNDLE`, and the second is the profile's `ca_bundle`.
     let run = |variable: &str, of_profile: &str, line: &[&str]| {
         let settings = format!("aws_access_key_id = a\naws_secret_access_key = s\nca_bundle = {of_profile}");
         with_profile(&fixture, &settings, line).env("AWS_ENDPOINT_URL", &url).env("AWS_CA_BUNDLE", variable).outcome()
     };
+
+    // The variable takes precedence over the profile.
     assert_outcome(run("company.pem", "other.pem", &["doctor"]), 0, &[]);
     assert_outcome(run("", "~/company.pem", &["doctor"]), 0, &[]);
     assert_outcome(run("other.pem", "company.pem", &["doctor"]), 1, &["no trusted CA"]);
+
+    // Without a usable bundle, the error names the setting.
     assert_outcome(run("", "", &PLAN), 3, &["ec2Denied", "set AWS_CA_BUNDLE"]);
     assert_outcome(run("missing.pem", "", &["doctor"]), 1, &["missing.pem, which AWS_CA_BUNDLE names"]);
     assert_outcome(run("", FILE, &PLAN), 2, &["ca_bundle names: it has no certificate"]);
@@ -262,7 +300,7 @@ fn setup_writes_the_sections_to_fill_in_if_two_vpcs_have_the_addresses() {
         let twins = set.unwrap_or_default().0.replace("<instanceId>i-", "<instanceId>i-f");
         body.replace("</reservationSet>", &format!("{twins}</reservationSet>"))
     });
-    assert_outcome(through(&fixture, &doubled, &["setup", &fixture.node(1)]), 0, &["several VPCs", "VpcId"]);
+    assert_outcome(run_against(&fixture, &doubled, &["setup", &fixture.node(1)]), 0, &["several VPCs", "VpcId"]);
     assert_eq!(fixture.read(FILE).matches("\n#instance_id").count(), 4);
 }
 
@@ -275,10 +313,13 @@ fn nodes_that_advertise_ipv6_addresses_are_no_event_store() {
     let mut ipv6 = config(VERSION);
     ipv6.addresses.iter_mut().for_each(|address| *address = Address::new("::1", address.port));
     let cluster = fixture.runtime.block_on(Cluster::start(ipv6));
+
     let replica = cluster.addresses[3].to_string();
     for scheme in ["esdb+discover", "esdb"] {
         let (code, output) = fixture.outcome(&["list", "--store", &format!("{scheme}://{replica}?tls=false")]);
-        assert!(code == 9 && output.contains("AdvertiseHostToClientAs") && !output.contains("panicked"), "{output}");
+        assert_eq!(code, 9, "{output}");
+        assert!(output.contains("AdvertiseHostToClientAs"), "{output}");
+        assert!(!output.contains("panicked"), "{output}");
     }
     assert_outcome(
         fixture.setup(&[&replica, "--config", "new.toml"]),

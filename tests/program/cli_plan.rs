@@ -30,19 +30,19 @@ fn json_plan(fixture: &Fixture, line: &[&str]) -> (i32, Value) {
 /// Returns the code, outcome and severity of each check that did not pass, except informational ones.
 fn failed_checks(plan: &Value) -> BTreeSet<(&str, &str, &str)> {
     let checks = plan["checks"].as_array().expect("checks").iter();
-    let output = checks.map(|c| {
+    let results = checks.map(|c| {
         let text = |key: &str| c[key].as_str().unwrap_or_default();
         (text("code"), text("outcome"), text("severity"))
     });
-    output.filter(|(_, outcome, severity)| *outcome != "passed" && *severity != "info").collect()
+    results.filter(|(_, outcome, severity)| *outcome != "passed" && *severity != "info").collect()
 }
 
 #[test]
 fn a_plan_refuses_to_stop_the_instance_that_the_environment_names() {
     let fixture = with_worker();
-    let own = fixture.world().with(|w| w.instance_of(1).to_string()).to_uppercase();
+    let own_instance = fixture.world().with(|w| w.instance_of(1).to_string()).to_uppercase();
     let plan = fixture.command(&["plan", "--strategy", "restart", "--output", "json"]);
-    let (_, stdout, _) = plan.env("ESDB_ROLLOUT_OWN_INSTANCE", &own).run();
+    let (_, stdout, _) = plan.env("ESDB_ROLLOUT_OWN_INSTANCE", &own_instance).run();
     let plan: Value = serde_json::from_str(&stdout).unwrap();
     assert!(failed_checks(&plan).contains(&("ownMachine", "failed", "refuse")), "{plan}");
 }
@@ -50,6 +50,8 @@ fn a_plan_refuses_to_stop_the_instance_that_the_environment_names() {
 #[test]
 fn a_plan_is_shown_and_changes_nothing() {
     let mut fixture = with_worker();
+
+    // The plan of a healthy cluster has only its summary, its steps and the next command.
     let (code, healthy, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--strict"]);
     let first_words: Vec<&str> = healthy.lines().map(|line| line.split(' ').next().unwrap()).collect();
     assert_eq!(
@@ -57,8 +59,10 @@ fn a_plan_is_shown_and_changes_nothing() {
         ["READY:", "", "AWS", "STEP", "1", "2", "3", "4", "One", "Subscribers", "", "To", ""],
         "{healthy}"
     );
-    assert!(code == 0 && !healthy.contains("unknown"), "{code}: {healthy}");
+    assert_eq!(code, 0, "{healthy}");
+    assert!(!healthy.contains("unknown"), "{healthy}");
 
+    // `--verbose` adds the notes.
     let (_, verbose, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--verbose"]);
     for part in [
         "note     restartPolicy",
@@ -70,6 +74,7 @@ fn a_plan_is_shown_and_changes_nothing() {
         assert!(verbose.contains(part), "{part} in {verbose}");
     }
 
+    // An archiver gets a warning from a scavenge, but not from a resize.
     fixture.world().with(|w| w.make_archiver(3));
     let (_, scavenge) = json_plan(&fixture, &["--strategy", "scavenge"]);
     assert_eq!(failed_checks(&scavenge), [("scavengeArchiver", "failed", "warn")].into());
@@ -78,12 +83,13 @@ fn a_plan_is_shown_and_changes_nothing() {
     assert_eq!(code, 0);
     assert_eq!(plan["verdict"].as_str(), Some("ready"));
 
+    // The replica comes first. The leader comes last, and causes the only election.
     let steps = plan["steps"].as_array().unwrap();
-    let of = |key: &str| steps.iter().map(|s| s[key].clone()).collect::<Vec<_>>();
-    assert_eq!(of("elections"), [0, 0, 0, 1]);
+    let column = |key: &str| steps.iter().map(|s| s[key].clone()).collect::<Vec<_>>();
+    assert_eq!(column("elections"), [0, 0, 0, 1]);
     assert_eq!(steps[0]["role"], "ReadOnlyReplica");
     assert_eq!(steps[3]["role"], "Leader");
-    assert!(of("toType").iter().all(|t| t == "r6i.large"));
+    assert!(column("toType").iter().all(|t| t == "r6i.large"));
     let digest = plan["digest"].as_str().unwrap();
 
     // The text output includes the `start` command with the digest.
@@ -99,6 +105,7 @@ fn a_plan_is_shown_and_changes_nothing() {
         assert!(table.contains(line), "{line} in {table}");
     }
 
+    // Another digest is refused.
     let (code, other) = json_plan(&fixture, &["--target-type", "r6i.large", "--plan-digest", "0123456789abcdef"]);
     assert_eq!(code, 3);
     assert_eq!(other["reasons"][0]["code"].as_str(), Some("planDigestDiffers"));
@@ -109,7 +116,10 @@ fn a_plan_is_shown_and_changes_nothing() {
     let (code, _, stderr) = fixture.run(&["plan", "--target-type", "r6i.large"]);
     assert_eq!(code, 2);
     assert!(stderr.contains("voterz") && stderr.contains("clustrs"), "{stderr}");
-    assert_eq!(fixture.world().with(|w| (w.elections(), w.instance_type(3).to_owned())), (0, "m6i.xlarge".into()));
+
+    // No plan has changed the cluster.
+    assert_eq!(fixture.world().with(|w| w.elections()), 0);
+    assert_eq!(fixture.world().with(|w| w.instance_type(3).to_owned()), "m6i.xlarge");
 
     // Without a worker, the plan is refused.
     fixture.write(FILE, fixture.configuration());
@@ -129,6 +139,8 @@ fn preflight_checks_detect_misconfigured_instances() {
         facts.denied.insert("StartInstances".into());
         facts.scavenges.insert(3, "9cd55be2".into());
         facts.not_offered.insert(("r6i.large".into(), "eu-west-1b".into()));
+
+        // The target type.
         let mut details = facts.type_details("r6i.large", "x86_64");
         details.burstable = Some(true);
         details.boot_modes = vec!["legacy-bios".into()];
@@ -138,10 +150,14 @@ fn preflight_checks_detect_misconfigured_instances() {
         details.vcpus = Some(16);
         details.memory_mib = Some(1024);
         facts.types.insert("r6i.large".into(), details);
+
+        // The current type.
         let mut present = facts.type_details("m6i.xlarge", "x86_64");
         present.hypervisor = Some("xen".into());
         present.instance_storage = Some(true);
         facts.types.insert("m6i.xlarge".into(), present);
+
+        // The replica's instance.
         let instance = &mut facts.instances[3];
         instance.stop_protected = true;
         instance.shutdown_behavior = "terminate".into();
@@ -163,8 +179,10 @@ fn preflight_checks_detect_misconfigured_instances() {
         details.tenancy = Some("host".into());
         details.capacity_reservation = Some("cr-1".into());
         details.tags.insert("terraform".into(), "true".into());
+
         w.keep_in_memory(0);
     });
+
     let (code, plan) = json_plan(&fixture, &["--target-type", "r6i.large"]);
 
     let refused = [
@@ -217,6 +235,7 @@ fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
         }
         w.facts_mut().instances[3].auto_scaling_group = Some("asg".into());
     });
+
     let line = ["--target-type", "r6i.large"];
     let waive = [&line[..], &["--waive", "autoScalingGroup@esdb-4", "--why", "its processes are suspended"]].concat();
     let unknown = ["stopProtection", "terminateOnShutdown", "scheduledEvent", "encryptedVolumes", "ebsIopsShrink"];
@@ -227,13 +246,18 @@ fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
     assert_eq!(code, 0);
     assert_eq!(plan["verdict"].as_str(), Some("readyWithWarnings"));
 
+    // The checks name who waived them, or why their outcome is unknown.
     let waived = plan["checks"].as_array().unwrap().iter().find(|c| c["code"] == "autoScalingGroup").unwrap();
-    assert_eq!((&waived["waivedBy"], &waived["why"]), (&"ada".into(), &"its processes are suspended".into()));
-    let found = plan["checks"].as_array().unwrap().iter().find(|c| c["code"] == "stopProtection").unwrap();
-    assert!(found["found"].as_str().unwrap().contains("UnauthorizedOperation"), "{found}");
+    assert_eq!(waived["waivedBy"], "ada");
+    assert_eq!(waived["why"], "its processes are suspended");
+    let denied = plan["checks"].as_array().unwrap().iter().find(|c| c["code"] == "stopProtection").unwrap();
+    assert!(denied["found"].as_str().unwrap().contains("UnauthorizedOperation"), "{denied}");
 
+    // `--strict` refuses the warnings.
     let (code, strict, _) = fixture.run(&[&["plan", "--strict"], &waive[..]].concat());
-    assert!(code == 3 && strict.starts_with("NOT READY: ") && !strict.contains("--plan-digest"), "{code}: {strict}");
+    assert_eq!(code, 3, "{strict}");
+    assert!(strict.starts_with("NOT READY: "), "{strict}");
+    assert!(!strict.contains("--plan-digest"), "{strict}");
     assert_eq!(json_plan(&fixture, &line).0, 3, "nothing is waived by default");
 
     // With the same options, `start` appends the waiver directly after the request.
@@ -273,33 +297,43 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
 
     // This configuration has no `[commands]` section, so only the worker can validate the command.
     let (code, unchecked) = json_plan(&fixture, &upgrade);
-    assert_eq!((code, failed_checks(&unchecked)), (0, [("commandNotChecked", "unknown", "warn")].into()));
+    assert_eq!(code, 0);
+    assert_eq!(failed_checks(&unchecked), [("commandNotChecked", "unknown", "warn")].into());
     let (_, id, stderr) = start(&upgrade);
-    assert!(!id.is_empty() && !stderr.contains("nothing was started"), "{stderr}");
+    assert!(!id.is_empty(), "{stderr}");
+    assert!(!stderr.contains("nothing was started"), "{stderr}");
     fixture.run(&["watch", id.trim()]);
 
+    // With that section, `plan` and `start` refuse the same requests, with the same code.
     fixture.write(FILE, fixture.configuration() + COMMANDS);
-    for (line, refused) in [
+    for (line, refusal) in [
         (&["--run", "nosuch"][..], "commandUnknown"),
         (&["--run", "upgrade"], "commandRefused"),
         (&["--run", "upgrade", "--argument", "version=latest"], "commandRefused"),
         (&["--strategy", "Scavenge", "--plan-digest", unchecked["digest"].as_str().unwrap()], "planDigestDiffers"),
     ] {
-        let (planned, plan) = json_plan(&fixture, line);
-        let (started, id, stderr) = start(line);
-        assert_eq!(planned, 3, "{line:?}");
-        assert_eq!(plan["reasons"][0]["code"].as_str(), Some(refused), "{line:?}");
-        assert!(started == 3 && id.is_empty() && stderr.contains(refused), "{line:?}: {stderr}");
+        let (plan_code, plan) = json_plan(&fixture, line);
+        let (start_code, id, stderr) = start(line);
+        assert_eq!(plan_code, 3, "{line:?}");
+        assert_eq!(plan["reasons"][0]["code"].as_str(), Some(refusal), "{line:?}");
+        assert_eq!(start_code, 3, "{line:?}: {stderr}");
+        assert!(id.is_empty(), "{line:?}: {stderr}");
+        assert!(stderr.contains(refusal), "{line:?}: {stderr}");
     }
 
     let (_, unknown) = json_plan(&fixture, &["--run", "nosuch"]);
     assert!(unknown["reasons"][0]["remedy"].as_str().unwrap().contains("must be restarted"), "{unknown}");
+
+    // A valid command has the digest that it had without the section.
     let (code, plan) = json_plan(&fixture, &upgrade);
-    assert_eq!((code, &plan["verdict"], &plan["digest"]), (0, &"ready".into(), &unchecked["digest"]));
+    assert_eq!(code, 0);
+    assert_eq!(plan["verdict"], "ready");
+    assert_eq!(plan["digest"], unchecked["digest"]);
     assert_eq!(plan["strategy"], "Command");
     assert_eq!(plan["spec"]["operation"]["arguments"]["version"], "24.10.14");
     assert_eq!(plan["hooks"], serde_json::json!({ "beforeNode": "drain", "whileOut": "127.0.0.1:9" }));
 
+    // The text shows the command, the hooks and the probe, even while the cluster is frozen.
     assert_eq!(fixture.run(&["freeze", "--until", "2040-01-01T00:00:00Z", "--why", "sales"]).0, 0);
     let (code, text, _) = fixture.run(&[&["plan"], &upgrade[..]].concat());
     assert_eq!(code, 3, "{text}");
@@ -336,13 +370,13 @@ fn a_worker_without_a_region_exits_with_a_retryable_code() {
 
 #[test]
 fn an_invalid_region_is_a_usage_error_that_suggests_the_correct_one() {
-    for (aws, region, output) in [
+    for (aws, region, fix) in [
         ("aws = { region = \"eu_west_1\" }\n", None, "set eu-west-1 in the cluster's `aws` section"),
         ("", Some("eu-west-1a"), "set eu-west-1 in AWS_REGION"),
     ] {
         let (code, printed) = worker_without_a_region(aws, region);
         assert_eq!(code, 2, "{printed}");
-        assert!(printed.contains("cluster prod") && printed.contains(output), "{printed}");
+        assert!(printed.contains("cluster prod") && printed.contains(fix), "{printed}");
     }
 }
 
@@ -371,10 +405,15 @@ fn a_superseding_request_that_would_be_rejected_cancels_nothing() {
     let fixture = with_worker();
     let (_, old, stderr) = fixture.run(&[&["start"], &SCHEDULED[..]].concat());
     assert!(!stderr.contains("scheduled: scheduled"), "{stderr}");
+
     let (code, _, stderr) = fixture.run(&["start", "--target-type", "r7g.large", "--supersede", old.trim()]);
-    assert!(code == 3 && stderr.contains("architectureDiffers") && stderr.contains("nothing was started"), "{stderr}");
+    assert_eq!(code, 3, "{stderr}");
+    assert!(stderr.contains("architectureDiffers"), "{stderr}");
+    assert!(stderr.contains("nothing was started"), "{stderr}");
+
     let (code, _, stderr) = fixture.run(&["start", "--target-type", "r6i.large", "--supersede", old.trim()]);
-    assert!(code == 0 && !stderr.contains("not checked"), "{stderr}");
+    assert_eq!(code, 0, "{stderr}");
+    assert!(!stderr.contains("not checked"), "{stderr}");
 }
 
 #[test]
@@ -384,7 +423,8 @@ fn the_plan_of_an_unfinished_request_says_that_apply_continues_it() {
     for (line, continues) in [(&SCHEDULED[..], true), (&SCHEDULED[..2], false)] {
         let (code, plan) = json_plan(&fixture, line);
         let reason = plan["reasons"][0].to_string();
-        assert!(code == 3 && reason.contains("clusterBusy"), "{plan}");
+        assert_eq!(code, 3, "{plan}");
+        assert!(reason.contains("clusterBusy"), "{plan}");
         assert_eq!(reason.contains("would continue it"), continues, "{reason}");
     }
 }
@@ -394,10 +434,15 @@ fn a_scheduled_request_is_checked_at_once_if_ec2_can_be_asked() {
     let fixture = with_worker();
     let misspelt = [&["start", "--target-type", "r6i.xlrage"], &SCHEDULED[2..]].concat();
     let (code, id, stderr) = fixture.run(&misspelt);
-    assert!(code == 3 && id.is_empty() && stderr.contains("r6i.xlrage"), "{stderr}");
+    assert_eq!(code, 3, "{stderr}");
+    assert!(id.is_empty(), "{stderr}");
+    assert!(stderr.contains("r6i.xlrage"), "{stderr}");
     assert!(stderr.contains("did you mean r6i.xlarge?"), "{stderr}");
+
+    // Without credentials it is stored, with a warning.
     let (code, _, stderr) = fixture.command(&misspelt).env_remove("AWS_ACCESS_KEY_ID").run();
-    assert!(code == 0 && stderr.contains("may be rejected at its start time"), "{stderr}");
+    assert_eq!(code, 0, "{stderr}");
+    assert!(stderr.contains("may be rejected at its start time"), "{stderr}");
 }
 
 #[test]

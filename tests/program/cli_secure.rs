@@ -30,30 +30,44 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
 
     // The worker's user cannot read $all until an admin grants it.
     let (code, _, stderr) = fixture.run(&["init"]);
-    assert!(code == 1 && stderr.contains("--worker-user"), "{code} {stderr}");
+    assert_eq!(code, 1, "{stderr}");
+    assert!(stderr.contains("--worker-user"), "{stderr}");
 
+    // A worker that starts before the grant waits for it.
     let early = fixture.command(&["worker", "--name", "w0", "--from-beginning"]).stdout(Stdio::null()).spawn("early");
     early.wait_for_log("waiting for the event store", 30);
+
+    // A grant needs an admin's credentials, and the name of a user that exists.
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "worker"]);
-    assert!(code == 1 && stderr.contains("--credentials-file"), "{code} {stderr}");
+    assert_eq!(code, 1, "{stderr}");
+    assert!(stderr.contains("--credentials-file"), "{stderr}");
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "$ops", "--credentials-file", &admin]);
-    assert!(code == 2 && stderr.contains("login name"), "{code} {stderr}");
+    assert_eq!(code, 2, "{stderr}");
+    assert!(stderr.contains("login name"), "{stderr}");
 
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "nobody", "--credentials-file", &admin]);
-    assert!(code == 3 && stderr.contains("no user nobody"), "{code} {stderr}");
-    let let_read = ["init", "--worker-user", "worker", "--credentials-file", &admin];
-    let (code, stdout, stderr) = fixture.run(&[&let_read[..], &["--dry-run"]].concat());
-    assert!(code == 0 && stdout.contains("Would add user worker to the readers of $all"), "{stdout}{stderr}");
+    assert_eq!(code, 3, "{stderr}");
+    assert!(stderr.contains("no user nobody"), "{stderr}");
 
-    let (code, stdout, stderr) = fixture.run(&let_read);
-    assert!(code == 0 && stdout.contains("User worker can now read $all"), "{stdout}{stderr}");
+    // The grant can be previewed and repeated.
+    let grant = ["init", "--worker-user", "worker", "--credentials-file", &admin];
+    let (code, stdout, stderr) = fixture.run(&[&grant[..], &["--dry-run"]].concat());
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    assert!(stdout.contains("Would add user worker to the readers of $all"), "{stdout}{stderr}");
 
-    let (code, stdout, stderr) = fixture.run(&let_read);
-    assert!(code == 0 && stdout.contains("already"), "{stdout}{stderr}");
+    let (code, stdout, stderr) = fixture.run(&grant);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    assert!(stdout.contains("User worker can now read $all"), "{stdout}{stderr}");
+
+    let (code, stdout, stderr) = fixture.run(&grant);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    assert!(stdout.contains("already"), "{stdout}{stderr}");
+
     early.wait_for_log("worker started", 30);
     drop(early);
     let (code, stdout, stderr) = fixture.run(&["init"]);
-    assert!(code == 0 && stdout.contains("is already initialised"), "{stdout}{stderr}");
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    assert!(stdout.contains("is already initialised"), "{stdout}{stderr}");
 
     // A user outside $ops and a wrong password are both refused before any node is touched.
     fixture.write(&credentials("wrong"), "worker:Wr0ng-secret\n");
@@ -74,6 +88,7 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
         assert!(!history.contains("InstanceStopRequested"), "nothing was stopped: {history}");
     }
 
+    // No process has printed a password, even in a debug log.
     let printed: String = fixture.logs().into_values().collect();
     for secret in passwords.iter().map(String::as_str).chain(["Wr0ng-secret"]) {
         assert!(!printed.contains(secret), "a password was printed");

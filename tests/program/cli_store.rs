@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::process::Stdio;
 use std::time::Duration;
 
-use esdb_rollout::sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write, WriteOutcome};
+use esdb_rollout::sim::model::{ProposedEvent, WorldConfig, Write};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -35,9 +35,12 @@ fn start_worker(fixture: &Fixture, name: &str) -> Process {
     fixture.command(&["worker", "--name", name, "--log-format", "json"]).spawn(name)
 }
 
-/// Polls `status` until the predicate holds.
-fn wait_for_status(fixture: &Fixture, id: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    wait_for(what, TIMEOUT_SECONDS, || Some(json(&fixture.run_ok(&["status", id, "--output", "json"]))).filter(&holds))
+/// Polls `status` until it meets the condition.
+fn wait_for_status(fixture: &Fixture, id: &str, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
+    wait_for(what, TIMEOUT_SECONDS, || {
+        let status = json(&fixture.run_ok(&["status", id, "--output", "json"]));
+        condition(&status).then_some(status)
+    })
 }
 
 fn json(text: &str) -> Value {
@@ -53,16 +56,20 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     assert_eq!(code, 2, "{stderr}");
     assert!(stderr.contains("esdb-rollout init"), "{stderr}");
 
+    // `init` lists a request that was stored before it, and can be repeated.
     let dry = fixture.run_ok(&["init", "--dry-run"]);
     assert!(dry.contains("Would initialise the event store."), "{dry}");
     let old = fixture.run_ok(&["start", "--cluster", "prod", "--target-type", "m6i.xlarge"]);
-    let (code, set, stderr) = fixture.run(&["init"]);
+    let (code, report, stderr) = fixture.run(&["init"]);
     assert_eq!(code, 0, "{stderr}");
-    assert!(set.starts_with("The event store is ready, and keeps its data") && !set.contains("$maxCount"), "{set}");
-    assert!(set.contains(old.trim()) && stderr.contains("Found 1 "), "the earlier request is listed: {set}{stderr}");
+    assert!(report.starts_with("The event store is ready, and keeps its data"), "{report}");
+    assert!(!report.contains("$maxCount"), "{report}");
+    assert!(report.contains(old.trim()), "the earlier request is listed: {report}{stderr}");
+    assert!(stderr.contains("Found 1 "), "the earlier request is listed: {report}{stderr}");
     let again = fixture.run_ok(&["init"]);
     assert_eq!(again.trim(), "The event store is already initialised.", "the first run has limited the stream");
 
+    // A first update runs to its end.
     let mut worker = start_worker(&fixture, "w1");
     let line = [
         "start",
@@ -83,12 +90,13 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     let done = json(&stdout);
     assert_eq!(done["verdict"].as_str(), Some("completed"));
     assert_eq!(done["by"].as_str(), Some("ada"));
-    assert_eq!((&done["notRunning"], done["nodes"].as_array().map(Vec::len)), (&Value::Array(vec![]), Some(3)));
-    assert!(
-        done["nodes"]
-            .as_array()
-            .is_some_and(|n| n.iter().all(|n| n["type"] == "m6i.xlarge" && n["result"] == "updated"))
-    );
+    assert_eq!(done["notRunning"], Value::Array(vec![]));
+    let nodes = done["nodes"].as_array().expect("nodes");
+    assert_eq!(nodes.len(), 3);
+    for node in nodes {
+        assert_eq!(node["type"], "m6i.xlarge");
+        assert_eq!(node["result"], "updated");
+    }
     assert_eq!(done["nodes"][2]["roleAtSelection"], "Leader", "the leader last");
     assert!(
         stderr.contains("UpdatePlanned") && stderr.contains("UpdateCompleted"),
@@ -96,6 +104,7 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     );
     let id = done["update"].as_str().expect("an id").to_owned();
 
+    // Its history has one line for each event, and the table also has a heading.
     let history = fixture.run_ok(&["history", &id, "--output", "json"]);
     let events: Vec<Value> = history.lines().map(json).collect();
     for (n, event) in events.iter().enumerate() {
@@ -103,7 +112,8 @@ fn an_update_runs_end_to_end_from_the_command_line() {
         let keys: Vec<&str> = event.as_object().expect("an object").keys().map(String::as_str).collect();
         assert_eq!(keys, ["at", "data", "metadata", "revision", "type"]);
     }
-    assert_eq!((&events[0]["type"], &events[0]["data"]["why"]), (&"UpdateRequested".into(), &"more memory".into()));
+    assert_eq!(events[0]["type"], "UpdateRequested");
+    assert_eq!(events[0]["data"]["why"], "more memory");
     let table = fixture.run_ok(&["history", &id]);
     assert_eq!(table.lines().count(), events.len() + 1);
 
@@ -115,9 +125,11 @@ fn an_update_runs_end_to_end_from_the_command_line() {
             assert!(fixture.run_ok(&[command]).contains(&id), "{command}");
         }
         let (code, _, stderr) = fixture.run(&["rollback"]);
-        assert!(code == 2 && stderr.contains("no update is in progress"), "{code}: {stderr}");
+        assert_eq!(code, 2, "{stderr}");
+        assert!(stderr.contains("no update is in progress"), "{stderr}");
     }
 
+    // Every form of `status` reports its success.
     let status = fixture.run_ok(&["status", "--cluster", "prod"]);
     assert!(status.contains("completed") && status.contains(&id), "{status}");
     let (code, _, _) = fixture.run(&["status", &id, "--exit-code"]);
@@ -144,7 +156,9 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     // A third is rejected, which both `start` and `list` report.
     let (code, stdout, stderr) = fixture.run(&["start", "--target-type", "M6I.large"]);
     let third = stdout.trim().to_owned();
-    assert!(code == 3 && stderr.contains("clusterBusy") && stderr.contains(&second), "{code}: {stdout}\n{stderr}");
+    assert_eq!(code, 3, "{stdout}\n{stderr}");
+    assert!(stderr.contains("clusterBusy"), "{stdout}\n{stderr}");
+    assert!(stderr.contains(&second), "{stdout}\n{stderr}");
     let list = fixture.run_ok(&["list"]);
     assert!(list.lines().nth(1).is_some_and(|line| line.starts_with(&third) && line.contains("rejected")), "{list}");
 
@@ -153,10 +167,12 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     assert!(stderr.contains(&format!("update {second} of prod")), "{stderr}");
     assert!(fixture.run_ok(&["status", &id[..13]]).contains(&id));
 
+    // A second pause is refused.
     let (code, _, stderr) = fixture.run(&["pause", &second]);
     assert_eq!(code, 3, "{stderr}");
     assert!(stderr.contains("alreadyPaused"), "{stderr}");
 
+    // An approval needs the gate's revision. The update is then cancelled.
     let (code, _, stderr) = fixture.run(&["approve", &second]);
     assert_eq!(code, 2, "{stderr}");
     let answers = stderr.rsplit_once("--answers ").expect("the suggested command").1.trim().to_owned();
@@ -176,14 +192,11 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     assert!(!stdout.contains(&id), "{stderr}");
     assert!(stderr.contains("cut at --limit 1"), "{stderr}");
     let (_, stdout, stderr) = fixture.run(&["list", "--limit", "2"]);
-    assert!(stdout.contains(&id) && !stderr.contains("--limit"), "{stdout}\n{stderr}");
+    assert!(stdout.contains(&id), "{stdout}\n{stderr}");
+    assert!(!stderr.contains("--limit"), "{stdout}\n{stderr}");
 
     // An ended update that was deleted is left out.
-    let leader = fixture.world().with(|w| w.leader()).expect("a leader");
-    let stream = format!("clusterUpdate-{id}");
-    let gone =
-        fixture.runtime.block_on(fixture.world().write(leader, true, &stream, ExpectedRevision::Any, Write::Tombstone));
-    assert!(matches!(gone, WriteOutcome::Done { .. }), "{gone:?}");
+    fixture.write_stream(&format!("clusterUpdate-{id}"), Write::Tombstone);
 
     let (code, stdout, stderr) = fixture.run(&["list"]);
     assert_eq!(code, 0, "{stdout}\n{stderr}");
@@ -205,16 +218,21 @@ fn history_list_and_watch_name_a_command_with_its_argument_and_probe() {
     fixture.write(FILE, fixture.configuration() + commands);
     fixture.run_ok(&["init"]);
     let _worker = start_worker(&fixture, "w1");
+
     let line = ["start", "--run", "tune", "--argument", "s=66", "--max-write-gap", "60s", "--nodes", "esdb-2"];
     let id = fixture.run_ok(&line);
     let watch = fixture.run_ok(&["watch", id.trim()]);
     let history = fixture.run_ok(&["history", id.trim()]);
     let list = fixture.run_ok(&["list"]);
+
     for (output, row) in [(&watch, "UpdateRequested"), (&history, "UpdateRequested"), (&list, id.trim())] {
         let row = output.lines().find(|line| line.contains(row)).unwrap_or_else(|| panic!("{output}"));
         assert!(row.contains("command `tune s=66`"), "{output}");
-        assert!(output == &list || row.contains("probe"), "{output}");
-        assert!(!output.contains("WithProbe") && !output.to_lowercase().contains("restart"), "{output}");
+        if output != &list {
+            assert!(row.contains("probe"), "{output}");
+        }
+        assert!(!output.contains("WithProbe"), "{output}");
+        assert!(!output.to_lowercase().contains("restart"), "{output}");
     }
 }
 
@@ -224,6 +242,8 @@ fn the_report_draws_unresponsive_nodes_from_the_field_and_not_from_the_text() {
     // This history records unresponsive nodes in a typed field, so the report never parses an event's `detail`.
     let recorded = include_str!("../fixtures/projections/command-with-hooks.jsonl").lines().map(json);
     let prefix: Vec<Value> = recorded.take_while(|event| event["type"] != "HealthChanged").collect();
+
+    // Each row has the update's number, a delay's text and its unresponsive nodes, and the bars that the report draws.
     for (number, detail, unresponsive, bars) in [
         (1, "any text", &["esdb-1"][..], 1),
         (2, "esdb-1 does not answer", &["esdb-1", "esdb-4"], 2),
@@ -244,12 +264,7 @@ fn the_report_draws_unresponsive_nodes_from_the_field_and_not_from_the_text() {
         });
 
         let id = Uuid::from_u64_pair(number, 0).to_string();
-        let stream = format!("clusterUpdate-{id}");
-        let write = Write::Append(events.collect());
-        let leader = fixture.cluster().leader();
-        let written =
-            fixture.runtime.block_on(fixture.world().write(leader, true, &stream, ExpectedRevision::Any, write));
-        assert!(matches!(written, WriteOutcome::Done { .. }), "{written:?}");
+        fixture.write_stream(&format!("clusterUpdate-{id}"), Write::Append(events.collect()));
 
         let html = fixture.run_ok(&["report", &id]);
         assert_eq!(html.matches("<rect class=\"silent\"").count(), bars, "{detail}");
@@ -268,6 +283,8 @@ fn init_lists_an_earlier_request_with_its_operation() {
 #[test]
 fn a_missing_worker_is_reported() {
     let fixture = three_voters();
+
+    // A request that precedes `init`.
     let (_, early, stderr) = fixture.run(&["start", "--target-type", "m6i.large"]);
     assert!(stderr.contains("the event store is not initialized"), "{stderr}");
     let early = early.trim();
@@ -276,10 +293,13 @@ fn a_missing_worker_is_reported() {
     let output = fixture.run_ok(&["status", early]);
     assert!(output.contains("askedTooEarly") && output.contains("queued"), "{output}");
 
+    // A request for a cluster that is not configured here.
     let (code, stdout, stderr) = fixture.run(&["start", "--cluster", "prdo", "--target-type", "m6i.xlarge"]);
-    assert!(code == 0 && stderr.contains("cluster prdo is not in this configuration (configured: prod)"), "{stderr}");
+    assert_eq!(code, 0, "{stderr}");
+    assert!(stderr.contains("cluster prdo is not in this configuration (configured: prod)"), "{stderr}");
     let elsewhere = stdout.trim().to_owned();
 
+    // A valid request, which no worker picks up.
     let (code, stdout, stderr) = fixture.run(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "12"]);
     assert_eq!(code, 8, "{stdout}\n{stderr}");
     assert!(!stderr.contains("not initialized"), "{stderr}");
@@ -289,6 +309,7 @@ fn a_missing_worker_is_reported() {
     assert_eq!(code, 1, "an update without a worker counts as running");
     assert!(stdout.contains("noWorker"), "{stdout}");
 
+    // Only that one is listed.
     let list = fixture.run_ok(&["list"]);
     assert!(list.contains(&id) && list.contains("queued"), "{list}");
     assert!(
@@ -298,6 +319,7 @@ fn a_missing_worker_is_reported() {
     let of_cluster = fixture.run_ok(&["status", "--cluster", "prod"]);
     assert!(of_cluster.contains(&id), "{of_cluster}");
 
+    // A command is stored, and prints its revision.
     let (code, stdout, stderr) = fixture.run(&["pause", &id]);
     assert_eq!(code, 0, "{stderr}");
     assert_eq!(stdout.trim(), "1", "{stderr}");
@@ -312,11 +334,13 @@ fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     fixture.run_ok(&["init"]);
     let worker = start_worker(&fixture, "w1");
     let id = fixture.run_ok(&["start", "--target-type", "m6i.xlarge"]).trim().to_owned();
+
     let status = wait_for_status(&fixture, &id, "a node is down", |s| s["notRunning"] != Value::Array(vec![]));
     drop(worker);
     let down = status["notRunning"][0].as_str().expect("a node").to_owned();
     assert!(status.get("workerSilentSeconds").is_none(), "{status}");
 
+    // Every command reports the missing heartbeats.
     let mut watch = fixture.command(&["watch", &id]).stdout(Stdio::null()).spawn("watch");
     let status = wait_for_status(&fixture, &id, "the worker is unresponsive", |s| {
         s["workerSilentSeconds"].as_f64() > Some(19.0)
@@ -332,11 +356,13 @@ fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     }
 
     let (code, _, stderr) = fixture.run(&["cancel", &id]);
-    assert!(code == 0 && stderr.contains(expected), "{stderr}");
+    assert_eq!(code, 0, "{stderr}");
+    assert!(stderr.contains(expected), "{stderr}");
     let table = fixture.run_ok(&["status", &id]);
     assert!(table.contains(", cancelling"), "{table}");
     let (code, _, stderr) = fixture.run(&["retry", &id]);
-    assert!(code == 3 && stderr.contains("is being cancelled"), "{code}: {stderr}");
+    assert_eq!(code, 3, "{stderr}");
+    assert!(stderr.contains("is being cancelled"), "{stderr}");
 
     // By now `watch` has detected the missing heartbeats itself. Ctrl-C stops only the watching.
     watch.signal("INT");
@@ -344,6 +370,7 @@ fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     let stderr = watch.log();
     assert!(stderr.contains(expected) && stderr.contains("the update has not ended"), "{stderr}");
 
+    // Another worker brings the node back, and ends the update.
     let successor = start_worker(&fixture, "w2");
     let (code, stdout, stderr) = fixture.run(&["watch", &id]);
     assert_eq!(code, 6, "cancelled, every node runs\n{stdout}\n{stderr}");
@@ -357,6 +384,7 @@ fn errors_have_an_exit_code_and_a_remedy() {
     let unreachable = format!("esdb://{}?tls=false", unreachable[0]);
     let unknown = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
 
+    // Each row has a command line, its exit code and a part of its error.
     let table: [(&[&str], i32, &str); 9] = [
         (&["history"], 2, "no updates in prod"),
         (&["status", unknown], 1, "not found in this event store"),
@@ -373,10 +401,11 @@ fn errors_have_an_exit_code_and_a_remedy() {
         (&["status", unknown, "--store", "http://a"], 2, "change the scheme"),
     ];
 
-    for (line, code, expected) in table {
-        let (found, stdout, stderr) = fixture.run(line);
-        assert_eq!(found, code, "{line:?}\n{stdout}\n{stderr}");
-        assert!(stderr.contains(expected) && stdout.is_empty(), "{line:?}: {stderr}");
+    for (line, expected_code, expected) in table {
+        let (code, stdout, stderr) = fixture.run(line);
+        assert_eq!(code, expected_code, "{line:?}\n{stdout}\n{stderr}");
+        assert!(stderr.contains(expected), "{line:?}: {stderr}");
+        assert!(stdout.is_empty(), "{line:?}: {stderr}");
     }
 
     // After the cluster's headline and table, the error is one line that names the host, without the client library's
@@ -384,12 +413,14 @@ fn errors_have_an_exit_code_and_a_remedy() {
     let (_, _, stderr) = fixture.run(&["status", unknown, "--store", &unreachable]);
     let host = unreachable.trim_start_matches("esdb://").trim_end_matches("?tls=false");
     let error: Vec<&str> = stderr.lines().skip(5).collect();
-    assert!(stderr.starts_with("prod: 3 of 3 nodes") && error.len() == 1 && error[0].contains(host), "{stderr}");
+    assert!(stderr.starts_with("prod: 3 of 3 nodes"), "{stderr}");
+    assert_eq!(error.len(), 1, "{stderr}");
+    assert!(error[0].contains(host), "{stderr}");
 
     // In the systemd journal it has error priority, so `journalctl -p err` finds it.
     let journal = std::fs::File::create(fixture.path("journal")).expect("a file");
-    let place = journal.metadata().map(|m| format!("{}:{}", m.dev(), m.ino())).expect("the file's metadata");
-    fixture.command(&["status", unknown]).env("JOURNAL_STREAM", &place).stderr(journal).run();
+    let journal_stream = journal.metadata().map(|m| format!("{}:{}", m.dev(), m.ino())).expect("the file's metadata");
+    fixture.command(&["status", unknown]).env("JOURNAL_STREAM", &journal_stream).stderr(journal).run();
     let line = fixture.read("journal");
     assert!(line.starts_with(&format!("<3>error: update {unknown} not found")), "{line}");
 
@@ -402,6 +433,7 @@ fn errors_have_an_exit_code_and_a_remedy() {
 #[test]
 fn a_closed_pipe_is_not_an_error() {
     let fixture = three_voters();
+
     let id = fixture.run_ok(&["start", "--target-type", "m6i.xlarge"]);
     let mut watch = fixture.command(&["watch", id.trim()]).stdout(Stdio::piped()).spawn("watch");
     let stdout = BufReader::new(watch.child.stdout.take().expect("its stdout"));
@@ -436,6 +468,7 @@ fn an_active_freeze_is_shown_and_shortening_it_is_reported() {
         assert!(stderr.contains("FROZEN: "), "{command} of a cluster without updates: {stderr}");
     }
 
+    // The first round ends the freeze, so the second one shows none.
     let id = fixture.run_ok(&["start", "--target-type", "m6i.xlarge"]);
     for is_frozen in [true, false] {
         for line in [&["status", id.trim()][..], &["list"]] {

@@ -28,10 +28,12 @@ fn with_wildcard() -> Fixture {
     Fixture::with_shape(Shape::default(), Some(|_, _| vec![WILDCARD.into()]))
 }
 
-/// Returns the ways out that `setup` prints for the cluster's name.
+/// Returns the remedies that `setup` prints for the cluster's name.
 fn refusal(fixture: &Fixture) -> String {
     let (code, output) = fixture.setup(&[&format!("{NAME}:{PORT}")]);
-    assert!(code == 2 && output.contains("cannot be its own event store") && !fixture.exists(FILE), "{output}");
+    assert_eq!(code, 2, "{output}");
+    assert!(output.contains("cannot be its own event store"), "{output}");
+    assert!(!fixture.exists(FILE), "{output}");
     output
 }
 
@@ -42,6 +44,8 @@ fn a_resize_completes_if_the_user_disables_verification_for_the_store() {
     }
 
     let fixture = with_wildcard();
+
+    // The refusal suggests an address. Every command works with it, and says what is not verified.
     let refusal = refusal(&fixture);
     let address = refusal.split_once("to ADDRESS, as in '").unwrap().1.split('\'').next().unwrap();
     assert_outcome(fixture.setup(&[address]), 0, &["warning: tlsVerifyCert=false applies to the event store"]);
@@ -80,6 +84,7 @@ fn a_store_elsewhere_has_its_own_ca_and_credentials() {
     let host = other.node(1);
     let ca = other.path("ca.pem");
 
+    // Each store that cannot be used gets its own cause.
     assert_outcome(with_store(&format!("esdb://{}.9:{PORT}", fixture.net)), 9, &["--store", "refused"]);
     assert_outcome(with_store(&format!("esdb://{host}?tls=false")), 2, &["set tls=true"]);
     assert_outcome(with_store(&format!("esdb://{host}")), 2, &["not signed by a trusted CA", "tlsCaFile"]);
@@ -90,27 +95,28 @@ fn a_store_elsewhere_has_its_own_ca_and_credentials() {
     assert_outcome(with_store(&format!("esdb://{host}?tlsCaFile={ca}")), 0, &["an anonymous user cannot run updates"]);
     fs::remove_file(fixture.path(FILE)).unwrap();
 
+    // The store's own password is saved in its own file.
     assert_outcome(with_store(&format!("esdb+discover://admin:changeit@{host}?tlsCaFile={ca}")), 0, &[]);
     let text = fixture.read(FILE);
     assert!(text.contains(&format!("cluster_dns = \"{NAME}\"\n")), "{text}");
-    assert!(
-        text.contains("esdb-rollout.store.cred") && !text.contains("changeit") && !text.contains("Verify"),
-        "{text}"
-    );
+    assert!(text.contains("esdb-rollout.store.cred"), "{text}");
+    assert!(!text.contains("changeit"), "{text}");
+    assert!(!text.contains("Verify"), "{text}");
     assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
 
+    // A probe writes to the cluster itself, so it has the same problem as a store there.
     assert_outcome(fixture.outcome(&["probe", "--for", "7s"]), 9, &["AdvertiseHostToClientAs"]);
 
-    // A store that is configured by hand gets the same ways out.
+    // A store that is configured by hand gets the same remedies.
     let store = text.split_once("[store]").unwrap().1.split_once("[clusters").unwrap().0;
-    let own = format!("\nconnection = 'esdb+discover://{NAME}:{PORT}'\nca_file = 'ca.pem'\n");
-    let ways_out = ["AdvertiseHostToClientAs", "another", "add tlsVerifyCert=false"];
+    let own_store = format!("\nconnection = 'esdb+discover://{NAME}:{PORT}'\nca_file = 'ca.pem'\n");
+    let remedies = ["AdvertiseHostToClientAs", "another", "add tlsVerifyCert=false"];
     assert_outcome(
-        fixture.outcome_with(store, &own, &["doctor"]),
+        fixture.outcome_with(store, &own_store, &["doctor"]),
         1,
-        &[&ways_out[..], &["Fix: the event store's"]].concat(),
+        &[&remedies[..], &["Fix: the event store's"]].concat(),
     );
-    assert_outcome(fixture.outcome_with(store, &own, &PLAN), 3, &ways_out);
+    assert_outcome(fixture.outcome_with(store, &own_store, &PLAN), 3, &remedies);
 }
 
 #[test]
@@ -118,7 +124,9 @@ fn names_that_are_advertised_to_clients_need_no_exception() {
     if !has_resolver() {
         return;
     }
+
     assert!(refusal(&with_wildcard()).contains("set AdvertiseHostToClientAs to a name"));
+
     let fixture =
         Fixture::with_shape(Shape::addressed(Private, Private, Some(AbsoluteName)), Some(|_, _| vec![WILDCARD.into()]));
     assert_outcome(fixture.setup(&[&format!("esdb+discover://{NAME}:{PORT}?tlsVerifyCert=false")]), 0, &[]);
@@ -140,7 +148,11 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
     let fixture = Fixture::with_shape(
         Shape::addressed(Name, Name, None),
         Some(|number, ip| {
-            ["esdb1.lab.test".into(), NAME.into()].into_iter().chain((number == 1).then_some(ip)).collect()
+            let mut covered = vec!["esdb1.lab.test".to_owned(), NAME.to_owned()];
+            if number == 1 {
+                covered.push(ip);
+            }
+            covered
         }),
     );
 
@@ -150,6 +162,7 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
         let address = format!("esdb://{hosts}?tlsVerifyCert=false");
         assert_outcome(fixture.setup(&[&address]), 2, &[&rejected, "the servers' ClusterDns) as the only host"]);
     }
+
     assert_outcome(fixture.setup(&[&format!("esdb://{NAME}:{PORT}?tlsVerifyCert=false")]), 0, &[]);
     assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
 }
@@ -184,11 +197,12 @@ fn a_worker_that_the_library_assembles_uses_the_name() {
 /// The node is a TLS server that records each request, and closes the connection without a response.
 #[tokio::test]
 async fn a_password_is_sent_only_to_a_verified_node() {
-    let own = rcgen::generate_simple_self_signed([WILDCARD.to_owned()]).unwrap();
-    let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+    let certified = rcgen::generate_simple_self_signed([WILDCARD.to_owned()]).unwrap();
+    let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
     let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
-    let tls = Arc::new(tls.with_single_cert(vec![own.cert.der().clone()], key.into()).unwrap());
+    let tls = Arc::new(tls.with_single_cert(vec![certified.cert.der().clone()], key.into()).unwrap());
+
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Address::new("127.0.0.1", listener.local_addr().unwrap().port());
     let received = Arc::new(Mutex::new(String::new()));
@@ -203,16 +217,19 @@ async fn a_password_is_sent_only_to_a_verified_node() {
             }
         }
     });
-    let ca_file = tempfile::NamedTempFile::new().unwrap();
 
+    let ca_file = tempfile::NamedTempFile::new().unwrap();
     let client = |cluster_dns| {
         let credentials = Some(Credentials::new("ops", "secret"));
         let config = AdminConfig { tls: true, ca_file: Some(ca_file.path().into()), credentials };
         HttpAdmin::with_cluster_dns(config, cluster_dns).unwrap()
     };
 
+    // Nothing is sent without a name, with a name that the wildcard does not cover, or with another CA.
     let other_ca = Certificates::make(&[]).unwrap().ca_pem().to_owned();
-    for (ca, cluster_dns) in [(own.cert.pem(), None), (own.cert.pem(), Some("a.b.lab.test")), (other_ca, Some(NAME))] {
+    for (ca, cluster_dns) in
+        [(certified.cert.pem(), None), (certified.cert.pem(), Some("a.b.lab.test")), (other_ca, Some(NAME))]
+    {
         fs::write(&ca_file, ca).unwrap();
         let error = client(cluster_dns).resign(&node).await.unwrap_err();
         assert!(matches!(error, NodeError::Tls { .. }), "{cluster_dns:?}: {error}");
@@ -221,7 +238,7 @@ async fn a_password_is_sent_only_to_a_verified_node() {
 
     // This client starts with the wrong CA, and must keep the name when it reloads the file.
     let admin = client(Some(NAME));
-    fs::write(&ca_file, own.cert.pem()).unwrap();
+    fs::write(&ca_file, certified.cert.pem()).unwrap();
     let error = admin.resign(&node).await.unwrap_err();
     assert!(received.lock().unwrap().contains("authorization: Basic b3BzOnNlY3JldA=="), "{error}");
 }

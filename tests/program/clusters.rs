@@ -53,7 +53,7 @@ fn json_lines(text: &str) -> Vec<Value> {
 }
 
 #[track_caller]
-fn line<'a>(text: &'a str, start: &str) -> &'a str {
+fn line_starting<'a>(text: &'a str, start: &str) -> &'a str {
     text.lines().find(|line| line.starts_with(start)).unwrap_or_else(|| panic!("no line starts with {start}: {text}"))
 }
 
@@ -66,23 +66,34 @@ fn nodes_shows_each_cluster_without_an_event_store() {
 
     let text = prod.run_ok(&["nodes"]);
     let (healthy, impaired) = text.split_once("\n\n").unwrap();
-    assert!(healthy.starts_with("prod: 4 of 4 nodes in service") && !healthy.contains("unknown"), "{text}");
+    assert!(healthy.starts_with("prod: 4 of 4 nodes in service"), "{text}");
+    assert!(!healthy.contains("unknown"), "{text}");
+
+    // The replica's row has its role, type, zone, version, uptime and memory use.
     let zone =
         prod.world().with(|w| w.describe_instances(&[w.instance_of(3).clone()])).unwrap()[0].zone.clone().unwrap();
-    let replica = Vec::from_iter(line(healthy, "esdb-4").split_whitespace());
+    let replica = Vec::from_iter(line_starting(healthy, "esdb-4").split_whitespace());
     assert_eq!(replica[1..4], ["replica", "m6i.large", &zone], "{text}");
-    assert!(replica[4].starts_with(VERSION) && replica[5..7] == ["30d", "33%"], "{text}");
-    let down = Vec::from_iter(line(impaired, &format!("{stopped}  ")).split_whitespace());
-    assert!(down[1..3] == ["DOWN", "m6i.xlarge"] && down[5..] == ["unknown"; 3], "{text}");
-    assert!(line(impaired, &format!("{stopped} is DOWN")).contains("its instance is stopped"), "{text}");
+    assert!(replica[4].starts_with(VERSION), "{text}");
+    assert_eq!(replica[5..7], ["30d", "33%"], "{text}");
+
+    // The stopped node's row has only what EC2 knows.
+    let down = Vec::from_iter(line_starting(impaired, &format!("{stopped}  ")).split_whitespace());
+    assert_eq!(down[1..3], ["DOWN", "m6i.xlarge"], "{text}");
+    assert_eq!(down[5..], ["unknown"; 3], "{text}");
+    assert!(line_starting(impaired, &format!("{stopped} is DOWN")).contains("its instance is stopped"), "{text}");
 
     let [shown] = &json_lines(&prod.run_ok(&["nodes", "--cluster", "PROD", "--output", "json"]))[..] else { panic!() };
     let n = prod.world().with(|w| w.leader()).unwrap();
     let leader = &shown["nodes"][n];
     let disk = prod.world().with(|w| w.disk(n)).unwrap();
-    assert_eq!([&shown["cluster"], &leader["role"], &leader["instanceType"]], ["prod", "leader", "m6i.large"]);
-    assert_eq!([&leader["memoryTotalBytes"], &leader["diskTotalBytes"]], [8 << 30, disk.total]);
+    assert_eq!(shown["cluster"], "prod");
+    assert_eq!(leader["role"], "leader");
+    assert_eq!(leader["instanceType"], "m6i.large");
+    assert_eq!(leader["memoryTotalBytes"], 8_u64 << 30);
+    assert_eq!(leader["diskTotalBytes"], disk.total);
     assert_eq!(shown["problems"], json!([]));
+
     assert_outcome(prod.outcome(&["nodes", "--cluster", "production"]), 2, &["prod, staging"]);
 }
 
@@ -101,8 +112,12 @@ fn what_nodes_cannot_read_hides_nothing_else() {
     assert_eq!(code, 9, "{stdout}");
     assert_eq!([absent, broken, whole, without_ec2].map(problems), [1, 1, 0, 1], "{stdout}");
     assert!(broken["problems"][0].to_string().contains("missing.pem"), "{broken}");
+
+    // Without EC2, a node still has what it reports itself.
     let node = &without_ec2["nodes"][3];
-    assert!(node["instanceType"].is_null() && node["name"] == staging.node(4) && node["role"] == "replica", "{node}");
+    assert!(node["instanceType"].is_null(), "{node}");
+    assert_eq!(node["name"], staging.node(4), "{node}");
+    assert_eq!(node["role"], "replica", "{node}");
     assert!(["uptimeSeconds", "memoryUsedBytes", "diskUsedBytes"].iter().all(|key| node[key].is_u64()), "{node}");
 }
 
@@ -127,7 +142,7 @@ fn nodes_and_the_page_find_the_instances_of_unmapped_nodes() {
     assert!(nodes()[0]["version"].as_str().unwrap().starts_with(VERSION));
     assert_eq!(ec2_reads(get("/metrics").unwrap()), 1);
 
-    assert!(line(&fixture.run_ok(&["nodes"]), "node-4").contains("m6i.large"));
+    assert!(line_starting(&fixture.run_ok(&["nodes"]), "node-4").contains("m6i.large"));
 }
 
 #[test]
@@ -138,26 +153,35 @@ fn a_bare_status_starts_with_every_cluster() {
     prod.run_ok(&["init"]);
     prod.run_ok(&["freeze", "--cluster", "staging", "--until", "2098-01-01T00:00:00Z"]);
 
+    // Checks the exit code and the table of clusters, and returns its two rows.
     let status = |expected: i32| {
         let (code, stdout, stderr) = prod.run(&["status"]);
         let lines = Vec::from_iter(stdout.lines().skip(1).take(2).map(str::to_owned));
         let [first, second] = &lines[..] else { panic!("{stdout}{stderr}") };
-        assert!(code == expected && first.starts_with("prod") && second.starts_with("staging"), "{stdout}{stderr}");
-        assert!(first.contains("4 of 4") && !first.contains("2098"), "{stdout}");
+        assert_eq!(code, expected, "{stdout}{stderr}");
+        assert!(first.starts_with("prod"), "{stdout}{stderr}");
+        assert!(second.starts_with("staging"), "{stdout}{stderr}");
+        assert!(first.contains("4 of 4"), "{stdout}");
+        assert!(!first.contains("2098"), "{stdout}");
         assert!(second.contains(&format!("{stopped} is DOWN")) && second.contains("2098"), "{stdout}");
         lines
     };
     status(2);
 
+    // With one active update, `status` is about that update.
     let _worker = prod.command(&["worker", "--max-concurrent-updates", "2"]).spawn("worker");
     let first = schedule(&prod, "prod");
     assert!(status(0)[0].contains(&first));
     let json = json_lines(&prod.run_ok(&["status", "--output", "json"]));
-    assert!(json.len() == 1 && json[0]["update"] == first, "{json:?}");
+    assert_eq!(json.len(), 1, "{json:?}");
+    assert_eq!(json[0]["update"], first, "{json:?}");
 
+    // With two, the command is ambiguous again.
     let second = schedule(&prod, "staging");
     let lines = status(2);
-    assert!(lines[0].contains(&first) && lines[1].contains(&second) && lines[1].contains("scheduled"), "{lines:?}");
+    assert!(lines[0].contains(&first), "{lines:?}");
+    assert!(lines[1].contains(&second), "{lines:?}");
+    assert!(lines[1].contains("scheduled"), "{lines:?}");
 }
 
 #[test]
@@ -167,6 +191,8 @@ fn apply_needs_only_the_credentials_of_its_own_cluster() {
     let complete = prod.read(FILE);
     let recover = |cluster| prod.outcome(&["apply", "--recover", "--cluster", cluster]);
     let resize = ["apply", "--cluster", "staging", "--target-type", "m6i.large", "--nodes", "node-4"];
+
+    // Each row breaks the section of prod, and has the exit code and the cause that only prod then gets.
     for (from, to, code, cause) in [
         ("region = 'eu-west-1', ", "", 9, "no AWS region"),
         ("tls = false\n", "ca_file = 'missing.pem'\n", 2, "missing.pem"),
@@ -178,6 +204,7 @@ fn apply_needs_only_the_credentials_of_its_own_cluster() {
     }
     assert_outcome(prod.command(&resize).input("no\n").outcome(), 3, &["read $all"]);
 
+    // The limit on concurrent updates still counts the other cluster's update.
     prod.write("only-prod.toml", prod.configuration());
     prod.run_ok(&["init"]);
     let _worker = prod.command(&["worker", "--config", "only-prod.toml"]).spawn("worker");
@@ -185,6 +212,7 @@ fn apply_needs_only_the_credentials_of_its_own_cluster() {
     let mut apply = prod.command(&resize).args(&["--yes"]).spawn("apply");
     apply.wait_for_log("to see those updates", 90);
     assert!(!apply.log().contains("WorkerAssigned"), "the limit covers both clusters");
+
     prod.run_ok(&["cancel", &ahead]);
     assert_eq!(apply.wait(180), Some(0));
     assert_eq!(staging.world().with(|world| world.instance_type(3).to_owned()), "m6i.large");
@@ -199,6 +227,7 @@ fn a_mistyped_cluster_gets_the_configured_names() {
         assert_outcome(prod.outcome(&[command, "--cluster", "prd"]), code, &["prd is not configured", "prod, staging"]);
     }
 
+    // A cluster that has an update is found, even if it is not configured.
     let update = schedule(&prod, "staging");
     prod.write(FILE, prod.configuration());
     for command in ["list", "status", "history", "cancel"] {
@@ -225,9 +254,11 @@ fn a_queued_update_names_the_update_ahead_and_does_not_blame_a_live_worker() {
     prod.write("one-update.toml", prod.read(FILE));
     allow_two_updates(&prod);
     prod.run_ok(&["init"]);
+
     let _worker = prod.command(&["worker", "--name", "w1", "--max-concurrent-updates", "1"]).spawn("worker");
     let ahead = schedule(&prod, "staging");
     let queued = schedule(&prod, "prod");
+
     let cases: [&[&str]; 5] = [
         &["status", &queued],
         &["status", &queued, "--config", "one-update.toml"],
@@ -251,11 +282,14 @@ fn a_queued_update_names_the_update_ahead_and_does_not_blame_a_live_worker() {
 fn setup_and_doctor_explain_that_a_freeze_stays_in_its_event_store() {
     const GUIDE: &str = "docs/how-to/several-clusters.md";
     let prod = Fixture::with_cluster(support::config(VERSION));
-    assert!(!prod.outcome(&["doctor"]).1.contains(GUIDE));
+    assert!(!prod.output_of(&["doctor"]).contains(GUIDE));
+
     let staging = add_cluster(&prod, "staging", 8);
     let (_, doctor) = prod.outcome(&["doctor"]);
     let note = doctor.lines().find(|line| line.contains(GUIDE)).unwrap_or_else(|| panic!("{doctor}"));
-    assert!(note.starts_with("note") && note.contains("is cluster prod") && note.contains("freeze"), "{note}");
+    assert!(note.starts_with("note"), "{note}");
+    assert!(note.contains("is cluster prod"), "{note}");
+    assert!(note.contains("freeze"), "{note}");
     assert_outcome(prod.setup(&[&staging.cluster().addresses[0].to_string()]), 2, &[GUIDE, "freeze"]);
 }
 
@@ -272,7 +306,8 @@ fn nodes_of_twelve_clusters() {
         let mut times = [(); 5].map(|()| {
             let started = now();
             let text = first.run_ok(command);
-            assert!(text.matches("4 of 4").count() == clusters && !text.contains("unknown"), "{text}");
+            assert_eq!(text.matches("4 of 4").count(), clusters, "{text}");
+            assert!(!text.contains("unknown"), "{text}");
             started.elapsed()
         });
         times.sort();

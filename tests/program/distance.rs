@@ -29,12 +29,15 @@ fn commands_work_with_tls_from_another_continent() {
 
     fixture.write(FILE, config);
     cluster.wire.set_round_trip(Duration::from_millis(350));
+
+    // Each command is slow, so they run in parallel.
     let direct = format!("esdb://admin:changeit@{seed}?tlsCaFile=ca.pem");
     let lines: [&[&str]; 3] = [&["list"], &["list", "--store", &direct], &["status"]];
     let fixture = &fixture;
     let [list, redirected, status] = std::thread::scope(|scope| {
         lines.map(|line| scope.spawn(move || fixture.outcome(line))).map(|run| run.join().unwrap())
     });
+
     assert_outcome(list, 0, &[]);
     assert_outcome(redirected, 0, &[]);
     assert_outcome(status, 1, &["4 of 4 nodes in service, leader", "has no updates yet"]);
@@ -44,5 +47,6 @@ fn commands_work_with_tls_from_another_continent() {
 fn a_stopped_event_store_is_reported_as_a_failure_to_connect() {
     let store = format!("esdb://{}?tls=false", free_addresses(1)[0]);
     let (_, output) = Fixture::new().outcome(&["history", "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6", "--store", &store]);
-    assert!(output.contains("cannot connect") && !output.contains("MetadataMap"), "{output}");
+    assert!(output.contains("cannot connect"), "{output}");
+    assert!(!output.contains("MetadataMap"), "{output}");
 }

@@ -38,11 +38,11 @@ async fn fleet(cluster: &Cluster) -> Ec2Fleet {
 }
 
 async fn state(client: &Client, id: &str) -> InstanceStateName {
-    let found = client.describe_instances().instance_ids(id).send().await.expect("a response");
-    found.reservations()[0].instances()[0].state().and_then(|s| s.name()).cloned().expect("a state")
+    let described = client.describe_instances().instance_ids(id).send().await.expect("a response");
+    described.reservations()[0].instances()[0].state().and_then(|s| s.name()).cloned().expect("a state")
 }
 
-async fn until(client: &Client, id: &str, wanted: InstanceStateName) {
+async fn wait_for_state(client: &Client, id: &str, wanted: InstanceStateName) {
     let reached = async {
         while state(client, id).await != wanted {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -58,14 +58,16 @@ async fn an_instance_changes_its_type() {
     let cluster = Cluster::start(config).await;
     let client = client(&cluster);
 
+    // The four instances take two pages.
     let all =
         client.describe_instances().into_paginator().page_size(3).items().send().try_collect().await.expect("pages");
     let instances: Vec<_> = all.iter().flat_map(|r| r.instances()).collect();
     assert_eq!(instances.len(), 4);
 
+    // A filter has wildcards, and a name survives the XML escaping.
     let named = Filter::builder().name("tag:Name").values("node <2>*").build();
-    let found = client.describe_instances().filters(named).send().await.expect("a response");
-    let instance = &found.reservations()[0].instances()[0];
+    let described = client.describe_instances().filters(named).send().await.expect("a response");
+    let instance = &described.reservations()[0].instances()[0];
     assert_eq!(instance.tags()[0].value(), Some("node <2> & \"more\""));
     assert_eq!(instance.private_ip_address(), Some("127.0.0.1"));
     assert_eq!(instance.architecture().map(|a| a.as_str()), Some("x86_64"));
@@ -76,9 +78,10 @@ async fn an_instance_changes_its_type() {
     let by_address =
         Filter::builder().name("network-interface.addresses.private-ip-address").values("127.0.0.1").build();
     let running = Filter::builder().name("instance-state-name").values("running").build();
-    let found = client.describe_instances().filters(by_address).filters(running).send().await.expect("a response");
-    assert_eq!(found.reservations().len(), 4);
+    let described = client.describe_instances().filters(by_address).filters(running).send().await.expect("a response");
+    assert_eq!(described.reservations().len(), 4);
 
+    // The type cannot change while the instance runs.
     let larger = AttributeValue::builder().value("m6i.xlarge").build();
     let error = client
         .modify_instance_attribute()
@@ -89,14 +92,15 @@ async fn an_instance_changes_its_type() {
         .expect_err("the instance is running");
     assert_eq!(error.code(), Some("IncorrectInstanceState"));
 
+    // Stop it, change its type and start it.
     let stopped = client.stop_instances().instance_ids(&id).send().await.expect("a response");
     let change = &stopped.stopping_instances()[0];
     assert_eq!(change.previous_state().and_then(|s| s.name()), Some(&InstanceStateName::Running));
     assert_eq!(change.current_state().and_then(|s| s.name()), Some(&InstanceStateName::Stopping));
 
-    until(&client, &id, InstanceStateName::Stopped).await;
-    let found = client.describe_instances().instance_ids(&id).send().await.expect("a response");
-    let reason = found.reservations()[0].instances()[0].state_reason().and_then(|r| r.code()).map(str::to_owned);
+    wait_for_state(&client, &id, InstanceStateName::Stopped).await;
+    let described = client.describe_instances().instance_ids(&id).send().await.expect("a response");
+    let reason = described.reservations()[0].instances()[0].state_reason().and_then(|r| r.code()).map(str::to_owned);
     assert_eq!(reason.as_deref(), Some("Client.UserInitiatedShutdown"));
 
     client.modify_instance_attribute().instance_id(&id).instance_type(larger).send().await.expect("a change");
@@ -106,9 +110,9 @@ async fn an_instance_changes_its_type() {
         Some(&InstanceStateName::Pending)
     );
 
-    until(&client, &id, InstanceStateName::Running).await;
-    let found = client.describe_instances().instance_ids(&id).send().await.expect("a response");
-    assert_eq!(found.reservations()[0].instances()[0].instance_type(), Some(&InstanceType::M6iXlarge));
+    wait_for_state(&client, &id, InstanceStateName::Running).await;
+    let described = client.describe_instances().instance_ids(&id).send().await.expect("a response");
+    assert_eq!(described.reservations()[0].instances()[0].instance_type(), Some(&InstanceType::M6iXlarge));
     cluster.wire.shutdown().await;
 }
 
@@ -118,45 +122,29 @@ async fn a_tag_can_be_overwritten_and_is_deleted_only_if_its_value_matches() {
     let client = client(&cluster);
     let id = cluster.world.with(|w| w.instance_of(0).0.clone());
     let tag = |value: &str| Tag::builder().key("esdb-rollout:update").value(value).build();
-    let seen = async || {
-        let found = client.describe_instances().instance_ids(&id).send().await.expect("a response");
-        let tags = found.reservations()[0].instances()[0].tags().to_vec();
+    let tag_value = async || {
+        let described = client.describe_instances().instance_ids(&id).send().await.expect("a response");
+        let tags = described.reservations()[0].instances()[0].tags().to_vec();
         tags.iter().find(|t| t.key() == Some("esdb-rollout:update")).and_then(|t| t.value()).map(str::to_owned)
     };
 
-    for dry in [
-        client
-            .create_tags()
-            .resources(&id)
-            .tags(tag("u@1"))
-            .dry_run(true)
-            .send()
-            .await
-            .map(drop)
-            .map_err(|e| e.code().map(str::to_owned)),
-        client
-            .delete_tags()
-            .resources(&id)
-            .tags(tag("u@1"))
-            .dry_run(true)
-            .send()
-            .await
-            .map(drop)
-            .map_err(|e| e.code().map(str::to_owned)),
-    ] {
-        assert_eq!(dry, Err(Some("DryRunOperation".to_owned())));
-    }
-    assert_eq!(seen().await, None);
+    // A dry run changes nothing.
+    let error = client.create_tags().resources(&id).tags(tag("u@1")).dry_run(true).send().await.expect_err("a dry run");
+    assert_eq!(error.code(), Some("DryRunOperation"));
+    let error = client.delete_tags().resources(&id).tags(tag("u@1")).dry_run(true).send().await.expect_err("a dry run");
+    assert_eq!(error.code(), Some("DryRunOperation"));
+    assert_eq!(tag_value().await, None);
 
     for value in ["u@1", "u@2"] {
         client.create_tags().resources(&id).tags(tag(value)).send().await.expect("a tag");
-        assert_eq!(seen().await.as_deref(), Some(value));
+        assert_eq!(tag_value().await.as_deref(), Some(value));
     }
+
     client.delete_tags().resources(&id).tags(tag("u@1")).send().await.expect("a mismatched value is not an error");
-    assert_eq!(seen().await.as_deref(), Some("u@2"));
+    assert_eq!(tag_value().await.as_deref(), Some("u@2"));
 
     client.delete_tags().resources(&id).tags(tag("u@2")).send().await.expect("removed");
-    assert_eq!(seen().await, None);
+    assert_eq!(tag_value().await, None);
 
     cluster.world.with(|w| w.facts_mut().denied.insert("CreateTags".into()));
     let error = client.create_tags().resources(&id).tags(tag("u@3")).send().await.expect_err("denied");
@@ -218,6 +206,7 @@ async fn errors_have_ec2s_codes_and_statuses() {
 
     let error = client.describe_instances().instance_ids("nonsense").send().await.expect_err("no id");
     assert_eq!(error.code(), Some("InvalidInstanceID.Malformed"));
+
     let id = cluster.world.with(|w| w.instance_of(0).0.clone());
     let error = client.stop_instances().instance_ids(&id).dry_run(true).send().await.expect_err("a dry run");
     assert_eq!(error.code(), Some("DryRunOperation"));
@@ -240,16 +229,17 @@ async fn reservations_are_idempotent_and_running_instances_fill_them() {
     let until = "2100-01-01T00:00:00Z".parse().expect("a time");
     let reservation_for =
         |t: &str, revision| WantedPlace::new(instance.clone(), t.into(), until, tag_of(update, Revision(revision)));
-    let free = async || {
+    let are_free = async || {
         let reservations = fleet.reserved(update).await.expect("a response");
         reservations.iter().map(|r| r.is_free).collect::<Vec<_>>()
     };
 
-    // Another instance in the same zone fills the second reservation.
+    // Each row has a request's revision, and which reservations are free after it. A repeated request adds none, and
+    // another instance in the same zone fills the second reservation.
     let rows = [(4, vec![false]), (4, vec![false]), (5, vec![false; 2]), (6, vec![false, false, true])];
     for (revision, expected) in rows {
         fleet.reserve(&reservation_for("m6i.large", revision)).await.expect("a reservation");
-        assert_eq!(free().await, expected);
+        assert_eq!(are_free().await, expected);
     }
     assert_eq!(fleet.reserved(UpdateId(Uuid::from_u128(8))).await, Ok(vec![]), "another update has none");
 
@@ -258,7 +248,7 @@ async fn reservations_are_idempotent_and_running_instances_fill_them() {
         assert_eq!(reservation.instance_type.as_str(), "m6i.large");
         fleet.cancel_reservation(&reservation.id).await.expect("a response");
     }
-    assert_eq!(free().await, [false; 0]);
+    assert_eq!(are_free().await, [false; 0]);
 
     cluster.world.with(|w| w.sell_out("m6i.xlarge", true));
     let refused = fleet.reserve(&reservation_for("m6i.xlarge", 7)).await.expect_err("no capacity");
@@ -290,24 +280,28 @@ async fn reservations_are_idempotent_and_running_instances_fill_them() {
         fleet.reserve(&reservation_for("m6i.large", revision)).await.expect(platform);
     }
 
+    // An inspection reads the instance's settings and the permissions.
     let before = states().await;
     let inspect = async || {
         let inspection = fleet.inspect_reservations(&[reservation_for("m6i.large", 20)]).await;
         inspection.expect("a response").expect("reservations are supported")
     };
-    let found = inspect().await;
-    assert_eq!(found.settings[&instance].reservation_platform(), Ok("Ubuntu Pro"));
-    assert_eq!(found.create, Some(Right::Allowed));
-    assert_eq!(found.describe, Right::Allowed);
-    assert_eq!(found.cancel, Right::Allowed);
+    let inspection = inspect().await;
+    assert_eq!(inspection.settings[&instance].reservation_platform(), Ok("Ubuntu Pro"));
+    assert_eq!(inspection.create, Some(Right::Allowed));
+    assert_eq!(inspection.describe, Right::Allowed);
+    assert_eq!(inspection.cancel, Right::Allowed);
     assert_eq!(states().await, before, "a dry run reserves nothing");
 
+    // Each denied permission is reported separately.
     cluster.world.with(|w| w.facts_mut().denied.insert("CreateCapacityReservation".into()));
     assert!(matches!(inspect().await.create, Some(Right::Denied(_))));
 
     cluster.world.with(|w| w.facts_mut().denied.insert("CancelCapacityReservation".into()));
-    let found = inspect().await;
-    assert!(matches!((&found.describe, &found.cancel), (Right::Allowed, Right::Denied(_))), "{found:?}");
+    let inspection = inspect().await;
+    assert_eq!(inspection.describe, Right::Allowed, "{inspection:?}");
+    assert!(matches!(inspection.cancel, Right::Denied(_)), "{inspection:?}");
+
     cluster.world.with(|w| w.facts_mut().denied.insert("DescribeCapacityReservations".into()));
     assert!(matches!(inspect().await.describe, Right::Denied(_)));
 
@@ -331,6 +325,7 @@ async fn a_groups_refreshes_scheduled_actions_and_unused_targets_are_read() {
         group.load_balancer = true;
         group.target_group_is_unused = true;
     });
+
     let fleet = fleet(&cluster).await;
     assert_eq!(fleet.instance_refreshes("db").await, Ok(refreshes));
     assert_eq!(fleet.scheduled_actions("db").await, Ok(actions));

@@ -59,15 +59,18 @@ impl Fixture {
     /// An empty home directory, without a cluster or AWS settings. Only `PATH` is inherited, with the program first.
     pub fn new() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
+
         let service = "/etc/esdb-rollout/esdb-rollout.toml";
         assert!(
             fs::File::open(service).is_err(),
             "run the tests as a user who cannot read {service}: they would use it"
         );
+
         let home = tempfile::tempdir().unwrap();
         let path = format!("{}:{}", Path::new(PROGRAM).parent().unwrap().display(), std::env::var("PATH").unwrap());
         let environment =
             [("HOME", home.path().to_str().unwrap()), ("PATH", &path), ("AWS_EC2_METADATA_DISABLED", "true")];
+
         Self {
             net: format!("127.{}.{}", 1 + std::process::id() % 200, NEXT.fetch_add(1, Ordering::Relaxed) % 256),
             timeout_seconds: 600,
@@ -168,8 +171,8 @@ pub fn now() -> Instant {
 pub fn wait_for<T>(what: &str, seconds: u64, mut find: impl FnMut() -> Option<T>) -> T {
     let started = now();
     loop {
-        if let Some(found) = find() {
-            return found;
+        if let Some(value) = find() {
+            return value;
         }
         assert!(started.elapsed().as_secs() < seconds, "not within {seconds} s: {what}");
         std::thread::sleep((started.elapsed() / 20).clamp(Duration::from_millis(2), Duration::from_millis(100)));
@@ -177,6 +180,6 @@ pub fn wait_for<T>(what: &str, seconds: u64, mut find: impl FnMut() -> Option<T>
 }
 
 #[track_caller]
-pub fn wait_until(what: &str, seconds: u64, mut holds: impl FnMut() -> bool) {
-    wait_for(what, seconds, || holds().then_some(()));
+pub fn wait_until(what: &str, seconds: u64, mut condition: impl FnMut() -> bool) {
+    wait_for(what, seconds, || condition().then_some(()));
 }

@@ -39,10 +39,12 @@ impl Bench {
         fixture.resize();
         let log = fixture.runtime.block_on(async { SimPorts::new(fixture.world().clone(), 1).event_log() });
         let bench = Self { fixture, log };
+
         let admissions = StreamName::from("updatedCluster-prod");
         let admitted = bench.read(&admissions);
         let first = UpdateId(admitted[0].data["update"].as_str().unwrap().parse().unwrap());
         let events = bench.read(&first.stream());
+
         for number in 1..count {
             let update = UpdateId(Uuid::from_u128(number << 96));
             let copy = |event: &StoredEvent| NewEvent {
@@ -52,16 +54,14 @@ impl Bench {
                 metadata: event.metadata.clone(),
             };
 
-            let last = Expected::Exact(Revision(2 * number as u64 - 1));
-            for (stream, expected, events) in
-                [(&update.stream(), Expected::NoStream, &events), (&admissions, last, &admitted)]
-            {
-                bench
-                    .fixture
-                    .runtime
-                    .block_on(bench.log.append(stream, expected, events.iter().map(copy).collect()))
-                    .unwrap();
-            }
+            let append_copies = |stream: &StreamName, expected, events: &[StoredEvent]| {
+                let copies = events.iter().map(copy).collect();
+                bench.fixture.runtime.block_on(bench.log.append(stream, expected, copies)).unwrap();
+            };
+
+            append_copies(&update.stream(), Expected::NoStream, &events);
+            // Each earlier update has two events in that stream.
+            append_copies(&admissions, Expected::Exact(Revision(2 * number as u64 - 1)), &admitted);
         }
         bench
     }

@@ -41,6 +41,7 @@ fn plan_and_apply_name_a_missing_timeout_or_shell_if_this_process_would_run_a_ho
     fixture.extend_config(
         "\n[clusters.sim.hooks]\nafter_node = 'undrain'\n[commands.undrain]\ncommand = 'true'\nrestarts = 'nothing'\n",
     );
+
     let warning = "cannot run the hook `undrain`";
     let with_worker = fixture.read(FILE);
 
@@ -48,6 +49,7 @@ fn plan_and_apply_name_a_missing_timeout_or_shell_if_this_process_would_run_a_ho
     for (missing, fix) in [("timeout", "install coreutils"), ("/bin/sh", "an image that has a shell")] {
         assert_outcome(fixture.command(&PLAN).env("MISSING_FILE", missing).outcome(), 0, &[warning, fix]);
     }
+
     let (_, output) = fixture.outcome(&PLAN);
     assert!(!output.contains("cannot run"), "{output}");
 

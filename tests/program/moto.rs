@@ -28,6 +28,7 @@ fn start_moto() -> Option<Fixture> {
     fixture.servers.push(fixture.program(&python, &[&script, "-H", &ip, "-p", &EC2_PORT.to_string()]).spawn("moto"));
     fixture.set_aws_env();
     fixture.set_env([("AWS_DEFAULT_REGION", "eu-west-1"), ("AWS_ENDPOINT_URL_EC2", &fixture.ec2())]);
+
     wait_until("moto responds", 60, || std::net::TcpStream::connect((&*ip, EC2_PORT)).is_ok());
     // Warm up, because moto's first response can take longer than the product's timeout.
     boto(&fixture, "ec2.describe_instances()");
@@ -54,6 +55,8 @@ fn boto(fixture: &Fixture, code: &str) -> String {
 fn an_update_completes_with_moto_as_ec2() {
     let Some(mut fixture) = start_moto() else { return };
     let options = format!("--seed 5 --speed 20 --ec2-endpoint {}", fixture.ec2());
+
+    // The simulator needs an instance for each node.
     let (code, _, stderr) = fixture.sim(&options).run();
     assert_eq!(code, 2);
     assert!(stderr.contains(&format!("the instance of the node at {}.1: expected one", fixture.net)), "{stderr}");
@@ -84,13 +87,15 @@ fn an_update_completes_with_moto_as_ec2() {
         nodes.sort_unstable();
         assert_eq!(nodes, NODES, "{fact}, once per node");
     }
+
+    // The update used the seeded instances, and moto reports their new type.
     let plan = history.iter().find(|e| e["type"] == "UpdatePlanned").unwrap();
     for (n, name) in NODES.iter().enumerate() {
         let line = created.lines().nth(n).unwrap();
         let member = plan["data"]["members"].as_array().unwrap().iter().find(|m| m["node"] == *name).unwrap();
         assert!(line.contains(member["instance"].as_str().unwrap()), "{line}: {member}");
-        let now = boto(&fixture, &format!("i = named('{name}'); print(i['InstanceType'], i['State']['Name'])"));
-        assert_eq!(now.trim(), "m6i.xlarge running", "{name}");
+        let described = boto(&fixture, &format!("i = named('{name}'); print(i['InstanceType'], i['State']['Name'])"));
+        assert_eq!(described.trim(), "m6i.xlarge running", "{name}");
     }
 }
 
@@ -111,10 +116,14 @@ fn a_container_follows_its_instance() {
     // The script starts nothing until its instance exists. It polls several times while the instances are created.
     seed(&fixture);
     wait_until("it starts", 60, || starts() == 1);
+
+    // It stops and starts the process with the instance.
     boto(&fixture, "ec2.stop_instances(InstanceIds=[named('esdb-1')['InstanceId']])");
     follower.wait_for_log("running m6i.large -> stopped m6i.large: stopping process", 60);
     boto(&fixture, "ec2.start_instances(InstanceIds=[named('esdb-1')['InstanceId']])");
     wait_until("it starts again", 60, || starts() == 2);
+
+    // It also notices a resize that is quicker than its polls.
     boto(
         &fixture,
         "i = [named('esdb-1')['InstanceId']]\nec2.stop_instances(InstanceIds=i)\n\
@@ -123,10 +132,11 @@ fn a_container_follows_its_instance() {
     // The script may or may not have observed the stop.
     follower.wait_for_log("running m6i.xlarge: starting sleep 600", 60);
 
+    // SIGTERM stops the process too. The last word of the log is that process's ID.
     follower.signal("TERM");
     assert_eq!(follower.wait(180), Some(0));
-    let last = follower.log();
-    let last = last.lines().last().unwrap().rsplit(' ').next().unwrap().to_owned();
-    assert!(follower.log().contains(&format!("container shutdown: stopping process {last}")));
-    assert!(!Path::new(&format!("/proc/{last}")).exists(), "the process outlives its container");
+    let log = follower.log();
+    let pid = log.lines().last().unwrap().rsplit(' ').next().unwrap();
+    assert!(follower.log().contains(&format!("container shutdown: stopping process {pid}")));
+    assert!(!Path::new(&format!("/proc/{pid}")).exists(), "the process outlives its container");
 }

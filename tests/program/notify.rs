@@ -32,109 +32,125 @@ type Calls = Arc<Mutex<Vec<Call>>>;
 
 /// The PagerDuty rules that an event violates.
 fn pagerduty_violations(event: &Value) -> Vec<&'static str> {
-    let text = |value: &Value, max: usize| value.as_str().is_some_and(|t| !t.is_empty() && t.chars().count() <= max);
-    let one_of = |value: &Value, all: &[&str]| value.as_str().is_some_and(|t| all.contains(&t));
-    let known = |value: &Value, all: &[&str]| {
-        value.as_object().is_some_and(|map| map.keys().all(|k| all.contains(&k.as_str())))
+    let is_text = |value: &Value, max: usize| value.as_str().is_some_and(|t| !t.is_empty() && t.chars().count() <= max);
+    let has_only_keys = |value: &Value, keys: &[&str]| {
+        value.as_object().is_some_and(|map| map.keys().all(|key| keys.contains(&key.as_str())))
     };
 
-    let payload = &event["payload"];
-    let triggers = event["event_action"] == "trigger";
-    let rules = [
+    let keys = ["payload", "routing_key", "event_action", "dedup_key", "client", "client_url", "links", "images"];
+    let mut rules = vec![
         ("routing_key", event["routing_key"].as_str().is_some_and(|key| key.len() == 32)),
-        ("event_action", one_of(&event["event_action"], &["trigger", "acknowledge", "resolve"])),
-        ("dedup_key", text(&event["dedup_key"], 255)),
-        (
-            "an unknown key",
-            known(
-                event,
-                &["payload", "routing_key", "event_action", "dedup_key", "client", "client_url", "links", "images"],
-            ),
-        ),
-        ("summary", !triggers || text(&payload["summary"], 1024)),
-        ("source", !triggers || text(&payload["source"], usize::MAX)),
-        ("severity", !triggers || one_of(&payload["severity"], &["critical", "error", "warning", "info"])),
-        ("timestamp", !triggers || payload["timestamp"].as_str().is_some_and(|t| t.parse::<jiff::Timestamp>().is_ok())),
-        (
-            "an unknown key of the payload",
-            !triggers
-                || known(
-                    payload,
-                    &["summary", "source", "severity", "timestamp", "component", "group", "class", "custom_details"],
-                ),
-        ),
-        ("custom_details", !triggers || payload["custom_details"].is_object()),
+        ("event_action", is_one_of(&event["event_action"], &["trigger", "acknowledge", "resolve"])),
+        ("dedup_key", is_text(&event["dedup_key"], 255)),
+        ("an unknown key", has_only_keys(event, &keys)),
     ];
-    rules.into_iter().filter(|(_, holds)| !holds).map(|(rule, _)| rule).collect()
+
+    // Only a trigger needs a payload.
+    if event["event_action"] == "trigger" {
+        let payload = &event["payload"];
+        let keys = ["summary", "source", "severity", "timestamp", "component", "group", "class", "custom_details"];
+        rules.extend([
+            ("summary", is_text(&payload["summary"], 1024)),
+            ("source", is_text(&payload["source"], usize::MAX)),
+            ("severity", is_one_of(&payload["severity"], &["critical", "error", "warning", "info"])),
+            ("timestamp", payload["timestamp"].as_str().is_some_and(|t| t.parse::<jiff::Timestamp>().is_ok())),
+            ("an unknown key of the payload", has_only_keys(payload, &keys)),
+            ("custom_details", payload["custom_details"].is_object()),
+        ]);
+    }
+    violated(rules)
+}
+
+/// From the names of rules, each with whether it is met, returns those that are not.
+fn violated<Name>(rules: impl IntoIterator<Item = (Name, bool)>) -> Vec<Name> {
+    rules.into_iter().filter(|(_, is_met)| !is_met).map(|(name, _)| name).collect()
+}
+
+fn is_one_of(value: &Value, allowed: &[&str]) -> bool {
+    value.as_str().is_some_and(|text| allowed.contains(&text))
 }
 
 /// The Slack rules that a message violates, and any text that Slack would render as a link or a mention.
 fn slack_violations(message: &Value) -> Vec<String> {
-    let mut found = Vec::new();
-    let mut text = |what: &str, text: &Value| match text.as_str() {
-        Some(text) if text.is_empty() || text.chars().count() > 3000 => found.push(format!("{what}: its length")),
-        // The product sends no links, so every angle bracket must be escaped.
-        Some(text) if text.contains(['<', '>']) => found.push(format!("{what}: a link or mention")),
-        Some(text) if text.replace("&amp;", "").replace("&lt;", "").replace("&gt;", "").contains('&') => {
-            found.push(format!("{what}: a bare &"));
-        }
-        Some(_) => {}
-        None => found.push(format!("{what}: no text")),
-    };
-
-    text("text", &message["text"]);
+    let mut texts = vec![("text", &message["text"])];
     for block in message["blocks"].as_array().expect("blocks") {
         assert_eq!(block["type"], json!("section"), "{block}");
         assert_eq!(block["text"]["type"], json!("mrkdwn"), "{block}");
         assert_eq!(block["text"]["verbatim"], true, "{block}");
-        text("block", &block["text"]["text"]);
+        texts.push(("block", &block["text"]["text"]));
     }
-    found
+
+    let mut violations = Vec::new();
+    for (what, text) in texts {
+        if let Some(violation) = slack_text_violation(text) {
+            violations.push(format!("{what}: {violation}"));
+        }
+    }
+    violations
+}
+
+fn slack_text_violation(text: &Value) -> Option<&'static str> {
+    let Some(text) = text.as_str() else {
+        return Some("no text");
+    };
+    if text.is_empty() || text.chars().count() > 3000 {
+        return Some("its length");
+    }
+
+    // The product sends no links, so every angle bracket must be escaped.
+    if text.contains(['<', '>']) {
+        return Some("a link or mention");
+    }
+    if text.replace("&amp;", "").replace("&lt;", "").replace("&gt;", "").contains('&') {
+        return Some("a bare &");
+    }
+    None
+}
+
+/// A property of an Adaptive Card's element: its name, and the values that it may have.
+type Property<'a> = (&'a str, &'a [&'a str]);
+const ANY_VALUE: &[&str] = &[];
+
+/// Whether an element of an Adaptive Card has this type, and otherwise only these properties.
+fn is_element(element: &Value, element_type: &str, properties: &[Property<'_>]) -> bool {
+    let Some(fields) = element.as_object() else {
+        return false;
+    };
+    let is_allowed = |key: &str, value: &Value| {
+        let property = properties.iter().find(|(name, _)| *name == key);
+        property.is_some_and(|(_, allowed)| *allowed == ANY_VALUE || is_one_of(value, allowed))
+    };
+    element["type"] == element_type && fields.iter().all(|(key, value)| key == "type" || is_allowed(key, value))
 }
 
 /// The rules of Teams Workflows and of the Adaptive Card schema that a message violates.
 fn teams_violations(message: &Value) -> Vec<String> {
-    let card = &message["attachments"][0]["content"];
-    let is_a = |value: &Value, of: &str, all: &[(&str, &[&str])]| {
-        value["type"] == of
-            && value.as_object().is_some_and(|map| {
-                map.iter().filter(|(key, _)| *key != "type").all(|(key, value)| {
-                    let known = all.iter().find(|(known, _)| known == key);
-                    known.is_some_and(|(_, of)| of.is_empty() || value.as_str().is_some_and(|v| of.contains(&v)))
-                })
-            })
-    };
+    const CARD: [Property<'_>; 3] = [("$schema", ANY_VALUE), ("version", &["1.2", "1.3", "1.4"]), ("body", ANY_VALUE)];
+    const TEXT_RUN: [Property<'_>; 4] = [
+        ("text", ANY_VALUE),
+        ("weight", &["lighter", "default", "bolder"]),
+        ("size", &["small", "default", "medium", "large", "extraLarge"]),
+        ("fontType", &["default", "monospace"]),
+    ];
 
-    let mut found = Vec::new();
-    let mut expect = |holds: bool, what: String| {
-        if !holds {
-            found.push(what);
-        }
-    };
-    expect(message["type"] == "message", "type".into());
-    expect(message["attachments"].as_array().is_some_and(|all| all.len() == 1), "attachments".into());
-    let content_type = &message["attachments"][0]["contentType"];
-    expect(content_type == "application/vnd.microsoft.card.adaptive", "contentType".into());
-    expect(
-        is_a(card, "AdaptiveCard", &[("$schema", &[]), ("version", &["1.2", "1.3", "1.4"]), ("body", &[])]),
-        "card".into(),
-    );
-    expect(message.to_string().len() < 28 * 1024, "its length".into());
+    let attachment = &message["attachments"][0];
+    let card = &attachment["content"];
+    let mut rules: Vec<(String, bool)> = vec![
+        ("type".into(), message["type"] == "message"),
+        ("attachments".into(), message["attachments"].as_array().is_some_and(|all| all.len() == 1)),
+        ("contentType".into(), attachment["contentType"] == "application/vnd.microsoft.card.adaptive"),
+        ("card".into(), is_element(card, "AdaptiveCard", &CARD)),
+        ("its length".into(), message.to_string().len() < 28 * 1024),
+    ];
 
     for block in card["body"].as_array().into_iter().flatten() {
         // This is the only element whose text is never parsed as markup.
-        expect(is_a(block, "RichTextBlock", &[("inlines", &[])]), format!("block {block}"));
+        rules.push((format!("block {block}"), is_element(block, "RichTextBlock", &[("inlines", ANY_VALUE)])));
         for run in block["inlines"].as_array().into_iter().flatten() {
-            let keys: [(&str, &[&str]); 4] = [
-                ("text", &[]),
-                ("weight", &["lighter", "default", "bolder"]),
-                ("size", &["small", "default", "medium", "large", "extraLarge"]),
-                ("fontType", &["default", "monospace"]),
-            ];
-            expect(is_a(run, "TextRun", &keys) && run["text"].is_string(), format!("run {run}"));
+            rules.push((format!("run {run}"), is_element(run, "TextRun", &TEXT_RUN) && run["text"].is_string()));
         }
     }
-    found
+    violated(rules)
 }
 
 /// Renders an ntfy template. Supports only the forms that the manual's examples use.
@@ -157,9 +173,10 @@ fn ntfy_violations(headers: &HeaderMap, body: &Value) -> Vec<&'static str> {
         ("priority", ["min", "low", "default", "high", "max", "urgent"].contains(&header("x-priority"))),
         ("authorization", header("authorization") == "Bearer tk_topsecret"),
     ];
-    rules.into_iter().filter(|(_, holds)| !holds).map(|(rule, _)| rule).collect()
+    violated(rules)
 }
 
+/// Records a request, and responds as the vendor that its path stands for.
 async fn receive(State(calls): State<Calls>, method: Method, uri: Uri, headers: HeaderMap, body: Bytes) -> Response {
     let value: Value = serde_json::from_slice(&body).unwrap_or_default();
     let path = uri.path().trim_start_matches('/');
@@ -168,7 +185,7 @@ async fn receive(State(calls): State<Calls>, method: Method, uri: Uri, headers: 
         return "OK".into_response();
     }
 
-    if headers.get("content-type").is_none_or(|of| of != "application/json") {
+    if headers.get("content-type").is_none_or(|content_type| content_type != "application/json") {
         return (StatusCode::BAD_REQUEST, "no JSON").into_response();
     }
 
@@ -210,7 +227,7 @@ async fn receive(State(calls): State<Calls>, method: Method, uri: Uri, headers: 
 
 /// A loopback server that records its requests.
 struct Server {
-    at: String,
+    url: String,
     calls: Calls,
     runtime: Runtime,
 }
@@ -220,13 +237,14 @@ impl Server {
         let runtime = Runtime::new().unwrap();
         let calls = Calls::default();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-        let at = format!("http://{}", listener.local_addr().unwrap());
+        let url = format!("http://{}", listener.local_addr().unwrap());
         let routes = Router::new().fallback(receive).with_state(calls.clone());
         runtime.spawn(async { axum::serve(listener, routes).await });
-        Self { at, calls, runtime }
+        Self { url, calls, runtime }
     }
 
-    fn to(&self, path: &str) -> Vec<(HeaderMap, Value)> {
+    /// The headers and the body of each request to a path.
+    fn requests_to(&self, path: &str) -> Vec<(HeaderMap, Value)> {
         let calls = self.calls.lock().unwrap();
         calls.iter().filter(|(to, _, _)| to == path).map(|(_, headers, body)| (headers.clone(), body.clone())).collect()
     }
@@ -243,7 +261,7 @@ fn example(language: &str, needle: &str) -> String {
 /// Starts a loopback SMTP relay. Returns its address and the mails that it receives, with their SMTP commands.
 fn relay(runtime: &Runtime) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-    let at = listener.local_addr().unwrap().to_string();
+    let address = listener.local_addr().unwrap().to_string();
     let mails = Arc::new(Mutex::new(Vec::new()));
     let taken = mails.clone();
     runtime.spawn(async move {
@@ -274,7 +292,7 @@ fn relay(runtime: &Runtime) -> (String, Arc<Mutex<Vec<String>>>) {
             }
         }
     });
-    (at, mails)
+    (address, mails)
 }
 
 /// The configuration is outside the working directory, because its relative paths must not depend on that.
@@ -289,9 +307,9 @@ fn notify_test_sends_each_channel_a_valid_payload_and_prints_the_response() {
     let server = Server::start();
     let fixture = Fixture::new();
     let write = |name: &str, text: &str| fixture.write(&fixture.scratch(name), text);
-    let at = &server.at;
-    write("slack.url", &format!("{at}/services/T0/B0/topsecret\n"));
-    write("teams.url", &format!("{at}/workflows/topsecret\n"));
+    let url = &server.url;
+    write("slack.url", &format!("{url}/services/T0/B0/topsecret\n"));
+    write("teams.url", &format!("{url}/workflows/topsecret\n"));
     write("pagerduty.key", KEY);
     write("hook.secret", "topsecret\n");
     write("ntfy.token", "tk_topsecret\n");
@@ -307,19 +325,19 @@ seeds = ["127.0.0.1:1"]
 command = ["sh", "{dir}/page.sh", "{dir}/message.json"]
 [[notify]]
 name = "bearer"
-webhook = "{at}/bearer"
+webhook = "{url}/bearer"
 headers = {{ X-Team = "db" }}
 secret_file = "hook.secret"
 [[notify]]
 name = "placed"
-webhook = "{at}/in/{{secret}}"
+webhook = "{url}/in/{{secret}}"
 headers = {{ X-Api-Key = "key {{secret}}" }}
 secret_file = "hook.secret"
 [[notify]]
 slack_url_file = "slack.url"
 [[notify]]
 pagerduty_key_file = "pagerduty.key"
-pagerduty_url = "{at}/v2/enqueue"
+pagerduty_url = "{url}/v2/enqueue"
 [[notify]]
 name = "mail"
 command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@example.com"]
@@ -328,13 +346,14 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
 "#,
         dir = fixture.scratch("."),
         teams = example("toml", "teams_url_file"),
-        ntfy = example("toml", "ntfy.sh").replace("https://ntfy.sh", at),
+        ntfy = example("toml", "ntfy.sh").replace("https://ntfy.sh", url),
     );
 
     write("x.toml", &sections);
     let (code, shown, stderr) = notify_test(&fixture, &["--output", "json"]);
     assert_eq!(code, 0, "{shown}{stderr}");
 
+    // Every channel has accepted its payload.
     let responses: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let names: Vec<&str> = responses.iter().map(|response| response["receiver"].as_str().unwrap()).collect();
     assert_eq!(names, ["sh", "bearer", "placed", "slack", "pagerduty", "mail", "teams", "phone"]);
@@ -347,37 +366,43 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
         assert!(mail.contains(part), "{part}\n{mail}");
     }
 
+    // A command gets the message on stdin and in its environment, without the store's password.
     let message: Value = serde_json::from_slice(&std::fs::read(fixture.scratch("message.json")).unwrap()).unwrap();
     assert_eq!(message["test"], json!(true), "{message}");
     assert_eq!(message["moment"], json!("needsPerson"), "{message}");
     let env = std::fs::read_to_string(fixture.scratch("message.json.env")).unwrap();
-    assert!(env.contains("ESDB_ROLLOUT_MOMENT=needsPerson\n") && !env.contains("topsecret"), "{env}");
+    assert!(env.contains("ESDB_ROLLOUT_MOMENT=needsPerson\n"), "{env}");
+    assert!(!env.contains("topsecret"), "{env}");
 
-    let (headers, body) = server.to("bearer").pop().unwrap();
-    assert_eq!(
-        (&headers["authorization"], &headers["x-team"]),
-        (&"Bearer topsecret".parse().unwrap(), &"db".parse().unwrap())
-    );
+    // A webhook gets its secret as a bearer token.
+    let (headers, body) = server.requests_to("bearer").pop().unwrap();
+    assert_eq!(headers["authorization"], "Bearer topsecret");
+    assert_eq!(headers["x-team"], "db");
     assert_eq!(headers["idempotency-key"].to_str().unwrap(), body["id"].as_str().unwrap());
     assert_eq!(body["test"], json!(true));
     for sent in [&message, &body] {
-        assert!(sent["incident"].is_null() && sent["opens"].is_null(), "nothing would resolve it: {sent}");
+        assert!(sent["incident"].is_null(), "nothing would resolve it: {sent}");
+        assert!(sent["opens"].is_null(), "nothing would resolve it: {sent}");
     }
 
-    let (headers, _) = server.to("in/topsecret").pop().unwrap();
+    // With a placeholder, the secret goes only there.
+    let (headers, _) = server.requests_to("in/topsecret").pop().unwrap();
     assert_eq!(headers["x-api-key"].to_str().unwrap(), "key topsecret");
     assert_eq!(headers.get("authorization"), None);
 
-    let slack = server.to("services/T0/B0/topsecret").pop().unwrap().1;
+    // Slack gets the cluster's name escaped.
+    let slack = server.requests_to("services/T0/B0/topsecret").pop().unwrap().1;
     assert!(slack["text"].as_str().unwrap().starts_with("a&lt;!here&gt;&amp;b: "), "{slack}");
-    let events: Vec<Value> = server.to("v2/enqueue").into_iter().map(|(_, event)| event).collect();
+
+    // PagerDuty gets an incident of the lowest severity, and its resolution.
+    let events: Vec<Value> = server.requests_to("v2/enqueue").into_iter().map(|(_, event)| event).collect();
     let actions: Vec<&Value> = events.iter().map(|event| &event["event_action"]).collect();
     assert_eq!(actions, ["trigger", "resolve"], "the test incident is resolved");
     assert_eq!(events[0]["dedup_key"], events[1]["dedup_key"]);
     assert_eq!(events[0]["payload"]["severity"], "info");
 
     // Failures are reported without revealing secrets.
-    write("slack.url", &format!("{at}/gone"));
+    write("slack.url", &format!("{url}/gone"));
     write("teams.url", "xoxb-topsecret");
     write("pagerduty.key", "short");
     std::fs::remove_file(fixture.scratch("hook.secret")).unwrap();
@@ -393,7 +418,8 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
     ] {
         assert!(shown.contains(expected), "{expected}\n{shown}");
     }
-    assert!(!shown.contains("topsecret") && shown.lines().count() == 5, "{shown}");
+    assert!(!shown.contains("topsecret"), "{shown}");
+    assert_eq!(shown.lines().count(), 5, "{shown}");
 
     write("x.toml", "");
     assert_eq!(notify_test(&fixture, &[]).0, 2, "no channel is configured");
@@ -404,51 +430,56 @@ fn only_the_start_of_a_response_is_read_and_it_is_quoted_without_secrets() {
     let server = Server::start();
     let fixture = Fixture::new();
     let write = |name: &str, text: &str| fixture.write(&fixture.scratch(name), text);
-    let at = &server.at;
-    write("slack.url", &format!("{at}/echo/topsecret1?sig=topsecret2"));
+    let url = &server.url;
+    write("slack.url", &format!("{url}/echo/topsecret1?sig=topsecret2"));
     write("secret", "topsecret3");
 
     let channels = [
         "slack_url_file = 'slack.url'".to_owned(),
-        format!("webhook = '{at}/echo'\nsecret_file = 'secret'"),
-        format!("pagerduty_url = '{at}/echo'\npagerduty_key_file = 'secret'"),
+        format!("webhook = '{url}/echo'\nsecret_file = 'secret'"),
+        format!("pagerduty_url = '{url}/echo'\npagerduty_key_file = 'secret'"),
     ];
     write("x.toml", &channels.map(|channel| format!("[[notify]]\n{channel}\n")).concat());
+
     let (_, shown, _) = notify_test(&fixture, &["--output", "json"]);
-    assert!(shown.matches("404 Not Found: Cannot POST /").count() == 3 && !shown.contains("topsecret"), "{shown}");
+    assert_eq!(shown.matches("404 Not Found: Cannot POST /").count(), 3, "{shown}");
+    assert!(!shown.contains("topsecret"), "{shown}");
 }
 
 #[test]
 fn a_worker_process_sends_notifications_and_heartbeats() {
     let server = Server::start();
     let fixture = Fixture::initialised();
-    let sections =
-        format!("\n[[notify]]\nwebhook = \"{at}/hook\"\n[heartbeat]\nurl = \"{at}/ping/{{worker}}\"\n", at = server.at);
+    let sections = format!(
+        "\n[[notify]]\nwebhook = \"{url}/hook\"\n[heartbeat]\nurl = \"{url}/ping/{{worker}}\"\n",
+        url = server.url
+    );
     fixture.extend_config(&sections);
     let _worker = fixture.worker();
     let update = fixture.run_ok(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge"]);
 
-    wait_until("both requests", 120, || !server.to("hook").is_empty() && !server.to("ping/w1").is_empty());
-    let (_, notification) = server.to("hook").remove(0);
+    wait_until("both requests", 120, || {
+        !server.requests_to("hook").is_empty() && !server.requests_to("ping/w1").is_empty()
+    });
+    let (_, notification) = server.requests_to("hook").remove(0);
     assert_eq!(notification["moment"], json!("started"), "{notification}");
     assert_eq!(notification["update"].as_str(), Some(update.trim()), "{notification}");
 
     // The worker sends the test, except to a channel that was configured after the worker started.
-    fixture.extend_config(&format!("[[notify]]\nname = \"new\"\nwebhook = \"{}/new\"\n", server.at));
+    fixture.extend_config(&format!("[[notify]]\nname = \"new\"\nwebhook = \"{}/new\"\n", server.url));
 
     let (_, shown, stderr) = fixture.run(&["notify", "test", "--output", "json"]);
     let outcomes: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let outcomes: Vec<_> =
-        outcomes.iter().map(|o| (o["receiver"].as_str().unwrap(), &o["taken"], &o["worker"])).collect();
-    let yes = json!(true);
+    let senders = Vec::from_iter(outcomes.iter().map(|o| (o["receiver"].as_str().unwrap(), &o["worker"])));
     let w1 = json!("w1");
-    let nobody = Value::Null;
-    let host = server.at.trim_start_matches("http://").replace(':', "-");
-    assert_eq!(outcomes, [(&*host, &yes, &w1), ("new", &yes, &nobody), ("heartbeat", &yes, &w1)], "{stderr}");
+    // A webhook without a name is named after its host.
+    let host = server.url.trim_start_matches("http://").replace(':', "-");
+    assert_eq!(senders, [(&*host, &w1), ("new", &Value::Null), ("heartbeat", &w1)], "{stderr}");
+    assert!(outcomes.iter().all(|outcome| outcome["taken"] == true), "{shown}{stderr}");
     assert!(stderr.contains("The configuration loaded by w1 does not include new."), "{stderr}");
 
     let sent: Vec<Value> =
-        server.to("hook").into_iter().map(|(_, sent)| sent).filter(|sent| sent["test"] == true).collect();
+        server.requests_to("hook").into_iter().map(|(_, sent)| sent).filter(|sent| sent["test"] == true).collect();
     assert_eq!(sent.len(), 1, "{sent:?}");
     assert_eq!(&sent[0]["worker"], &w1, "{sent:?}");
 }

@@ -21,6 +21,8 @@ fn open_pages_get_their_events_and_do_not_starve_the_metrics() {
         assert!(BufReader::new(&stream).lines().any(|line| line.expect(path).contains(expected)), "{path}");
         stream
     };
+
+    // Each page keeps two connections open.
     let events = format!("/api/updates/{}/events", update.trim());
     let _pages: Vec<_> = (0..160).map(|_| [get("/", "200 OK"), get(&events, "UpdateRequested")]).collect();
     get("/metrics", "# TYPE");

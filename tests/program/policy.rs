@@ -52,16 +52,16 @@ fn by_sid<'a>(statements: &'a [Value], sid: &str) -> &'a Value {
 
 /// The contents of the files with this extension, in a directory of the repository and below it.
 fn files(directory: &str, extension: &str) -> Vec<String> {
-    let mut left: Vec<PathBuf> = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(directory)];
-    let mut found = vec![];
-    while let Some(path) = left.pop() {
+    let mut pending: Vec<PathBuf> = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(directory)];
+    let mut contents = vec![];
+    while let Some(path) = pending.pop() {
         if path.is_dir() {
-            left.extend(std::fs::read_dir(path).expect("a directory").map(|entry| entry.expect("an entry").path()));
-        } else if path.extension().is_some_and(|found| found == extension) {
-            found.push(std::fs::read_to_string(path).expect("text"));
+            pending.extend(std::fs::read_dir(path).expect("a directory").map(|entry| entry.expect("an entry").path()));
+        } else if path.extension().is_some_and(|actual| actual == extension) {
+            contents.push(std::fs::read_to_string(path).expect("text"));
         }
     }
-    found
+    contents
 }
 
 /// The statements of a policy in `tests/fixtures/policies/`. `tests/world/docs_install.rs` checks what they allow.
@@ -73,11 +73,13 @@ fn expected(policy: &str) -> Vec<Value> {
 #[test]
 fn the_printed_statements_match_the_fixtures() {
     assert_eq!(expected(include_str!("../fixtures/policies/default.json")), statements(OFFLINE, WITHOUT_DISCOVERY));
-    let kept: Vec<Value> = files("tests/fixtures/policies", "json").iter().flat_map(|text| expected(text)).collect();
+
+    let in_fixtures: Vec<Value> =
+        files("tests/fixtures/policies", "json").iter().flat_map(|text| expected(text)).collect();
     let printed = with_every_feature();
-    for statement in kept.iter().chain(&printed) {
+    for statement in in_fixtures.iter().chain(&printed) {
         assert!(printed.contains(statement), "a fixture has a statement that is not printed: {statement:#}");
-        assert!(kept.contains(statement), "the fixtures lack a statement: {statement:#}");
+        assert!(in_fixtures.contains(statement), "the fixtures lack a statement: {statement:#}");
     }
 }
 
@@ -90,6 +92,7 @@ fn the_ssm_statements_allow_exactly_what_the_packaged_scripts_call() {
         let word = |rest: &str| rest.chars().take_while(|c| c.is_ascii_alphabetic() || *c == '-').collect();
         code.split(prefix).skip(1).map(word).collect()
     };
+
     let printed = with_every_feature();
     let called: BTreeSet<String> = words_after("aws ssm ").iter().map(|call| call.replace('-', "")).collect();
     assert_eq!(actions(&printed, "ssm").iter().map(|action| action.to_lowercase()).collect::<BTreeSet<_>>(), called);
@@ -130,7 +133,9 @@ async fn update_without(denied: BTreeSet<String>, strategy: &str) -> Option<Vec<
 async fn each_policy_is_sufficient_and_each_of_its_actions_is_needed() {
     let all = actions(&with_every_feature(), "ec2");
     let mut tested = BTreeSet::new();
-    for (options, strategy, expected) in [
+
+    // Each row has the value of `--operations`, its strategy, and the number of EC2 actions that its policy allows.
+    for (options, strategy, action_count) in [
         ("resize", "Ec2InstanceTypeUpdate", 11),
         ("restart", "Ec2InstanceRestart", 10),
         ("reboot", "Ec2InstanceReboot", 9),
@@ -138,13 +143,17 @@ async fn each_policy_is_sufficient_and_each_of_its_actions_is_needed() {
         ("restart --hold-capacity", "Ec2InstanceRestartWithCapacity", 13),
     ] {
         let allowed = actions(&statements(OFFLINE, &format!("{WITHOUT_DISCOVERY} --operations {options}")), "ec2");
-        assert_eq!(allowed.len(), expected, "{options}: {allowed:?}");
+        assert_eq!(allowed.len(), action_count, "{options}: {allowed:?}");
+
         let usual = update_without(BTreeSet::new(), strategy).await;
         assert!(usual.is_some(), "{strategy}");
         assert_eq!(update_without(&all - &allowed, strategy).await, usual, "{options}");
 
-        for action in allowed.into_iter().filter(|action| tested.insert(action.clone())) {
-            assert_ne!(update_without([action.clone()].into(), strategy).await, usual, "{action} is not needed");
+        for action in allowed {
+            let is_untested = tested.insert(action.clone());
+            if is_untested {
+                assert_ne!(update_without([action.clone()].into(), strategy).await, usual, "{action} is not needed");
+            }
         }
     }
 }
@@ -159,6 +168,7 @@ async fn discovery_fills_in_the_account_instances_groups_keys_and_types() {
         w.facts_mut().instances[2].auto_scaling_group = Some("db*".into());
         (0..w.node_count()).map(|n| w.instance_of(n).to_string()).collect()
     });
+
     let ec2 = cluster.wire.ec2_endpoint().expect("EC2 is served");
     let seed = &cluster.addresses[0];
     let mut configuration = format!(
@@ -177,17 +187,26 @@ async fn discovery_fills_in_the_account_instances_groups_keys_and_types() {
     assert_eq!(modify["Condition"], json!({ "StringLike": { "ec2:Attribute/InstanceType": ["m6i.large", "r6i.*"] } }));
     assert_eq!(by_sid(&printed, "UseVolumeKeys")["Resource"], json!([KEY]));
 
+    // The `*` in the group's name is escaped.
     let group = "arn:aws:autoscaling:eu-west-1:123456789012:autoScalingGroup:*:autoScalingGroupName/db${*}";
     assert_eq!(by_sid(&printed, "SuspendProcesses")["Resource"], json!([group]));
+
+    // There is no statement for the disabled fencing tag, and a scavenge suspends no group.
     assert_eq!(by_sid(&printed, "TagCurrentInstance"), &Value::Null);
     let scavenge = statements(&configuration, &format!("{WITHOUT_DISCOVERY} --operations scavenge"));
     assert_eq!(by_sid(&scavenge, "SuspendProcesses"), &Value::Null);
 
+    // If the instances lack the tag, a note has the command that adds it.
     let (code, _, stderr) = run(&configuration, "--tag Cluster=prod");
-    assert!(code == 0 && stderr.contains(&format!("--resources {}", ids.join(" "))), "{stderr}");
+    assert_eq!(code, 0, "{stderr}");
+    assert!(stderr.contains(&format!("--resources {}", ids.join(" "))), "{stderr}");
+
+    // If discovery is denied, no incomplete policy is printed.
     cluster.world.with(|w| w.facts_mut().denied.insert("DescribeVolumes".into()));
     let (code, stdout, stderr) = run(&configuration, "");
-    assert!(code != 0 && stdout.is_empty() && stderr.contains("--account ID"), "{stderr}");
+    assert_ne!(code, 0, "{stderr}");
+    assert!(stdout.is_empty(), "{stderr}");
+    assert!(stderr.contains("--account ID"), "{stderr}");
     cluster.wire.shutdown().await;
 }
 
@@ -215,7 +234,8 @@ fn a_policy_without_ssm_has_a_note_if_a_packaged_script_is_configured() {
 
     let note = |options: &str| {
         let (code, stdout, stderr) = run(&configuration, &format!("{WITHOUT_DISCOVERY} --kms-key {KEY} {options}"));
-        assert!(code == 0 && serde_json::from_str::<Value>(&stdout).is_ok(), "{stdout}\n{stderr}");
+        assert_eq!(code, 0, "{stdout}\n{stderr}");
+        assert!(serde_json::from_str::<Value>(&stdout).is_ok(), "{stdout}\n{stderr}");
         stderr
     };
     assert!(note("").contains("to run `patch`, `set`; add --ssm"), "{}", note(""));
@@ -244,6 +264,8 @@ fn clusters_share_a_policy_only_if_they_share_a_role() {
         ("--operations reboot --hold-capacity", "`resize` or `restart`"),
     ] {
         let (code, stdout, stderr) = run(&with_role, options);
-        assert!(code == 2 && stdout.is_empty() && stderr.contains(fix), "{options}: {code} {stderr}");
+        assert_eq!(code, 2, "{options}: {stderr}");
+        assert!(stdout.is_empty(), "{options}: {stderr}");
+        assert!(stderr.contains(fix), "{options}: {stderr}");
     }
 }

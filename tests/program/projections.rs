@@ -6,10 +6,11 @@ use std::time::Duration;
 use esdb_rollout::esdb::{AdminConfig, Credentials, HttpAdmin, Projections, StoreConfig};
 use esdb_rollout::ports::ClusterAdmin;
 use esdb_rollout::sim::model::{
-    Direction, ExpectedRevision, ProposedEvent, ReadOutcome, StreamStart, Write, WriteOutcome,
+    Direction, ExpectedRevision, ProposedEvent, ReadOutcome, Record, StreamStart, Write, WriteOutcome,
 };
 use esdb_rollout::sim::wire::proto::projections as wire;
 use esdb_rollout::sim::wire::proto::projections::projections_client::ProjectionsClient;
+use esdb_rollout::sim::world::World;
 use prost_types::value::Kind;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -42,12 +43,20 @@ fn configured(cluster: &Cluster) -> Fixture {
     fixture
 }
 
-fn actions(fixture: &Fixture, line: &[&str]) -> (i32, BTreeMap<String, (String, String)>) {
+/// A row of the command's JSON output. A missing field is empty.
+#[derive(Clone, Debug, PartialEq)]
+struct Row {
+    action: String,
+    status: String,
+}
+
+/// Runs a command, and returns its exit code and its rows, by the projection's name.
+fn run_for_rows(fixture: &Fixture, line: &[&str]) -> (i32, BTreeMap<String, Row>) {
     let (code, stdout, stderr) = fixture.run(line);
     let row = |line: &str| {
         let row: Value = serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {stdout}\n{stderr}"));
         let text = |key: &str| row[key].as_str().unwrap_or_default().to_owned();
-        (text("name"), (text("action"), text("status")))
+        (text("name"), Row { action: text("action"), status: text("status") })
     };
     (code, stdout.lines().map(row).collect())
 }
@@ -56,7 +65,7 @@ async fn connect(cluster: &Cluster, n: usize) -> ProjectionsClient<Channel> {
     ProjectionsClient::connect(cluster.http(n, "")).await.expect("a connection")
 }
 
-/// Appends events at the leader.
+/// Appends events at the leader, each given as its type, data and metadata.
 async fn append(cluster: &Cluster, stream: &str, events: &[(String, Value, Value)]) {
     let leader = cluster.leader();
     for (event_type, data, metadata) in events {
@@ -73,25 +82,27 @@ async fn append(cluster: &Cluster, stream: &str, events: &[(String, Value, Value
     }
 }
 
-/// Waits until a stream has `count` links and returns them.
-async fn wait_for_links(cluster: &Cluster, stream: &str, count: usize) -> Vec<String> {
+/// Waits until a stream has `count` records at the leader, and returns them all.
+async fn wait_for_records(cluster: &Cluster, stream: &str, count: usize) -> Vec<Record> {
     let leader = cluster.leader();
-    let read = |w: &mut esdb_rollout::sim::world::World| match w.read_stream(
-        leader,
-        true,
-        stream,
-        StreamStart::Start,
-        Direction::Forwards,
-        1000,
-    ) {
-        ReadOutcome::Found(page) => page.records,
-        ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
+    let requires_leader = true;
+    let read = |w: &mut World| {
+        let outcome = w.read_stream(leader, requires_leader, stream, StreamStart::Start, Direction::Forwards, 1000);
+        match outcome {
+            ReadOutcome::Found(page) => page.records,
+            ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
+        }
     };
 
-    cluster.until("the links", |w| read(w).len() >= count).await;
-    let found = cluster.world.with(read);
-    assert!(found.iter().all(|r| r.event_type == "$>" && !r.is_json));
-    found.into_iter().map(|r| String::from_utf8(r.data).unwrap()).collect()
+    cluster.until(stream, |w| read(w).len() >= count).await;
+    cluster.world.with(read)
+}
+
+/// Waits until a stream has `count` links and returns them.
+async fn wait_for_links(cluster: &Cluster, stream: &str, count: usize) -> Vec<String> {
+    let records = wait_for_records(cluster, stream, count).await;
+    assert!(records.iter().all(|r| r.event_type == "$>" && !r.is_json));
+    records.into_iter().map(|r| String::from_utf8(r.data).unwrap()).collect()
 }
 
 fn history(name: &str) -> Vec<(String, Value, Value)> {
@@ -104,34 +115,33 @@ fn history(name: &str) -> Vec<(String, Value, Value)> {
     text.lines().map(line).collect()
 }
 
-fn update(number: u128) -> (Uuid, String) {
-    let id = Uuid::from_u128(0xfeed_0000 + number);
-    (id, format!("clusterUpdate-{id}"))
+fn update_stream(number: u128) -> String {
+    format!("clusterUpdate-{}", Uuid::from_u128(0xfeed_0000 + number))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
     let cluster = start(VERSION).await;
     let fixture = configured(&cluster);
-    let (code, missing) = actions(&fixture, &["projections", "status", "--output", "json"]);
+    let (code, missing) = run_for_rows(&fixture, &["projections", "status", "--output", "json"]);
     assert_eq!(code, 1);
-    assert_eq!(missing[STATES].1.as_str(), "missing");
-    assert_eq!(missing["$by_category"].1.as_str(), "Running");
+    assert_eq!(missing[STATES].status, "missing");
+    assert_eq!(missing["$by_category"].status, "Running");
 
     // Append the events first, so that the emitting projection reaches them before it is allowed to emit.
-    let (_, stream) = update(1);
+    let stream = update_stream(1);
     append(&cluster, &stream, &history("completed")).await;
 
     let both_running = |action: &str| {
-        let row = (action.to_owned(), "Running".to_owned());
+        let row = Row { action: action.to_owned(), status: "Running".to_owned() };
         (0, BTreeMap::from([(STATES.to_owned(), row.clone()), (LINKS.to_owned(), row)]))
     };
     let deploy = ["projections", "deploy", "--output", "json"];
-    assert_eq!(actions(&fixture, &deploy), both_running("created"));
+    assert_eq!(run_for_rows(&fixture, &deploy), both_running("created"));
 
     let links = wait_for_links(&cluster, "clusterUpdates-prod", 3).await;
     assert_eq!(links, [format!("0@{stream}"), format!("2@{stream}"), format!("49@{stream}")]);
-    assert_eq!(actions(&fixture, &deploy), both_running("unchanged"));
+    assert_eq!(run_for_rows(&fixture, &deploy), both_running("unchanged"));
 
     // An update compares these statuses before and after a leader change.
     let admin = HttpAdmin::new(AdminConfig { tls: false, ca_file: None, credentials: None }).unwrap();
@@ -151,7 +161,7 @@ async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
     };
 
     service.update(change(text)).await.unwrap();
-    let (_, other) = update(2);
+    let other = update_stream(2);
     append(&cluster, &other, &history("rejected")).await;
     let (code, stdout, _) = fixture.run(&["projections", "status"]);
     assert_eq!(code, 1, "{stdout}");
@@ -159,32 +169,35 @@ async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
 
     let reason = format!("{LINKS}: 'emit' is not allowed by the projection/configuration/mode");
     assert!(stdout.contains(&reason), "{stdout}");
-    let (code, rows) = actions(&fixture, &deploy);
+
+    // A deployment repairs it.
+    let (code, rows) = run_for_rows(&fixture, &deploy);
     assert_eq!(code, 0);
-    assert_eq!(rows[LINKS].0.as_str(), "allowed to emit");
-    assert_eq!(rows[STATES].0.as_str(), "unchanged");
+    assert_eq!(rows[LINKS].action, "allowed to emit");
+    assert_eq!(rows[STATES].action, "unchanged");
     assert_eq!(wait_for_links(&cluster, "clusterUpdates-prod", 4).await.len(), 4);
 
     // Deploying over different source code resets the projection, which emits every link again.
     service.update(change(&format!("// older\n{text}"))).await.unwrap();
-    let (code, rows) = actions(&fixture, &deploy);
+    let (code, rows) = run_for_rows(&fixture, &deploy);
     assert_eq!(code, 0);
-    assert_eq!(rows[LINKS].0.as_str(), "changed");
+    assert_eq!(rows[LINKS].action, "changed");
 
     let links = wait_for_links(&cluster, "clusterUpdates-prod", 8).await;
     assert_eq!(links[..4], links[4..]);
-    assert_eq!(actions(&fixture, &deploy), both_running("unchanged"));
+    assert_eq!(run_for_rows(&fixture, &deploy), both_running("unchanged"));
 
     // One projection has source code that does not load, and the other is stopped.
     service.update(change("fromAll(")).await.unwrap();
     service.disable(wire::DisableReq { options: Some(disable(STATES)) }).await.unwrap();
     let (code, stdout, _) = fixture.run(&["projections", "status"]);
-    assert!(code == 1 && stdout.contains(&format!("{LINKS}: its source cannot be loaded")), "{stdout}");
-    let (code, rows) = actions(&fixture, &deploy);
+    assert_eq!(code, 1, "{stdout}");
+    assert!(stdout.contains(&format!("{LINKS}: its source cannot be loaded")), "{stdout}");
+    let (code, rows) = run_for_rows(&fixture, &deploy);
     assert_eq!(code, 0);
-    assert_eq!(rows[LINKS].0.as_str(), "changed");
-    assert_eq!(rows[STATES].0.as_str(), "started");
-    assert_eq!(actions(&fixture, &deploy), both_running("unchanged"));
+    assert_eq!(rows[LINKS].action, "changed");
+    assert_eq!(rows[STATES].action, "started");
+    assert_eq!(run_for_rows(&fixture, &deploy), both_running("unchanged"));
 
     // Without `$by_category` the projections have no input. The command warns, but does not start it.
     service.disable(wire::DisableReq { options: Some(disable("$by_category")) }).await.unwrap();
@@ -270,26 +283,31 @@ const NOT_REPLAYED: &[(&str, &str)] = &[
     ("read $projections-summary-result", "the same as my-result"),
 ];
 
-fn shown(value: prost_types::Value) -> Value {
+/// Converts a `google.protobuf.Value` of a response to plain JSON.
+fn to_json(value: prost_types::Value) -> Value {
     match value.kind {
         None | Some(Kind::NullValue(_)) => Value::Null,
         Some(Kind::BoolValue(b)) => b.into(),
         Some(Kind::NumberValue(n)) => n.into(),
         Some(Kind::StringValue(s)) => s.into(),
-        Some(Kind::ListValue(list)) => list.values.into_iter().map(shown).collect(),
-        Some(Kind::StructValue(s)) => Value::Object(s.fields.into_iter().map(|(k, v)| (k, shown(v))).collect()),
+        Some(Kind::ListValue(list)) => list.values.into_iter().map(to_json).collect(),
+        Some(Kind::StructValue(s)) => Value::Object(s.fields.into_iter().map(|(k, v)| (k, to_json(v))).collect()),
     }
 }
 
 /// Converts a recorded `google.protobuf.Value` to plain JSON. Numbers become floats, as in the service's responses.
 /// The `keys` field, which the recorder added, is dropped.
-fn plain(value: &Value) -> Value {
+fn recorded_to_json(value: &Value) -> Value {
     match value["kind"].as_str().or_else(|| value.as_object().and_then(|m| m.keys().next().map(String::as_str))) {
         Some("structValue") => {
             let fields = value["structValue"]["fields"].as_object().cloned().unwrap_or_default();
-            Value::Object(fields.iter().filter(|(k, _)| *k != "keys").map(|(k, v)| (k.clone(), plain(v))).collect())
+            Value::Object(
+                fields.iter().filter(|(k, _)| *k != "keys").map(|(k, v)| (k.clone(), recorded_to_json(v))).collect(),
+            )
         }
-        Some("listValue") => value["listValue"]["values"].as_array().into_iter().flatten().map(plain).collect(),
+        Some("listValue") => {
+            value["listValue"]["values"].as_array().into_iter().flatten().map(recorded_to_json).collect()
+        }
         Some("numberValue") => value["numberValue"].as_f64().into(),
         Some("stringValue") => value["stringValue"].clone(),
         Some("nullValue") => Value::Null,
@@ -301,11 +319,39 @@ fn refused(status: &Status) -> Value {
     json!({ "code": i32::from(status.code()), "details": status.message() })
 }
 
+/// The response of a recorded line, in the form that [`replay`] returns.
+fn recorded_response(line: &Value) -> Value {
+    let Some(ok) = line.get("ok") else {
+        // The text of an expired deadline comes from the client.
+        if line["code"] == i32::from(Code::DeadlineExceeded) {
+            return json!({ "code": line["code"] });
+        }
+        return json!({ "code": line["code"], "details": line["details"] });
+    };
+
+    if let Some(value) = ok.get("state").or(ok.get("result")) {
+        return json!({ "ok": recorded_to_json(value) });
+    }
+
+    if let Value::Array(statistics) = ok {
+        let mut details = statistics[0]["details"].clone();
+        // Timings, cache sizes and ids are specific to one server run.
+        for key in ["coreProcessingTime", "partitionsCached", "epoch", "version", "lastCheckpoint", "effectiveName"] {
+            details.as_object_mut().unwrap().remove(key);
+        }
+        details["progress"] = details["progress"].as_f64().into();
+        return json!({ "ok": details });
+    }
+    json!({ "ok": ok })
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_service_responds_as_recorded() {
     let cluster = start("23.10.5.0").await;
     let recording = include_str!("../fixtures/recorded/projections-23.10.5.jsonl");
     let recording: Vec<Value> = recording.lines().map(|l| serde_json::from_str(l).unwrap()).collect();
+
+    // The events that the recorded server had.
     let streams = ["7eaf0baa-a637-4e2b-b7d6-08d1ca90393d", "079a7397-c0c6-4a0e-b032-c9981c419f17"]
         .map(|id| format!("clusterUpdate-{id}"));
     for stream in &streams {
@@ -328,66 +374,74 @@ async fn the_service_responds_as_recorded() {
             continue;
         }
 
-        let found = replay(&mut leader, &mut follower, case, &streams[0]).await;
-        let mut found = found.unwrap_or_else(|status| refused(&status));
-
-        let mut expected = match line.get("ok") {
-            Some(ok) if ok.get("state").is_some() => json!({ "ok": plain(&ok["state"]) }),
-            Some(ok) if ok.get("result").is_some() => json!({ "ok": plain(&ok["result"]) }),
-            Some(Value::Array(list)) => {
-                let mut details = list[0]["details"].clone();
-                // Timings, cache sizes and ids are specific to one server run.
-                for key in
-                    ["coreProcessingTime", "partitionsCached", "epoch", "version", "lastCheckpoint", "effectiveName"]
-                {
-                    details.as_object_mut().unwrap().remove(key);
-                }
-                details["progress"] = details["progress"].as_f64().into();
-                json!({ "ok": details })
-            }
-            Some(ok) => json!({ "ok": ok }),
-            None if line["code"] == 4 => json!({ "code": 4 }),
-            None => json!({ "code": line["code"], "details": line["details"] }),
-        };
+        let response = replay(&mut leader, &mut follower, case, &streams[0]).await;
+        let mut response = response.unwrap_or_else(|status| refused(&status));
+        let mut expected = recorded_response(line);
 
         if case == "statistics of the thrower" {
             // The server reports its position and progress relative to a page of events. The simulator has no pages.
-            for shown in [&mut found, &mut expected] {
+            for shown in [&mut response, &mut expected] {
                 let details = shown["ok"].as_object_mut().expect("details");
                 details
                     .retain(|key, _| !["position", "progress", "eventsProcessedAfterRestart"].contains(&key.as_str()));
             }
         }
-        assert_eq!(found, expected, "{case}");
+        assert_eq!(response, expected, "{case}");
         replayed += 1;
     }
     assert_eq!(replayed + NOT_REPLAYED.len(), recording.len());
 
+    // The streams that the projections wrote have the recorded data.
     for (stream, case) in
         [("clusterUpdates-prod", "read clusterUpdates-prod"), ("fleet", "read fleet"), ("my-result", "read my-result")]
     {
         let line = recording.iter().find(|l| l["case"] == case).unwrap();
         let data = |e: &Value| e["event"].get("link").unwrap_or(&e["event"]["event"])["data"].clone();
         let expected: Vec<Value> = line["out"].as_array().unwrap().iter().map(data).collect();
-        let reader = cluster.leader();
-        let read = |w: &mut esdb_rollout::sim::world::World| match w.read_stream(
-            reader,
-            true,
-            stream,
-            StreamStart::Start,
-            Direction::Forwards,
-            100,
-        ) {
-            ReadOutcome::Found(page) => page.records,
-            ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
-        };
 
-        cluster.until(case, |w| read(w).len() >= expected.len()).await;
-        let found = cluster.world.with(read).into_iter();
-        let found: Vec<Value> = found.map(|r| String::from_utf8(r.data).unwrap().into()).collect();
-        assert_eq!(found, expected, "{stream}");
+        let records = wait_for_records(&cluster, stream, expected.len()).await;
+        let written: Vec<Value> = records.into_iter().map(|r| String::from_utf8(r.data).unwrap().into()).collect();
+        assert_eq!(written, expected, "{stream}");
     }
     cluster.wire.shutdown().await;
+}
+
+/// The projection that a recorded case is about.
+fn projection_of(case: &str) -> &'static str {
+    if case.contains("thrower") || case == "create one that throws" {
+        "thrower"
+    } else if case.contains("bad one") || case == "create with syntax error" {
+        "bad"
+    } else if case.contains("q2") {
+        "summary"
+    } else if case.contains("missing") {
+        "missing"
+    } else {
+        "up-state"
+    }
+}
+
+/// A projection's statistics, in the form of the recording. That omits an empty reason and a count of zero.
+async fn statistics(client: &mut ProjectionsClient<Channel>, name: String) -> Result<Value, Status> {
+    let mode = Some(wire::statistics_req::options::Mode::Name(name));
+    let request = wire::StatisticsReq { options: Some(wire::statistics_req::Options { mode }) };
+    let mut stream = client.statistics(request).await?.into_inner();
+    let details = stream.message().await?.expect("a response").details.expect("details");
+
+    let mut shown = json!({
+        "status": details.status,
+        "name": details.name,
+        "mode": details.mode,
+        "position": details.position,
+        "progress": details.progress,
+    });
+    if !details.state_reason.is_empty() {
+        shown["stateReason"] = details.state_reason.into();
+    }
+    if details.events_processed_after_restart > 0 {
+        shown["eventsProcessedAfterRestart"] = details.events_processed_after_restart.to_string().into();
+    }
+    Ok(json!({ "ok": shown }))
 }
 
 /// Sends the request of a recorded case.
@@ -397,15 +451,7 @@ async fn replay(
     case: &str,
     partition: &str,
 ) -> Result<Value, Status> {
-    let ok = json!({ "ok": {} });
-    let name = match case {
-        c if c.contains("thrower") || c == "create one that throws" => "thrower",
-        c if c.contains("bad one") || c == "create with syntax error" => "bad",
-        c if c.contains("q2") => "summary",
-        c if c.contains("missing") => "missing",
-        _ => "up-state",
-    }
-    .to_owned();
+    let name = projection_of(case).to_owned();
 
     let create = |text: &str| wire::CreateReq {
         options: Some(wire::create_req::Options {
@@ -423,6 +469,7 @@ async fn replay(
     let result = |partition: &str| wire::ResultReq {
         options: Some(wire::result_req::Options { name: name.clone(), partition: partition.to_owned() }),
     };
+
     match case {
         "create continuous" | "create again, same name" => drop(leader.create(create(UP_STATE)).await?),
         "create with syntax error" => drop(leader.create(create("fromAll(")).await?),
@@ -467,25 +514,12 @@ async fn replay(
             assert!(ended.is_err(), "{case}");
             return Ok(json!({ "code": i32::from(Code::DeadlineExceeded) }));
         }
-        c if c.contains("statistics") => {
-            let mode = Some(wire::statistics_req::options::Mode::Name(name));
-            let request = wire::StatisticsReq { options: Some(wire::statistics_req::Options { mode }) };
-            let mut stream = leader.statistics(request).await?.into_inner();
-            let d = stream.message().await?.expect("a response").details.expect("details");
-            let mut shown = json!({ "status": d.status, "name": d.name, "mode": d.mode, "position": d.position, "progress": d.progress });
-            if !d.state_reason.is_empty() {
-                shown["stateReason"] = d.state_reason.into();
-            }
-            if d.events_processed_after_restart > 0 {
-                shown["eventsProcessedAfterRestart"] = d.events_processed_after_restart.to_string().into();
-            }
-            return Ok(json!({ "ok": shown }));
-        }
+        _ if case.contains("statistics") => return statistics(leader, name).await,
         other => panic!("neither replayed nor listed in NOT_REPLAYED: {other}"),
     }
-    Ok(ok)
+    Ok(json!({ "ok": {} }))
 }
 
 fn ok_response(value: Option<prost_types::Value>) -> Value {
-    json!({ "ok": shown(value.expect("a value")) })
+    json!({ "ok": to_json(value.expect("a value")) })
 }

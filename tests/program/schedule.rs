@@ -1,6 +1,6 @@
 //! Scheduled updates, with a standing worker. The recipes of the manual run as written.
 
-use esdb_rollout::sim::model::{ExpectedRevision, Write, WriteOutcome};
+use esdb_rollout::sim::model::Write;
 
 use crate::fixture::process::{Process, assert_outcome};
 use crate::fixture::{Fixture, wait_for};
@@ -36,6 +36,7 @@ fn recipe(text: &str) -> &'static str {
     blocks.find(|block| block.contains(text)).expect(text)
 }
 
+/// Starts the page's recipe that scales up on `friday`, and then schedules the way back for [`LATER`].
 fn start_the_chain(fixture: &Fixture, friday: &str) -> Process {
     fixture
         .program("bash", &["-c", recipe("--wait --stay &&")])
@@ -61,10 +62,12 @@ fn a_cluster_is_scaled_down_on_monday_only_if_it_was_scaled_up_on_friday() {
     let fixture = with_a_worker(|_| String::new());
     let past = "2020-01-03 06:00 UTC";
 
+    // The first resize fails for lack of capacity, so nothing is scheduled.
     fixture.world().with(|world| world.sell_out("m6i.2xlarge", true));
     assert_eq!(start_the_chain(&fixture, past).wait(600), Some(4));
     assert_eq!(scheduled(&fixture), None);
 
+    // It succeeds, so the way back is scheduled.
     fixture.world().with(|world| world.sell_out("m6i.2xlarge", false));
     assert_eq!(start_the_chain(&fixture, past).wait(600), Some(0));
     assert_eq!(types(&fixture), ["m6i.2xlarge"; 4]);
@@ -79,12 +82,14 @@ fn urgent_work_replaces_a_scheduled_resize_and_retry_restores_it_unless_that_und
     let mut chain = start_the_chain(&fixture, LATER);
     let friday = wait_for("Friday's update", 60, || scheduled(&fixture));
 
+    // The recipe cancels Friday's update, which ends the chain, and then schedules that update again.
     let urgent_work = recipe("--supersede ID").replace("ID", &friday);
     fixture.program("bash", &["-ec", &urgent_work]).input("yes\n").run_ok();
     assert_eq!(chain.wait(60), Some(6));
     let again = scheduled(&fixture).unwrap();
     assert_outcome(fixture.outcome(&["status", &again]), 0, &["to m6i.2xlarge", LATER]);
 
+    // If the urgent work is itself a resize, the retry is refused.
     resize_the_replica(&fixture, &["--supersede", &again]);
     let refusal = ["would overwrite a later resize", &format!("--target-type m6i.2xlarge --not-before {LATER}`")];
     assert_outcome(fixture.outcome(&["retry", &again]), 3, &refusal);
@@ -99,9 +104,7 @@ fn a_retry_that_cannot_check_for_later_resizes_offers_a_command_with_the_start_t
     assert_outcome(fixture.outcome(&["watch", &resize]), 6, &[]);
 
     // The event store refuses to read a stream that has been deleted permanently.
-    let leader = fixture.world().with(|world| world.leader().unwrap());
-    let deletion = fixture.world().write(leader, true, "updatedCluster-prod", ExpectedRevision::Any, Write::Tombstone);
-    assert!(matches!(fixture.runtime.block_on(deletion), WriteOutcome::Done { .. }));
+    fixture.write_stream("updatedCluster-prod", Write::Tombstone);
 
     let refusal = ["cannot check whether this would overwrite", &format!("m6i.xlarge --not-before {LATER}`")];
     assert_outcome(fixture.outcome(&["retry", &resize]), 3, &refusal);
@@ -118,6 +121,8 @@ fn a_command_that_meets_a_scheduled_update_gives_its_time_and_a_way_past_it() {
         let refusal = fixture.outcome(&[command, "--strategy", "reboot"]);
         assert_outcome(refusal, 3, &[LATER_IN_WORDS, &format!("--supersede {other}")]);
     }
+
+    // `rollback` has no `--supersede`, so it suggests a cancellation, after which it works.
     let refusal = fixture.outcome(&["rollback", &resize]);
     assert!(!refusal.1.contains("--supersede"), "{}", refusal.1);
     assert_outcome(refusal, 3, &[LATER_IN_WORDS, &format!("esdb-rollout cancel {other}")]);

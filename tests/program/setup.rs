@@ -20,12 +20,21 @@ use crate::fixture::{FILE, Fixture, PORT, PROGRAM, wait_until};
 /// The stream to which the simulator itself writes.
 const BACKGROUND_LOAD: &str = "load-1";
 
+const TLS: Option<Folder> = Some(Folder::Temporary);
+const NO_TLS: Option<Folder> = None;
+
 /// A simulated cluster in this process, and an empty working directory for the commands.
-fn start(version: &str, tls: bool, hardening: Hardening) -> (Fixture, Stage) {
+fn start(version: &str, tls: Option<Folder>, hardening: Hardening) -> (Fixture, Stage) {
     start_at(version, tls, hardening, |net, n| Address::new(format!("{net}.{n}"), PORT))
 }
 
-fn start_at(version: &str, tls: bool, hardening: Hardening, address: fn(&str, u16) -> Address) -> (Fixture, Stage) {
+/// Like [`start`]. `address` gives a node's address, from the fixture's subnet and the node's number.
+fn start_at(
+    version: &str,
+    tls: Option<Folder>,
+    hardening: Hardening,
+    address: fn(&str, u16) -> Address,
+) -> (Fixture, Stage) {
     let mut fixture = Fixture::new();
     let wishes = Wishes {
         seed: 7,
@@ -36,7 +45,7 @@ fn start_at(version: &str, tls: bool, hardening: Hardening, address: fn(&str, u1
         target_type: START_TYPE.into(),
         fallback_types: Vec::new(),
         faults: Vec::new(),
-        tls: tls.then_some(Folder::Temporary),
+        tls,
         atom_pub: false,
     };
 
@@ -44,6 +53,7 @@ fn start_at(version: &str, tls: bool, hardening: Hardening, address: fn(&str, u1
     let stage = Stage::open_hardened_at(&wishes, addresses, Ec2Of::World(None), hardening);
     let stage = fixture.runtime.block_on(stage).unwrap();
     fixture.set_env(stage.environment());
+
     let config = fixture.scratch("admin.toml");
     fixture.write(&config, stage.config_file("admin"));
     wait_until("a leader", 180, || fixture.run(&["list", "--config", &config]).0 == 0);
@@ -90,7 +100,8 @@ fn doctor_with(fixture: &Fixture, from: &str, to: &str, options: &[&str]) -> Out
 /// Checks that `doctor` reported exactly these problems, as `status subject check: detail; fix`. A `*` in a pattern
 /// matches any text.
 #[track_caller]
-fn assert_problems((code, output): Outcome, expected_code: i32, patterns: &[&str]) {
+fn assert_problems(outcome: Outcome, expected_code: i32, patterns: &[&str]) {
+    let (code, output) = outcome;
     let findings = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let line = |finding: Value| {
         let [status, subject, check, detail, fix] =
@@ -98,26 +109,31 @@ fn assert_problems((code, output): Outcome, expected_code: i32, patterns: &[&str
         format!("{status} {subject} {check}: {detail}; {fix}")
     };
     let problems: Vec<String> = findings.filter(|finding| finding["status"] != "ok").map(line).collect();
-    let matches = |(problem, pattern): (&String, &&str)| pattern.split('*').all(|part| problem.contains(part));
-    let all_match = problems.len() == patterns.len() && problems.iter().zip(patterns).all(matches);
-    assert!(code == expected_code && all_match, "{code}: {problems:#?}");
+
+    assert_eq!(code, expected_code, "{problems:#?}");
+    assert_eq!(problems.len(), patterns.len(), "{problems:#?}");
+    for (problem, pattern) in problems.iter().zip(patterns) {
+        assert!(pattern.split('*').all(|part| problem.contains(part)), "expected {pattern:?}: {problems:#?}");
+    }
 }
 
 #[test]
 fn one_address_of_an_insecure_cluster_is_enough() {
-    let (fixture, stage) = start(VERSION, false, Hardening::default());
+    let (fixture, stage) = start(VERSION, NO_TLS, Hardening::default());
     let before = state(&stage);
     assert_problems(doctor(&fixture), 2, &["failed file configuration*esdb-rollout setup"]);
 
+    // `setup` explains each address that it cannot use.
     assert_outcome(fixture.outcome(&["setup", &fixture.node(9)]), 9, &[&fixture.node(9), "refused", "route"]);
     // This host accepts connections and never responds, like one behind a broken tunnel.
     let _silent = TcpListener::bind(fixture.node(8)).unwrap();
     assert_outcome(fixture.outcome(&["setup", &fixture.node(8)]), 9, &["no response", "within 3000 ms"]);
     assert_outcome(fixture.outcome(&["setup", stage.ec2_url()]), 9, &["HTTP port of an EventStoreDB node"]);
     assert_outcome(fixture.outcome(&["setup", &format!("esdb://{}", fixture.node(1))]), 2, &["does not use TLS"]);
+
+    // It also explains each wrong AWS setting, and writes no file after a failure.
     let wrong_region = fixture.outcome(&["setup", &fixture.node(1), "--region", "us-east-2"]);
     assert_outcome(wrong_region, 2, &["EC2 in us-east-2 has no instance", "--region"]);
-
     let zone = fixture.outcome(&["setup", &fixture.node(1), "--region", "eu-west-1a"]);
     assert_outcome(zone, 2, &["EC2 in eu-west-1a has no instance"]);
     let no_region = fixture.command(&["setup", &fixture.node(1)]).env_remove("AWS_REGION").outcome();
@@ -133,8 +149,10 @@ fn one_address_of_an_insecure_cluster_is_enough() {
     assert_outcome(fixture.outcome(&["setup", &connection]), 0, &[&["esdb-4", VERSION], &warnings[..]].concat());
     assert_eq!(files(&fixture), ["esdb-rollout.toml"]);
 
+    // The file describes the whole cluster, and has no password.
     let text = fixture.read(FILE);
-    assert!(text.contains("\nstanding_worker = false\n") && !text.contains("changeit"), "{text}");
+    assert!(text.contains("\nstanding_worker = false\n"), "{text}");
+    assert!(!text.contains("changeit"), "{text}");
     let config = config::parse("x".as_ref(), &text).unwrap();
     let cluster = &config.clusters[&ClusterName::from("esdb")];
     assert_eq!(&cluster.seeds, &stage.addresses);
@@ -145,9 +163,11 @@ fn one_address_of_an_insecure_cluster_is_enough() {
     assert_outcome(fixture.outcome(&["setup", &fixture.node(1), "--cluster", "other"]), 2, &["never overwrites"]);
     assert_eq!(fixture.read(FILE), text);
 
+    // `doctor` accepts it, and neither command has changed the cluster.
     assert_problems(doctor(&fixture), 0, &[]);
     assert_eq!(state(&stage), before);
 
+    // `doctor` finds each mistake in a copy of the file. `--offline` does not look for a command's program.
     let commands = "[commands.patch]\ncommand = 'no-such-program'\nrestarts = 'nothing'\n[store]";
     assert_problems(doctor_with(&fixture, "[store]", commands, &["--offline"]), 0, &[]);
     assert_problems(
@@ -171,6 +191,7 @@ fn one_address_of_an_insecure_cluster_is_enough() {
         &["instances: EC2 in us-east-2*aws.region"],
     );
 
+    // A wrong address is a problem of the store and of the cluster, which the table shows as one.
     let replaced = format!("failed*connection*{}*but lists {}*; if", fixture.node(9), fixture.node(2));
     assert_problems(doctor_with(&fixture, &fixture.node(2), &fixture.node(9), &[]), 1, &[&replaced, &replaced]);
     let (_, table) = fixture.outcome(&["doctor", "--config", "changed.toml"]);
@@ -179,6 +200,7 @@ fn one_address_of_an_insecure_cluster_is_enough() {
     stage.world.with(|world| world.facts_mut().denied.insert("ModifyInstanceAttribute".into()));
     assert_problems(doctor(&fixture), 1, &["failed clusters.esdb iam: ec2:ModifyInstanceAttribute*policy"]);
 
+    // A node without an instance gets a section that is commented out, and valid once it is uncommented.
     stage.world.with(|world| world.move_abroad(3));
     let unmatched = format!("warning: no instance for {}", fixture.node(4));
     assert_outcome(fixture.outcome(&["setup", &fixture.node(1), "--config", "partial.toml"]), 0, &[&unmatched]);
@@ -191,7 +213,7 @@ fn one_address_of_an_insecure_cluster_is_enough() {
 #[test]
 fn nodes_behind_one_address_get_a_mapping_instead_of_a_question_about_the_region() {
     let (fixture, stage) =
-        start_at(VERSION, false, Hardening::default(), |net, n| Address::new(format!("{net}.1"), PORT + n));
+        start_at(VERSION, NO_TLS, Hardening::default(), |net, n| Address::new(format!("{net}.1"), PORT + n));
     let line = ["setup", &stage.addresses[0].to_string(), "--region", "us-east-2"];
     assert_outcome(fixture.outcome(&line), 0, &["warning: EC2 in us-east-2 has none of the 4 nodes", "(NAT)"]);
     assert_eq!(fixture.read(FILE).matches("\n#instance_id").count(), 4);
@@ -199,17 +221,18 @@ fn nodes_behind_one_address_get_a_mapping_instead_of_a_question_about_the_region
 
 #[test]
 fn a_secure_cluster_needs_its_ca_and_an_operator() {
-    let (fixture, stage) = start(VERSION, true, Hardening::default());
+    let (fixture, stage) = start(VERSION, TLS, Hardening::default());
     let before = state(&stage);
     let node = fixture.node(2);
     let ca = ca_file(&stage);
-    let other = |name: &str, text: &str| {
+    let scratch_file = |name: &str, text: &str| {
         fixture.write(&fixture.scratch(name), text);
         fixture.scratch(name)
     };
-    let other_ca = other("other.pem", Certificates::make(&[]).unwrap().ca_pem());
+    let other_ca = scratch_file("other.pem", Certificates::make(&[]).unwrap().ca_pem());
     let as_user = |file: &str| fixture.outcome(&["setup", &node, "--ca-file", &ca, "--credentials-file", file]);
 
+    // `setup` needs the right CA, even if the connection string disables verification.
     let untrusted = ["not signed by a trusted CA", "Simulated EventStoreDB CA", "--ca-file"];
     assert_outcome(fixture.outcome(&["setup", &format!("esdb://{node}?tlsVerifyCert=false")]), 2, &untrusted);
     assert_outcome(
@@ -219,11 +242,13 @@ fn a_secure_cluster_needs_its_ca_and_an_operator() {
     );
     assert_outcome(fixture.outcome(&["setup", &node, "--ca-file", &ca]), 2, &["requires a user", "--credentials-file"]);
 
-    let (code, output) = as_user(&other("wrong.cred", "ops:Wr0ng-secret"));
+    // It needs the right password, of a user in `$ops`.
+    let (code, output) = as_user(&scratch_file("wrong.cred", "ops:Wr0ng-secret"));
     assert!(!output.contains("Wr0ng-secret"), "{output}");
     assert_outcome((code, output), 2, &["rejected the user name or password of `ops`"]);
     assert_outcome(as_user(&credentials_file(&stage, "app")), 2, &["user `app` is not in $ops"]);
 
+    // It does not overwrite a credentials file.
     let password = password(&stage, "worker");
     let connection = format!("esdb+discover://worker:{password}@{node}?tlsCaFile={ca}&nodePreference=follower");
     fixture.write("esdb-rollout.cred", "mine");
@@ -232,21 +257,27 @@ fn a_secure_cluster_needs_its_ca_and_an_operator() {
     fs::remove_file(fixture.path("esdb-rollout.cred")).unwrap();
     assert_eq!(files(&fixture), [""; 0]);
 
+    // It saves the password only in that file, which only its owner can read.
     let (code, output) = fixture.outcome(&["setup", &connection, "--cluster", "prod"]);
     let text = fixture.read(FILE);
-    assert!(code == 0 && !output.contains(&password) && !text.contains(&password), "{output}{text}");
+    assert_eq!(code, 0, "{output}{text}");
+    assert!(!output.contains(&password), "{output}{text}");
+    assert!(!text.contains(&password), "{output}{text}");
     let secret = fixture.path("esdb-rollout.cred");
     assert_eq!(fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(LoginSource::File(secret.into()).load().unwrap().password, password);
 
+    // `doctor` reports the missing grant, which an admin does not need.
     let no_read_all = "failed store permissions*esdb-rollout init --worker-user worker";
     assert_problems(doctor(&fixture), 1, &[no_read_all]);
     assert_problems(doctor_with(&fixture, "esdb-rollout.cred", &credentials_file(&stage, "admin"), &[]), 0, &[]);
     assert_eq!(state(&stage), before);
 
+    // With the wrong user or the wrong CA, it cannot check the instances.
     let not_checked = "warning clusters.prod instances: not checked";
     let as_app = doctor_with(&fixture, "esdb-rollout.cred", &credentials_file(&stage, "app"), &[]);
     assert_problems(as_app, 1, &["--worker-user app", "failed clusters.prod user*$ops", not_checked]);
+    // Each of the four nodes fails twice: as part of the store, and of the cluster.
     let mut expected = vec!["failed*certificates*not signed by a trusted CA*`ca_file`"; 8];
     expected.push(not_checked);
     assert_problems(doctor_with(&fixture, &ca, &other_ca, &[]), 1, &expected);
@@ -256,7 +287,7 @@ fn a_secure_cluster_needs_its_ca_and_an_operator() {
 #[test]
 #[cfg(target_os = "linux")]
 fn on_a_terminal_setup_asks_until_the_answers_work() {
-    let (fixture, stage) = start("25.0.1.0", true, Hardening { gossip_for_users_alone: true, ..Hardening::default() });
+    let (fixture, stage) = start("25.0.1.0", TLS, Hardening { gossip_for_users_alone: true, ..Hardening::default() });
     let line = format!("'{PROGRAM}' setup {}", fixture.node(1));
     let script = fixture.program("timeout", &["120", "script", "-qec", &line, "/dev/null"]).env_remove("AWS_REGION");
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn("terminal");
@@ -283,13 +314,17 @@ fn on_a_terminal_setup_asks_until_the_answers_work() {
         }
 
         // The terminal's echo is switched off just after the password prompt is printed.
-        std::thread::sleep(Duration::from_millis(if question.starts_with("Password") { 500 } else { 0 }));
+        if question.starts_with("Password") {
+            std::thread::sleep(Duration::from_millis(500));
+        }
         writeln!(keyboard, "{answer}").unwrap();
     }
 
     screen.read_to_string(&mut shown).unwrap();
-    assert!(script.child.wait().unwrap().success() && shown.contains("not tested with 25.0.1"), "{shown}");
-    assert!(shown.contains("rejected the user name or password") && !shown.contains(&password), "{shown}");
+    assert!(script.child.wait().unwrap().success(), "{shown}");
+    assert!(shown.contains("not tested with 25.0.1"), "{shown}");
+    assert!(shown.contains("rejected the user name or password"), "{shown}");
+    assert!(!shown.contains(&password), "{shown}");
     assert_eq!(fixture.read("esdb-rollout.cred"), format!("ops:{password}\n"));
 }
 

@@ -9,6 +9,7 @@ use crate::fixture::process::assert_outcome;
 use crate::fixture::{FILE, Fixture, PLAN, PORT};
 use crate::support::{self, VERSION};
 
+/// Certificates that cover the nodes' names, and not their IP addresses.
 const NAMES_ONLY: Option<Covered> = Some(|_, _| vec![WILDCARD.into()]);
 
 /// Checks that `setup` wrote the four nodes and no other address, and that `doctor` and `plan` accept them.
@@ -19,8 +20,11 @@ fn assert_ready(fixture: &Fixture, notes: &[&str]) {
     let text = fixture.read(FILE);
     let expected = [format!("seeds = {nodes:?}\n"), format!("esdb://{}?", nodes.join(",")), "voters = 3\n".into()];
     assert!(expected.iter().all(|part| text.contains(part)), "{text}");
+
     let (code, findings) = fixture.outcome(&["doctor"]);
-    assert!(code == 0 && !findings.contains("as down"), "{findings}");
+    assert_eq!(code, 0, "{findings}");
+    assert!(!findings.contains("as down"), "{findings}");
+
     let (code, plan) = fixture.outcome(&PLAN);
     assert_eq!(plan.contains("gossip"), !notes.is_empty(), "{plan}");
     assert_outcome((code, plan), 0, &[&["READY"], notes].concat());
@@ -129,17 +133,21 @@ fn a_replaced_voter_and_a_removed_replica() {
         }),
         None,
     );
+
     let node = fixture.node(1);
     let former = [fixture.node(98), fixture.node(99)];
     assert_outcome(fixture.setup(&[&node, "--voters", "4"]), 2, &["ClusterSize is 3; omit the option"]);
 
     let (code, output) = fixture.setup(&[&node]);
-    assert!(code == 0 && output.matches("note: gossip").count() == 2 && !output.contains("warning"), "{output}");
+    assert_eq!(code, 0, "{output}");
+    assert_eq!(output.matches("note: gossip").count(), 2, "{output}");
+    assert!(!output.contains("warning"), "{output}");
     assert_ready(&fixture, &["note", &former[0], &former[1]]);
 
     for command in [&PLAN[..], &["doctor"]] {
         let (code, output) = fixture.outcome_with("voters = 3", "voters = 4", command);
-        assert!(code != 0 && output.contains("set `voters = 3`"), "{output}");
+        assert_ne!(code, 0, "{output}");
+        assert!(output.contains("set `voters = 3`"), "{output}");
     }
     fixture.resize();
 }
@@ -161,6 +169,7 @@ fn addresses_for_clients_that_this_machine_cannot_reach() {
     assert_outcome(corrected.setup(&[&corrected.node(1)]), 0, &[]);
     assert_ready(&corrected, &[]);
 
+    // `setup` wrote no file, so `plan` and `doctor` get that of the corrected cluster, with these addresses.
     let text = corrected.read(FILE).replace(&corrected.net, &fixture.net);
     fixture.write(FILE, text);
     assert_outcome(fixture.outcome(&PLAN), 3, &advice);
@@ -172,6 +181,7 @@ fn addresses_for_clients_that_ec2_does_not_know() {
     let fixture = Fixture::with_shape(Shape::addressed(Private, Private, Some(Translated)), None);
     assert_outcome(fixture.setup(&[&fixture.node(1)]), 0, &["warning: no instance for", "address_translated = true"]);
 
+    // Turn the refusal's advice for each node into a section of the configuration.
     let (code, refusal) = fixture.outcome(&PLAN);
     let refusal = refusal.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut text = fixture.read(FILE);
@@ -180,7 +190,8 @@ fn addresses_for_clients_that_ec2_does_not_know() {
         let keys = advice.split_inclusive("= true").next().unwrap().replace(", ", "\n").replace(" and ", "\n");
         text += &format!("[clusters.{cluster}.nodes.n{number}]\ninstance_id{keys}\n");
     }
-    assert!(code == 3 && text.matches("\ninstance_id").count() == 4, "{refusal}");
+    assert_eq!(code, 3, "{refusal}");
+    assert_eq!(text.matches("\ninstance_id").count(), 4, "{refusal}");
 
     fixture.write(FILE, text);
     assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);

@@ -18,7 +18,7 @@ fn configured() -> Fixture {
     fixture
 }
 
-/// Stops a node's instance, and waits until it is stopped.
+/// Stops a node's instance, waits until it is stopped, and returns its ID.
 fn stop(fixture: &Fixture, n: usize) -> String {
     let instance = fixture.world().with(|w| w.instance_of(n).clone());
     fixture.world().with(|w| w.stop_instances(std::slice::from_ref(&instance))).unwrap();
@@ -26,14 +26,23 @@ fn stop(fixture: &Fixture, n: usize) -> String {
     instance.to_string()
 }
 
+/// The index of a follower.
+fn voter_after_leader(fixture: &Fixture) -> usize {
+    (fixture.cluster().leader() + 1) % 3
+}
+
 #[test]
 fn status_starts_with_the_cluster_as_it_is_now() {
     let fixture = configured();
-    let first = fixture.outcome(&["status"]);
-    assert!(!first.1.contains("error") && first.1.matches(&fixture.node(4)).count() == 1, "{}", first.1);
-    assert_outcome(first, 1, &["4 of 4 nodes in service, leader node-", "has no updates"]);
-    assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--nodes", "node-4", "--yes"]), 0, &[]);
 
+    // Before the first update, the cluster is shown once, and not as an error.
+    let (code, output) = fixture.outcome(&["status"]);
+    assert!(!output.contains("error"), "{output}");
+    assert_eq!(output.matches(&fixture.node(4)).count(), 1, "{output}");
+    assert_outcome((code, output), 1, &["4 of 4 nodes in service, leader node-", "has no updates"]);
+
+    // A voter that is stopped after an update is reported above that update's result.
+    assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--nodes", "node-4", "--yes"]), 0, &[]);
     let leader = fixture.world().with(|w| w.leader()).unwrap();
     let follower = (leader + 1) % 3;
     let other = (leader + 2) % 3;
@@ -44,10 +53,12 @@ fn status_starts_with_the_cluster_as_it_is_now() {
     assert!(lines[1].starts_with(&format!("node-{} is DOWN", follower + 1)), "{output}");
     assert_eq!(lines[2], format!("Next: aws ec2 start-instances --region eu-west-1 --instance-ids {instance}"));
     assert_outcome((code, output), 0, &["completed", "ended: 20"]);
+
     let (_, json) = fixture.outcome(&["status", "--output", "json"]);
     let status: Value = serde_json::from_str(json.lines().next().unwrap()).unwrap();
     assert_eq!(status["members"][follower]["instanceState"], "stopped", "{status}");
 
+    // A second one costs the quorum.
     let second = stop(&fixture, other);
     let (_, output) = fixture.outcome(&["status"]);
     assert!(["NO QUORUM", &instance, &second].iter().all(|part| output.contains(part)), "{output}");
@@ -58,6 +69,7 @@ fn without_a_response_or_a_plan_only_what_holds_for_all_roles_is_reported() {
     let fixture = Fixture::with_cluster(config(VERSION));
     let follower = fixture.cluster().follower();
     let mut stopped = vec![stop(&fixture, 3)];
+
     // The nodes get addresses at which nothing listens. The event store keeps its own.
     let configuration = fixture.read(FILE);
     let (store, cluster) = configuration.split_once("\n\n").unwrap();
@@ -66,7 +78,10 @@ fn without_a_response_or_a_plan_only_what_holds_for_all_roles_is_reported() {
     for (address, closed) in fixture.cluster().addresses.iter().zip(&closed) {
         cluster = cluster.replace(&address.to_string(), &closed.to_string());
     }
-    let notices = |cluster: &str, down: usize| {
+
+    // With this section for the cluster, waits until `status` reports `down` stopped instances. Returns each alert's
+    // code and node, except for `nodeUnreachable`.
+    let alerts_with = |cluster: &str, down: usize| {
         fixture.write(FILE, format!("{store}\n{cluster}"));
         // On a busy machine, `status` can give up on EC2.
         let status = wait_for("the states of the instances", 120, || {
@@ -79,26 +94,33 @@ fn without_a_response_or_a_plan_only_what_holds_for_all_roles_is_reported() {
         let key = |n: &Value| format!("{} {}", n["code"].as_str().unwrap(), n["node"].as_str().unwrap_or("-"));
         alerts.map(key).filter(|key| !key.starts_with("nodeUnreachable")).collect::<Vec<_>>()
     };
-    assert_eq!(notices(&cluster, 1), [""; 0], "it may be the replica");
+
+    assert_eq!(alerts_with(&cluster, 1), [""; 0], "it may be the replica");
 
     stopped.insert(0, stop(&fixture, follower));
-    assert_eq!(notices(&cluster, 2), ["voterDown -"], "either may be the replica");
-    let [nodes, status] = ["nodes", "status"].map(|command| fixture.outcome(&[command]).1);
+    assert_eq!(alerts_with(&cluster, 2), ["voterDown -"], "either may be the replica");
+    let [nodes, status] = ["nodes", "status"].map(|command| fixture.output_of(&[command]));
     for shown in [&nodes, &status] {
         assert!(!shown.contains("QUORUM"), "{shown}");
         assert!([follower + 1, 4].iter().all(|n| shown.contains(&format!("esdb-{n} is DOWN"))), "{shown}");
     }
     assert!(status.contains(&format!("--instance-ids {}", stopped.join(" "))), "{status}");
 
+    // With every instance stopped, the quorum is lost, whichever nodes are the voters.
     for voter in (0..3).filter(|voter| *voter != follower) {
         stop(&fixture, voter);
     }
-    assert_eq!(notices(&cluster, 4), ["quorumLost -", "voterDown -"]);
-    assert_eq!(notices(&cluster.replace("voters = 3\n", ""), 4), ["quorumLost -", "voterDown -"]);
+    assert_eq!(alerts_with(&cluster, 4), ["quorumLost -", "voterDown -"]);
+    assert_eq!(alerts_with(&cluster.replace("voters = 3\n", ""), 4), ["quorumLost -", "voterDown -"]);
+
+    // If only the voters are configured, each one is named.
     let (only_voters, _) = cluster.split_once("[clusters.prod.nodes.esdb-4]").unwrap();
     let only_voters = only_voters.replace(&format!(", \"{}\"", closed[3]), "");
-    assert_eq!(notices(&only_voters, 3), ["quorumLost -", "voterDown esdb-1", "voterDown esdb-2", "voterDown esdb-3"]);
-    let shown = fixture.outcome(&["status"]).1;
+    assert_eq!(
+        alerts_with(&only_voters, 3),
+        ["quorumLost -", "voterDown esdb-1", "voterDown esdb-2", "voterDown esdb-3"]
+    );
+    let shown = fixture.output_of(&["status"]);
     assert!(shown.matches("start-instances").count() <= 1, "one command starts them all:\n{shown}");
 }
 
@@ -108,15 +130,21 @@ fn beside_a_stopped_voter(fixture: &Fixture) -> (String, usize, String) {
     assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--gates", "eachNode", "--yes"]), 7, &[]);
     let status: Value = serde_json::from_str(&fixture.run_ok(&["status", "--output", "json"])).unwrap();
     let update = status["update"].as_str().unwrap().to_owned();
-    let follower = (fixture.world().with(|w| w.leader()).unwrap() + 1) % 3;
+
+    // Stop a follower, and then approve the gate with the command that `status` gave.
+    let follower = voter_after_leader(fixture);
     stop(fixture, follower);
     let approve = status["notices"][0]["command"].as_str().unwrap();
     fixture.run_ok(&Vec::from_iter(approve.split(' ').skip(1)));
+
+    // Both outputs advise starting the instance before continuing the update.
     let [status, list] = ["status", "list"].map(|command| fixture.run_ok(&[command]));
     for text in [status, list] {
         let steps = ["start-instances", "apply --update"].map(|step| text.find(step));
-        assert!(steps[0].is_some() && steps.is_sorted(), "{text}");
+        assert!(steps[0].is_some(), "{text}");
+        assert!(steps.is_sorted(), "{text}");
     }
+
     let (_, output) = fixture.outcome(&["apply", "--update", &update, "--yes"]);
     let is_event = |line: &str| line.split(' ').next().is_some_and(|time| time.ends_with('Z'));
     (update, follower, Vec::from_iter(output.lines().filter(|line| !is_event(line))).join("\n"))
@@ -124,7 +152,7 @@ fn beside_a_stopped_voter(fixture: &Fixture) -> (String, usize, String) {
 
 fn start(fixture: &Fixture, n: usize) {
     fixture.world().with(|w| w.start_instances(&[w.instance_of(n).clone()])).unwrap();
-    wait_until("the node's return", 60, || fixture.outcome(&["status"]).1.contains("4 of 4 nodes in service"));
+    wait_until("the node's return", 60, || fixture.output_of(&["status"]).contains("4 of 4 nodes in service"));
 }
 
 #[test]
@@ -132,15 +160,20 @@ fn start(fixture: &Fixture, n: usize) {
 fn each_step_is_given_once_and_only_while_it_is_needed() {
     let fixture = configured();
     let (_, follower, output) = beside_a_stopped_voter(&fixture);
-    let (_, exit) = output.rsplit_once("nodes in service").unwrap();
+
+    // The last lines of `apply` have each step once, in this order.
+    let (_, last_lines) = output.rsplit_once("nodes in service").unwrap();
     let steps = ["start-instances", "esdb-rollout resume", "apply --update"];
     let counts = |text: &str| steps.map(|step| text.matches(step).count());
-    assert!(counts(exit) == [1, 1, 1] && steps.map(|step| exit.find(step)).is_sorted(), "{output}");
+    assert_eq!(counts(last_lines), [1, 1, 1], "{output}");
+    assert!(steps.map(|step| last_lines.find(step)).is_sorted(), "{output}");
 
+    // Once the node is back, the first step is gone.
     start(&fixture, follower);
     let [status, list] = ["status", "list"].map(|command| fixture.run_ok(&[command]));
     assert_eq!(counts(&status), [0, 1, 1], "{status}");
-    assert!(!list.contains("DOWN") && counts(&list) == [0, 1, 1], "{list}");
+    assert!(!list.contains("DOWN"), "{list}");
+    assert_eq!(counts(&list), [0, 1, 1], "{list}");
 }
 
 #[test]
@@ -151,7 +184,9 @@ fn a_node_that_an_update_left_down_raises_an_alert_only_until_it_serves() {
     fixture.run_ok(&["cancel", &update]);
     let address = fixture.node(9);
     let _worker = fixture.command(&["worker", "--listen", &address]).spawn("worker");
-    wait_until("the end", 90, || fixture.outcome(&["status"]).1.contains("ended: "));
+    wait_until("the end", 90, || fixture.output_of(&["status"]).contains("ended: "));
+
+    // Whether the API, `list` and `status` each report a node as down.
     let alerts = || {
         let api = fixture.send(fixture.http.get(format!("http://{address}/api/updates/{update}"))).unwrap();
         assert!(api.contains("notRunning"), "{api}");
@@ -166,9 +201,11 @@ fn a_node_that_an_update_left_down_raises_an_alert_only_until_it_serves() {
 
     start(&fixture, follower);
     wait_until("the end of every alert", 20, || alerts() == [false; 3]);
+
+    // A later update does not bring the alert back.
     let later = ["start", "--strategy", "restart", "--nodes", "node-4", "--gates", "eachNode"];
     fixture.run_ok(&later);
-    wait_until("a later plan", 90, || fixture.outcome(&["history"]).1.contains("UpdatePlanned"));
+    wait_until("a later plan", 90, || fixture.output_of(&["history"]).contains("UpdatePlanned"));
     assert_eq!(alerts(), [false; 3]);
 }
 
@@ -177,8 +214,10 @@ fn a_node_that_an_update_left_down_raises_an_alert_only_until_it_serves() {
 fn every_output_agrees_while_no_process_runs_the_update() {
     let fixture = configured();
     assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--gates", "eachNode", "--yes"]), 7, &[]);
-    stop(&fixture, (fixture.world().with(|w| w.leader()).unwrap() + 1) % 3);
+    stop(&fixture, voter_after_leader(&fixture));
+
     let steps = ["start-instances", "esdb-rollout resume", "esdb-rollout approve", "apply --update"];
+    // Each row has a command, its exit code, and the parts that its output must have in this order.
     let cases: [(&[&str], _, &[&str]); 8] = [
         (&["pause"], 0, &steps[1..]),
         (&["pause"], 0, &["alreadyPaused"]),
@@ -189,11 +228,12 @@ fn every_output_agrees_while_no_process_runs_the_update() {
         (&["cancel"], 0, &steps[3..]),
         (&["rollback"], 3, &["nothingToRollBack"]),
     ];
+
     let mut wrong = String::new();
     for (line, expected, parts) in cases {
         let (code, output) = fixture.outcome(line);
-        let places = Vec::from_iter(parts.iter().map(|part| output.rfind(part)));
-        if code != expected || places.contains(&None) || !places.is_sorted() {
+        let positions = Vec::from_iter(parts.iter().map(|part| output.rfind(part)));
+        if code != expected || positions.contains(&None) || !positions.is_sorted() {
             wrong += &format!("{line:?} exited with {code}: {output:.2000}\n");
         }
     }
@@ -203,7 +243,7 @@ fn every_output_agrees_while_no_process_runs_the_update() {
 #[test]
 fn doctor_names_a_stopped_instance_instead_of_the_network() {
     let fixture = configured();
-    let instance = stop(&fixture, (fixture.world().with(|w| w.leader()).unwrap() + 1) % 3);
+    let instance = stop(&fixture, voter_after_leader(&fixture));
     let (code, output) = fixture.outcome(&["doctor"]);
     assert!(!output.contains("VPN"), "{output}");
     let start = format!("aws ec2 start-instances --region eu-west-1 --instance-ids {instance}");
@@ -216,13 +256,15 @@ fn a_request_that_no_worker_has_picked_up_is_listed_until_it_is_cancelled() {
     assert_outcome(fixture.outcome(&["init"]), 0, &[]);
     let (_, output) = fixture.outcome(&["start", "--strategy", "reboot"]);
     let cancel = format!("esdb-rollout cancel {}", output.lines().next().unwrap());
+
     let apply = ["apply", "--strategy", "restart", "--nodes", "node-4", "--yes"];
     for command in [&PLAN[..], &["doctor"], &apply, &["status"]] {
         assert_outcome(fixture.outcome(command), 0, &[&cancel]);
     }
+
     assert_outcome(fixture.outcome(&cancel.split(' ').skip(1).collect::<Vec<_>>()), 0, &[]);
     for command in [&PLAN[..], &["doctor"], &["status"]] {
-        assert!(!fixture.outcome(command).1.contains(&cancel), "{command:?}");
+        assert!(!fixture.output_of(command).contains(&cancel), "{command:?}");
     }
 }
 
@@ -230,16 +272,21 @@ fn a_request_that_no_worker_has_picked_up_is_listed_until_it_is_cancelled() {
 fn the_terraform_module_withdraws_a_request_that_no_worker_picks_up() {
     let fixture = configured();
     assert_outcome(fixture.outcome(&["init"]), 0, &[]);
+
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/terraform/resize/resize.sh");
     let script = fixture.program("/bin/sh", &[path, "--target-type=m6i.xlarge"]);
     let script = script.env("PATH", &std::env::var("PATH").unwrap());
     let script = script.env("RESIZE_EXECUTABLE", PROGRAM).env("RESIZE_CLUSTER", "prod");
     let script = script.env("RESIZE_TIMEOUT", "2m").env("RESIZE_IS_NEW_CLUSTER", "false");
     assert_outcome(script.outcome(), 1, &["so it was cancelled"]);
+
+    // The request no longer counts as queued.
     let (code, plan) = fixture.outcome(&PLAN);
-    assert!(code == 0 && !plan.contains("requestQueued"), "{plan}");
+    assert_eq!(code, 0, "{plan}");
+    assert!(!plan.contains("requestQueued"), "{plan}");
     let (_, status) = fixture.outcome(&["status"]);
     assert!(status.contains("will never run"), "{status}");
+
     // The next `apply` ends it, because no worker will find it afterwards.
     let withdrawn = status.lines().find_map(|line| line.strip_prefix("update ")).unwrap();
     assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--nodes", "node-4", "--yes"]), 0, &[]);
@@ -253,10 +300,13 @@ fn a_plan_names_the_scheduled_update_of_another_cluster_that_it_would_wait_for()
     fixture.extend_config(&other);
     assert_outcome(fixture.outcome(&["init"]), 0, &[]);
     let _worker = fixture.command(&["worker"]).spawn("worker");
+
     let start = ["start", "--cluster", "other", "--strategy", "reboot", "--not-before", "2099-01-03T00:00:00Z"];
     let (code, output) = fixture.outcome(&start);
     assert_eq!(code, 0, "{output}");
     let id = output.lines().next().unwrap();
+
+    // Poll until the worker has delayed that update.
     let status = (0..100).map(|_| fixture.outcome(&["status", id])).find(|(_, status)| status.contains("notBefore"));
     assert_outcome(
         fixture.outcome(&[&PLAN[..], &["--cluster", "prod"]].concat()),
@@ -272,17 +322,21 @@ fn a_pause_after_a_kill_at_a_gate_is_in_all_advice() {
     let fixture = configured();
     let apply =
         fixture.command(&["apply", "--strategy", "restart", "--gates", "eachNode", "--yes", "--stay"]).spawn("apply");
-    wait_until("the gate", 90, || fixture.outcome(&["status"]).1.contains("approvalAwaited"));
+    wait_until("the gate", 90, || fixture.output_of(&["status"]).contains("approvalAwaited"));
     drop(apply);
+
+    // How many of the steps a command gives, counted from the first.
     let steps = ["esdb-rollout resume", "esdb-rollout approve", "apply --update"];
-    let given = |command| {
+    let steps_given = |command| {
         let (_, output) = fixture.outcome(&[command]);
         steps.iter().take_while(|step| output.contains(**step)).count()
     };
+    assert_eq!(steps_given("pause"), 3);
+
     // Until the lease expires, `status` cannot know that another `apply` is needed.
-    let early = [given("pause"), given("status").min(2)];
-    wait_until("a dead worker", 60, || fixture.outcome(&["status"]).1.contains("noWorker"));
-    assert_eq!((early, given("watch")), ([3, 2], 3));
+    assert!(steps_given("status") >= 2);
+    wait_until("a dead worker", 60, || fixture.output_of(&["status"]).contains("noWorker"));
+    assert_eq!(steps_given("watch"), 3);
 }
 
 #[test]
@@ -297,7 +351,7 @@ fn a_retirement_is_shown_before_the_first_update() {
 
     // The worker first polls the scheduled events after a minute.
     sleep(Duration::from_secs(60));
-    wait_until("the retirement in the list", 120, || fixture.outcome(&["list"]).1.contains("AWS will retire"));
+    wait_until("the retirement in the list", 120, || fixture.output_of(&["list"]).contains("AWS will retire"));
     assert_outcome(fixture.outcome(&["status"]), 1, &["AWS will retire the instance of node-2", "has no updates"]);
 }
 
@@ -313,6 +367,7 @@ fn a_pipe_is_told_on_stderr_what_a_long_wait_is_for() {
         process.wait_for_log("no new event: ", 180);
         let log = process.log();
         let reminders = Vec::from_iter(log.lines().filter(|line| line.starts_with("no new event: ")));
-        assert!(reminders.len() == 1 && reminders[0].contains("requested delay"), "{log}");
+        assert_eq!(reminders.len(), 1, "{log}");
+        assert!(reminders[0].contains("requested delay"), "{log}");
     }
 }

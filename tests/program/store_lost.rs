@@ -18,12 +18,14 @@ use crate::processes::invariants::assert_no_duplicates;
 type Change = (String, String);
 
 /// Parses an EC2 request. Returns `None` unless it changes an instance.
-fn change(form: &str) -> Option<Change> {
+fn parse_change(form: &str) -> Option<Change> {
     let pairs: Vec<(&str, &str)> = form.split('&').filter_map(|pair| pair.split_once('=')).collect();
     let (_, action) = pairs.iter().find(|(name, _)| *name == "Action")?;
     let (_, instance) = pairs.iter().find(|(_, value)| value.starts_with("i-"))?;
-    let changes = !action.starts_with("Describe") && !pairs.contains(&("DryRun", "true"));
-    changes.then(|| ((*action).to_owned(), (*instance).to_owned()))
+    if action.starts_with("Describe") || pairs.contains(&("DryRun", "true")) {
+        return None;
+    }
+    Some(((*action).to_owned(), (*instance).to_owned()))
 }
 
 /// The workers' mutating EC2 calls.
@@ -38,8 +40,9 @@ fn start() -> (Fixture, Calls) {
     let calls = recorded.clone();
     let http = fixture.http.clone();
     let ec2 = fixture.ec2();
+
     let forward = move |form: String| async move {
-        calls.lock().unwrap().extend(change(&form));
+        calls.lock().unwrap().extend(parse_change(&form));
         let request = http.post(ec2).header(CONTENT_TYPE, FORM).body(form);
         let response = request.send().await.expect("EC2 responds");
         (response.status(), [(CONTENT_TYPE, "text/xml;charset=UTF-8")], response.text().await.expect("a body"))
@@ -77,9 +80,11 @@ fn leader(fixture: &Fixture) -> Option<(String, String)> {
         let ip = format!("{}.{n}", fixture.net);
         let request = fixture.http.get(format!("http://{ip}:{PORT}/gossip")).timeout(Duration::from_millis(500));
         let gossip: Value = serde_json::from_str(&fixture.send(request).ok()?).ok()?;
-        let own = gossip["members"].as_array()?.iter().find(|m| m["httpEndPointIp"] == ip.as_str())?;
-        let leads = own["state"] == "Leader";
-        leads.then(|| (text(&own["instanceId"]), instances(fixture, "private-ip-address", &ip).remove(0)))
+        let member = gossip["members"].as_array()?.iter().find(|m| m["httpEndPointIp"] == ip.as_str())?;
+        if member["state"] != "Leader" {
+            return None;
+        }
+        Some((text(&member["instanceId"]), instances(fixture, "private-ip-address", &ip).remove(0)))
     })
 }
 
@@ -87,27 +92,28 @@ fn leader(fixture: &Fixture) -> Option<(String, String)> {
 fn stops_a_voter(fixture: &Fixture, options: &[&str]) -> (String, String) {
     let start = ["start", "--cluster", "sim", "--target-type", "m6i.xlarge"];
     let update = fixture.run_ok(&[&start, options].concat());
-    let ours = wait_for("a stop", 90, || instances(fixture, "instance-state-name", "stopping").pop());
-    (update.trim().to_owned(), ours)
+    let current = wait_for("a stop", 90, || instances(fixture, "instance-state-name", "stopping").pop());
+    (update.trim().to_owned(), current)
 }
 
 /// The workers' actions on an instance, in order.
 fn actions_on(calls: &Calls, instance: &str) -> Vec<String> {
     let calls = calls.lock().unwrap();
-    calls.iter().filter(|(_, of)| of == instance).map(|(action, _)| action.clone()).collect()
+    calls.iter().filter(|(_, target)| target == instance).map(|(action, _)| action.clone()).collect()
 }
 
 fn text(value: &Value) -> String {
     value.as_str().expect("a string").to_owned()
 }
 
-fn facts<'a>(history: &'a [Value], fact: &str) -> Vec<&'a Value> {
-    history.iter().filter(|e| e["type"] == fact).map(|e| &e["data"]).collect()
+/// The data of each event of one type.
+fn data_of<'a>(history: &'a [Value], event_type: &str) -> Vec<&'a Value> {
+    history.iter().filter(|e| e["type"] == event_type).map(|e| &e["data"]).collect()
 }
 
 /// The nodes of an update, each with its instance.
 fn members(history: &[Value]) -> Vec<(String, String)> {
-    let planned = facts(history, "UpdatePlanned")[0]["members"].as_array().expect("members");
+    let planned = data_of(history, "UpdatePlanned")[0]["members"].as_array().expect("members");
     planned.iter().map(|m| (text(&m["node"]), text(&m["instance"]))).collect()
 }
 
@@ -115,21 +121,26 @@ fn members(history: &[Value]) -> Vec<(String, String)> {
 #[test]
 fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() {
     let (fixture, calls) = start();
-    let doomed = fixture.worker();
-    let (update, ours) = stops_a_voter(&fixture, &[]);
-    let (_, leads) = leader(&fixture).expect("a leader");
-    let other =
-        instances(&fixture, "instance-state-name", "running").into_iter().find(|i| *i != leads).expect("a follower");
+    let first_worker = fixture.worker();
+    let (update, current) = stops_a_voter(&fixture, &[]);
+
+    // An operator stops the other follower, which costs the quorum, and the worker is replaced.
+    let (_, leader_instance) = leader(&fixture).expect("a leader");
+    let other = instances(&fixture, "instance-state-name", "running")
+        .into_iter()
+        .find(|i| *i != leader_instance)
+        .expect("a follower");
     change_instance(&fixture, &other, "StopInstances");
-    drop(doomed);
+    drop(first_worker);
     let mut worker = fixture.worker();
-    wait_until("our node is stopped", 60, || has_state(&fixture, &ours, "stopped"));
+    wait_until("the current node is stopped", 60, || has_state(&fixture, &current, "stopped"));
 
     // A new worker starts the stopped node once the event store has had no leader for a minute. The timeout also allows
     // for slow polls, because two nodes are unresponsive.
-    wait_until("our node is restarted", 150, || has_state(&fixture, &ours, "running"));
+    wait_until("the current node is restarted", 150, || has_state(&fixture, &current, "running"));
     assert!(!has_state(&fixture, &other, "running"), "an instance that an operator stopped stays stopped");
 
+    // The update fails once the current node has rejoined, and reports the other node as down.
     fixture.wait_for_event(&mut worker, &update, "NodeRejoined");
     let members = members(&fixture.history(&update));
     let (missing, _) = members.iter().find(|(_, instance)| *instance == other).expect("a member");
@@ -138,47 +149,50 @@ fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() 
 
     let history = fixture.history(&update);
     assert_no_duplicates(&history);
-    assert_eq!(facts(&history, "WorkerAssigned").len(), 2, "{history:#?}");
-    let started = facts(&history, "InstanceStarted");
-    assert!(started.len() == 1 && started[0]["returnTicket"] == true, "{started:#?}");
-    assert_eq!(actions_on(&calls, &ours), ["CreateTags", "StopInstances", "StartInstances", "DeleteTags"]);
+    assert_eq!(data_of(&history, "WorkerAssigned").len(), 2, "{history:#?}");
+    let started = data_of(&history, "InstanceStarted");
+    assert_eq!(started.len(), 1, "{started:#?}");
+    assert_eq!(started[0]["returnTicket"], true, "{started:#?}");
+    assert_eq!(actions_on(&calls, &current), ["CreateTags", "StopInstances", "StartInstances", "DeleteTags"]);
     assert_eq!(calls.lock().unwrap().len(), 4, "no other instance is touched");
 
     let (code, status, _) = fixture.run(&["status", &update, "--exit-code", "--output", "json"]);
     let status: Value = serde_json::from_str(&status).unwrap();
-    let verdict = &status["verdict"];
-    let why = &status["code"];
-    let down = &status["notRunning"];
-    assert_eq!((code, text(verdict), text(why)), (5, "failed".into(), "storeLost".into()), "{status}");
-    assert_eq!(*down, serde_json::json!([missing]), "{status}");
+    assert_eq!(code, 5, "{status}");
+    assert_eq!(status["verdict"], "failed", "{status}");
+    assert_eq!(status["code"], "storeLost", "{status}");
+    assert_eq!(status["notRunning"], serde_json::json!([missing]), "{status}");
 }
 
 #[test]
 fn an_update_continues_after_the_store_loses_its_leader_twice_while_a_node_is_down() {
     let (fixture, calls) = start();
     let mut worker = fixture.worker();
-    let (update, ours) = stops_a_voter(&fixture, &["--dwell-seconds", "15"]);
-    let mut led = Vec::new();
+    let (update, current) = stops_a_voter(&fixture, &["--dwell-seconds", "15"]);
+
+    let mut former_leaders = Vec::new();
     let mut rebooted = Vec::new();
-    let next = |led: &[String]| wait_for("a new leader", 60, || leader(&fixture).filter(|(by, _)| !led.contains(by)));
+    let new_leader = |former_leaders: &[String]| {
+        wait_for("a new leader", 60, || leader(&fixture).filter(|(process, _)| !former_leaders.contains(process)))
+    };
 
     // Reboot the first leader while the instance is stopping. Reboot the second leader only after the worker has
     // appended through it, or the two outages would merge and last long enough to trigger a recovery start.
-    for fact in ["InstanceStopRequested", "InstanceStopped"] {
-        worker.wait_for_log(&format!("recorded fact=\"{fact}\""), 60);
-        let (process, instance) = next(&led);
+    for event_type in ["InstanceStopRequested", "InstanceStopped"] {
+        worker.wait_for_log(&format!("recorded fact=\"{event_type}\""), 60);
+        let (process, instance) = new_leader(&former_leaders);
         change_instance(&fixture, &instance, "RebootInstances");
-        assert!(!has_state(&fixture, &ours, "running"), "our node is down meanwhile");
-        led.push(process);
+        assert!(!has_state(&fixture, &current, "running"), "the current node is down meanwhile");
+        former_leaders.push(process);
         rebooted.push(instance);
     }
 
-    next(&led);
+    new_leader(&former_leaders);
     fixture.wait_for_event(&mut worker, &update, "NodeUpdated");
 
     // A rebooted leader can win the next election, so the other voter may not have restarted yet.
     for instance in instances(&fixture, "instance-state-name", "running") {
-        if instance != ours && !rebooted.contains(&instance) {
+        if instance != current && !rebooted.contains(&instance) {
             change_instance(&fixture, &instance, "RebootInstances");
         }
     }
@@ -186,16 +200,17 @@ fn an_update_continues_after_the_store_loses_its_leader_twice_while_a_node_is_do
     // Two voters have just restarted, so no other voter is stopped until they have been up for several minutes.
     wait_until("the voterRestarted delay", 60, || {
         let history = fixture.history(&update);
-        facts(&history, "StepDelayed").iter().any(|e| e["reason"] == "voterRestarted")
+        data_of(&history, "StepDelayed").iter().any(|e| e["reason"] == "voterRestarted")
     });
     fixture.run_ok(&["cancel", &update]);
     fixture.wait_for_event(&mut worker, &update, "UpdateCancelled");
 
+    // One worker kept the lease, and made each call once, for the current node only.
     let history = fixture.history(&update);
     assert_no_duplicates(&history);
-    assert_eq!(facts(&history, "WorkerAssigned").len(), 1, "{history:#?}");
+    assert_eq!(data_of(&history, "WorkerAssigned").len(), 1, "{history:#?}");
     for (node, instance) in members(&history) {
         let once = ["CreateTags", "StopInstances", "ModifyInstanceAttribute", "StartInstances", "DeleteTags"];
-        assert_eq!(actions_on(&calls, &instance), if instance == ours { &once[..] } else { &[] }, "{node}");
+        assert_eq!(actions_on(&calls, &instance), if instance == current { &once[..] } else { &[] }, "{node}");
     }
 }

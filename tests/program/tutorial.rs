@@ -16,25 +16,28 @@ const INSTALL: &str = include_str!("../../docs/install.md");
 fn exit_code(fixture: &Fixture, commands: &str) -> Option<i32> {
     let install = INSTALL.split("```sh\n").find(|block| block.starts_with("cargo install")).unwrap();
     let (install, _) = install.split_once("```").unwrap();
+
     fixture.write("commands", format!("set -eux\nesdb-rollout setup {} --cluster prod\n{commands}\n", fixture.node(1)));
+    // The function `cargo` replaces the build with a link to the tested program.
     let script = format!(
         "cargo() {{ [ \"$*\" = 'install --locked --path .' ] && mkdir -p .cargo/bin && ln -s '{PROGRAM}' .cargo/bin; }}
 {install}
 esdb-rollout sim --shell --speed 100 {} < commands",
         fixture.sim_addresses()
     );
+
     // `timeout` kills its whole process group, including the background jobs.
     let shell = fixture.program("timeout", &["--signal=KILL", "300", "bash", "-ec", &script]);
     shell.env("PATH", "/usr/bin:/bin").spawn("shell").wait(330)
 }
 
-fn run(fixture: &Fixture, commands: &str) {
+fn assert_succeeds(fixture: &Fixture, commands: &str) {
     assert_eq!(exit_code(fixture, commands), Some(0));
 }
 
 #[test]
 fn the_installed_program_runs_a_script_and_reports_its_failure() {
-    run(&Fixture::new(), "esdb-rollout plan --target-type m6i.xlarge");
+    assert_succeeds(&Fixture::new(), "esdb-rollout plan --target-type m6i.xlarge");
     assert_eq!(exit_code(&Fixture::new(), "esdb-rollout plan --target-type m7g.large"), Some(1));
 }
 
@@ -42,9 +45,11 @@ fn the_installed_program_runs_a_script_and_reports_its_failure() {
 fn packaged_patch() -> Option<(String, String)> {
     let python = tools::python()?;
     let aws_cli = Path::new(&python).parent().unwrap().display();
+
     let (_, section) = SCRIPTS.split_once("# Patch the operating system").unwrap();
     let block =
         |language: &str| section.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0;
+
     let config = block("toml").replace("/usr/share/esdb-rollout", concat!(env!("CARGO_MANIFEST_DIR"), "/packaging"));
     // Even a script that inherits nothing must not query the metadata service.
     let environment = format!("{{ PATH = '{aws_cli}:/usr/bin:/bin', AWS_EC2_METADATA_DISABLED = 'true' }}");
@@ -74,29 +79,32 @@ fn the_packaged_patch_works_with_a_default_profile_behind_a_proxy() {
     let Some((set_up, apply)) = packaged_patch() else { return };
     let fixture = Fixture::new();
     let proxy = proxy(&fixture.runtime, fixture.ec2().replace("http://", ""));
+
+    // A shell command that fails unless the latest update restarted this many nodes.
     let restarts = |count: usize| {
         let ended = "esdb-rollout history --output json | tr -d ' \\n' | grep -o '\"restarted\":[a-z]*'";
         format!("[ $({ended} | grep -c true) = {count} ]")
     };
-    let first = restarts(4);
-    let second = restarts(0);
+    let first_check = restarts(4);
+    let second_check = restarts(0);
+
     let commands = format!(
         "{set_up}mkdir .aws
 sed 's/profile simulated/default/; s/:{EC2_PORT}/:4578/' aws.conf > .aws/config
 (unset AWS_CONFIG_FILE AWS_PROFILE; export HTTP_PROXY=http://{proxy} HTTPS_PROXY=http://{proxy}
 {apply}
 )
-{first}
+{first_check}
 {apply} --nodes esdb-4
-{second}"
+{second_check}"
     );
-    run(&fixture, &commands);
+    assert_succeeds(&fixture, &commands);
 }
 
 #[test]
 fn a_patch_without_credentials_is_predicted_and_waits_for_no_restart() {
     let Some((set_up, apply)) = packaged_patch() else { return };
-    run(
+    assert_succeeds(
         &Fixture::new(),
         &format!(
             "{set_up}sed -i /_key/d aws.conf

@@ -26,20 +26,24 @@ fn wait_for_the_stop(fixture: &Fixture) {
 
 #[test]
 fn the_live_display_keeps_its_clock_and_says_since_when_it_has_read_nothing() {
-    const SILENCE: &str = "the event store has been unreadable since ";
+    const UNREADABLE: &str = "the event store has been unreadable since ";
     let fixture = without_a_worker(Duration::from_secs(600));
     let line = format!("stty cols 400 rows 40; exec setpriv --pdeathsig KILL esdb-rollout {RESIZE}");
     let script = fixture.program("script", &["-qec", &line, "/dev/null"]).env("TERM", "xterm").env("NO_COLOR", "1");
     let terminal = script.stdin(std::process::Stdio::piped()).spawn("terminal");
+
+    // All voters become unresponsive while the replica is stopping.
     wait_for_the_stop(&fixture);
     terminal.wait_for_log("stopping esdb-4", 60);
     fixture.world().with(|w| (0..3).for_each(|n| w.freeze(n)));
 
     terminal.wait_for_log("while esdb-4 is out of service", 60);
     terminal.wait_for_log("aws ec2 start-instances", 60);
+
+    // The message keeps changing, which shows that the display is still redrawn.
     wait_until("five redraws", 60, || {
         let log = terminal.log();
-        let shown = log.split(SILENCE).skip(1).filter_map(|rest| Some(rest.split_once("; esdb-4 may be down")?.0));
+        let shown = log.split(UNREADABLE).skip(1).filter_map(|rest| Some(rest.split_once("; esdb-4 may be down")?.0));
         BTreeSet::from_iter(shown).len() >= 5
     });
 }
@@ -68,9 +72,14 @@ fn the_recovery_is_named_before_the_lease_of_a_killed_apply_has_expired() {
 fn nodes_names_the_update_that_has_stopped_a_voter() {
     let (fixture, _apply, node) = while_stopping_a_voter();
     let status: Value = serde_json::from_str(&fixture.run_ok(&["status", "--output", "json"])).unwrap();
+
     let down = format!("{node} is DOWN");
-    let shown = wait_for(&down, 60, || Some(fixture.run_ok(&["nodes"])).filter(|shown| shown.contains(&down)));
-    assert!(shown.contains(status["update"].as_str().unwrap()) && !shown.contains("voterDown"), "{shown}");
+    let shown = wait_for(&down, 60, || {
+        let shown = fixture.run_ok(&["nodes"]);
+        shown.contains(&down).then_some(shown)
+    });
+    assert!(shown.contains(status["update"].as_str().unwrap()), "{shown}");
+    assert!(!shown.contains("voterDown"), "{shown}");
 }
 
 #[test]
@@ -79,22 +88,28 @@ fn a_closed_terminal_sends_the_command_that_continues_the_update_and_ctrl_c_does
         let fixture = without_a_worker(Duration::from_secs(3));
         let path = fixture.path("messages");
         fixture.extend_config(&format!("\n[[notify]]\ncommand = [\"/bin/sh\", \"-c\", \"cat >>'{path}'\"]\n"));
+
         let line = Vec::from_iter(["--default-signal", "esdb-rollout"].into_iter().chain(RESIZE.split(' ')));
         let mut apply = fixture.program("env", &line).spawn("apply");
         wait_for_the_stop(&fixture);
         apply.signal(signal);
         assert_eq!(apply.wait(180), Some(130), "{}", apply.log());
+
         let messages = fixture.read("messages");
         let messages = serde_json::Deserializer::from_str(&messages).into_iter::<Value>().map(Result::unwrap);
         Vec::from_iter(messages.filter(|message| message["moment"] != "started"))
     };
+
     let (closed, interrupted) = std::thread::scope(|scope| {
         let interrupted = scope.spawn(|| alerts_after("INT"));
         (alerts_after("HUP"), interrupted.join().unwrap())
     });
+
     assert!(interrupted.is_empty(), "{interrupted:?}");
+
     let [alert] = &closed[..] else { panic!("{closed:?}") };
-    assert_eq!([&alert["moment"], &alert["code"]], ["needsPerson", "notWatched"]);
+    assert_eq!(alert["moment"], "needsPerson");
+    assert_eq!(alert["code"], "notWatched");
     let command = format!("esdb-rollout apply --update {}", alert["update"].as_str().unwrap());
     assert_eq!(alert["command"], command);
     let text = alert["text"].as_str().unwrap();

@@ -10,11 +10,16 @@ fn assert_tips(rows: &[(&str, Option<&str>)]) {
     for (line, expected) in rows {
         let (code, message) = fixture.outcome(&Vec::from_iter(line.split(' ')));
         let tips = Vec::from_iter(message.lines().filter(|line| line.contains("tip: ")));
-        let is_expected = match expected {
-            Some(text) => tips.len() == 1 && tips[0].contains(text),
-            None => !tips.concat().contains('`'),
-        };
-        assert!(code == 2 && is_expected, "{line}: {code}: {message}");
+
+        assert_eq!(code, 2, "{line}: {message}");
+        match expected {
+            Some(text) => {
+                assert_eq!(tips.len(), 1, "{line}: {message}");
+                assert!(tips[0].contains(text), "{line}: {message}");
+            }
+            // Our tips quote with backticks, and those of clap do not.
+            None => assert!(!tips.concat().contains('`'), "{line}: {message}"),
+        }
     }
 }
 
@@ -71,6 +76,7 @@ fn no_example_in_the_help_has_a_date_that_will_pass() {
     let overview = fixture.run_ok(&["--help"]);
     let commands = Vec::from_iter(overview.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()));
     assert!(commands.contains(&"freeze"), "{overview}");
+
     for command in commands {
         let help = fixture.run_ok(&[command, "--help"]);
         assert_eq!(help.lines().find(|line| date.is_match(line)), None, "{command}");

@@ -1,7 +1,7 @@
 //! No command ends or continues an update against what another operator has asked for.
 
-use super::{RESIZE, RESUME_HERE, Terminal, assert_shows};
-use crate::fixture::process::{assert_outcome, send_signal};
+use super::{RESIZE, RESUME_HERE, Terminal, assert_shows, exit};
+use crate::fixture::process::assert_outcome;
 use crate::fixture::{FILE, wait_until};
 
 const CHANGED: [&str; 1] = ["changed during the question"];
@@ -18,13 +18,14 @@ fn a_rollback_without_an_id_asks_before_it_ends_a_resize_that_has_not_started() 
     let question = terminal.runs("rollback").asks("Cancel it?");
     assert_shows(&question, &preview);
     assert_shows(&question, &["Without an answer in 15 minutes"]);
-    terminal.types("no\n").exits(2);
+    terminal.types("no\n").exits(exit::NOT_RECORDED);
 
+    // `--yes` and a pasted block are no answer.
     let refusal =
         [&preview[..], &["nothing was changed", "resize of prod to m6i.xlarge: esdb-rollout cancel"]].concat();
-    assert_shows(&terminal.runs("rollback --yes").exits(2), &refusal);
-    assert_shows(&terminal.types("esdb-rollout rollback\n(exit 42)").exits(2), &refusal);
-    terminal.types("\n").exits(42);
+    assert_shows(&terminal.runs("rollback --yes").exits(exit::NOT_RECORDED), &refusal);
+    assert_shows(&terminal.types("esdb-rollout rollback\n(exit 42)").exits(exit::NOT_RECORDED), &refusal);
+    terminal.types("\n").exits(exit::PASTED_LINE);
 
     // It is frozen, and starts during the question.
     let _worker = terminal.fixture.worker();
@@ -32,8 +33,9 @@ fn a_rollback_without_an_id_asks_before_it_ends_a_resize_that_has_not_started() 
     assert_shows(&terminal.runs("rollback").asks("Cancel it?"), &preview);
     terminal.fixture.run_ok(&["thaw"]);
     wait_until("the first node", 60, || !terminal.events("NodeSelected").is_empty());
-    assert_shows(&terminal.types("yes\n").exits(2), &CHANGED);
-    assert_eq!((terminal.events("CancelRequested").len(), terminal.events("RollbackRequested").len()), (0, 0));
+    assert_shows(&terminal.types("yes\n").exits(exit::NOT_RECORDED), &CHANGED);
+    assert_eq!(terminal.events("CancelRequested").len(), 0);
+    assert_eq!(terminal.events("RollbackRequested").len(), 0);
 }
 
 #[test]
@@ -41,39 +43,49 @@ fn a_yes_for_an_update_that_has_been_superseded_names_its_successor() {
     let mut terminal = Terminal::open();
     terminal.fixture.run_retrying(&["init"]);
     let _worker = terminal.fixture.worker();
-    let supersede = |terminal: &mut Terminal, options: &[&str]| {
+
+    // Supersedes the latest update while the terminal shows a question about it, and then answers `yes`.
+    let supersede_and_confirm = |terminal: &mut Terminal, options: &[&str]| {
         let old = terminal.latest();
         let start = ["start", "--target-type", "m6i.xlarge", "--supersede", &old];
         let new = terminal.fixture.run_ok(&[&start, options].concat());
         wait_until("its end", 60, || terminal.fixture.run_ok(&["history", &old]).contains("UpdateSuperseded"));
 
         let advice = format!("esdb-rollout status {}", &new[..8]);
-        assert_shows(&terminal.types("yes\n").exits(3), &["superseded during the question", "did nothing", &advice]);
+        assert_shows(
+            &terminal.types("yes\n").exits(exit::REFUSED),
+            &["superseded during the question", "did nothing", &advice],
+        );
     };
 
+    // The question of `rollback`, about a scheduled update.
     terminal.fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--not-before", "2099-01-03T02:00:00Z"]);
     assert_shows(&terminal.runs("rollback").asks("Cancel it?"), &["It would start Sat 3 Jan 2099 02:00"]);
-    supersede(&mut terminal, &["--gates", "afterFirst"]);
+    supersede_and_confirm(&mut terminal, &["--gates", "afterFirst"]);
 
+    // The question of `approve`, about its successor.
     wait_until("the gate", 120, || !terminal.events("ApprovalAwaited").is_empty());
     terminal.runs("approve").asks("Approve?");
-    supersede(&mut terminal, &["--not-before", "2099-01-03T02:00:00Z"]);
+    supersede_and_confirm(&mut terminal, &["--not-before", "2099-01-03T02:00:00Z"]);
 }
 
 #[test]
 fn a_repeated_job_does_not_lift_an_operators_pause() {
     let job = ["apply", "--target-type", "m6i.xlarge", "--nodes", "esdb-1,esdb-4", "--yes"];
     let mut terminal = Terminal::open();
-    terminal.runs(&job.join(" ")).until(&["stopping"]);
-    send_signal(terminal.fixture.read("pid").trim().parse().unwrap(), "TERM");
-    terminal.exits(130);
 
+    // The job is terminated during its first node.
+    terminal.runs(&job.join(" ")).until(&["stopping"]);
+    terminal.signals("TERM");
+    terminal.exits(exit::INTERRUPTED);
+
+    // An operator's pause blocks the job, both before and after a recovery.
     let pause = terminal.fixture.outcome(&["pause", "--by", "bob", "--why", "incident"]);
     assert_outcome(pause, 0, &["the command is stored"]);
-    assert_outcome(terminal.fixture.outcome(&job), 7, &["paused by bob: incident"]);
+    assert_outcome(terminal.fixture.outcome(&job), exit::NEEDS_OPERATOR, &["paused by bob: incident"]);
     terminal.fixture.run_ok(&["apply", "--recover"]);
     assert_eq!(terminal.events("UpdatePaused").last().unwrap()["data"]["by"], "bob");
-    assert_outcome(terminal.fixture.outcome(&job), 7, &["paused by bob: incident"]);
+    assert_outcome(terminal.fixture.outcome(&job), exit::NEEDS_OPERATOR, &["paused by bob: incident"]);
     assert_eq!(terminal.resized(), 1);
 
     assert_shows(&terminal.runs("resume").asks(RESUME_HERE), &["paused by bob: incident"]);
@@ -83,12 +95,14 @@ fn a_repeated_job_does_not_lift_an_operators_pause() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_late_yes_neither_lifts_a_pause_nor_runs_what_a_worker_has_taken_over() {
     let mut terminal = Terminal::open();
-    terminal.runs(&format!("{RESIZE} --yes")).exits(7);
+    terminal.runs(&format!("{RESIZE} --yes")).exits(exit::NEEDS_OPERATOR);
     let resize = terminal.latest();
+
+    // A colleague pauses the update during the question.
     let approve = "Approve, and run the update here?";
     terminal.runs("approve").asks(approve);
     terminal.fixture.run_ok(&["pause"]);
-    assert_shows(&terminal.types("yes\n").exits(2), &CHANGED);
+    assert_shows(&terminal.types("yes\n").exits(exit::NOT_RECORDED), &CHANGED);
     assert!(terminal.events("ApprovalGranted").is_empty());
     terminal.runs("cancel --yes").exits(0);
 
@@ -98,10 +112,11 @@ fn a_late_yes_neither_lifts_a_pause_nor_runs_what_a_worker_has_taken_over() {
     terminal.fixture.run_ok(&["rollback", &resize]);
     let undo = terminal.latest();
     terminal.fixture.run_ok(&["pause", &undo]);
-    assert_shows(&terminal.types("yes\n").exits(2), &CHANGED);
+    assert_shows(&terminal.types("yes\n").exits(exit::NOT_RECORDED), &CHANGED);
     assert!(!terminal.fixture.run_ok(&["history", &undo]).contains("ResumeRequested"));
     terminal.fixture.run_ok(&["cancel", &undo]);
 
+    // A standing worker starts during the question, so the request is left to it.
     terminal.runs(&format!("rollback {resize}")).asks(roll_back);
     terminal.fixture.write(FILE, terminal.fixture.configuration());
     let _worker = terminal.fixture.worker();

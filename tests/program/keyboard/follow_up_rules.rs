@@ -1,7 +1,7 @@
 //! Whether `rollback` and `retry` of an ended update ask, store and run, in every combination of their circumstances.
 //! The table under "Questions" in `docs/reference/command-line.md` says the same.
 
-use super::{CONFIRM, READY, RESIZE, Terminal};
+use super::{CONFIRM, READY, RESIZE, Terminal, exit};
 use crate::fixture::FILE;
 
 /// Exactly one row matches each combination. A question is answered with `yes`. `worker` is the setting
@@ -39,6 +39,7 @@ struct Outcome {
 }
 
 impl Case {
+    /// Every combination of the five circumstances.
     fn all() -> impl Iterator<Item = Self> {
         (0..32).map(|bits| Self {
             has_keyboard: bits & 16 != 0,
@@ -49,13 +50,17 @@ impl Case {
         })
     }
 
+    /// Looks the case up in [`RULES`].
     fn expected(self, command: &str) -> Outcome {
         let flags = [self.has_keyboard, self.has_worker, self.has_id, self.has_yes, self.is_refused];
         let words = [&[command][..], &flags.map(|is_set| if is_set { "yes" } else { "no" })].concat();
+
+        // The table starts with an empty line and its heading.
         let rows = RULES.lines().skip(2).map(|row| Vec::from_iter(row.split_whitespace()));
         let matching = rows.filter(|row| row.iter().zip(&words).all(|(cell, word)| *cell == "*" || cell == word));
         let matching = Vec::from_iter(matching);
         assert_eq!(matching.len(), 1, "{command}: {self:?}");
+
         let [.., asks, stores, runs, exit] = matching[0][..] else { unreachable!() };
         Outcome { asks: asks == "yes", stores: stores == "yes", runs: runs == "yes", exit: exit.parse().unwrap() }
     }
@@ -78,6 +83,7 @@ impl Case {
         }
         let (_, exit) = shown.trim_end_matches(READY).rsplit_once("exit ").unwrap();
 
+        // An update that no process has run has only its request.
         let latest = terminal.latest();
         let stores = latest != before;
         let runs = stores && terminal.fixture.history(&latest).len() > 1;
@@ -91,7 +97,7 @@ impl Case {
 fn follows_the_rules(command: &str) {
     // A cancelled resize can be both rolled back and retried.
     let mut terminal = Terminal::open();
-    terminal.runs(&format!("{RESIZE} --yes")).exits(7);
+    terminal.runs(&format!("{RESIZE} --yes")).exits(exit::NEEDS_OPERATOR);
     terminal.runs("cancel --yes").exits(0);
     let resize = terminal.latest();
 

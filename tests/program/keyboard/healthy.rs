@@ -2,7 +2,7 @@
 
 use regex_lite::Regex;
 
-use super::{CONFIRM, CTRL_C, RESIZE, Terminal};
+use super::{CONFIRM, CTRL_C, RESIZE, Terminal, exit};
 use crate::fixture::screen::render;
 
 /// The output from the last `start` to the shell's prompt, without the values that differ between runs.
@@ -20,7 +20,7 @@ fn screen(shown: &str, start: &str) -> String {
 #[track_caller]
 fn assert_no_internals(shown: &str) {
     let internals = Regex::new(r"\blease|revision|--answers|stored|in flight|[a-z]Awaited| \[[a-zA-Z]+\]").unwrap();
-    assert_eq!(internals.find(shown).map(|found| found.as_str()), None, "{shown}");
+    assert_eq!(internals.find(shown).map(|internal| internal.as_str()), None, "{shown}");
 }
 
 impl Terminal {
@@ -44,33 +44,37 @@ fn the_note_on_the_first_write_says_what_avoiding_it_takes() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn the_first_apply_is_interrupted_refuses_another_request_and_continues() {
     let mut terminal = Terminal::open();
+
     let first = terminal.runs(RESIZE).until(&[CONFIRM]);
     insta::assert_snapshot!("first_apply", screen(&first, "READY"));
 
+    // Ctrl-C pauses the update after its current node.
     let mut shown = terminal.types("yes\n").until(&["stopping"]);
-    shown += &terminal.types(CTRL_C).exits(130);
+    shown += &terminal.types(CTRL_C).exits(exit::INTERRUPTED);
     assert!(!shown.contains("nitialise"), "{shown}");
     insta::assert_snapshot!("interrupted", screen(&render(&shown), "interrupted by Ctrl-C;"));
 
-    let refused = terminal.runs("apply --strategy reboot --window '0 2 * * SAT/1h/UTC'").exits(3);
+    // Another request is refused, and the same request offers to continue.
+    let refused = terminal.runs("apply --strategy reboot --window '0 2 * * SAT/1h/UTC'").exits(exit::REFUSED);
     insta::assert_snapshot!("busy", screen(&refused, "error: "));
 
     let continued = terminal.runs(RESIZE).asks("Continue this update?");
     insta::assert_snapshot!("continued", screen(&continued, "continuing update"));
-    terminal.types("no\n").exits(3);
+    terminal.types("no\n").exits(exit::REFUSED);
 }
 
 #[test]
 fn the_overview_of_two_clusters_is_no_error() {
     let mut terminal = Terminal::open();
     terminal.add_staging();
-    insta::assert_snapshot!("no_update", screen(&terminal.runs("status").exits(2), "CLUSTER"));
+    insta::assert_snapshot!("no_update", screen(&terminal.runs("status").exits(exit::USAGE), "CLUSTER"));
+
     terminal.fixture.run_ok(&["init"]);
     let starts = ["prod", "staging"].map(|cluster| {
         terminal.fixture.command(&["start", "--cluster", cluster, "--strategy", "reboot"]).spawn("start")
     });
     assert_eq!(starts.map(|mut start| start.wait(60)), [Some(0); 2]);
-    insta::assert_snapshot!("two_updates", screen(&terminal.runs("status").exits(2), "CLUSTER"));
+    insta::assert_snapshot!("two_updates", screen(&terminal.runs("status").exits(exit::USAGE), "CLUSTER"));
 }
 
 #[test]
@@ -78,19 +82,26 @@ fn the_overview_of_two_clusters_is_no_error() {
 fn a_gate_has_its_code_and_revision_only_for_scripts() {
     let mut terminal = Terminal::open();
     terminal.fixture.outcome(&["apply", "--target-type", "m6i.xlarge", "--gates", "afterFirst", "--yes"]);
+
+    // A terminal gets only the next command.
     insta::assert_snapshot!("gate", screen(&terminal.runs("status").exits(0), "Waiting:"));
-    for (line, code) in [("watch", 7), ("list", 0)] {
+    for (line, code) in [("watch", exit::NEEDS_OPERATOR), ("list", 0)] {
         let shown = terminal.runs(line).exits(code);
         assert_no_internals(&shown);
         assert!(shown.contains("Next: esdb-rollout approve"), "{shown}");
     }
+
+    // A script also gets the gate's revision.
     let answers = format!("--answers {}", terminal.gate());
     for line in ["CI=true esdb-rollout status", "esdb-rollout status | cat", "esdb-rollout status --output json"] {
         assert!(terminal.types(&format!("{line}\n")).exits(0).contains(&answers), "{line}");
     }
+
+    // The overview of several clusters has no internals either.
     terminal.add_staging();
     assert_no_internals(&terminal.runs("status").exits(0));
 
+    // An approval from another process withdraws the question, without naming the event.
     let resize = "apply --cluster prod --target-type m6i.xlarge --gates afterFirst";
     terminal.runs(resize).confirms("Continue this update?").asks("Approve?");
     terminal.fixture.run_ok(&["approve", "--answers", &terminal.gate()]);
@@ -105,9 +116,11 @@ fn an_interrupted_resize_shows_no_internals_and_ends_with_the_planned_roles() {
     let mut terminal = Terminal::open();
     let leader = |terminal: &Terminal| format!("esdb-{}", terminal.fixture.world().with(|w| w.leader()).unwrap() + 1);
     let former = leader(&terminal);
+
+    // Interrupt the delay between the replica and the leader, and repeat the command.
     let resize = format!("apply --target-type m6i.xlarge --nodes esdb-4,{former} --dwell 5 --yes");
     let mut shown = terminal.runs(&resize).until(&["requested delay"]);
-    shown += &terminal.types(CTRL_C).exits(130);
+    shown += &terminal.types(CTRL_C).exits(exit::INTERRUPTED);
     shown += &terminal.runs(&resize).exits(0);
     assert_no_internals(&shown);
     assert!(shown.contains("Resize of prod to m6i.xlarge: continues in "), "{shown}");

@@ -3,7 +3,7 @@
 use esdb_rollout::sim::model::Fault;
 use regex_lite::Regex;
 
-use super::{Terminal, assert_shows};
+use super::{Terminal, assert_shows, exit};
 use crate::fixture::screen::of_command;
 use crate::fixture::wait_until;
 
@@ -20,7 +20,7 @@ impl Terminal {
     fn ends_with(&self, command: &str) -> String {
         let update = self.latest();
         self.fixture.run_ok(&[command, &update]);
-        self.applies(&format!("--update {update}"), 6)
+        self.applies(&format!("--update {update}"), exit::CANCELLED)
     }
 
     /// An update's status at a terminal and in a pipe, and its report, without the ages and what is true "now".
@@ -49,14 +49,16 @@ fn the_record_of_an_ended_update_is_the_same_after_the_leader_and_the_types_have
     let leader = terminal.leader().unwrap();
     let gated = format!("--target-type m6i.large --nodes esdb-4,esdb-{} --gates afterFirst", leader + 1);
 
+    // Five updates, each with another kind of ending.
     let completed = terminal.applies(&format!("--target-type m6i.xlarge --nodes esdb-{}", leader + 1), 0);
-    let failed = terminal.applies("--target-type r6i.xlarge --nodes esdb-4", 4);
+    let failed = terminal.applies("--target-type r6i.xlarge --nodes esdb-4", exit::FAILED);
     let fallback = terminal.applies("--target-type r6i.xlarge --fallback-types m6i.xlarge --nodes esdb-4", 0);
-    terminal.applies(&gated, 7);
+    terminal.applies(&gated, exit::NEEDS_OPERATOR);
     let rolled_back = terminal.ends_with("rollback");
-    terminal.applies(&gated, 7);
+    terminal.applies(&gated, exit::NEEDS_OPERATOR);
     let cancelled = terminal.ends_with("cancel");
 
+    // No record makes a claim about the present.
     let updates = [completed, failed, fallback, rolled_back, cancelled];
     let records = updates.clone().map(|update| terminal.record_of(&update));
     assert_shows(&records[0], &["ex-leader m6i.large → m6i.xlarge"]);
@@ -64,8 +66,11 @@ fn the_record_of_an_ended_update_is_the_same_after_the_leader_and_the_types_have
         let claims = Regex::new(r"leader moved|[:,] running as|\bNOW\b|nodes are running|type is on").unwrap();
         assert_eq!(claims.find(record).map(|claim| claim.as_str()), None, "{record}");
     }
+
+    // Only the update that used its fallback type mentions it.
     let list = terminal.runs("list").exits(0);
-    assert_shows(&list, &[&updates[2][..8], "fallback", &updates[1][..8]]);
+    let [_, failed, fallback, ..] = &updates;
+    assert_shows(&list, &[&fallback[..8], "fallback", &failed[..8]]);
     assert_eq!(list.matches("fallback").count(), 1, "{list}");
 
     // The resize of the leader also replaces it.
@@ -81,18 +86,19 @@ fn the_record_of_an_ended_update_is_the_same_after_the_leader_and_the_types_have
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_paused_rollback_is_never_called_the_resize_that_it_reverses() {
     let mut terminal = Terminal::open();
-    let update = terminal.applies("--target-type m6i.xlarge --gates afterFirst", 7);
+    let update = terminal.applies("--target-type m6i.xlarge --gates afterFirst", exit::NEEDS_OPERATOR);
     terminal.fixture.run_ok(&["rollback", &update]);
     terminal.fixture.run_ok(&["pause", &update]);
 
-    let refusal = terminal.runs("apply --target-type m6i.xlarge").exits(3);
+    let refusal = terminal.runs("apply --target-type m6i.xlarge").exits(exit::REFUSED);
     assert_shows(
         &refusal,
         &["is being rolled back", "is paused", "To continue the rollback to m6i.large: esdb-rollout resume"],
     );
 
+    // The overview of several clusters says so too.
     terminal.fixture.extend_config(&format!("\n[clusters.staging]\nseeds = ['{}']\n", terminal.fixture.node(9)));
-    assert_shows(&terminal.fixture.outcome(&["status"]).1, &["UPDATE", "m6i.xlarge: paused, rolling back", "staging"]);
+    assert_shows(&terminal.fixture.output_of(&["status"]), &["UPDATE", "m6i.xlarge: paused, rolling back", "staging"]);
 }
 
 #[test]
@@ -100,12 +106,14 @@ fn a_paused_rollback_is_never_called_the_resize_that_it_reverses() {
 fn a_refused_rollback_offers_no_command_that_would_be_refused_too() {
     let mut terminal = Terminal::open();
     let resize = terminal.applies("--target-type m6i.xlarge --nodes esdb-4", 0);
+
+    // There are two obstacles, and `apply --supersede` would remove only the scheduled update.
     let _worker = terminal.fixture.worker();
     terminal.fixture.run_ok(&["start", "--strategy", "restart", "--not-before", "2099-01-03T02:00:00Z"]);
     terminal.fixture.world().with(|world| world.facts_mut().instances[3].stop_protected = true);
     wait_until("the lease", 60, || !terminal.events("WorkerAssigned").is_empty());
 
-    let shown = terminal.runs(&format!("rollback {resize}")).exits(3);
+    let shown = terminal.runs(&format!("rollback {resize}")).exits(exit::REFUSED);
     assert!(shown.contains("clusterBusy") && shown.contains("stopProtection"), "{shown}");
     assert!(!shown.contains("esdb-rollout apply"), "{shown}");
 }

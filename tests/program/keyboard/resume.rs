@@ -1,6 +1,6 @@
 //! What `resume` asks and stores, for an update that no process runs. `INSTA_UPDATE=always` rewrites the snapshots.
 
-use super::{CONFIRM, CTRL_C, RESUME_HERE, RUN_HERE, STAGING, Terminal, assert_shows};
+use super::{CONFIRM, CTRL_C, CTRL_D, RESUME_HERE, RUN_HERE, STAGING, Terminal, assert_shows, exit};
 use crate::fixture::screen::{masked, of_command};
 use crate::fixture::wait_until;
 
@@ -16,7 +16,7 @@ impl Terminal {
     /// A resize that Ctrl-C has paused after the first of two nodes.
     fn with_a_paused_resize() -> Self {
         let mut terminal = Self::open();
-        terminal.stops_the_replica().types(CTRL_C).exits(130);
+        terminal.stops_the_replica().types(CTRL_C).exits(exit::INTERRUPTED);
         terminal
     }
 
@@ -36,20 +36,29 @@ impl Terminal {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn only_yes_resumes_and_only_the_update_that_was_shown() {
     let mut terminal = Terminal::with_a_paused_resize();
-    insta::assert_snapshot!("declined", terminal.declines_resume(RESUME_HERE, 2));
+
+    // `no`, Ctrl-C, a kill, `y` and the end of the input all leave the update paused.
+    insta::assert_snapshot!("declined", terminal.declines_resume(RESUME_HERE, exit::NOT_RECORDED));
     terminal.abandons("resume", RESUME_HERE);
     terminal.runs("resume").asks(RESUME_HERE);
     terminal.types("y\n").asks(RESUME_HERE);
-    terminal.types("\x04").exits(2);
+    terminal.types(CTRL_D).exits(exit::NOT_RECORDED);
 
+    // So does a `yes`, if a colleague has paused the update again during the question.
     terminal.runs("resume").asks(RESUME_HERE);
     terminal.fixture.run_ok(&["pause", "--why", "month-end run"]);
-    assert_shows(&terminal.types("yes\n").exits(2), &["changed during the question", "esdb-rollout history"]);
-    assert_eq!((terminal.resumptions(), terminal.resized()), (0, 1));
+    assert_shows(
+        &terminal.types("yes\n").exits(exit::NOT_RECORDED),
+        &["changed during the question", "esdb-rollout history"],
+    );
+    assert_eq!(terminal.resumptions(), 0);
+    assert_eq!(terminal.resized(), 1);
 
+    // An undisturbed `yes` resumes the update, and runs it to its end.
     terminal.runs("resume --why 'all clear'").confirms(RESUME_HERE).exits(0);
     let resumptions = terminal.events("ResumeRequested");
-    assert_eq!((resumptions.len(), terminal.resized()), (1, 2));
+    assert_eq!(resumptions.len(), 1);
+    assert_eq!(terminal.resized(), 2);
     assert_eq!(resumptions[0]["data"], serde_json::json!({ "by": "ada", "why": "all clear" }));
 }
 
@@ -57,13 +66,16 @@ fn only_yes_resumes_and_only_the_update_that_was_shown() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn silence_and_what_may_be_a_script_resume_without_running() {
     let mut terminal = Terminal::with_a_paused_resize();
+
+    // The question expires.
     let unanswered = terminal.runs("resume").asks(RESUME_HERE) + &terminal.exits(0);
     insta::assert_snapshot!("unanswered", masked(&of_command(&unanswered)));
     assert_eq!(terminal.resumptions(), 1);
 
+    // The command is part of a pasted block.
     terminal.fixture.run_ok(&["pause"]);
     terminal.types("esdb-rollout resume\n(exit 42)").exits(0);
-    terminal.types("\n").exits(42);
+    terminal.types("\n").exits(exit::PASTED_LINE);
     assert_eq!(terminal.resumptions(), 2);
 
     // Like the command of `ssh -t`, it leads its session.
@@ -71,7 +83,8 @@ fn silence_and_what_may_be_a_script_resume_without_running() {
     let shown = terminal.types("script -qec 'exec esdb-rollout resume' /dev/null\n").until(&[CONFIRM]);
     assert_shows(&shown, &["Resumed: ", RUN_HERE]);
     terminal.types("no\n").exits(0);
-    assert_eq!((terminal.resumptions(), terminal.resized()), (3, 1));
+    assert_eq!(terminal.resumptions(), 3);
+    assert_eq!(terminal.resized(), 1);
 }
 
 #[test]
@@ -79,12 +92,15 @@ fn silence_and_what_may_be_a_script_resume_without_running() {
 fn after_a_kill_a_question_names_the_stopped_node_and_whether_the_update_is_paused() {
     let mut terminal = Terminal::open();
     terminal.stops_the_replica().kills();
-    wait_until("the lease to expire", 90, || terminal.fixture.outcome(&["status"]).1.contains("noWorker"));
+    wait_until("the lease to expire", 90, || terminal.fixture.output_of(&["status"]).contains("noWorker"));
+
+    // The update is not paused, so `resume` only offers to run it.
     let not_paused = terminal.declines_resume(RUN_HERE, 0);
     insta::assert_snapshot!("not_paused", not_paused);
 
+    // Once it is paused, a declined `resume` says how to bring the node back.
     terminal.fixture.run_ok(&["pause"]);
-    let declined = terminal.declines_resume(RESUME_HERE, 2);
+    let declined = terminal.declines_resume(RESUME_HERE, exit::NOT_RECORDED);
     assert_shows(
         &declined,
         &[
@@ -100,6 +116,6 @@ fn after_a_kill_a_question_names_the_stopped_node_and_whether_the_update_is_paus
     terminal.fixture.extend_config(STAGING);
     let parts = ["esdb-4 was out of service", "not confirmed", "to bring esdb-4 back: esdb-rollout apply --recover"];
     let question = terminal.runs("rollback").asks("Roll back prod, and run the update here?");
-    assert_shows(&(question + &terminal.types("no\n").exits(2)), &parts);
-    assert_shows(&terminal.types("esdb-rollout rollback\n(exit 42)").exits(2), &parts);
+    assert_shows(&(question + &terminal.types("no\n").exits(exit::NOT_RECORDED)), &parts);
+    assert_shows(&terminal.types("esdb-rollout rollback\n(exit 42)").exits(exit::NOT_RECORDED), &parts);
 }

@@ -4,12 +4,9 @@ use esdb_rollout::ports::{Clock, SystemClock};
 use jiff::SignedDuration;
 use regex_lite::Regex;
 
-use super::{Terminal, assert_shows};
+use super::{Terminal, assert_shows, exit};
 use crate::fixture::screen::{masked, of_command};
 use crate::fixture::wait_until;
-
-/// The request was stored, and no worker has run it.
-const TIMED_OUT: i32 = 8;
 
 #[test]
 fn a_window_is_announced_only_for_a_request_that_is_not_rejected() {
@@ -18,15 +15,18 @@ fn a_window_is_announced_only_for_a_request_that_is_not_rejected() {
     let mut terminal = Terminal::open();
     terminal.fixture.run_retrying(&["init"]);
     let _worker = terminal.fixture.worker();
+
     let first = terminal.runs(&format!("start --target-type m6i.xlarge {window}")).exits(0);
     assert!(first.contains("until the maintenance window opens"), "{first}");
-    wait_until("the window's delay", 60, || terminal.fixture.outcome(&["status"]).1.contains("scheduled"));
+    wait_until("the window's delay", 60, || terminal.fixture.output_of(&["status"]).contains("scheduled"));
 
+    // A second request is rejected, because the cluster is busy.
     let second = format!("start --strategy reboot {window}");
-    let busy = masked(&of_command(&terminal.runs(&second).exits(3)));
+    let busy = masked(&of_command(&terminal.runs(&second).exits(exit::REFUSED)));
     let opening = Regex::new(r"starts \w+ \d+ .* \(UTC\), in \d+ \w+").unwrap();
     insta::assert_snapshot!("busy", opening.replace(&busy, "starts [date]"));
-    let followed = terminal.runs(&format!("{second} --wait")).exits(3);
+
+    let followed = terminal.runs(&format!("{second} --wait")).exits(exit::REFUSED);
     assert!(!followed.contains("window opens"), "{followed}");
 }
 
@@ -36,19 +36,23 @@ fn only_a_person_is_asked_about_a_start_time_that_passed_over_a_day_ago() {
         let at = SystemClock::start().wall() - SignedDuration::from_hours(hours_ago);
         format!("start --target-type m6i.xlarge --not-before {at:.0} --wait --timeout 1")
     };
+
     let question = "Start the update anyway?";
     let mistyped = start(25);
     let mut terminal = Terminal::open();
     terminal.fixture.run_retrying(&["init"]);
-    assert_shows(&terminal.runs(&mistyped).asks(question), &["That was 25h ago", "Without an answer in 15 minutes"]);
-    assert!(terminal.types("no\n").exits(3).contains("nothing was started"));
-    assert!(!terminal.fixture.outcome(&["list"]).1.contains("m6i.xlarge"));
-    terminal.runs(&mistyped).confirms(question).exits(TIMED_OUT);
-    assert!(terminal.fixture.outcome(&["list"]).1.contains("m6i.xlarge"));
 
-    terminal.runs(&start(23)).exits(TIMED_OUT);
-    terminal.types(&format!("bash -c 'esdb-rollout {mistyped}; exit $?'\n")).exits(TIMED_OUT);
-    terminal.types(&format!("script -qec 'exec esdb-rollout {mistyped}' /dev/null\n")).exits(TIMED_OUT);
-    terminal.types(&format!("esdb-rollout {mistyped}\n(exit 42)\n")).exits(TIMED_OUT);
-    terminal.exits(42);
+    // Only `yes` stores the request. No worker runs it, so the wait for its end then times out.
+    assert_shows(&terminal.runs(&mistyped).asks(question), &["That was 25h ago", "Without an answer in 15 minutes"]);
+    assert!(terminal.types("no\n").exits(exit::REFUSED).contains("nothing was started"));
+    assert!(!terminal.fixture.output_of(&["list"]).contains("m6i.xlarge"));
+    terminal.runs(&mistyped).confirms(question).exits(exit::TIMED_OUT);
+    assert!(terminal.fixture.output_of(&["list"]).contains("m6i.xlarge"));
+
+    // There is no question within a day, in a script, for a session leader or in a pasted block.
+    terminal.runs(&start(23)).exits(exit::TIMED_OUT);
+    terminal.types(&format!("bash -c 'esdb-rollout {mistyped}; exit $?'\n")).exits(exit::TIMED_OUT);
+    terminal.types(&format!("script -qec 'exec esdb-rollout {mistyped}' /dev/null\n")).exits(exit::TIMED_OUT);
+    terminal.types(&format!("esdb-rollout {mistyped}\n(exit 42)\n")).exits(exit::TIMED_OUT);
+    terminal.exits(exit::PASTED_LINE);
 }

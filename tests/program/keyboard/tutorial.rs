@@ -25,6 +25,7 @@ const PORT: u16 = 2113;
 /// The sections that need only "Set up". Each starts on its own cluster, so that they run in parallel.
 const INDEPENDENT: [&str; 2] = ["Interrupt and continue", "Handle a failure"];
 
+/// A command of the page, and the output that the page shows for it.
 struct Step<'a> {
     section: &'a str,
     command: &'a str,
@@ -35,12 +36,17 @@ struct Step<'a> {
 
 fn steps(page: &str) -> Vec<Step<'_>> {
     let mut steps = Vec::new();
-    for (at, _) in page.match_indices("\n$ ") {
-        let command = page[at + 3..].lines().next().unwrap();
-        let end = at + 3 + command.len();
-        let length = ["\n$ ", "\n```"].iter().filter_map(|mark| page[end..].find(mark)).min().unwrap();
+    for (at, prompt) in page.match_indices("\n$ ") {
+        let command_start = at + prompt.len();
+        let command = page[command_start..].lines().next().unwrap();
+        let command_end = command_start + command.len();
+
+        // The sample ends at the next command, or with its code block.
+        let length = ["\n$ ", "\n```"].iter().filter_map(|mark| page[command_end..].find(mark)).min().unwrap();
+        let offset = command_end + 1;
+
         let section = page[..at].rsplit("\n## ").next().unwrap().lines().next().unwrap();
-        steps.push(Step { section, command, sample: &page[end + 1..][..length], offset: end + 1 });
+        steps.push(Step { section, command, sample: &page[offset..][..length], offset });
     }
     steps
 }
@@ -51,6 +57,7 @@ fn run(terminal: &mut Terminal, command: &str, comment: &str) -> String {
     if command == "exit" {
         return of_command(&terminal.exits(0));
     }
+
     let mut shown = String::new();
     if comment.contains("Ctrl-C") {
         shown += &terminal.until(&["stopping"]);
@@ -60,10 +67,12 @@ fn run(terminal: &mut Terminal, command: &str, comment: &str) -> String {
     if shown.ends_with(CONFIRM) {
         shown += &terminal.types("yes\n").until(&[PROMPT]);
     }
+
     let screen = of_command(&shown);
     assert!(shown.ends_with(PROMPT), "the shell has ended:\n{screen}");
     let code = comment.split_once("exits with ").map_or("0", |(_, code)| code);
     assert_eq!(terminal.simulates("echo $?"), code, "{command}\n{screen}");
+
     if command.starts_with(OPEN_SHELL) {
         // A worker is named after its machine.
         terminal.simulates("export HOSTNAME=laptop");
@@ -79,6 +88,7 @@ fn excerpt(screen: &str, sample: &str) -> String {
     {
         return CUT.to_owned() + &excerpt(&screen[start + 1..], rest);
     }
+
     let lines = screen.lines().map(|line| format!("{line}\n"));
     match sample.strip_suffix(CUT) {
         Some(start) => lines.take(start.lines().count()).collect::<String>() + CUT,
@@ -86,16 +96,26 @@ fn excerpt(screen: &str, sample: &str) -> String {
     }
 }
 
+/// Checks that the token in a printed link allows a plan through the API.
+fn assert_link_can_plan(fixture: &Fixture, url: &str, token: &str) {
+    let request = fixture.http.post(format!("{url}api/plan")).bearer_auth(token);
+    let body = serde_json::json!({ "cluster": "prod", "targetInstanceType": "m6i.2xlarge" });
+    let plan = fixture.send(request.json(&body));
+    assert!(plan.as_ref().unwrap().contains("esdb-4"), "the link's token cannot plan: {plan:?}");
+}
+
 /// Runs steps in one `sim --shell`, after `set_up` unless they start it themselves. Returns a new sample for each.
 fn run_session(set_up: &[Step<'_>], steps: &[Step<'_>], port: u16, refreshes: bool) -> Vec<String> {
     let set_up = if steps[0].command.starts_with(OPEN_SHELL) { &[] } else { set_up };
     let simulated = Fixture::new();
+
     // The fixture's addresses can be longer, which would change the layout of a table.
     let own_net = format!("127.0.{}", 20 + std::process::id() % 80);
     let net = if refreshes { NET } else { &own_net };
     let speed = if refreshes { "" } else { "--speed 20" };
     let open_shell =
         format!("{OPEN_SHELL} --seed 3 {speed} --base-ip {net}.1 --port {port} --ec2-ip {net}.100 --ec2-port {port}");
+
     let mut terminal = Terminal::open();
     let mut samples = Vec::new();
     for step in set_up.iter().chain(steps) {
@@ -104,15 +124,14 @@ fn run_session(set_up: &[Step<'_>], steps: &[Step<'_>], port: u16, refreshes: bo
             .replace(NET, net)
             .replace(&format!(":{PORT}"), &format!(":{port}"))
             .replace(OPEN_SHELL, &open_shell);
+
         let screen = run(&mut terminal, &command, comment);
         if let Some((url, token)) = screen.split_once("#token=") {
-            let request = simulated.http.post(format!("{url}api/plan")).bearer_auth(token);
-            let plan = simulated
-                .send(request.json(&serde_json::json!({ "cluster": "prod", "targetInstanceType": "m6i.2xlarge" })));
-            assert!(plan.as_ref().unwrap().contains("esdb-4"), "the link's token cannot plan: {plan:?}");
+            assert_link_can_plan(&simulated, url, token);
         }
         samples.push(excerpt(&screen.replace(&format!(":{port}"), &format!(":{PORT}")), step.sample));
     }
+
     samples.split_off(set_up.len())
 }
 
@@ -130,6 +149,8 @@ fn every_command_prints_what_the_page_shows() {
     assert_eq!(steps[0].command, OPEN_SHELL);
     let set_up = &steps[..steps.partition_point(|step| step.section == "Set up")];
     let refreshes = env::var_os(REFRESH).is_some();
+
+    // Each session runs in its own thread, on its own port.
     let samples = thread::scope(|scope| {
         let sessions =
             steps.chunk_by(|step, next| step.section == next.section || !INDEPENDENT.contains(&next.section));
@@ -137,6 +158,7 @@ fn every_command_prints_what_the_page_shows() {
         let running = Vec::from_iter(sessions.zip(PORT + 1..).map(start));
         Vec::from_iter(running.into_iter().flat_map(|session| session.join().unwrap()))
     });
+
     if refreshes {
         let mut refreshed = page.clone();
         for (step, sample) in steps.iter().zip(&samples).rev() {
@@ -144,6 +166,7 @@ fn every_command_prints_what_the_page_shows() {
         }
         return fs::write(&path, refreshed).unwrap();
     }
+
     let mut differences = String::new();
     for (Step { command, sample, .. }, printed) in steps.iter().zip(&samples) {
         if words(sample) != words(printed) {

@@ -47,6 +47,7 @@ async fn the_adapter_reads_suspends_and_resumes_a_group() {
     let group = fleet.describe_group("db").await.unwrap().unwrap();
     assert_eq!(group.health_checks, BTreeSet::from(["ELB".to_owned()]));
     assert_eq!(group.max_lifetime, None);
+
     let members: Vec<_> = group.members.iter().map(|member| (member.lifecycle.as_str(), member.is_healthy)).collect();
     assert_eq!(members, [("InService", true); 2]);
     let ids: Vec<InstanceId> = group.members.iter().map(|member| member.instance.clone()).collect();
@@ -63,6 +64,8 @@ async fn the_adapter_reads_suspends_and_resumes_a_group() {
     let actions = fleet.scheduled_actions("db").await.unwrap();
     let actions: Vec<_> = actions.iter().map(|action| (action.name.as_str(), action.next_run)).collect();
     assert_eq!(actions, [("night", "2040-01-01T00:00:00Z".parse().ok())]);
+
+    // The launch type comes from a template, or from a launch configuration.
     assert_eq!(fleet.launch_type(&group.launch.unwrap()).await.unwrap(), Some("m6i.large".into()));
     let old = fleet.describe_group("old").await.unwrap().unwrap().launch.unwrap();
     assert_eq!(old, LaunchSource::Configuration("old".into()));
@@ -78,6 +81,7 @@ async fn the_adapter_reads_suspends_and_resumes_a_group() {
         assert_eq!(states, ids.iter().map(|id| (id.clone(), healthy.to_owned())).collect(), "{balancer}");
     }
 
+    // The root volume is deleted on termination, and the data volume of 100 GiB is not.
     let volumes = fleet.attached_volumes(&ids[..1]).await.unwrap();
     let volumes: BTreeSet<_> =
         volumes.iter().map(|v| (v.is_root, v.size_gib == 100, v.delete_on_termination)).collect();

@@ -18,6 +18,7 @@ fn each_node_follows_the_instance_with_its_id() {
     let [first, second, third, unrelated, terminated] = Vec::from_iter(created.split_whitespace())[..] else {
         panic!("{created}")
     };
+
     // As on AWS, the endpoint is that of the SDK.
     let sim = |ids: &[&str]| {
         let line = format!("sim --replicas 0 --base-ip {}.1 --port {PORT} --write-config {FILE}", fixture.net);
@@ -33,11 +34,13 @@ fn each_node_follows_the_instance_with_its_id() {
     ] {
         assert_outcome(sim(&ids).outcome(), 2, &[message]);
     }
+
     let ids = [third, first, second];
     assert_outcome(sim(&ids).args(&["--ec2-region", "us-east-1"]).outcome(), 2, &["in us-east-1"]);
     assert_outcome(sim(&ids).args(&["--shell"]).outcome(), 2, &["cannot be used with"]);
     assert_outcome(fixture.outcome(&["sim", "--ec2-region", "us-east-1"]), 2, &["--ec2-endpoint", "--ec2-instances"]);
 
+    // The nodes get the instances in the order of the option.
     let running = sim(&ids).spawn("sim");
     running.wait_for_log("[clusters.sim.nodes.esdb-3]", 60);
     let config = fixture.read(FILE);
