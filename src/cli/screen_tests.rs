@@ -35,6 +35,8 @@ use crate::views::trouble::{Account, Heard};
 const TERMINAL: Layout = Layout { width: 80, has_colour: false, has_short_ids: true };
 const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xb957_8998_5b6c_4d7e_8f90_a1b2_c3d4_e5f6));
 const START: Timestamp = Timestamp::constant(1_767_225_600, 0);
+
+/// The recording of a completed resize.
 const RESIZE: &str = "completed";
 
 fn read(path: &str) -> String {
@@ -57,6 +59,7 @@ fn resize_until(event_type: &str) -> Vec<Value> {
     until(recorded(RESIZE), event_type)
 }
 
+/// The events up to the first one of this type.
 fn until(mut events: Vec<Value>, event_type: &str) -> Vec<Value> {
     events.truncate(events.iter().position(|event| event["type"] == event_type).unwrap() + 1);
     events
@@ -96,13 +99,18 @@ fn account_at(history: &History, heard: Heard, leader: &str, down: &[&str], afte
         let mut node = PolledNode::silent(member.address.clone());
         let is_up = !down.contains(&member.node.as_str());
         node.by_peers = Some(is_up);
-        node.state = is_up.then_some(match member.role {
-            Role::ReadOnlyReplica => NodeState::ReadOnlyReplica,
-            _ if member.node.as_str() == leader => NodeState::Leader,
-            _ => NodeState::Follower,
-        });
+        node.state = if !is_up {
+            None
+        } else if member.role == Role::ReadOnlyReplica {
+            Some(NodeState::ReadOnlyReplica)
+        } else if member.node.as_str() == leader {
+            Some(NodeState::Leader)
+        } else {
+            Some(NodeState::Follower)
+        };
         poll.nodes.push(node);
     }
+
     let now = history.state().last_at.unwrap() + after_last_event;
     Account::in_history(UPDATE, history, &heard.with_poll(history.state(), Some(&poll)), now)
 }
@@ -124,7 +132,9 @@ fn killed() -> Account {
 
     let silence = Duration::from_secs(25);
     let mut hearing = Hearing::of(history.state().holder.as_ref().unwrap(), Moment::default());
-    hearing.set_foreground(true, false);
+    let is_foreground = true;
+    let has_released = false;
+    hearing.set_foreground(is_foreground, has_released);
     account_at(&history, hearing.heard(Moment(silence)), "esdb-2", &["esdb-4"], silence)
 }
 
@@ -136,6 +146,7 @@ fn status(account: &Account) -> String {
     everyday(&status_screen(account))
 }
 
+/// The short status, followed by the next steps.
 fn status_screen(account: &Account) -> Screen {
     let mut screen = account.short_screen();
     let steps = account.next_steps(true);
@@ -160,13 +171,14 @@ fn plan(spec: Spec, change: impl FnOnce(&mut UpdatePlanned)) -> OperationPlan {
     request.gates = Some(vec![Gate::BeforeLeader]);
     let mut plan = history.state().plan.clone().unwrap();
     change(&mut plan);
+
     let step = |node| ForetoldStep {
         elections: u32::from(history.state().member(&node).unwrap().role == Role::Leader),
         node,
         out_of_service: None,
         already: None,
     };
-    let found = Assessment {
+    let assessment = Assessment {
         checks: plan.checks.clone(),
         reasons: Vec::new(),
         missing: Vec::new(),
@@ -174,7 +186,7 @@ fn plan(spec: Spec, change: impl FnOnce(&mut UpdatePlanned)) -> OperationPlan {
         plan: Some(plan),
         cluster_id: String::new(),
     };
-    OperationPlan::new((&request, ResolvedSpec::from(spec)), &found, Vec::new(), Default::default(), None, START)
+    OperationPlan::new((&request, ResolvedSpec::from(spec)), &assessment, Vec::new(), Default::default(), None, START)
 }
 
 #[test]
@@ -187,7 +199,9 @@ fn the_plan() {
 #[test]
 fn the_plan_says_that_a_canary_of_low_priority_stays_the_leader() {
     let canary = || Spec::take(&mut json!({ "canary": { "seconds": 60 } })).unwrap();
-    // The order is esdb-4, esdb-1, esdb-3 and esdb-2.
+
+    // The order is esdb-4, esdb-1, esdb-3 and esdb-2. Each row has the node with a low priority, the node that has
+    // the target type already, and whether the plan mentions the priority.
     for (spec, low, resized, is_noted) in [
         (canary(), "esdb-1", "", true),
         (canary(), "esdb-3", "", false),
@@ -204,8 +218,10 @@ fn the_plan_says_that_a_canary_of_low_priority_stays_the_leader() {
                 }
             }
         });
+
         let text = plan.text(false);
-        assert_eq!((text.contains("priority (-10)"), plan.view().verdict), (is_noted, "ready"), "{text}");
+        assert_eq!(text.contains("priority (-10)"), is_noted, "{text}");
+        assert_eq!(plan.view().verdict, "ready", "{text}");
         if is_noted && resized.is_empty() {
             insta::assert_snapshot!("plan_of_a_canary", TERMINAL.screen(&plan.short_screen(&Default::default())));
         }
@@ -216,6 +232,7 @@ fn the_plan_says_that_a_canary_of_low_priority_stays_the_leader() {
 fn the_plan_shows_every_option() {
     let text = |spec: &Value| plan(serde_json::from_value(spec.clone()).unwrap(), |_| ()).text(false);
     let spec = json!(Spec::with_every_option());
+
     // The command `rollback` gives its plan a headline of its own.
     for name in spec.as_object().unwrap().keys().filter(|name| !["operation", "rollbackOf"].contains(&name.as_str())) {
         let mut without = spec.clone();
@@ -229,10 +246,12 @@ fn the_status() {
     insta::assert_snapshot!("completed", status(&completed()));
     insta::assert_snapshot!("interrupted", status(&interrupted()));
     insta::assert_snapshot!("sold_out", status(&sold_out()));
+
     let pausing = with_pause(resize_until("InstanceStopRequested"), "ann", "lunch");
     let pausing = account(&pausing, Heard::default(), "esdb-2", &["esdb-4"]);
     insta::assert_snapshot!("pausing", status(&pausing));
     assert!(pausing.to_string().contains("m6i.xlarge: pausing after"), "a pipe:\n{pausing}");
+
     insta::assert_snapshot!("killed", status(&killed()));
     insta::assert_snapshot!("voter_down", status(&account(&recorded(RESIZE), Heard::default(), "esdb-3", &["esdb-1"])));
 }
@@ -253,6 +272,8 @@ fn a_takeover_is_mentioned_only_if_a_node_was_out_of_service() {
         let mut events = events_in("tests/fixtures/streams/041cec58/resize.jsonl");
         let next = events.iter().position(|event| event["type"] == killed_after).unwrap() + 1;
         let last_at: Timestamp = serde_json::from_value(events[next - 1]["metadata"]["at"].clone()).unwrap();
+
+        // The second event is the worker's assignment. A copy of it, 40 s later, is the takeover.
         let mut takeover = events[1].clone();
         takeover["data"]["reason"] = "silent".into();
         takeover["metadata"]["at"] = json!(last_at + SignedDuration::from_secs(40));
@@ -275,7 +296,8 @@ fn a_node_that_awaits_its_rollback_is_not_shown_as_done() {
 
     let progress = account(&events, Heard::default(), "esdb-2", &[]).progress;
     let card = NodeStatus::of(&progress.nodes[0], &progress, &history(&events));
-    assert_eq!((card.label.as_str(), card.state.word()), ("to roll back", "queued"));
+    assert_eq!(card.label.as_str(), "to roll back");
+    assert_eq!(card.state.word(), "queued");
 }
 
 #[test]
@@ -287,7 +309,8 @@ fn long_words_keep_the_history_a_table() {
     events.last_mut().unwrap()["data"]["remedy"] = format!("start it: {command}").into();
 
     let text = TERMINAL.screen(&timeline::screen(&history(&events), Form::Short));
-    assert!(text.contains("\nTIME      NODE    EVENT\n") && text.contains(command), "{text}");
+    assert!(text.contains("\nTIME      NODE    EVENT\n"), "{text}");
+    assert!(text.contains(command), "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= TERMINAL.width), "{text}");
 }
 
@@ -305,6 +328,7 @@ fn the_pause_of_a_recovery_is_shown_as_recovering() {
     let events = with_pause(resize_until("InstanceStopped"), "apply", "recovery");
     let mut recovering = account(&events, Heard::default(), "esdb-2", &["esdb-4"]);
     assert!(recovering.live_headline().contains(": pausing"));
+
     recovering.set_recovering();
     assert_eq!(recovering.live_headline(), "Resize of prod to m6i.xlarge: recovering");
 }

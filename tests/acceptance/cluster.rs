@@ -91,6 +91,7 @@ impl Cluster {
         progress(format!("waiting for the nodes of {name}"));
         let entries = eventually(3 * MINUTE, async || healthy_members(&database, cluster).await).await?;
         let ec2 = connect_to_ec2(&cluster.aws).await;
+
         let mut members = Vec::new();
         for (number, entry) in (1..).zip(entries) {
             let address = entry.address();

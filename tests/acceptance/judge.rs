@@ -227,6 +227,7 @@ impl Node {
     }
 }
 
+/// The last role that the process `id` reported in a poll that another poll followed.
 fn last_role(lifetime: &[Sample], id: Uuid) -> LastRole {
     for pair in lifetime.windows(2).rev() {
         let Some(process) = &pair[0].process else { continue };

@@ -25,6 +25,7 @@ pub struct Writes {
     pub acknowledged: Vec<Uuid>,
     /// What was read back at the end.
     pub stored: Vec<Uuid>,
+    /// Whether the cluster acknowledged one more write at the end.
     pub were_still_acknowledged: bool,
     /// The longest time from a write's first attempt to its acknowledgement.
     pub longest_pause: Duration,
@@ -109,10 +110,14 @@ impl Application {
 
     /// Keeps the client only if the append succeeds.
     async fn append(&self, kept: &mut Option<Client>, revision: u64, id: Uuid) -> Result<()> {
-        let client = kept.take().map_or_else(|| self.database.client(), Ok)?;
+        let client = match kept.take() {
+            Some(client) => client,
+            None => self.database.client()?,
+        };
         let expected = revision.checked_sub(1).map_or(ExpectedRevision::NoStream, ExpectedRevision::Exact);
         let options = authenticated!(self.database, AppendToStreamOptions::default().expected_revision(expected));
         let event = EventData::json("Written", &serde_json::json!({ "number": revision }))?.id(id);
+
         client.append_to_stream(self.stream(), &options, event).await?;
         *kept = Some(client);
         Ok(())

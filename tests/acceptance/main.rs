@@ -74,6 +74,7 @@ async fn scenario(
         eventually(2 * MINUTE, async || program.run(&["projections", "deploy"]).await).await?;
     }
 
+    // Kill the first worker while a voter is down. The second one must finish the resize.
     report.begin("resize");
     let mut resize = update::request(cluster, target_type).await?;
     tokio::select! {

@@ -118,13 +118,13 @@ async fn poll_ec2(ec2: aws_sdk_ec2::Client, ids: Vec<String>, sender: watch::Sen
 async fn describe_instances(ec2: &aws_sdk_ec2::Client, ids: &[String]) -> Result<BTreeMap<usize, Instance>> {
     let response = ec2.describe_instances().set_instance_ids(Some(ids.to_vec())).send().await?;
     let mut instances = BTreeMap::new();
-    for found in response.reservations().iter().flat_map(|reservation| reservation.instances()) {
+    for described in response.reservations().iter().flat_map(|reservation| reservation.instances()) {
         let index =
-            ids.iter().position(|id| found.instance_id() == Some(id.as_str())).context("an unexpected instance")?;
+            ids.iter().position(|id| described.instance_id() == Some(id.as_str())).context("an unexpected instance")?;
         let instance = Instance {
-            state: found.state().and_then(|state| state.name()).context("no state")?.as_str().to_owned(),
-            instance_type: found.instance_type().context("no type")?.as_str().to_owned(),
-            tag_keys: found.tags().iter().filter_map(|tag| tag.key()).map(str::to_owned).collect(),
+            state: described.state().and_then(|state| state.name()).context("no state")?.as_str().to_owned(),
+            instance_type: described.instance_type().context("no type")?.as_str().to_owned(),
+            tag_keys: described.tags().iter().filter_map(|tag| tag.key()).map(str::to_owned).collect(),
         };
         instances.insert(index, instance);
     }
@@ -138,7 +138,7 @@ async fn poll_node(
     nodes: Arc<Mutex<Vec<Node>>>,
     index: usize,
 ) {
-    let mut shown = String::new();
+    let mut last_line = String::new();
     loop {
         let at = elapsed();
         let instance = ec2.borrow().instance_at(index, at);
@@ -148,9 +148,9 @@ async fn poll_node(
         let sample = Sample { at, instance, process: own_entry.map(|entry| entry.process()) };
 
         let line = format!("{}: {}", nodes.lock().unwrap()[index].name, describe(&sample));
-        if sample.instance.is_some() && line != shown {
+        if sample.instance.is_some() && line != last_line {
             progress(&line);
-            shown = line;
+            last_line = line;
         }
         nodes.lock().unwrap()[index].samples.push(sample);
         sleep(POLL_INTERVAL.saturating_sub(elapsed() - at)).await;

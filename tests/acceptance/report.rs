@@ -82,6 +82,7 @@ impl Report {
     pub fn print(mut self, outcome: &Result<()>, nodes: &[Node]) {
         self.add_observations(nodes);
 
+        // Each step ends when the next one begins.
         let ends = self.steps.iter().skip(1).map(|(_, began)| *began).chain([elapsed()]);
         let durations = self.steps.iter().zip(ends).map(|((step, began), end)| (step, (end - *began).as_secs()));
         let durations = Vec::from_iter(durations.map(|(step, seconds)| format!("{step} {seconds} s")));
@@ -112,24 +113,27 @@ impl Report {
         let restarts: usize = nodes.iter().map(|node| node.lifetimes().len().saturating_sub(1)).sum();
         self.add("stops", format!("{} (other exits: {})", outages.len(), restarts.saturating_sub(outages.len())));
 
-        let mut elections = 0;
-        for node in nodes {
-            let answers = node.samples.iter().filter_map(|sample| sample.process.as_ref());
-            let led = Vec::from_iter(answers.map(|process| process.state == "Leader"));
-            elections += led.windows(2).filter(|pair| *pair == [false, true]).count();
-        }
-        self.add("elections", elections.to_string());
-
-        let polls = nodes.iter().flat_map(|node| node.samples.windows(2));
-        let timeouts =
-            polls.filter(|pair| pair[0].process.is_none() && pair[1].at - pair[0].at >= HTTP_TIMEOUT).count();
-        self.add("poll timeouts", timeouts.to_string());
+        self.add("elections", nodes.iter().map(elections_won).sum::<usize>().to_string());
+        self.add("poll timeouts", nodes.iter().map(poll_timeouts).sum::<usize>().to_string());
 
         let unknown = outages.iter().filter(|outage| outage.role == LastRole::Unknown).count();
         if unknown > 0 {
             self.skip(format!("the role of the node in {unknown} of the stops, because a poll was late"));
         }
     }
+}
+
+/// How often a node reported that it leads, after it had reported another state.
+fn elections_won(node: &Node) -> usize {
+    let responses = node.samples.iter().filter_map(|sample| sample.process.as_ref());
+    let led = Vec::from_iter(responses.map(|process| process.state == "Leader"));
+    led.windows(2).filter(|pair| *pair == [false, true]).count()
+}
+
+/// How many polls of a node got no response, and delayed the next poll by the whole timeout.
+fn poll_timeouts(node: &Node) -> usize {
+    let timed_out = |poll: &Sample, next: &Sample| poll.process.is_none() && next.at - poll.at >= HTTP_TIMEOUT;
+    node.samples.windows(2).filter(|pair| timed_out(&pair[0], &pair[1])).count()
 }
 
 pub fn print_recovery(error: &anyhow::Error, cluster: &Cluster, nodes: &[Node], options: &Options, logs: &Path) {
@@ -139,8 +143,8 @@ pub fn print_recovery(error: &anyhow::Error, cluster: &Cluster, nodes: &[Node], 
     for (node, member) in nodes.iter().zip(&cluster.members) {
         let Some(sample) = node.samples.last() else { continue };
         let verdict = if sample.is_healthy() { "up" } else { "DOWN" };
-        let place = format!("{}, {}", member.entry.address(), member.instance_id);
-        eprintln!("  {} ({place}) is {verdict}: {}", node.name, describe(sample));
+        let location = format!("{}, {}", member.entry.address(), member.instance_id);
+        eprintln!("  {} ({location}) is {verdict}: {}", node.name, describe(sample));
         if sample.instance.as_ref().is_some_and(|instance| ["stopping", "stopped"].contains(&instance.state.as_str())) {
             stopped.push(member.instance_id.as_str());
         }

@@ -103,14 +103,16 @@ pub async fn compare_projections(cluster: &Cluster, program: &Program, updates: 
         }
 
         let projected = state("esdb-rollout-update-state", &stream(update)).await?;
-        let found = json!({ "status": projected["status"], "types": projected["types"], "odd": projected["odd"] });
+        let actual = json!({ "status": projected["status"], "types": projected["types"], "odd": projected["odd"] });
         let expected = json!({ "status": status["state"], "types": types, "odd": null });
-        ensure!(found == expected, "the projection of {update} has {found}, but `status` has {expected}");
+        ensure!(actual == expected, "the projection of {update} has {actual}, but `status` has {expected}");
     }
 
     let projected = state("esdb-rollout-cluster-updates", "").await?;
-    let found = &projected["clusters"][&cluster.name];
-    let agrees = found["last"]["update"] == json!(updates[1]) && found["last"]["result"] == "completed";
-    ensure!(agrees && found["active"].is_null(), "the cluster's projection does not end with the rollback: {found}");
+    let summary = &projected["clusters"][&cluster.name];
+    let [_resize, rollback] = updates;
+    let rollback_completed = summary["last"]["update"] == json!(rollback) && summary["last"]["result"] == "completed";
+    let is_idle = summary["active"].is_null();
+    ensure!(rollback_completed && is_idle, "the cluster's projection does not end with the rollback: {summary}");
     Ok(())
 }

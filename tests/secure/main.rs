@@ -27,7 +27,8 @@ use esdb_rollout::sim::wire::Hardening;
 use esdb_rollout::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout::update::observed::Policy;
 use esdb_rollout::update::strategy::Strategy;
-use esdb_rollout::worker::{ClusterHandle, survey};
+use esdb_rollout::worker::{ClusterHandle, NodeMapping, survey};
+use esdb_rollout_core::aggregate::Activity;
 use serde_json::{Value, json};
 use support::{Cluster, config};
 use tempfile::TempDir;
@@ -82,6 +83,7 @@ fn assert_no_secret(what: &str, text: &str, logins: &[Credentials]) {
     for login in logins {
         for form in encodings(login) {
             if let Some(at) = text.find(&form) {
+                // Show the text before the secret, but not the secret.
                 let from = (0..=at.saturating_sub(300)).rev().find(|i| text.is_char_boundary(*i)).unwrap_or(0);
                 panic!("{what} shows a secret of {}: {}", login.user, text[from..at].escape_debug());
             }
@@ -128,13 +130,8 @@ async fn an_update_survives_certificate_renewal_while_a_node_is_down() {
             renewal = Some((secrets.renewal(), secrets.ca_file()));
         }
         RehearsalProgress::Looked(look) => {
-            if look
-                .state
-                .in_hand
-                .as_ref()
-                .is_some_and(|hand| esdb_rollout_core::aggregate::Activity::of(hand).is_under_way())
-                && let Some((renewal, ca_file)) = renewal.take()
-            {
+            let is_under_way = look.state.in_hand.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
+            if is_under_way && let Some((renewal, ca_file)) = renewal.take() {
                 let both = std::fs::read_to_string(&ca_file).expect("the CA") + &renewal.renew().expect("another CA");
                 std::fs::write(&ca_file, both).expect("the CA file is replaced");
             }
@@ -145,24 +142,28 @@ async fn an_update_survives_certificate_renewal_while_a_node_is_down() {
     .unwrap();
 
     assert!(renewal.is_none(), "the certificates were renewed");
-    assert_eq!((report.verdict, report.writes.lost), (RehearsalVerdict::Completed, 0), "{}", report.text());
+    assert_eq!(report.verdict, RehearsalVerdict::Completed, "{}", report.text());
+    assert_eq!(report.writes.lost, 0, "{}", report.text());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_least_privileged_user_completes_an_update_over_tls() {
     let lines = CapturedLog::capture();
-    let mut known = Vec::new();
+    let mut known_logins = Vec::new();
     let mut folder = PathBuf::new();
     let mut history = String::new();
 
     let report = run(&options(11), &mut |progress| match progress {
         RehearsalProgress::Ready(stage) => {
             let secrets = stage.secrets().expect("a secure stage");
-            known = logins(secrets);
+            known_logins = logins(secrets);
             folder = secrets.folder().to_owned();
+
             let config = stage.config_file("worker");
-            assert!(config.contains("tls = true") && config.contains("?tls=true"), "{config}");
-            assert_no_secret("the configuration", &config, &known);
+            assert!(config.contains("tls = true"), "{config}");
+            assert!(config.contains("?tls=true"), "{config}");
+            assert_no_secret("the configuration", &config, &known_logins);
+
             let file = std::fs::read_to_string(secrets.credentials_file("worker")).expect("the worker's credentials");
             assert_eq!(file.trim_end(), format!("worker:{}", secrets.credentials("worker").expect("a login").password));
         }
@@ -172,19 +173,24 @@ async fn a_least_privileged_user_completes_an_update_over_tls() {
     .await
     .unwrap();
 
-    assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Completed, Exit::Completed), "{}", report.text());
-    assert_eq!((report.elections, report.writes.lost, report.writes.duplicated), (1, 0, 0), "{}", report.text());
+    assert_eq!(report.verdict, RehearsalVerdict::Completed, "{}", report.text());
+    assert_eq!(report.exit, Exit::Completed, "{}", report.text());
+    assert_eq!(report.elections, 1, "{}", report.text());
+    assert_eq!(report.writes.lost, 0, "{}", report.text());
+    assert_eq!(report.writes.duplicated, 0, "{}", report.text());
     assert!(report.writes.acknowledged > 100, "{}", report.text());
     assert_eq!(report.remarks, Vec::<String>::new());
-    assert_eq!(known.len(), 4);
+
+    // No password outlives the rehearsal or appears in its output.
+    assert_eq!(known_logins.len(), 4);
     assert!(!folder.exists(), "the temporary folder is removed after the rehearsal");
     assert!(history.contains("UpdateCompleted"), "{history}");
-    assert_no_secret("the history", &history, &known);
-    assert_no_secret("the report", &serde_json::to_string(&report).unwrap(), &known);
+    assert_no_secret("the history", &history, &known_logins);
+    assert_no_secret("the report", &serde_json::to_string(&report).unwrap(), &known_logins);
 
     let text = lines.text();
     assert!(text.lines().count() > 100, "the lines were captured");
-    assert_no_secret("the log", &text, &known);
+    assert_no_secret("the log", &text, &known_logins);
 }
 
 /// A secure simulated cluster, with helpers that create clients for it.
@@ -230,21 +236,13 @@ impl Secure {
         let nodes = (0..4).map(|n| {
             let instance: InstanceId = self.cluster.world.with(|w| w.instance_of(n).clone());
             let address = Some(self.cluster.addresses[n].clone());
-            (
-                format!("esdb-{n}").as_str().into(),
-                esdb_rollout::worker::NodeMapping { instance, address, address_translated: false },
-            )
+            (format!("esdb-{n}").as_str().into(), NodeMapping { instance, address, address_translated: false })
         });
         ClusterHandle {
             seeds: self.cluster.addresses.clone(),
             voters: Some(Voters(3)),
             nodes: nodes.collect::<BTreeMap<_, _>>(),
-            policy: Policy {
-                allowed_types: vec![],
-                max_replication_delay: Duration::from_secs(5),
-                first_answer_timeout: FIRST_ANSWER_TIMEOUT,
-                fence: true,
-            },
+            policy: policy(),
             admin: Arc::new(admin),
             fleet: ec2(&self.cluster).await,
         }
@@ -260,6 +258,7 @@ impl Secure {
         survey.reasons.into_iter().map(|r| (r.code.to_string(), r.found)).collect()
     }
 
+    /// Asserts that the test did not disturb the cluster, and shuts it down.
     async fn end(self) {
         let (states, elections) =
             self.cluster.world.with(|w| ((0..4).map(|n| w.instance_state(n)).collect::<Vec<_>>(), w.elections()));
@@ -267,6 +266,23 @@ impl Secure {
         assert_eq!(elections, 0, "no leader resigned");
         self.cluster.wire.shutdown().await;
     }
+}
+
+fn policy() -> Policy {
+    Policy {
+        allowed_types: vec![],
+        max_replication_delay: Duration::from_secs(5),
+        first_answer_timeout: FIRST_ANSWER_TIMEOUT,
+        fence: true,
+    }
+}
+
+/// Asserts that there is exactly one refusal, with this code and with `cause` in its finding.
+#[track_caller]
+fn assert_only_refusal(refusals: &[(String, String)], expected_code: &str, cause: &str) {
+    let [(code, finding)] = refusals else { panic!("expected one refusal: {refusals:?}") };
+    assert_eq!(code, expected_code, "{refusals:?}");
+    assert!(finding.contains(cause), "{refusals:?}");
 }
 
 async fn ec2(cluster: &Cluster) -> Arc<dyn Fleet> {
@@ -295,37 +311,43 @@ async fn an_untrusted_certificate_is_reported_and_no_request_is_sent() {
     let stream = StreamName::from("clusterUpdate-x");
     let other = Secure::start(&["127.0.0.1"]).await;
 
-    for (names, ca, found, remedy) in [
+    for (certificate_names, ca, cause, remedy) in [
         (["127.0.0.1"].as_slice(), Some(other.ca()), "invalid peer certificate", "ca_file"),
         (["127.9.9.9", "esdb.example"].as_slice(), None, "certificate not valid for name", "AdvertiseHostToClientAs"),
     ] {
-        let secure = Secure::start(names).await;
+        let secure = Secure::start(certificate_names).await;
         let ca = ca.unwrap_or_else(|| secure.ca());
         let ops = login("operator", "Op3rator-secret");
         let admin = secure.admin(ca.clone(), ops.clone());
         let node = secure.cluster.addresses[0].clone();
+
+        // The admin client reports a TLS error.
         let error = admin.gossip(&node).await.unwrap_err();
-        assert!(matches!(&error, NodeError::Tls { .. }) && error.to_string().contains(found), "{error}");
+        assert!(matches!(&error, NodeError::Tls { .. }), "{error}");
+        assert!(error.to_string().contains(cause), "{error}");
 
         let error = admin.set_priority(&node, -1).await.unwrap_err();
         assert!(matches!(error, NodeError::Tls { .. }), "{error}");
 
+        // A survey refuses the cluster, with or without TLS.
         let refusals = secure.refusals(admin).await;
-        assert_eq!(refusals.len(), 1, "{refusals:?}");
-        assert!(refusals[0].0 == "nodeNotTrusted" && refusals[0].1.contains(found), "{refusals:?}");
+        assert_only_refusal(&refusals, "nodeNotTrusted", cause);
         let plain = HttpAdmin::new(AdminConfig { tls: false, ca_file: None, credentials: None }).expect("a client");
-        let found_without_tls = survey(&secure.handle(plain).await, None).await.reasons;
-        assert!(found_without_tls[0].remedy.starts_with("set `tls = true`"), "{found_without_tls:?}");
+        let reasons_without_tls = survey(&secure.handle(plain).await, None).await.reasons;
+        assert!(reasons_without_tls[0].remedy.starts_with("set `tls = true`"), "{reasons_without_tls:?}");
 
+        // The event store adapter names the cause and the remedy.
         let log = secure.store(ca, ops);
         let error = log.read_last(&stream).await.unwrap_err();
         assert!(matches!(error, ReadError::Unavailable { .. }), "{error}");
-        assert!(error.to_string().contains(found) && error.to_string().contains(remedy), "{error}");
-        let error = log.append(&stream, Expected::NoStream, vec![event(1)]).await.unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+        assert!(error.to_string().contains(remedy), "{error}");
 
         // The client library does not return when the TLS handshake fails, so the outcome may be unknown.
+        let error = log.append(&stream, Expected::NoStream, vec![event(1)]).await.unwrap_err();
         assert!(matches!(error, AppendError::Unavailable { .. } | AppendError::Unknown { .. }), "{error}");
-        assert!(error.to_string().contains(found) && error.to_string().contains(remedy), "{error}");
+        assert!(error.to_string().contains(cause), "{error}");
+        assert!(error.to_string().contains(remedy), "{error}");
         assert_eq!(log.probe().await.answered, 0);
         secure.end().await;
     }
@@ -358,6 +380,7 @@ async fn a_hardened_cluster_works_as_a_store_but_needs_http_gossip_to_be_updated
     for no_gossip_on_http in [false, true] {
         let hardening = Hardening { gossip_for_users_alone: true, no_admin_page: true, no_gossip_on_http };
         let secure = Secure::start_hardened(&["127.0.0.1"], hardening).await;
+
         let log = secure.store(secure.ca(), login("admin", "changeit"));
         let stream = StreamName::from("clusterUpdate-x");
         log.append(&stream, Expected::NoStream, vec![event(1)]).await.expect("an append");
@@ -371,10 +394,13 @@ async fn a_hardened_cluster_works_as_a_store_but_needs_http_gossip_to_be_updated
         let survey = survey(&secure.handle(admin).await, None).await;
         let refused: Vec<&str> = survey.reasons.iter().map(|r| r.code.as_str()).collect();
         if no_gossip_on_http {
-            assert_eq!((refused, survey.missing.len()), (vec!["gossipOff"], 0), "waiting would not help");
+            assert_eq!(refused, ["gossipOff"]);
+            assert_eq!(survey.missing.len(), 0, "waiting would not help");
             assert!(survey.reasons[0].remedy.contains("DisableGossipOnHttp"), "{:?}", survey.reasons);
         } else {
-            assert_eq!((refused, survey.missing.len(), survey.members.len()), (vec![], 0, 4));
+            assert!(refused.is_empty(), "{refused:?}");
+            assert_eq!(survey.missing.len(), 0);
+            assert_eq!(survey.members.len(), 4);
         }
         secure.end().await;
     }
@@ -390,8 +416,8 @@ async fn a_node_is_contacted_by_host_name_and_matched_by_resolved_address() {
     world.names.truncate(1);
     world.addresses = vec![Address::new("localhost", world.addresses[0].port)];
     let (cluster, ca) = Cluster::start_secure(world, |_| vec!["localhost".to_owned()]).await;
-
     cluster.until("a leader", |w| w.leader().is_some()).await;
+
     let files = tempfile::tempdir().expect("a folder");
     let ca_file = files.path().join("ca.pem");
     std::fs::write(&ca_file, ca).expect("the CA");
@@ -401,34 +427,32 @@ async fn a_node_is_contacted_by_host_name_and_matched_by_resolved_address() {
     let admin =
         HttpAdmin::new(AdminConfig { tls: true, ca_file: Some(ca_file.clone()), credentials: operator.clone() });
     let admin = admin.expect("a client");
-    assert_eq!(admin.gossip(&node).await.expect("a response").server, node);
 
+    // The node is reachable by its name, and not by its IP address.
+    assert_eq!(admin.gossip(&node).await.expect("a response").server, node);
     let error = admin.gossip(&by_ip).await.unwrap_err();
     assert!(matches!(error, NodeError::Tls { .. }), "the certificate covers only the host name: {error}");
     assert!(admin.resolve("localhost").await.expect("addresses").contains(&Ipv4Addr::LOCALHOST.into()));
 
+    // A survey still finds the node's instance.
     let handle = ClusterHandle {
         seeds: vec![node.clone()],
         voters: None,
         nodes: BTreeMap::new(),
-        policy: Policy {
-            allowed_types: vec![],
-            max_replication_delay: Duration::from_secs(5),
-            first_answer_timeout: FIRST_ANSWER_TIMEOUT,
-            fence: true,
-        },
+        policy: policy(),
         admin: Arc::new(admin),
         fleet: ec2(&cluster).await,
     };
 
-    let found = survey(&handle, None).await;
-    assert_eq!(found.reasons.len(), 0, "{found:?}");
-    assert_eq!(found.missing.len(), 0, "{found:?}");
-    assert_eq!(found.voters, Some(Voters(1)), "{found:?}");
+    let surveyed = survey(&handle, None).await;
+    assert_eq!(surveyed.reasons.len(), 0, "{surveyed:?}");
+    assert_eq!(surveyed.missing.len(), 0, "{surveyed:?}");
+    assert_eq!(surveyed.voters, Some(Voters(1)), "{surveyed:?}");
 
-    let members: Vec<_> = found.members.values().map(|m| (m.address.clone(), m.instance.id.clone())).collect();
+    let members: Vec<_> = surveyed.members.values().map(|m| (m.address.clone(), m.instance.id.clone())).collect();
     assert_eq!(members, [(node.clone(), cluster.world.with(|w| w.instance_of(0).clone()))]);
 
+    // The event store adapter also uses the name.
     let connection = format!("esdb+discover://{node}?tls=true");
     let store =
         StoreConfig { connection, ca_file: Some(ca_file), credentials: operator, connection_name: "test".into() };
@@ -443,14 +467,14 @@ async fn a_node_is_contacted_by_host_name_and_matched_by_resolved_address() {
 async fn authentication_and_permission_errors_state_their_cause() {
     let lines = CapturedLog::capture();
     let secure = Secure::start(&["127.0.0.1"]).await;
-    let known = [
-        Credentials::new("operator", "Op3rator-secret"),
-        Credentials::new("worker", "W0rker-secret"),
-        Credentials::new("operator", "Wr0ng-secret"),
-    ];
+    let operator_login = Credentials::new("operator", "Op3rator-secret");
+    let worker_login = Credentials::new("worker", "W0rker-secret");
+    let wrong_login = Credentials::new("operator", "Wr0ng-secret");
 
     let node = secure.cluster.addresses[secure.cluster.leader()].clone();
     let stream = StreamName::from("clusterUpdate-x");
+
+    // `note` collects the text of each error, which is searched for passwords at the end.
     let mut errors = String::new();
     let mut note = |error: &dyn std::fmt::Display| {
         let text = error.to_string();
@@ -460,8 +484,8 @@ async fn authentication_and_permission_errors_state_their_cause() {
 
     // A wrong password, a missing permission, and no credentials.
     for (user, why) in [
-        (Some(known[2].clone()), "wrong user name or password for `operator`"),
-        (Some(known[1].clone()), "user `worker` lacks permission"),
+        (Some(wrong_login.clone()), "wrong user name or password for `operator`"),
+        (Some(worker_login.clone()), "user `worker` lacks permission"),
         (None, "no credentials are configured"),
     ] {
         let admin = secure.admin(secure.ca(), user);
@@ -470,47 +494,57 @@ async fn authentication_and_permission_errors_state_their_cause() {
 
         for error in [admin.set_priority(&node, -1).await, admin.resign(&node).await] {
             let error = error.unwrap_err();
-            assert!(matches!(&error, NodeError::Status { status: 401, .. }) && note(&error).contains(why), "{error}");
+            assert!(matches!(&error, NodeError::Status { status: 401, .. }), "{error}");
+            assert!(note(&error).contains(why), "{error}");
         }
+
         let refusals = secure.refusals(admin).await;
-        assert_eq!(refusals.len(), 1, "{refusals:?}");
-        assert!(refusals[0].0 == "nodeUserDenied" && note(&refusals[0].1).contains(why), "{refusals:?}");
+        assert_only_refusal(&refusals, "nodeUserDenied", why);
+        let (_code, finding) = &refusals[0];
+        note(finding);
     }
 
-    let operator = secure.admin(secure.ca(), Some(known[0].clone()));
+    let operator = secure.admin(secure.ca(), Some(operator_login.clone()));
     assert_eq!(secure.refusals(operator.clone()).await, []);
     operator.set_priority(&node, 0).await.expect("an operator may set priorities");
 
-    // The event store rejects a wrong password. Any user can access ordinary streams, but `$all` needs a grant.
-    let wrong = secure.store(secure.ca(), Some(known[2].clone()));
+    // The event store rejects a wrong password.
+    let wrong = secure.store(secure.ca(), Some(wrong_login.clone()));
     let error = wrong.append(&stream, Expected::NoStream, vec![event(1)]).await.unwrap_err();
     assert!(matches!(error, AppendError::Denied { .. }), "{error}");
     assert!(note(&error).contains("rejected the user name or password"), "{error}");
     let error = wrong.read_last(&stream).await.unwrap_err();
-    assert!(matches!(error, ReadError::Denied { .. }) && note(&error).contains("correct the credentials"), "{error}");
+    assert!(matches!(error, ReadError::Denied { .. }), "{error}");
+    assert!(note(&error).contains("correct the credentials"), "{error}");
 
-    let log = secure.store(secure.ca(), Some(known[0].clone()));
+    // Any user can access ordinary streams, but `$all` needs a grant, which only an admin may give.
+    let log = secure.store(secure.ca(), Some(operator_login.clone()));
     log.append(&stream, Expected::NoStream, vec![event(1)]).await.expect("any user may append");
     assert_eq!(log.read(&stream, Revision(0), 10).await.expect("any user may read").len(), 1);
     let error = log.end_of_log().await.unwrap_err();
-    assert!(matches!(error, ReadError::Denied { .. }) && note(&error).contains("access denied"), "{error}");
+    assert!(matches!(error, ReadError::Denied { .. }), "{error}");
+    assert!(note(&error).contains("access denied"), "{error}");
 
     let error = log.let_read_all("operator").await.unwrap_err();
-    assert!(matches!(error, AppendError::Denied { .. }) && note(&error).contains("access denied"), "{error}");
+    assert!(matches!(error, AppendError::Denied { .. }), "{error}");
+    assert!(note(&error).contains("access denied"), "{error}");
 
     let admin = secure.store(secure.ca(), login("admin", "changeit"));
     assert!(admin.let_read_all("operator").await.expect("an admin may grant read access"));
     assert!(!admin.let_read_all("operator").await.expect("an admin may grant read access"), "the grant is idempotent");
     assert!(admin.let_read_all("worker").await.expect("an admin may grant read access"), "a second user is added");
+
     assert_eq!(admin.has_user("operator").await, Some(true));
     assert_eq!(admin.has_user("nobody").await, Some(false));
     assert_eq!(log.has_user("nobody").await, None, "only an admin may look up users");
+
     assert!(log.end_of_log().await.expect("read access was granted").is_some());
     assert!(admin.end_of_log().await.expect("admins keep read access").is_some());
 
     let metadata = admin.read_last(&StreamName::from("$$$all")).await.expect("metadata").expect("an event");
     assert_eq!(metadata.data, json!({"$acl": {"$r": ["$admins", "operator", "worker"]}}));
 
+    let known = [operator_login, worker_login, wrong_login];
     assert_no_secret("an error", &errors, &known);
     assert_no_secret("the log", &lines.text(), &known);
     secure.end().await;
@@ -528,7 +562,9 @@ async fn denied_subscriptions_are_retried_and_logged_once() {
         let mut denials = 0;
         while denials < 3 {
             let next = tokio::time::timeout(Duration::from_secs(60), feed.recv()).await.expect("a retry");
-            denials += usize::from(matches!(next, Some(Feed::Reconnecting(why)) if why.contains("denied")));
+            if matches!(next, Some(Feed::Reconnecting(why)) if why.contains("denied")) {
+                denials += 1;
+            }
         }
     }
 

@@ -6,8 +6,10 @@ pub fn golden(name: &str, found: &str) {
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_GOLDEN").is_some() {
         std::fs::write(&path, found).unwrap();
     }
+
     let expected = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    let differs = expected.lines().zip(found.lines()).enumerate().find(|(_, (expected, found))| expected != found);
+    let mut line_pairs = expected.lines().zip(found.lines()).enumerate();
+    let differs = line_pairs.find(|(_, (expected, found))| expected != found);
     assert!(
         expected == found,
         "{name} differs from its golden file: {differs:?}; if that is intended, rerun with ESDB_ROLLOUT_REFRESH_GOLDEN=1\n{found}"

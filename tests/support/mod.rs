@@ -26,13 +26,16 @@ pub const VERSION: &str = esdb_rollout::rehearsal::VERSION;
 pub fn free_addresses(count: usize) -> Vec<Address> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let free = || {
+        // Each test process starts at another port, so that processes that run together rarely try the same one.
         let at = 10_000 + (std::process::id() * 97 + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
         let port = u16::try_from(at).unwrap();
+
         // Bind without listening. A process that another test forks briefly inherits the socket, and a listening
         // socket would keep the port busy.
         let probe = TcpSocket::new_v4().unwrap();
         probe.set_reuseaddr(true).unwrap();
-        probe.bind(([127, 0, 0, 1], port).into()).ok().map(|()| Address::new("127.0.0.1", port))
+        probe.bind(([127, 0, 0, 1], port).into()).ok()?;
+        Some(Address::new("127.0.0.1", port))
     };
     std::iter::repeat_with(free).flatten().take(count).collect()
 }
@@ -126,6 +129,7 @@ impl Cluster {
         (0..3).find(|&n| n != leader).expect("a follower")
     }
 
+    /// The read-only replica of [`config`]. Its index comes after those of the three voters.
     pub fn replica(&self) -> NodeIx {
         3
     }
@@ -144,9 +148,9 @@ impl Cluster {
         format!("esdb://{}?tls=false&maxDiscoverAttempts=5&discoveryInterval=100&gossipTimeout=1000", hosts.join(","))
     }
 
-    /// Waits until `holds` is true, and panics after [`PATIENCE`].
-    pub async fn until(&self, what: &str, holds: impl Fn(&mut World) -> bool) {
-        let wait = self.world.until(|w| holds(w).then_some(()));
+    /// Waits until `condition` is true, and panics after [`PATIENCE`].
+    pub async fn until(&self, what: &str, condition: impl Fn(&mut World) -> bool) {
+        let wait = self.world.until(|w| condition(w).then_some(()));
         timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
     }
 }

@@ -114,12 +114,16 @@ impl File {
         let text = |key: &str| recording.get(key).and_then(Value::as_str).unwrap_or_default();
         let case = text("case");
         let caller = text("as");
-        let found = self.excused.iter().find(|(c, who, _)| *c == case && (who.is_empty() || who.contains(&caller)));
-        found.map(|(_, _, why)| *why)
-    }
-}
 
-impl File {
+        for (excused_case, callers, explanation) in self.excused {
+            let covers_caller = callers.is_empty() || callers.contains(&caller);
+            if *excused_case == case && covers_caller {
+                return Some(explanation);
+            }
+        }
+        None
+    }
+
     /// Returns the text that `crates/wire/README.md` shows for a recording.
     pub fn told(&self, recording: &Recording) -> &'static str {
         let case = recording.get("case").and_then(Value::as_str).unwrap_or_default();
@@ -139,8 +143,11 @@ pub fn comparable(header: &str, value: &str) -> String {
 
 /// Removes the scavenge id from a response body, because it differs between clusters.
 pub fn without_its_id(body: &str) -> String {
-    let id = body.strip_prefix("ScavengeId: ").and_then(|fields| fields.get(..36));
-    id.map_or_else(|| body.to_owned(), |id| body.replace(id, ""))
+    let id = body.strip_prefix("ScavengeId: ").and_then(|fields| fields.get(..uuid::fmt::Hyphenated::LENGTH));
+    match id {
+        Some(id) => body.replace(id, ""),
+        None => body.to_owned(),
+    }
 }
 
 /// The package of a gRPC service.

@@ -18,8 +18,13 @@ use esdb_rollout::ports::{ClusterAdmin, EventLog, NodeError};
 use esdb_rollout::sim::wire::{Certificates, Options, Security, serve_nodes};
 use esdb_rollout::sim::world::{SimWorld, World};
 
-/// A request that the stub received: method and path, `Authorization` header, and body.
-type Seen = (String, Option<String>, Vec<u8>);
+/// A request that the stub received.
+#[derive(Clone)]
+struct Seen {
+    method_and_path: String,
+    authorization: Option<String>,
+    body: Vec<u8>,
+}
 
 #[derive(Clone)]
 struct Node {
@@ -28,11 +33,11 @@ struct Node {
 }
 
 async fn handle(State(node): State<Node>, request: Request) -> Response<Body> {
-    let what = format!("{} {}", request.method(), request.uri().path());
-    let user = request.headers().get("authorization").map(|h| h.to_str().unwrap().to_owned());
+    let method_and_path = format!("{} {}", request.method(), request.uri().path());
+    let authorization = request.headers().get("authorization").map(|h| h.to_str().unwrap().to_owned());
     let body = axum::body::to_bytes(request.into_body(), 1 << 20).await.unwrap().to_vec();
-    node.seen.lock().unwrap().push((what.clone(), user, body));
-    (node.answer)(&what)
+    node.seen.lock().unwrap().push(Seen { method_and_path: method_and_path.clone(), authorization, body });
+    (node.answer)(&method_and_path)
 }
 
 async fn serve(answer: fn(&str) -> Response<Body>) -> (Address, Arc<Mutex<Vec<Seen>>>) {
@@ -91,6 +96,7 @@ fn healthy(what: &str) -> Response<Body> {
 async fn credentials_are_sent_only_to_endpoints_that_need_them() {
     let (node, seen) = serve(healthy).await;
     let admin = admin();
+
     let view = admin.gossip(&node).await.unwrap();
     assert_eq!(view.own().unwrap().state, NodeState::Follower);
     assert!(admin.live(&node).await.unwrap());
@@ -101,9 +107,10 @@ async fn credentials_are_sent_only_to_endpoints_that_need_them() {
     admin.set_priority(&node, -1).await.unwrap();
     admin.resign(&node).await.unwrap();
 
+    // `admin:s3cret` in Base64.
     let basic = Some("Basic YWRtaW46czNjcmV0".to_owned());
     let seen: Vec<(String, Option<String>)> =
-        seen.lock().unwrap().iter().map(|(w, u, _)| (w.clone(), u.clone())).collect();
+        seen.lock().unwrap().iter().map(|r| (r.method_and_path.clone(), r.authorization.clone())).collect();
 
     let expected = [
         ("GET /gossip", None),
@@ -114,7 +121,7 @@ async fn credentials_are_sent_only_to_endpoints_that_need_them() {
         ("POST /admin/node/priority/-1", basic.clone()),
         ("POST /admin/node/resign", basic),
     ];
-    assert_eq!(seen, expected.map(|(w, u)| (w.to_owned(), u)));
+    assert_eq!(seen, expected.map(|(request, authorization)| (request.to_owned(), authorization)));
 }
 
 #[tokio::test]
@@ -154,7 +161,7 @@ async fn database_disk_is_read_from_stats_when_reported() {
 /// A missing start time is not an error. An unavailable node is an error, so that the caller retries.
 #[tokio::test]
 async fn missing_process_start_time_is_not_an_error() {
-    let nothing: [fn(&str) -> Response<Body>; 8] = [
+    let without_start_time: [fn(&str) -> Response<Body>; 8] = [
         |_| status(401),
         |_| status(403),
         |_| status(404),
@@ -165,7 +172,7 @@ async fn missing_process_start_time_is_not_an_error() {
         |_| json("<html>"),
     ];
 
-    for (n, answer) in nothing.into_iter().enumerate() {
+    for (n, answer) in without_start_time.into_iter().enumerate() {
         let (node, _) = serve(answer).await;
         assert_eq!(admin().process_start(&node).await, Ok(None), "response {n}");
     }
@@ -188,15 +195,20 @@ async fn admin_calls_fall_back_to_grpc_when_http_routes_are_disabled() {
     admin.resign(&node).await.unwrap();
     let seen = seen.lock().unwrap().clone();
 
+    // Each call tries HTTP first, and then gRPC.
+    let grpc_priority = &seen[1];
+    let grpc_resign = &seen[3];
+
     // Field 1, the varint of −1 in ten bytes, behind the five-byte prefix.
-    assert_eq!(seen[1].2, [&[0, 0, 0, 0, 11, 8][..], &[0xff; 9], &[1]].concat());
-    assert_eq!(seen[3].2, [0; 5]);
-    assert!(seen.iter().all(|(_, user, _)| user.is_some()));
+    assert_eq!(grpc_priority.body, [&[0, 0, 0, 0, 11, 8][..], &[0xff; 9], &[1]].concat());
+    assert_eq!(grpc_resign.body, [0; 5]);
+    assert!(seen.iter().all(|request| request.authorization.is_some()));
     assert_eq!(admin.cluster_size(&node).await.unwrap(), None, "without /info/options the size is unknown");
 }
 
 #[tokio::test]
 async fn http_and_grpc_errors_map_to_status_codes() {
+    // gRPC's status 7 is PERMISSION_DENIED, and 16 is UNAUTHENTICATED.
     let (node, _) = serve(|what| match what {
         "POST /event_store.client.operations.Operations/ResignNode" => grpc(7, "Access Denied"),
         "POST /event_store.client.operations.Operations/SetNodePriority" => grpc_with_trailers(16),
@@ -234,6 +246,7 @@ async fn a_closed_port_is_refused() {
     let listener = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
     let node = Address::new("127.0.0.2", listener.local_addr().unwrap().port());
     drop(listener);
+
     let admin = admin();
     assert_eq!(admin.gossip(&node).await.unwrap_err(), NodeError::Refused { node: node.clone() });
     assert_eq!(admin.resign(&node).await.unwrap_err(), NodeError::Refused { node });
@@ -245,6 +258,7 @@ async fn a_frozen_node_times_out() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Address::new("127.0.0.1", listener.local_addr().unwrap().port());
     let admin = admin();
+
     let started = Instant::now();
     let error = admin.set_priority(&node, -1).await.unwrap_err();
     assert_eq!(error, NodeError::TimedOut { node, after_ms: 3000 });
@@ -260,6 +274,7 @@ async fn non_http_server_is_reported_as_another_error() {
             tokio::io::AsyncWriteExt::write_all(&mut stream, b"220 mail\r\n").await.unwrap();
         }
     });
+
     let error = admin().gossip(&node).await.unwrap_err();
     assert!(matches!(error, NodeError::Other { .. }), "{error}");
 }
@@ -269,7 +284,7 @@ async fn non_http_server_is_reported_as_another_error() {
 async fn tls_mismatch_error_names_the_setting_to_change() {
     let (plain, _) = serve(healthy).await;
     let certificates = Certificates::make(&[vec!["127.0.0.1".to_owned()]]).unwrap();
-    let secure = {
+    let (_wire, secure) = {
         let mut world = crate::support::config(crate::support::VERSION);
         world.voters = 1;
         world.replicas = 0;
@@ -280,18 +295,19 @@ async fn tls_mismatch_error_names_the_setting_to_change() {
         (serve_nodes(SimWorld::new(World::new(world)), options).await.unwrap(), addresses[0].clone())
     };
 
-    for (node, tls, says) in [
+    for (node, tls, message) in [
         (&plain, true, "the node does not use TLS; set `clusters.NAME.tls` to false in the configuration"),
         (
-            &secure.1,
+            &secure,
             false,
             "the node requires TLS, but was called without it; set `clusters.NAME.tls` to true in the configuration",
         ),
     ] {
         let admin = HttpAdmin::new(AdminConfig { tls, ca_file: None, credentials: None }).unwrap();
-        let found = says.to_owned();
+        let found = message.to_owned();
         assert_eq!(admin.gossip(node).await, Err(NodeError::Tls { node: node.clone(), found: found.clone() }));
         assert_eq!(admin.resign(node).await, Err(NodeError::Tls { node: node.clone(), found }));
+
         let connection = format!("esdb://{node}?tls={tls}");
         let log = EventStoreLog::new(StoreConfig { connection, ..StoreConfig::default() }).unwrap();
         let error = log.read_last(&"x".into()).await.unwrap_err().to_string();

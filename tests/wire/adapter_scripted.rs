@@ -37,7 +37,7 @@ enum Step {
 
 /// The event that the stream contains at the revision that the test appends to.
 #[derive(Clone, Copy)]
-enum Held {
+enum Stored {
     Ours,
     Other,
     Nothing,
@@ -52,7 +52,7 @@ struct Script {
     /// The event ids of each append received.
     appends: Arc<Mutex<Vec<Vec<String>>>>,
     /// Ids of the events that the stream holds from revision 5 on.
-    holds: Arc<Mutex<Vec<Uuid>>>,
+    stored: Arc<Mutex<Vec<Uuid>>>,
     subscriptions: Arc<Mutex<u32>>,
 }
 
@@ -82,12 +82,12 @@ impl Streams for Script {
             // The stream then ends with OK, which makes the client library busy-loop.
             vec![read_resp::Content::Confirmation(read_resp::SubscriptionConfirmation { subscription_id: "x".into() })]
         } else {
-            let held = self.holds.lock().unwrap();
+            let stored = self.stored.lock().unwrap();
             let event = |id: &Uuid, revision: u64| {
                 let event = read_resp::ReadEvent { event: Some(recorded(*id, revision)), link: None, position: None };
                 read_resp::Content::Event(event)
             };
-            held.iter().zip(5..).map(|(id, revision)| event(id, revision)).collect()
+            stored.iter().zip(5..).map(|(id, revision)| event(id, revision)).collect()
         };
 
         let responses = content.into_iter().map(|content| Ok(ReadResp { content: Some(content) }));
@@ -155,7 +155,8 @@ impl Streams for Script {
     }
 }
 
-fn threads(prefix: &str) -> usize {
+/// Counts this process's threads by name. Linux cuts a name after 15 characters.
+fn count_threads(prefix: &str) -> usize {
     let tasks = std::fs::read_dir("/proc/self/task").unwrap();
     // A thread may exit between listing the directory and reading its name.
     tasks
@@ -164,10 +165,10 @@ fn threads(prefix: &str) -> usize {
         .count()
 }
 
-async fn none_left(prefix: &str) {
+async fn until_no_threads(prefix: &str) {
     let deadline = Instant::now() + Duration::from_secs(5);
-    while threads(prefix) > 0 {
-        assert!(Instant::now() < deadline, "{} {prefix} threads are still running", threads(prefix));
+    while count_threads(prefix) > 0 {
+        assert!(Instant::now() < deadline, "{} {prefix} threads are still running", count_threads(prefix));
         sleep(Duration::from_millis(50)).await;
     }
 }
@@ -181,6 +182,37 @@ fn event(id: Uuid) -> NewEvent {
     NewEvent { id, event_type: "T".into(), data: json!(id), metadata: Value::Null }
 }
 
+/// What an append returned, and what it took.
+#[derive(Debug)]
+struct Outcome {
+    /// The revision of the appended event.
+    result: Result<u64, AppendError>,
+    tries: usize,
+    took: Duration,
+}
+
+/// Appends an event after revision 4, while the server follows `steps`. Asserts that every try sends the same id, and
+/// that the append keeps to its timeout.
+async fn scripted_append(script: &Script, log: &EventStoreLog, steps: Vec<Step>, stored: Stored) -> Outcome {
+    let ours = fresh_id();
+    *script.event.lock().unwrap() = ours;
+    *script.steps.lock().unwrap() = steps.into();
+    *script.stored.lock().unwrap() = match stored {
+        Stored::Ours => vec![ours],
+        Stored::Other => vec![fresh_id()],
+        Stored::Nothing => vec![],
+    };
+    script.appends.lock().unwrap().clear();
+
+    let started = Instant::now();
+    let result = log.append(&StreamName::from("s"), Expected::Exact(Revision(4)), vec![event(ours)]).await;
+
+    let sent = script.appends.lock().unwrap().clone();
+    assert!(sent.iter().all(|ids| *ids == sent[0]), "the same ids each time: {sent:?}");
+    assert!(started.elapsed() < Duration::from_millis(5800), "{:?}", started.elapsed());
+    Outcome { result: result.map(|appended| appended.last.0), tries: sent.len(), took: started.elapsed() }
+}
+
 /// Threads are counted per process, so the test runs in a child process.
 #[test]
 fn scripted_responses_in_a_child_process() {
@@ -188,7 +220,8 @@ fn scripted_responses_in_a_child_process() {
     let run = Command::new(tests).args(["--ignored", "--exact", "adapter_scripted::child_process"]).output();
     let run = run.expect("it starts");
     let output_text = String::from_utf8_lossy(&run.stdout);
-    assert!(run.status.success() && output_text.contains("1 passed"), "{output_text}");
+    assert!(run.status.success(), "{output_text}");
+    assert!(output_text.contains("1 passed"), "{output_text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -200,92 +233,79 @@ async fn child_process() {
     let app = axum::Router::new()
         .route_service("/event_store.client.streams.Streams/*method", StreamsServer::new(script.clone()));
     tokio::spawn(async move { axum::serve(listener, app).await.unwrap() });
+
     let log =
         EventStoreLog::new(StoreConfig { connection: format!("esdb://{address}?tls=false"), ..StoreConfig::default() })
             .unwrap();
     let s = StreamName::from("s");
-    let four = Expected::Exact(Revision(4));
+    let append = |steps, stored| scripted_append(&script, &log, steps, stored);
     let aborted = || Step::Fails(Status::aborted("Operation timed out: Request canceled by server"));
-
-    // An unknown outcome followed by a conflict with our own event means that the append succeeded.
-    let script = &script;
-    let log = &log;
-    let s = &s;
-
-    let run = |steps: Vec<Step>, holds: Held| async move {
-        let ours = fresh_id();
-        *script.event.lock().unwrap() = ours;
-        *script.steps.lock().unwrap() = steps.into();
-
-        *script.holds.lock().unwrap() = match holds {
-            Held::Ours => vec![ours],
-            Held::Other => vec![fresh_id()],
-            Held::Nothing => vec![],
-        };
-        script.appends.lock().unwrap().clear();
-        let started = Instant::now();
-        let result = log.append(s, four, vec![event(ours)]).await;
-        let sent = script.appends.lock().unwrap().clone();
-        assert!(sent.iter().all(|ids| *ids == sent[0]), "the same ids each time: {sent:?}");
-        assert!(started.elapsed() < Duration::from_millis(5800), "{:?}", started.elapsed());
-        (result.map(|a| a.last.0), sent.len(), started.elapsed())
-    };
     let conflict = Err(AppendError::Conflict { stream: s.clone() });
 
-    let (result, tries, _) = run(vec![aborted(), Step::Conflicts], Held::Ours).await;
-    assert_eq!(result, Ok(5));
-    assert_eq!(tries, 2);
-    let (result, tries, _) = run(vec![aborted(), Step::Conflicts], Held::Other).await;
-    assert_eq!(result, conflict.clone());
-    assert_eq!(tries, 2);
+    // An unknown outcome followed by a conflict with our own event means that the append succeeded.
+    let outcome = append(vec![aborted(), Step::Conflicts], Stored::Ours).await;
+    assert_eq!(outcome.result, Ok(5));
+    assert_eq!(outcome.tries, 2);
 
-    let (result, tries, _) = run(vec![Step::Conflicts], Held::Ours).await;
-    assert_eq!((result, tries), (Ok(5), 1), "an append sent by an earlier call also counts");
-    let (result, _, _) = run(vec![Step::Conflicts], Held::Nothing).await;
-    assert_eq!(result, conflict);
-    let (result, tries, _) = run(vec![aborted(), Step::Succeeds(5)], Held::Nothing).await;
-    assert_eq!(result, Ok(5));
-    assert_eq!(tries, 2);
+    let outcome = append(vec![aborted(), Step::Conflicts], Stored::Other).await;
+    assert_eq!(outcome.result, conflict);
+    assert_eq!(outcome.tries, 2);
+
+    let outcome = append(vec![Step::Conflicts], Stored::Ours).await;
+    assert_eq!(outcome.result, Ok(5), "an append sent by an earlier call also counts");
+    assert_eq!(outcome.tries, 1, "an append sent by an earlier call also counts");
+
+    let outcome = append(vec![Step::Conflicts], Stored::Nothing).await;
+    assert_eq!(outcome.result, conflict);
+
+    let outcome = append(vec![aborted(), Step::Succeeds(5)], Stored::Nothing).await;
+    assert_eq!(outcome.result, Ok(5));
+    assert_eq!(outcome.tries, 2);
 
     // The adapter times out a hanging call and retries with a new client.
-    let (result, tries, _) = run(vec![Step::Hangs, Step::Succeeds(5)], Held::Nothing).await;
-    assert_eq!(result, Ok(5));
-    assert_eq!(tries, 2);
+    let outcome = append(vec![Step::Hangs, Step::Succeeds(5)], Stored::Nothing).await;
+    assert_eq!(outcome.result, Ok(5));
+    assert_eq!(outcome.tries, 2);
 
     // After 4.4 s, a fourth attempt could not finish in time. The adapter skips it, and returns the last known error.
-    let (result, tries, _) = run(vec![Step::NotReadyAfter(Duration::from_millis(1360)); 4], Held::Nothing).await;
-    assert!(
-        matches!(&result, Err(AppendError::Unavailable { found, .. }) if found.contains("Not Ready")) && tries == 3,
-        "{result:?} after {tries} tries"
-    );
+    let outcome = append(vec![Step::NotReadyAfter(Duration::from_millis(1360)); 4], Stored::Nothing).await;
+    let Err(AppendError::Unavailable { found, .. }) = &outcome.result else { panic!("{outcome:?}") };
+    assert!(found.contains("Not Ready"), "{outcome:?}");
+    assert_eq!(outcome.tries, 3, "{outcome:?}");
 
     // If every response is "not ready", the timeout error states that nothing was written.
-    let (result, tries, took) = run(vec![], Held::Nothing).await;
-    assert!(matches!(result, Err(AppendError::Unavailable { .. })), "{result:?}");
-    assert!(tries > 5 && took > Duration::from_secs(4), "{tries} tries in {took:?}");
+    let outcome = append(vec![], Stored::Nothing).await;
+    assert!(matches!(outcome.result, Err(AppendError::Unavailable { .. })), "{outcome:?}");
+    assert!(outcome.tries > 5, "{outcome:?}");
+    assert!(outcome.took > Duration::from_secs(4), "{outcome:?}");
 
     // After one unknown outcome, later failures leave the result unknown.
-    let (result, _, _) = run(vec![aborted()], Held::Nothing).await;
-    assert!(matches!(result, Err(AppendError::Unknown { .. })), "{result:?}");
+    let outcome = append(vec![aborted()], Stored::Nothing).await;
+    assert!(matches!(outcome.result, Err(AppendError::Unknown { .. })), "{outcome:?}");
+
+    // A refusal is not retried, and does not settle an earlier unknown outcome.
     let refusal = || Step::Fails(Status::invalid_argument("Maximum Append Size Exceeded"));
-    let (result, tries, _) = run(vec![refusal()], Held::Nothing).await;
-    assert!(matches!(result, Err(AppendError::Refused { .. })) && tries == 1, "{result:?}");
+    let outcome = append(vec![refusal()], Stored::Nothing).await;
+    assert!(matches!(outcome.result, Err(AppendError::Refused { .. })), "{outcome:?}");
+    assert_eq!(outcome.tries, 1, "{outcome:?}");
 
-    let (result, _, _) = run(vec![aborted(), refusal()], Held::Nothing).await;
-    assert!(matches!(result, Err(AppendError::Unknown { .. })), "{result:?}");
+    let outcome = append(vec![aborted(), refusal()], Stored::Nothing).await;
+    assert!(matches!(outcome.result, Err(AppendError::Unknown { .. })), "{outcome:?}");
+
+    // A denial is retried, but only briefly.
     let denied = || Step::Fails(Status::permission_denied("Access Denied"));
-    let (result, tries, _) = run(vec![denied(), denied(), Step::Succeeds(5)], Held::Nothing).await;
-    assert_eq!((result, tries), (Ok(5), 3), "a starting node denies access temporarily");
+    let outcome = append(vec![denied(), denied(), Step::Succeeds(5)], Stored::Nothing).await;
+    assert_eq!(outcome.result, Ok(5), "a starting node denies access temporarily");
+    assert_eq!(outcome.tries, 3, "a starting node denies access temporarily");
 
-    let (result, tries, took) = run(vec![denied(), denied(), denied(), denied(), denied()], Held::Nothing).await;
-    assert!(
-        matches!(result, Err(AppendError::Denied { .. })) && tries == 4 && took < Duration::from_secs(2),
-        "{result:?}"
-    );
+    let outcome = append(vec![denied(), denied(), denied(), denied(), denied()], Stored::Nothing).await;
+    assert!(matches!(outcome.result, Err(AppendError::Denied { .. })), "{outcome:?}");
+    assert_eq!(outcome.tries, 4, "{outcome:?}");
+    assert!(outcome.took < Duration::from_secs(2), "{outcome:?}");
 
     // A read handles non-JSON data and keeps fractional seconds.
-    *script.holds.lock().unwrap() = vec![fresh_id()];
-    let read = log.read(s, Revision(5), 1).await.unwrap();
+    *script.stored.lock().unwrap() = vec![fresh_id()];
+    let read = log.read(&s, Revision(5), 1).await.unwrap();
     assert!(!read[0].is_json);
     assert_eq!(read[0].data, Value::Null);
     assert_eq!(read[0].metadata, Value::Null);
@@ -298,8 +318,9 @@ async fn child_process() {
         assert_eq!(item, Feed::Reconnecting("the server ended the subscription".into()));
     }
     assert!(*script.subscriptions.lock().unwrap() >= 3);
-    assert!(threads("esdb-subscripti") <= 1, "one attempt at a time");
+    assert!(count_threads("esdb-subscripti") <= 1, "one attempt at a time");
+
     drop(feed);
-    none_left("esdb-subscripti").await;
-    assert_eq!(threads("esdb-client"), 1, "only the current client's thread remains");
+    until_no_threads("esdb-subscripti").await;
+    assert_eq!(count_threads("esdb-client"), 1, "only the current client's thread remains");
 }

@@ -58,9 +58,9 @@ async fn store() -> Store {
 }
 
 impl Store {
-    async fn until(&self, what: &str, mut holds: impl FnMut(&mut World) -> bool) {
+    async fn until(&self, what: &str, mut condition: impl FnMut(&mut World) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(60);
-        while !self.world.with(&mut holds) {
+        while !self.world.with(&mut condition) {
             assert!(Instant::now() < deadline, "no {what} within a minute");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -124,6 +124,7 @@ async fn appends_and_reads() {
     let s = stream("clusterUpdate-a");
     assert_eq!(log.read(&s, Revision(0), 10).await.unwrap(), [], "a missing stream is empty");
     assert_eq!(log.read_last(&s).await.unwrap(), None);
+
     assert_eq!(log.append(&s, Expected::NoStream, vec![event(1), event(2)]).await.unwrap().last, Revision(1));
     assert_eq!(log.append(&s, after(1), vec![event(3)]).await.unwrap().last, Revision(2));
     assert_eq!(
@@ -131,22 +132,26 @@ async fn appends_and_reads() {
         Revision(2),
         "a repeated append is idempotent"
     );
+
+    // Another event at a revision that is taken is a conflict.
     assert_eq!(log.append(&s, after(1), vec![event(4)]).await, Err(AppendError::Conflict { stream: s.clone() }));
     assert_eq!(
         log.append(&s, Expected::NoStream, vec![event(4)]).await,
         Err(AppendError::Conflict { stream: s.clone() })
     );
-    assert!(matches!(log.append(&s, after(2), vec![]).await, Err(AppendError::Refused { .. })));
 
+    // An append is refused if it is empty, too large, or has more JSON values than a reader accepts.
+    assert!(matches!(log.append(&s, after(2), vec![]).await, Err(AppendError::Refused { .. })));
     let mut large = event(9);
     large.data = Value::String("x".repeat(2_000_000));
     assert!(matches!(log.append(&s, after(2), vec![large]).await, Err(AppendError::Refused { .. })));
     let unreadable = NewEvent { data: json!(vec![0; 10_001]), ..event(9) };
     assert!(matches!(log.append(&s, after(2), vec![unreadable]).await, Err(AppendError::Refused { .. })));
 
+    // Only the three accepted events are stored.
     let all = log.read(&s, Revision(0), 100).await.unwrap();
-    let seen: Vec<(u64, Uuid)> = all.iter().map(|e| (e.revision.0, e.id)).collect();
-    assert_eq!(seen, [(0, event(1).id), (1, event(2).id), (2, event(3).id)]);
+    let revisions_and_ids: Vec<(u64, Uuid)> = all.iter().map(|e| (e.revision.0, e.id)).collect();
+    assert_eq!(revisions_and_ids, [(0, event(1).id), (1, event(2).id), (2, event(3).id)]);
     assert_eq!(all[0].data, event(1).data);
     assert_eq!(all[0].metadata, event(1).metadata);
     assert!(all[0].is_json);
@@ -156,16 +161,18 @@ async fn appends_and_reads() {
     assert_eq!(log.read(&s, Revision(3), 5).await.unwrap(), []);
     assert_eq!(log.read_last(&s).await.unwrap().unwrap().revision, Revision(2));
 
+    // `read_back` takes the most events to return, and then the most to scan.
     let end = log.end_of_log().await.unwrap().unwrap();
-    let (found, looked) = log.read_back(&["clusterUpdate-"], 2, 1000).await.unwrap();
-    assert_eq!(found.iter().map(|e| e.revision.0).collect::<Vec<_>>(), [2, 1]);
-    assert_eq!(looked, 2);
+    let (events, scanned) = log.read_back(&["clusterUpdate-"], 2, 1000).await.unwrap();
+    assert_eq!(events.iter().map(|e| e.revision.0).collect::<Vec<_>>(), [2, 1]);
+    assert_eq!(scanned, 2);
 
     // A stream read may omit positions, but a read of the global log always has them.
-    assert_eq!(found[0].position, Some(end), "the log ends with the last append");
-    let (found, looked) = log.read_back(&["nothing-"], 2, 3).await.unwrap();
-    assert_eq!(found.len(), 0);
-    assert_eq!(looked, 3);
+    assert_eq!(events[0].position, Some(end), "the log ends with the last append");
+
+    let (events, scanned) = log.read_back(&["nothing-"], 2, 3).await.unwrap();
+    assert_eq!(events.len(), 0);
+    assert_eq!(scanned, 3);
 }
 
 /// Other applications' events can be megabytes each. The read returns what it scanned before the timeout, not an error.
@@ -179,8 +186,10 @@ async fn read_back_ends_in_time_where_events_are_large() {
         let expected = if n == 0 { Expected::NoStream } else { after(n - 1) };
         store.log.append(&s, expected, vec![large(n.into())]).await.unwrap();
     }
-    let (found, looked) = store.log.read_back(&["clusterUpdate-"], 50_000, 50_000).await.unwrap();
-    assert!(found.is_empty() && looked >= 9, "{looked} events");
+
+    let (events, scanned) = store.log.read_back(&["clusterUpdate-"], 50_000, 50_000).await.unwrap();
+    assert!(events.is_empty(), "{scanned} events");
+    assert!(scanned >= 9, "{scanned} events");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -191,15 +200,18 @@ async fn read_back_spans_pages() {
     log.append(&stream("clusterUpdate-old"), Expected::NoStream, vec![event(1)]).await.unwrap();
     let many: Vec<NewEvent> = (0..1200).map(|n| event(1000 + n)).collect();
     log.append(&s, Expected::NoStream, many).await.unwrap();
-    let (found, looked) = log.read_back(&["clusterUpdate-"], 1, 10_000).await.unwrap();
-    assert_eq!(found.len(), 1);
-    assert_eq!(looked, 1201);
 
-    let (found, looked) = log.read_back(&["clusterUpdate-"], 1, 1100).await.unwrap();
-    assert_eq!(found.len(), 0);
-    assert_eq!(looked, 1100);
-    let (found, _) = log.read_back(&["busy"], 2000, 10_000).await.unwrap();
-    assert!(found.iter().map(|e| e.revision.0).eq((0..1200).rev()), "no event twice, none left out");
+    // The old event is behind 1200 others, so only a scan of more than that finds it.
+    let (events, scanned) = log.read_back(&["clusterUpdate-"], 1, 10_000).await.unwrap();
+    assert_eq!(events.len(), 1);
+    assert_eq!(scanned, 1201);
+
+    let (events, scanned) = log.read_back(&["clusterUpdate-"], 1, 1100).await.unwrap();
+    assert_eq!(events.len(), 0);
+    assert_eq!(scanned, 1100);
+
+    let (events, _) = log.read_back(&["busy"], 2000, 10_000).await.unwrap();
+    assert!(events.iter().map(|e| e.revision.0).eq((0..1200).rev()), "no event twice, none left out");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -208,6 +220,8 @@ async fn setting_max_count_preserves_other_metadata() {
     let log = &store.log;
     let s = stream("updateWorker-w");
     let meta = stream("$$updateWorker-w");
+
+    // The call returns whether it changed the metadata.
     assert!(log.set_max_count(&s, 1).await.unwrap());
     assert!(!log.set_max_count(&s, 1).await.unwrap());
 
@@ -231,10 +245,12 @@ async fn subscription_has_no_gaps_or_duplicates_across_leader_changes() {
     let s = stream("clusterUpdate-a");
     store.log.append(&stream("other"), Expected::NoStream, vec![event(99)]).await.unwrap();
     store.log.append(&s, Expected::NoStream, vec![event(0)]).await.unwrap();
+
     let mut feed = store.log.subscribe(StartFrom::Beginning, &["clusterUpdate-", "updatedCluster-"]).await;
     assert_eq!(next_event(&mut feed).await, 0);
     assert_eq!(timeout(Duration::from_secs(5), feed.recv()).await.unwrap(), Some(Feed::CaughtUp));
 
+    // The leader resigns before the second append, and is killed before the fourth.
     for n in 1..=6u64 {
         let leader = store.leader();
         match n {
@@ -251,10 +267,9 @@ async fn subscription_has_no_gaps_or_duplicates_across_leader_changes() {
         assert_eq!(next_event(&mut feed).await, n);
     }
 
-    let mut tail = store
-        .log
-        .subscribe(StartFrom::After(store.log.end_of_log().await.unwrap().unwrap()), &["clusterUpdate-"])
-        .await;
+    // A second subscription starts at the end of the log.
+    let end_of_log = store.log.end_of_log().await.unwrap().unwrap();
+    let mut tail = store.log.subscribe(StartFrom::After(end_of_log), &["clusterUpdate-"]).await;
 
     // The killed leader may still be starting.
     let connected = async {
@@ -276,21 +291,19 @@ async fn subscription_has_no_gaps_or_duplicates_across_leader_changes() {
     let other = stream("other");
     let begin = store.log.end_of_log().await.unwrap().unwrap();
     for last in (0..1100).step_by(100) {
-        store
-            .log
-            .append(&other, after(last), (1..=100).map(|i| event((1000 + last + i).into())).collect())
-            .await
-            .unwrap();
+        let batch = (1..=100).map(|i| event((1000 + last + i).into())).collect();
+        store.log.append(&other, after(last), batch).await.unwrap();
     }
 
     let end = store.log.end_of_log().await.unwrap().unwrap();
-    loop {
+    let checkpoint = loop {
         match timeout(Duration::from_secs(10), tail.recv()).await.unwrap().unwrap() {
-            Feed::Looked(at) if at > begin => break assert!(at <= end),
+            Feed::Looked(at) if at > begin => break at,
             Feed::Looked(_) | Feed::CaughtUp | Feed::Reconnecting(_) => {}
             Feed::Event(event) => panic!("{event:?}"),
         }
-    }
+    };
+    assert!(checkpoint <= end);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -299,24 +312,25 @@ async fn appends_return_within_the_timeout_during_failover() {
     let s = stream("clusterUpdate-a");
     store.log.append(&s, Expected::NoStream, vec![event(0)]).await.unwrap();
 
-    for (n, trouble) in (1u64..).zip(["resigns", "is killed", "freezes"]) {
+    for (n, fault) in (1u64..).zip(["resigns", "is killed", "freezes"]) {
         let leader = store.leader();
-        store.world.with(|w| match trouble {
+        store.world.with(|w| match fault {
             "resigns" => w.resign(leader),
             "is killed" => w.kill(leader),
             _ => w.freeze(leader),
         });
+
         let deadline = Instant::now() + Duration::from_secs(40);
         loop {
             let started = Instant::now();
             let result = store.log.append(&s, after(n - 1), vec![event(n.into())]).await;
-            assert!(started.elapsed() < BUDGET, "{trouble}: {:?}", started.elapsed());
+            assert!(started.elapsed() < BUDGET, "{fault}: {:?}", started.elapsed());
             match result {
                 Ok(appended) => break assert_eq!(appended.last, Revision(n)),
                 Err(AppendError::Unknown { .. } | AppendError::Unavailable { .. }) => {}
-                Err(e) => panic!("the leader {trouble}: {e}"),
+                Err(e) => panic!("the leader {fault}: {e}"),
             }
-            assert!(Instant::now() < deadline, "the leader {trouble}, and no append since");
+            assert!(Instant::now() < deadline, "the leader {fault}, and no append since");
         }
 
         store
@@ -339,8 +353,10 @@ async fn single_address_connection_is_redirected_to_the_leader() {
     let follower = store.world.with(|w| w.address((leader + 1) % 3).clone());
     let config = StoreConfig { connection: format!("esdb://{follower}?tls=false"), ..StoreConfig::default() };
     let log = EventStoreLog::new(config).unwrap();
+
     let s = stream("clusterUpdate-a");
     log.append(&s, Expected::NoStream, vec![event(1)]).await.unwrap();
+
     let mut feed = log.subscribe(StartFrom::Beginning, &["clusterUpdate-"]).await;
     let first = timeout(Duration::from_secs(10), feed.recv()).await.expect("the subscription reaches the leader");
     assert!(matches!(&first, Some(Feed::Event(event)) if event.data["n"] == 1), "{first:?}");
@@ -356,6 +372,7 @@ async fn discovery_node_is_needed_only_for_the_first_connection() {
     let store = Store { log: EventStoreLog::new(config).unwrap(), ..store };
     let s = stream("clusterUpdate-a");
     store.persist(&s, Expected::NoStream, event(0)).await;
+
     store.world.with(|w| w.freeze(leader));
     store.until("another leader", |w| w.leader().is_some_and(|now| now != leader)).await;
     assert_eq!(store.persist(&s, after(0), event(1)).await, Revision(1));
@@ -367,12 +384,14 @@ async fn without_a_quorum_appends_fail_and_local_reads_work() {
     let s = stream("clusterUpdate-a");
     store.log.append(&s, Expected::NoStream, vec![event(0), event(1)]).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
+
     let probe = store.log.probe().await;
     assert_eq!(probe.voters, 3);
     assert_eq!(probe.answered, 3);
     assert!(probe.leader_reported);
     assert_eq!(store.log.read_everywhere(&s).await.len(), 3, "the read-only replica is not read");
 
+    // With two voters down, an append and a read fail in time.
     let leader = store.leader();
     let follower = (0..3).find(|n| *n != leader).unwrap();
     store.world.with(|w| {
@@ -391,6 +410,7 @@ async fn without_a_quorum_appends_fail_and_local_reads_work() {
     assert!(matches!(error, ReadError::Unavailable { .. }), "{error}");
     assert!(started.elapsed() < BUDGET, "{:?}", started.elapsed());
 
+    // The remaining voter still responds to a probe and to local reads.
     let started = Instant::now();
     let probe = store.log.probe().await;
     assert_eq!(probe.voters, 3);
@@ -401,8 +421,10 @@ async fn without_a_quorum_appends_fail_and_local_reads_work() {
     assert!(started.elapsed() < 2 * BUDGET);
     assert_eq!(reads.len(), 1);
     assert_eq!(reads[0].events.iter().map(|e| e.id).collect::<Vec<_>>(), [event(0).id, event(1).id]);
+
     let missing = store.log.read_everywhere(&stream("missing")).await;
-    assert_eq!((missing.len(), missing[0].events.len()), (1, 0), "an empty result counts as a response");
+    assert_eq!(missing.len(), 1, "an empty result counts as a response");
+    assert_eq!(missing[0].events.len(), 0, "an empty result counts as a response");
 }
 
 /// An earlier release listed up to 96 KiB of names for each kind of workload, which it could not read itself.
@@ -424,7 +446,8 @@ async fn the_largest_event_of_an_earlier_worker_is_read() {
     let leader = world.until(|w| w.leader()).await;
     world.write(leader, true, "s", ExpectedRevision::Any, Write::Append(vec![event])).await;
     let read = log.read_last(&"s".into()).await.unwrap().unwrap();
-    assert!(read.is_json && read.data == data);
+    assert!(read.is_json);
+    assert!(read.data == data);
 }
 
 #[tokio::test]
@@ -432,10 +455,12 @@ async fn a_stream_whose_metadata_hides_all_its_events_counts_as_absent_unless_it
     let store = store().await;
     let deleted = stream("deleted");
     let expired = stream("expired");
-    let max_age = NewEvent { event_type: "$metadata".into(), data: json!({ "$maxAge": 3 }), ..event(9) };
     let admissions = stream("updatedCluster-prod");
-    let same = NewEvent { id: Uuid::from_u128(8), ..max_age.clone() };
-    store.persist(&stream("$$updatedCluster-prod"), Expected::NoStream, same).await;
+
+    // The events of two streams expire after 3 s, and the third stream is deleted.
+    let max_age = NewEvent { event_type: "$metadata".into(), data: json!({ "$maxAge": 3 }), ..event(9) };
+    let admissions_max_age = NewEvent { id: Uuid::from_u128(8), ..max_age.clone() };
+    store.persist(&stream("$$updatedCluster-prod"), Expected::NoStream, admissions_max_age).await;
     store.persist(&admissions, Expected::NoStream, event(6)).await;
     store.persist(&stream("$$expired"), Expected::NoStream, max_age).await;
     store.persist(&expired, Expected::NoStream, event(1)).await;
@@ -447,6 +472,7 @@ async fn a_stream_whose_metadata_hides_all_its_events_counts_as_absent_unless_it
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 
+    // An append that expects no stream succeeds once, after the hidden event.
     for (name, id) in [(&deleted, 3), (&expired, 4)] {
         assert_eq!(store.log.read_last(name).await, Ok(None));
         assert_eq!(store.persist(name, Expected::NoStream, event(id)).await, Revision(1));
@@ -455,6 +481,7 @@ async fn a_stream_whose_metadata_hides_all_its_events_counts_as_absent_unless_it
     let refused = store.log.append(&deleted, Expected::NoStream, vec![event(5)]).await;
     assert_eq!(refused, Err(AppendError::Conflict { stream: deleted }));
 
+    // Hidden admissions do not count as absent.
     let refused = store.log.append(&admissions, Expected::NoStream, vec![event(7)]).await;
     assert!(matches!(&refused, Err(AppendError::Refused { found, .. }) if found.contains("$maxAge")), "{refused:?}");
 }

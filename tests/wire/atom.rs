@@ -9,6 +9,11 @@ use crate::support::{Cluster, PATIENCE, config};
 const FEED: &str = "application/vnd.eventstore.atom+json";
 const EVENTS: &str = "application/vnd.eventstore.events+json";
 
+/// Special values of the `ES-ExpectedVersion` header.
+const NO_STREAM: &str = "-1";
+const ANY_VERSION: &str = "-2";
+const STREAM_EXISTS: &str = "-4";
+
 fn client() -> reqwest::Client {
     reqwest::Client::builder().timeout(PATIENCE).build().expect("a client")
 }
@@ -44,10 +49,11 @@ async fn stream_can_be_paged_by_its_links() {
     let cluster = Cluster::start_with_atom_pub(config("23.10.5.0")).await;
     let http = client();
     let at = |path: &str| cluster.http(cluster.leader(), path);
+
     let many = format!("[{}]", (0..25).map(event).collect::<Vec<_>>().join(","));
     for _ in 0..2 {
         let append = http.post(at("/streams/clusterUpdate-1")).header("content-type", EVENTS).body(many.clone());
-        let response = sent(append.header("es-expectedversion", "-1")).await;
+        let response = sent(append.header("es-expectedversion", NO_STREAM)).await;
         assert_eq!(response.status(), 201, "a repeated append is idempotent");
         assert_eq!(response.headers()["location"], at("/streams/clusterUpdate-1/0").as_str());
     }
@@ -74,7 +80,7 @@ async fn stream_can_be_paged_by_its_links() {
     assert_eq!(link(&feed(&http, &end).await, "previous"), None);
 
     // A long poll returns when the next event is appended.
-    let waits = sent(http.get(&end).header("accept", FEED).header("es-longpoll", "15"));
+    let long_poll = sent(http.get(&end).header("accept", FEED).header("es-longpoll", "15"));
 
     let appends = async {
         let append = http.post(at("/streams/clusterUpdate-1")).header("content-type", "application/json");
@@ -83,9 +89,9 @@ async fn stream_can_be_paged_by_its_links() {
         assert_eq!(sent(append).await.status(), 201);
     };
 
-    let (found, ()) = tokio::join!(waits, appends);
-    let found: Value = serde_json::from_str(&found.text().await.expect("a body")).expect("JSON");
-    assert_eq!(titles(&found), ["25@clusterUpdate-1"]);
+    let (polled, ()) = tokio::join!(long_poll, appends);
+    let polled: Value = serde_json::from_str(&polled.text().await.expect("a body")).expect("JSON");
+    assert_eq!(titles(&polled), ["25@clusterUpdate-1"]);
 
     // A matching ETag yields 304, and a full page is cacheable.
     let first = sent(http.get(at("/streams/clusterUpdate-1")).header("accept", FEED)).await;
@@ -99,7 +105,8 @@ async fn stream_can_be_paged_by_its_links() {
     let data = sent(http.get(at("/streams/clusterUpdate-1/7")).header("accept", "application/json")).await;
     assert_eq!(data.text().await.expect("a body"), "{\n  \"z\": 7,\n  \"a\": 1.10\n}");
     let entry = feed(&http, &at("/streams/clusterUpdate-1/7")).await;
-    assert_eq!((&entry["summary"], &entry["content"]["data"]["z"]), (&"noted".into(), &7.into()));
+    assert_eq!(entry["summary"], "noted");
+    assert_eq!(entry["content"]["data"]["z"], 7);
     let newest = sent(http.get(at("/streams/clusterUpdate-1/head")).header("accept", "application/json")).await;
     assert_eq!(newest.text().await.expect("a body"), "{\n  \"late\": true\n}");
 
@@ -125,23 +132,24 @@ async fn streams_support_metadata_and_deletion() {
         let request = http.post(at("/streams/s")).header("content-type", EVENTS).body(events.clone());
         sent(request.header("es-expectedversion", expected)).await
     };
-    assert_eq!(append("-4").await.headers()["es-currentversion"], "-1");
-    assert_eq!(append("-1").await.status(), 201);
+
+    assert_eq!(append(STREAM_EXISTS).await.headers()["es-currentversion"], "-1");
+    assert_eq!(append(NO_STREAM).await.status(), 201);
 
     let metadata = http.post(at("/streams/s/metadata")).header("content-type", "application/json");
     let metadata = metadata.header("es-eventid", "00000000-0000-4000-8000-000000000009").body(r#"{"$maxCount":1}"#);
     assert_eq!(sent(metadata).await.status(), 201);
 
-    let kept = sent(http.get(at("/streams/s/metadata")).header("accept", "application/json")).await;
-    assert_eq!(kept.text().await.expect("a body"), "{\n  \"$maxCount\": 1\n}");
+    let stored = sent(http.get(at("/streams/s/metadata")).header("accept", "application/json")).await;
+    assert_eq!(stored.text().await.expect("a body"), "{\n  \"$maxCount\": 1\n}");
     assert_eq!(titles(&feed(&http, &at("/streams/s/0/forward/10")).await), ["2@s"]);
 
-    for (hard, after) in [("false", 404), ("true", 410)] {
-        let removal = sent(http.delete(at("/streams/s")).header("es-harddelete", hard)).await;
+    for (is_hard_delete, read_status) in [("false", 404), ("true", 410)] {
+        let removal = sent(http.delete(at("/streams/s")).header("es-harddelete", is_hard_delete)).await;
         assert_eq!(removal.status(), 204);
-        assert_eq!(sent(http.get(at("/streams/s")).header("accept", FEED)).await.status(), after);
+        assert_eq!(sent(http.get(at("/streams/s")).header("accept", FEED)).await.status(), read_status);
     }
-    assert_eq!(append("-2").await.status(), 410);
+    assert_eq!(append(ANY_VERSION).await.status(), 410);
     cluster.wire.shutdown().await;
 }
 
@@ -153,21 +161,26 @@ async fn invalid_requests_get_an_error_message() {
     let post = |headers: &[(&str, &str)], body: &str| {
         headers.iter().fold(http.post(at("/streams/s")).body(body.to_owned()), |r, (k, v)| r.header(*k, *v))
     };
-    let typed = ("content-type", "application/json");
-    let named = ("es-eventtype", "t");
+    let json_type = ("content-type", "application/json");
+    let event_type = ("es-eventtype", "t");
 
     for (headers, body, status, message_text) in [
         (&[("content-type", EVENTS)][..], "[]", 400, "Write request body invalid."),
         (&[("content-type", EVENTS)], "{", 400, "Write request body invalid."),
         (&[("content-type", EVENTS)], r#"[{"eventType":"t","data":{}}]"#, 400, "Empty eventId provided."),
-        (&[typed, named, ("es-eventid", "no")], "{}", 400, "ES-EventId header in wrong format."),
+        (&[json_type, event_type, ("es-eventid", "no")], "{}", 400, "ES-EventId header in wrong format."),
         (
-            &[typed, named, ("es-eventid", "00000000-0000-4000-8000-000000000001"), ("es-expectedversion", "-7")],
+            &[
+                json_type,
+                event_type,
+                ("es-eventid", "00000000-0000-4000-8000-000000000001"),
+                ("es-expectedversion", "-7"),
+            ],
             "{}",
             400,
             "ES-ExpectedVersion header in wrong format.",
         ),
-        (&[("content-type", "text/xml"), named], "<a/>", 415, "the simulated nodes accept only application/json"),
+        (&[("content-type", "text/xml"), event_type], "<a/>", 415, "the simulated nodes accept only application/json"),
     ] {
         let response = sent(post(headers, body)).await;
         assert_eq!(response.status(), status, "{headers:?}");
@@ -176,7 +189,7 @@ async fn invalid_requests_get_an_error_message() {
     }
 
     let large = format!("\"{}\"", "x".repeat(1_100_000));
-    let large = post(&[typed, named, ("es-eventid", "00000000-0000-4000-8000-000000000002")], &large);
+    let large = post(&[json_type, event_type, ("es-eventid", "00000000-0000-4000-8000-000000000002")], &large);
     assert_eq!(sent(large).await.status(), 413);
 
     for (path, accept, status) in [
@@ -194,11 +207,12 @@ async fn invalid_requests_get_an_error_message() {
     assert_eq!(sent(http.request(Method::PUT, at("/streams/s"))).await.status(), 405);
     cluster.wire.shutdown().await;
 
-    let off = Cluster::start(config("23.10.5.0")).await;
-    let info = sent(http.get(off.http(0, "/info"))).await.text().await.expect("a body");
+    // With AtomPub disabled, the routes do not exist.
+    let without_atom_pub = Cluster::start(config("23.10.5.0")).await;
+    let info = sent(http.get(without_atom_pub.http(0, "/info"))).await.text().await.expect("a body");
     assert!(info.contains("\"atomPub\": false"), "{info}");
-    assert_eq!(sent(http.get(off.http(0, "/streams/s")).header("accept", FEED)).await.status(), 404);
-    off.wire.shutdown().await;
+    assert_eq!(sent(http.get(without_atom_pub.http(0, "/streams/s")).header("accept", FEED)).await.status(), 404);
+    without_atom_pub.wire.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -40,6 +40,7 @@ async fn the_rust_client_appends_and_reads() {
     let cluster = Cluster::start(config(VERSION)).await;
     let client = client(&cluster.voters());
 
+    // A repeated append is idempotent, but another event at the same revision is a conflict.
     let first =
         client.append_to_stream("s", &expecting(ExpectedRevision::NoStream), event(0)).await.expect("an append");
     assert_eq!(first.next_expected_version, 0);
@@ -67,6 +68,7 @@ async fn the_rust_client_appends_and_reads() {
     assert_eq!(second.next_expected_version, 2);
     assert!(second.position > first.position);
 
+    // `StreamExists` accepts any revision, but no missing stream.
     client.append_to_stream("s", &expecting(ExpectedRevision::StreamExists), event(3)).await.expect("an append");
     let error = client
         .append_to_stream("t", &expecting(ExpectedRevision::StreamExists), event(4))
@@ -74,6 +76,7 @@ async fn the_rust_client_appends_and_reads() {
         .expect_err("no such stream");
     assert!(matches!(error, Error::WrongExpectedVersion { current: CurrentRevision::NoStream, .. }), "{error:?}");
 
+    // The four events can be read from their stream and from `$all`.
     let mut read = client.read_stream("s", &ReadStreamOptions::default()).await.expect("a read");
     let mut numbers = Vec::new();
     while let Some(resolved) = read.next().await.expect("an event") {
@@ -93,16 +96,17 @@ async fn the_rust_client_appends_and_reads() {
     assert!(matches!(read.next().await, Err(Error::ResourceNotFound)));
 
     let mut read = client.read_all(&ReadAllOptions::default()).await.expect("a read");
-    let mut all = Vec::new();
+    let mut positions = Vec::new();
     while let Some(resolved) = read.next().await.expect("an event") {
         let event = resolved.get_original_event();
         if event.stream_id == "s" {
-            all.push(event.position);
+            positions.push(event.position);
         }
     }
-    assert_eq!(all.len(), 4);
-    assert!(all.is_sorted());
+    assert_eq!(positions.len(), 4);
+    assert!(positions.is_sorted());
 
+    // `$maxCount` hides all but the last two events.
     let metadata = StreamMetadataBuilder::new().max_count(2).build();
     client.set_stream_metadata("s", &AppendToStreamOptions::default(), &metadata).await.expect("metadata");
     match client.get_stream_metadata("s", &ReadStreamOptions::default()).await.expect("metadata") {
@@ -113,9 +117,11 @@ async fn the_rust_client_appends_and_reads() {
     let mut read = client.read_stream("s", &ReadStreamOptions::default()).await.expect("a read");
     assert_eq!(read.next().await.expect("an event").expect("the first kept").get_original_event().revision, 2);
 
+    // A deleted stream is not found, and a tombstoned one is reported as deleted.
     client.delete_stream("s", &DeleteStreamOptions::default()).await.expect("a deletion");
     let mut read = client.read_stream("s", &ReadStreamOptions::default()).await.expect("a read");
     assert!(matches!(read.next().await, Err(Error::ResourceNotFound)));
+
     client.tombstone_stream("s", &TombstoneStreamOptions::default()).await.expect("a tombstone");
     let read = client.read_stream("s", &ReadStreamOptions::default()).await;
     assert!(matches!(read, Err(Error::ResourceDeleted)), "{:?}", read.err());
@@ -152,6 +158,7 @@ async fn the_rust_client_subscribes() {
         other => format!("{other:?}"),
     };
 
+    // Each subscription first delivers the existing events after its start.
     let mut seen = Vec::new();
     while seen.last().is_none_or(|s| s != "caught up") {
         seen.push(kind(soon("caught up", stream.next_subscription_event()).await.expect("an event")));
@@ -166,17 +173,20 @@ async fn the_rust_client_subscribes() {
     assert_eq!(seen, ["confirmed", "0@follow-a", "1@follow-a", "caught up"]);
     assert_eq!(kind(soon("confirmed", missing.next_subscription_event()).await.expect("an event")), "confirmed");
 
+    // Then it delivers new events. Those that the filter excludes cause only checkpoints.
     client.append_to_stream("follow-a", &expecting(ExpectedRevision::Exact(1)), event(2)).await.expect("an append");
     client.append_to_stream("follow-later", &expecting(ExpectedRevision::NoStream), event(3)).await.expect("an append");
     client
         .append_to_stream("other", &AppendToStreamOptions::default(), (10..20).map(event).collect::<Vec<_>>())
         .await
         .expect("appends");
+
     let next = soon("the live event", stream.next()).await.expect("an event");
     assert_eq!(next.get_original_event().revision, 2);
 
     let next = soon("the first event", missing.next()).await.expect("an event");
     assert_eq!(next.get_original_event().id, Uuid::from_u128(4));
+
     let mut seen = Vec::new();
     while seen.last().is_none_or(|s| s != "checkpoint") || seen.len() < 4 {
         seen.push(kind(soon("a checkpoint", all.next_subscription_event()).await.expect("an event")));
@@ -192,6 +202,7 @@ async fn the_rust_client_finds_the_new_leader() {
     let cluster = Cluster::start(config(VERSION)).await;
     let client = client(&cluster.voters());
     client.append_to_stream("s", &expecting(ExpectedRevision::NoStream), event(0)).await.expect("an append");
+
     let old = cluster.leader();
     let http = reqwest::Client::new();
     for path in ["/admin/node/priority/-1", "/admin/node/resign"] {
@@ -221,10 +232,8 @@ async fn the_rust_client_finds_the_new_leader() {
     cluster.until("the old leader follows", |w| w.own_state(old) == NodeState::Follower).await;
     let pinned = self::client(&format!("esdb://{}?tls=false&discoveryInterval=100", cluster.addresses[old]));
     let error = pinned.append_to_stream("s", &AppendToStreamOptions::default().requires_leader(true), event(2)).await;
-    assert!(
-        matches!(&error, Err(Error::NotLeaderException(at)) if at.port == u32::from(cluster.addresses[cluster.leader()].port)),
-        "{error:?}"
-    );
+    let Err(Error::NotLeaderException(redirect)) = &error else { panic!("{error:?}") };
+    assert_eq!(redirect.port, u32::from(cluster.addresses[cluster.leader()].port), "{error:?}");
     cluster.wire.shutdown().await;
 }
 
@@ -233,6 +242,7 @@ async fn killing_a_process_resets_its_connections() {
     let cluster = Cluster::start(config(VERSION)).await;
     let node = cluster.follower();
     let at = (cluster.addresses[node].host.clone(), cluster.addresses[node].port);
+
     let pinned =
         client(&format!("esdb://{}?tls=false&discoveryInterval=100&nodePreference=random", cluster.addresses[node]));
     let mut subscription =
@@ -240,12 +250,9 @@ async fn killing_a_process_resets_its_connections() {
     let confirmed = soon("confirmed", subscription.next_subscription_event()).await.expect("a confirmation");
     assert!(matches!(confirmed, SubscriptionEvent::Confirmed(_)));
 
-    loop {
-        let pending = timeout(Duration::from_millis(200), subscription.next_subscription_event()).await;
-        match pending {
-            Err(_) => break,
-            Ok(event) => assert!(event.is_ok()),
-        }
+    // Wait until the subscription is idle.
+    while let Ok(event) = timeout(Duration::from_millis(200), subscription.next_subscription_event()).await {
+        assert!(event.is_ok());
     }
     let open = TcpStream::connect(at.clone()).await.expect("a connection");
 
@@ -253,6 +260,7 @@ async fn killing_a_process_resets_its_connections() {
     soon("the end of the connection", open.readable()).await.expect("a state");
     let end = open.try_read(&mut [0]);
     assert!(matches!(&end, Err(e) if e.kind() == std::io::ErrorKind::ConnectionReset), "{end:?}");
+
     let refused = TcpStream::connect(at).await.expect_err("the port is closed");
     assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
 
@@ -276,22 +284,22 @@ async fn frozen_process_does_not_respond() {
     let cluster = Cluster::start(config(VERSION)).await;
     let node = cluster.follower();
     let http = reqwest::Client::new();
-    let kept = http.get(cluster.http(node, "/info")).send().await.expect("a response").text().await.expect("a body");
-    assert!(kept.contains("\"follower\""), "{kept}");
+    let info = http.get(cluster.http(node, "/info")).send().await.expect("a response").text().await.expect("a body");
+    assert!(info.contains("\"follower\""), "{info}");
 
     cluster.world.with(|w| w.freeze(node));
     // Give the network server time to notice the change.
     tokio::time::sleep(Duration::from_millis(50)).await;
-    let waits = http.get(cluster.http(node, "/gossip")).send();
-    tokio::pin!(waits);
-    assert!(timeout(Duration::from_millis(400), &mut waits).await.is_err(), "a frozen node responded");
+    let pending = http.get(cluster.http(node, "/gossip")).send();
+    tokio::pin!(pending);
+    assert!(timeout(Duration::from_millis(400), &mut pending).await.is_err(), "a frozen node responded");
 
-    let fresh =
+    let on_new_connection =
         reqwest::Client::new().get(cluster.http(node, "/health/live")).timeout(Duration::from_millis(300)).send().await;
-    assert!(fresh.is_err_and(|e| e.is_timeout()), "a frozen node responded");
+    assert!(on_new_connection.is_err_and(|e| e.is_timeout()), "a frozen node responded");
 
     cluster.world.with(|w| w.unfreeze(node));
-    let answer = soon("the delayed response", waits).await.expect("a response");
+    let answer = soon("the delayed response", pending).await.expect("a response");
     assert_eq!(answer.status(), 200);
     cluster.wire.shutdown().await;
 }
@@ -321,9 +329,11 @@ async fn http_endpoints_reflect_the_simulated_state() {
     let size = options.as_array().expect("options").iter().find(|o| o["name"] == "ClusterSize").expect("ClusterSize");
     assert_eq!(size["value"], "3");
     assert_eq!(get("/stats/replication").await.as_array().map(Vec::len), Some(3));
-    let coded = reqwest::get(cluster.http(node, "/health/live?liveCode=200")).await.expect("a response");
-    assert_eq!(coded.status(), 200);
 
+    let live = reqwest::get(cluster.http(node, "/health/live?liveCode=200")).await.expect("a response");
+    assert_eq!(live.status(), 200);
+
+    // A service that is not simulated responds with gRPC's UNIMPLEMENTED.
     let answer = reqwest::Client::new()
         .post(cluster.http(node, "/event_store.client.persistent_subscriptions.PersistentSubscriptions/Create"))
         .header("content-type", "application/grpc")
@@ -346,8 +356,10 @@ async fn port_in_use_is_named_in_the_error() {
         std::net::TcpListener::bind((taken.addresses[2].host.as_str(), taken.addresses[2].port)).expect("a listener");
     let name = taken.addresses[2].to_string();
     let world = esdb_rollout::sim::world::SimWorld::new(esdb_rollout::sim::world::World::new(taken));
+
     let error = esdb_rollout::sim::wire::serve(world, None).await.expect_err("a taken port");
-    assert!(error.to_string().contains(&name) && error.to_string().contains("choose other ports"), "{error}");
+    assert!(error.to_string().contains(&name), "{error}");
+    assert!(error.to_string().contains("choose other ports"), "{error}");
 }
 
 /// Runs a client in another language against a new cluster.

@@ -23,12 +23,16 @@ fn generated_modules_match_the_protos() {
 
     for entry in std::fs::read_dir(fresh.path()).expect("the fresh modules") {
         let entry = entry.expect("an entry");
-        let made = std::fs::read_to_string(entry.path()).expect("a fresh module");
-        let kept = checked_in.join(entry.file_name());
+        let generated = std::fs::read_to_string(entry.path()).expect("a fresh module");
+        let committed_path = checked_in.join(entry.file_name());
         if std::env::var_os("ESDB_ROLLOUT_REFRESH_PROTO").is_some() {
-            std::fs::write(&kept, &made).expect("the module is written");
+            std::fs::write(&committed_path, &generated).expect("the module is written");
         }
-        let kept_text = std::fs::read_to_string(&kept).unwrap_or_default();
-        assert!(kept_text == made, "{} is out of date with proto/; refresh it with: {REFRESH}", kept.display());
+        let committed = std::fs::read_to_string(&committed_path).unwrap_or_default();
+        assert!(
+            committed == generated,
+            "{} is out of date with proto/; refresh it with: {REFRESH}",
+            committed_path.display()
+        );
     }
 }

@@ -93,6 +93,15 @@ async fn status(rig: &Rig) -> (Revision, Account) {
     }
 }
 
+fn is_alert(message: &Message) -> bool {
+    message.moment == "needsPerson"
+}
+
+/// Identifies the problem that a status reports, if any.
+fn problem_key(account: &Account) -> Option<&str> {
+    account.trouble.as_ref().map(|trouble| trouble.key.as_str())
+}
+
 /// A notification channel that immediately compares each alert with `status`.
 struct CheckingChannel {
     rig: Rig,
@@ -102,13 +111,15 @@ struct CheckingChannel {
 #[async_trait]
 impl Receiver for CheckingChannel {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
-        if message.moment == "needsPerson" {
+        if is_alert(message) {
             let (_, account) = status(&self.rig).await;
             let diagnosis = Diagnosis::from_status(&account).unwrap_or_else(|| panic!("{}\n{account}", message.text));
-            let alerted = (message.code.clone().unwrap(), message.remedy.clone());
-            assert_eq!(alerted, (diagnosis.code, diagnosis.remedy), "{}\n{account}", message.text);
-            let names_it = diagnosis.node.is_none_or(|node| message.subject.contains(&node) || message.down.is_empty());
-            assert!(names_it, "{}\n{}\n{account}", message.subject, message.text);
+            assert_eq!(message.code.as_ref(), Some(&diagnosis.code), "{}\n{account}", message.text);
+            assert_eq!(message.remedy, diagnosis.remedy, "{}\n{account}", message.text);
+
+            // If a node is down, the subject names the node of the diagnosis.
+            let names_node = diagnosis.node.is_none_or(|node| message.subject.contains(&node));
+            assert!(message.down.is_empty() || names_node, "{}\n{}\n{account}", message.subject, message.text);
         }
         self.received.lock().unwrap().push(message.clone());
         Ok("ok".to_owned())
@@ -134,7 +145,7 @@ fn notifier(rig: &Rig, worker: &Worker, received: &Arc<Mutex<Vec<Message>>>) -> 
 }
 
 /// Returns the text of an HTML page in lower case, without tags.
-fn read(html: &str) -> String {
+fn plain_text(html: &str) -> String {
     let text: String = html.split('<').filter_map(|part| part.split_once('>')).map(|(_, text)| text).collect();
     text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&amp;", "&").to_lowercase()
 }
@@ -151,51 +162,69 @@ impl Page {
     }
 
     /// Lists the places where the page, the metrics or the report disagree with `status`.
-    async fn contradicts(&self, rig: &Rig, account: &Account) -> Vec<String> {
-        let mut wrong = Vec::new();
-        let mut check = |check: bool, found: &str| {
-            if !check {
-                wrong.push(found.to_owned());
-            }
-        };
+    async fn contradictions(&self, rig: &Rig, account: &Account) -> Vec<String> {
+        let mut contradictions = self.in_clusters(account).await;
+        contradictions.extend(self.in_metrics(account).await);
+        contradictions.extend(self.in_report(rig, account).await);
+        contradictions
+    }
 
+    /// The page has the same diagnosis. It expects a node to come back by itself exactly if there is none.
+    async fn in_clusters(&self, account: &Account) -> Vec<String> {
         let diagnosis = Diagnosis::from_status(account);
         let clusters: Value = serde_json::from_str(&self.get("/api/clusters").await).unwrap();
         let cluster = &clusters["clusters"][0];
-        check(
-            Diagnosis::from_json(&cluster["update"]["trouble"]) == diagnosis,
-            &format!("the page: {}", cluster["update"]),
-        );
-        let down = cluster["outOfService"].as_array().unwrap();
-        check(down.iter().all(|down| down["comesBack"] == diagnosis.is_none()), &format!("the page: {down:?}"));
 
+        let mut contradictions = Vec::new();
+        if Diagnosis::from_json(&cluster["update"]["trouble"]) != diagnosis {
+            contradictions.push(format!("the page: {}", cluster["update"]));
+        }
+
+        let down = cluster["outOfService"].as_array().unwrap();
+        if down.iter().any(|node| node["comesBack"] != diagnosis.is_none()) {
+            contradictions.push(format!("the page: {down:?}"));
+        }
+        contradictions
+    }
+
+    /// The metrics have a series for each alert and for the diagnosis, and count a blocked update as parked.
+    async fn in_metrics(&self, account: &Account) -> Option<String> {
         let metrics = self.get("/metrics").await;
         let is_parked = metrics.contains("esdb_rollout_updates{cluster=\"prod\",state=\"parked\"} 1\n");
-        let is_told = |line: &&str| line.starts_with("esdb_rollout_trouble{") && line.ends_with(" 1");
+        let is_active_problem = |line: &&str| line.starts_with("esdb_rollout_trouble{") && line.ends_with(" 1");
 
         // This status has no poll of the nodes, which alone shows a lost quorum while it lasts.
-        let series = metrics.lines().filter(is_told).filter(|line| !line.contains("quorumLost"));
+        let series = metrics.lines().filter(is_active_problem).filter(|line| !line.contains("quorumLost"));
         let series: BTreeSet<String> = series.map(str::to_owned).collect();
+
+        let diagnosis = Diagnosis::from_status(account);
         let alerts = account.status.alerts().map(|alert| (alert.node.as_ref().map(|node| node.as_str()), &alert.code));
-        let own = diagnosis.iter().map(|Diagnosis { node, code, .. }| (node.as_deref(), code));
-        let wanted = alerts.chain(own).map(|(node, code)| {
+        let diagnosed = diagnosis.iter().map(|Diagnosis { node, code, .. }| (node.as_deref(), code));
+        let expected_series = alerts.chain(diagnosed).map(|(node, code)| {
             let node = node.unwrap_or_default();
             format!("esdb_rollout_trouble{{cluster=\"prod\",node=\"{node}\",code=\"{code}\"}} 1")
         });
         let is_blocked = diagnosis.as_ref().is_some_and(|diagnosis| diagnosis.code != "voterDown");
-        check(is_parked == is_blocked && series == wanted.collect(), &format!("the metrics: {series:?}"));
 
-        if let Some(trouble) = &account.trouble {
-            let report = read(&self.get(&format!("/api/updates/{}/report", rig.update)).await);
-            // A step without a text replaces a remedy that only gives its command.
-            let command = account.problem().and_then(|problem| problem.command.as_ref());
-            let is_bare = account.status.steps.iter().any(|s| s.text.is_none() && s.command.as_ref() == command);
-            let advice = if is_bare { command } else { trouble.why.remedy.as_ref() };
-            for part in [Some(&trouble.title), advice].into_iter().flatten() {
-                check(report.contains(&part.to_lowercase().replace('`', "")), &format!("the report lacks: {part}"));
-            }
+        if is_parked == is_blocked && series == expected_series.collect() {
+            return None;
         }
-        wrong
+        Some(format!("the metrics: {series:?}"))
+    }
+
+    /// The report has the problem's title and its advice.
+    async fn in_report(&self, rig: &Rig, account: &Account) -> Vec<String> {
+        let Some(trouble) = &account.trouble else { return Vec::new() };
+        let report = plain_text(&self.get(&format!("/api/updates/{}/report", rig.update)).await);
+
+        // A step without a text replaces a remedy that only gives its command.
+        let command = account.problem().and_then(|problem| problem.command.as_ref());
+        let is_bare = account.status.steps.iter().any(|s| s.text.is_none() && s.command.as_ref() == command);
+        let advice = if is_bare { command } else { trouble.why.remedy.as_ref() };
+
+        let parts = [Some(&trouble.title), advice].into_iter().flatten();
+        let missing = parts.filter(|part| !report.contains(&part.to_lowercase().replace('`', "")));
+        missing.map(|part| format!("the report lacks: {part}")).collect()
     }
 }
 
@@ -246,6 +275,7 @@ async fn run_with_fault(name: &str) -> bool {
     let at: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
     let worker = beside(rig.worker(0), &configured(), at, Access::new(at, None).unwrap());
     let page = Page { at, client: reqwest::Client::new() };
+
     let alerts = Arc::new(Mutex::new(Vec::new()));
     let (_end, ending) = watch::channel(false);
     let (_stop, stopped) = watch::channel(Stop::No);
@@ -256,67 +286,74 @@ async fn run_with_fault(name: &str) -> bool {
     let application = Application::default();
     let writing = tokio::spawn(application.clone().run(rig.share()));
 
-    let mut needed = false;
-    let mut before: Option<Account> = None;
-    let mut since = rig.clock.now();
+    let mut needed_operator = false;
+    let mut previous: Option<Account> = None;
+    let mut problem_since = rig.clock.now();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let before_that = status(&rig).await;
+        let (earlier_revision, earlier) = status(&rig).await;
         tokio::time::sleep(MAX_STALENESS).await;
         let (revision, account) = status(&rig).await;
-        let wrong = page.contradicts(&rig, &account).await;
-        let (after, still) = status(&rig).await;
-        let key = |account: &Account| account.trouble.as_ref().map(|trouble| trouble.key.clone());
+        let contradictions = page.contradictions(&rig, &account).await;
+        let (later_revision, later) = status(&rig).await;
 
         // Compare only while the state is stable, because the page may lag behind a change.
-        let held_still = before_that.0 == revision && key(&before_that.1) == key(&account);
-        let holds_still = held_still && revision == after && key(&account) == key(&still);
-        assert!(!holds_still || wrong.is_empty(), "{name}\n{}\n{account}", wrong.join("\n"));
+        let was_stable = earlier_revision == revision && problem_key(&earlier) == problem_key(&account);
+        let stayed_stable = later_revision == revision && problem_key(&later) == problem_key(&account);
+        if was_stable && stayed_stable {
+            assert!(contradictions.is_empty(), "{name}\n{}\n{account}", contradictions.join("\n"));
+        }
 
         if account.progress.waiting.is_none() {
             break;
         }
 
         let now = rig.clock.now();
-        let shown = || format!("{name}: {revision} to {after}\n{account}\n{:?}", alerts.lock().unwrap());
-        if let Some(before) = before.filter(|before| before.trouble.is_some()) {
+        let shown = || format!("{name}: {revision} to {later_revision}\n{account}\n{:?}", alerts.lock().unwrap());
+        if let Some(previous) = &previous
+            && let Some(previous_trouble) = &previous.trouble
+        {
             // Retries do not clear the problem. It lasts until the node is back in service. An event store outage
             // ends when the store recovers.
-            let was_heard = before.trouble.as_ref().is_some_and(|trouble| trouble.is_heard());
-            let still_down = before.progress.not_running.iter().any(|n| account.progress.not_running.contains(n));
-            assert!(was_heard || !still_down || account.trouble.is_some(), "{}\n{}", shown(), rig.read().await.lines());
-            if key(&before) != key(&account) {
-                since = now;
+            let is_still_down = previous.progress.not_running.iter().any(|n| account.progress.not_running.contains(n));
+            if is_still_down && !previous_trouble.is_heard() {
+                assert!(account.trouble.is_some(), "{}\n{}", shown(), rig.read().await.lines());
+            }
+            if problem_key(previous) != problem_key(&account) {
+                problem_since = now;
             }
         } else {
-            since = now;
+            problem_since = now;
         }
 
+        // A problem that lasts until its deadline has caused an alert.
         if let Some(trouble) = &account.trouble {
-            needed = true;
-            let lasted = now.since(since);
-            let is_told = |message: &Message| message.moment == "needsPerson";
-            let within = if trouble.is_heard() { UNRESPONSIVE_ALERT_DEADLINE } else { ALERT_DEADLINE };
-            assert!(lasted < within || alerts.lock().unwrap().iter().any(is_told), "{}", shown());
+            needed_operator = true;
+            let lasted = now.since(problem_since);
+            let deadline = if trouble.is_heard() { UNRESPONSIVE_ALERT_DEADLINE } else { ALERT_DEADLINE };
+            if lasted >= deadline {
+                let has_alerted = alerts.lock().unwrap().iter().any(is_alert);
+                assert!(has_alerted, "{}", shown());
+            }
             assert!(!trouble.title.is_empty());
             if lasted > WATCHED_FOR {
                 break;
             }
         }
-        before = Some(account);
+        previous = Some(account);
     }
 
     notifying.abort();
     working.abort();
     writing.abort();
-    let alerted = alerts.lock().unwrap().iter().any(|message| message.moment == "needsPerson");
-    assert_eq!(alerted, needed, "{name}: {:?}", alerts.lock().unwrap());
+    let alerted = alerts.lock().unwrap().iter().any(is_alert);
+    assert_eq!(alerted, needed_operator, "{name}: {:?}", alerts.lock().unwrap());
 
     if ["store-lost", "store-hangs"].contains(&name) {
-        let report = read(&page.get(&format!("/api/updates/{}/report", rig.update)).await);
+        let report = plain_text(&page.get(&format!("/api/updates/{}/report", rig.update)).await);
         assert_reports_outage(&report, application.longest_wait());
     }
-    needed
+    needed_operator
 }
 
 /// Asserts that the report shows the write gap that the application experienced.
@@ -352,37 +389,39 @@ async fn all_outputs_agree_on_a_problem_while_it_lasts() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn crash_looping_worker_is_reported_and_alerted() {
-    for lives in [7, 11] {
+    for lifetime_seconds in [7, 11] {
         let rig = Rig::new(world(32));
         let alerts = Arc::new(Mutex::new(Vec::new()));
         rig.append(request(TARGET).into(), 1).await;
         let mut codes = Vec::new();
+
         for number in 0..60 {
             let worker = rig.worker(number);
             let (_end, ending) = watch::channel(false);
             let (_stop, stopped) = watch::channel(Stop::No);
             let notifying = tokio::spawn(notifier(&rig, &worker, &alerts).run(ending));
             let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
-            tokio::time::sleep(Duration::from_secs(lives)).await;
+            tokio::time::sleep(Duration::from_secs(lifetime_seconds)).await;
             notifying.abort();
             working.abort();
             let (_, account) = status(&rig).await;
             codes.push(account.trouble.map(|trouble| trouble.why.code));
         }
 
+        // From the eleventh worker on, the loop is always reported, and no other problem ever is.
         let code = Some("workerKeepsEnding".to_owned());
-        assert!(codes[10..].iter().all(|seen| *seen == code), "lives {lives} s: {codes:?}");
-        assert!(codes.iter().all(|seen| seen.is_none() || *seen == code), "lives {lives} s: {codes:?}");
+        assert!(codes[10..].iter().all(|seen| *seen == code), "lives {lifetime_seconds} s: {codes:?}");
+        assert!(codes.iter().all(|seen| seen.is_none() || *seen == code), "lives {lifetime_seconds} s: {codes:?}");
 
         let (_, account) = status(&rig).await;
         assert!(account.to_string().contains("worker w1 restarted "), "{account}");
 
         let alerts = alerts.lock().unwrap();
-        let called = alerts.iter().filter(|message| message.moment == "needsPerson");
+        let sent_alerts = alerts.iter().filter(|message| is_alert(message));
         assert_eq!(
-            called.map(|message| message.code.clone()).collect::<Vec<_>>(),
+            sent_alerts.map(|message| message.code.clone()).collect::<Vec<_>>(),
             [code],
-            "lives {lives} s: {alerts:#?}"
+            "lives {lifetime_seconds} s: {alerts:#?}"
         );
     }
 }

@@ -11,6 +11,7 @@ fn run(module: &str) {
         eprintln!("skipped: python3 or dpkg is missing");
         return;
     }
+
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let output =
         Command::new("python3").args(["-B", "-m", "unittest", module]).current_dir(directory).output().unwrap();

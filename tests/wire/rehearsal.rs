@@ -35,35 +35,48 @@ fn options(seed: u64, faults: &[&str]) -> Options {
     }
 }
 
+#[track_caller]
+fn assert_ended(report: &Report, verdict: RehearsalVerdict, exit: Exit) {
+    assert_eq!(report.verdict, verdict, "{}", report.text());
+    assert_eq!(report.exit, exit, "{}", report.text());
+}
+
+#[track_caller]
+fn assert_each_write_stored_once(report: &Report) {
+    assert_eq!(report.writes.lost, 0, "{}", report.text());
+    assert_eq!(report.writes.duplicated, 0, "{}", report.text());
+}
+
 fn roles(report: &Report) -> Vec<Role> {
     report.nodes.iter().filter_map(|n| n.role_at_selection).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_whole_update_costs_one_election_and_no_write() {
-    let mut ready = 0;
-    let mut read = 0;
+    let mut times_ready = 0;
+    let mut events_read = 0;
 
     let report = run(&options(1, &[]), &mut |progress| match progress {
         RehearsalProgress::Ready(stage) => {
-            ready += 1;
+            times_ready += 1;
             assert_eq!(stage.addresses.len(), 4);
             assert!(stage.config_file("worker").contains("tls = false"));
         }
         RehearsalProgress::Looked(look) => {
-            assert!(look.history.len() >= read, "a history only grows");
-            read = look.history.len();
+            assert!(look.history.len() >= events_read, "a history only grows");
+            events_read = look.history.len();
         }
         RehearsalProgress::WorkerKilled => panic!("kill_worker is not set"),
     })
     .await
     .unwrap();
 
-    assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Completed, Exit::Completed), "{}", report.text());
-    assert_eq!((report.elections, report.writes.lost, report.writes.duplicated), (1, 0, 0), "{}", report.text());
+    assert_ended(&report, RehearsalVerdict::Completed, Exit::Completed);
+    assert_eq!(report.elections, 1, "{}", report.text());
+    assert_each_write_stored_once(&report);
     assert!(report.writes.acknowledged > 100, "{}", report.text());
-    assert_eq!(ready, 1);
-    assert_eq!(read as u64, report.events);
+    assert_eq!(times_ready, 1);
+    assert_eq!(events_read as u64, report.events);
     assert_eq!(roles(&report), [Role::ReadOnlyReplica, Role::Follower, Role::Follower, Role::Leader]);
 
     for node in &report.nodes {
@@ -78,8 +91,10 @@ async fn a_whole_update_costs_one_election_and_no_write() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_type_that_no_zone_supports_fails_with_every_node_running() {
     let report = run(&options(2, &["start-unsupported"]), &mut |_| ()).await.unwrap();
-    assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Failed, Exit::Failed), "{}", report.text());
-    assert_eq!((report.elections, report.writes.lost, report.writes.duplicated), (0, 0, 0), "{}", report.text());
+
+    assert_ended(&report, RehearsalVerdict::Failed, Exit::Failed);
+    assert_eq!(report.elections, 0, "{}", report.text());
+    assert_each_write_stored_once(&report);
     assert_eq!(report.nodes.len(), 1, "the update ends at the first failure: {}", report.text());
     assert_eq!(report.nodes[0].to_type.as_ref().map(|t| t.as_str()), Some("m6i.large"));
 }
@@ -90,8 +105,10 @@ async fn a_write_gap_parks_the_update_even_if_every_node_is_healthy() {
     let mut probed = Beside::default();
     probed.task = Some(Task::Probed(Probing::new(Some(Duration::from_secs(5)))));
     let report = run_with(&options(4, &["store-stalls"]), &probed, &mut |_| ()).await.unwrap();
-    assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Parked, Exit::Waiting), "{}", report.text());
-    assert!(report.writes.longest_gap_ms > 5000 && report.writes.lost == 0, "{}", report.text());
+
+    assert_ended(&report, RehearsalVerdict::Parked, Exit::Waiting);
+    assert!(report.writes.longest_gap_ms > 5000, "{}", report.text());
+    assert_eq!(report.writes.lost, 0, "{}", report.text());
 
     // Only the replica and the voter whose stop caused the gap were updated.
     assert_eq!(
@@ -111,22 +128,27 @@ async fn hooks_a_freeze_a_group_and_per_node_types_work_together() {
     beside.hooks = true;
     beside.freeze = Some(Duration::from_secs(1));
     beside.auto_scaling_group = true;
+
     let report = run_with(&options, &beside, &mut |_| ()).await.unwrap();
     assert_eq!(report.exit, Exit::Completed, "{}", report.text());
     let types: Vec<_> = report.nodes.iter().filter_map(|n| n.to_type.as_ref().map(|t| t.as_str())).collect();
     assert_eq!(types, ["m6i.2xlarge", "m6i.xlarge", "m6i.xlarge", "m6i.xlarge"], "{}", report.text());
 
-    let happened = beside.asides.take_until(jiff::Timestamp::MAX).into_iter();
-    let happened: Vec<String> = happened
-        .map(|aside| aside.node.map_or(aside.name.to_owned(), |node| format!("{} {node}", aside.name)))
+    // Both hooks run for every node. The freeze begins during the first node, and ends before the second.
+    let asides = beside.asides.take_until(jiff::Timestamp::MAX).into_iter();
+    let happened: Vec<String> = asides
+        .map(|aside| match aside.node {
+            Some(node) => format!("{} {node}", aside.name),
+            None => aside.name.to_owned(),
+        })
         .collect();
     let around = |node: &str| ["before_node", "after_node"].map(|hook| format!("{hook} {node}"));
     let [before, after] = around("esdb-4");
     let mut expected = vec![before, "ClusterFrozen".into(), after, "ClusterThawed".into()];
     expected.extend(report.nodes[1..].iter().flat_map(|node| around(node.name.as_str())));
     assert_eq!(happened, expected);
-    assert_eq!(report.remarks[0], "the hooks ran 8 times, and every node is back in the proxy");
 
+    assert_eq!(report.remarks[0], "the hooks ran 8 times, and every node is back in the proxy");
     let group = "the Auto Scaling group terminated no instance; suspended processes at the end: none";
     assert_eq!(report.remarks[1], group);
     assert!(report.remarks[2].ends_with("the current node, esdb-4, finished, and no other node was selected"));

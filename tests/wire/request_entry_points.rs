@@ -27,22 +27,28 @@ const TOKEN: &str = "0123456789abcdef";
 type Reading = Result<(UpdateRequested, Spec), String>;
 
 /// An initialized event store without updates. It keeps a request and refuses it, so that nobody waits for a worker.
-struct Capture(Arc<dyn EventLog>, Mutex<Option<Value>>);
+struct Capture {
+    inner: Arc<dyn EventLog>,
+    request: Mutex<Option<Value>>,
+}
 
 impl LogWrapper for Capture {
     fn inner(&self) -> &dyn EventLog {
-        &*self.0
+        &*self.inner
     }
+
     async fn append(&self, s: &StreamName, _: Expected, events: Vec<NewEvent>) -> Result<Appended, AppendError> {
-        *self.1.lock().unwrap() = Some(events[0].data.clone());
+        *self.request.lock().unwrap() = Some(events[0].data.clone());
         Err(AppendError::Denied { stream: s.clone(), found: "captured".into() })
     }
+
     async fn read(&self, _: &StreamName, _: Revision, _: usize) -> Result<Vec<StoredEvent>, ReadError> {
         Ok(Vec::new())
     }
+
     async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
         let checkpoint = stored("CheckpointMoved", &json!({ "commit": 0, "prepare": 0 }));
-        Ok((s.as_str() == "updateWorkerCheckpoint").then_some(checkpoint))
+        Ok(if s.as_str() == "updateWorkerCheckpoint" { Some(checkpoint) } else { None })
     }
 }
 
@@ -60,6 +66,7 @@ fn stored(event_type: &str, data: &Value) -> StoredEvent {
     }
 }
 
+/// What a worker reads if a client appends this request directly.
 fn appended(data: &Value) -> Reading {
     let mut update = Update::default();
     update.evolve(&Entry::decode(&stored("UpdateRequested", data), Default::default()));
@@ -79,10 +86,15 @@ struct Clients {
 }
 
 impl Clients {
+    /// Reads the request that a client tried to append. If it tried none, it refused the request with `error`.
     fn reading(&self, error: String) -> Reading {
-        self.store.1.lock().unwrap().take().map_or(Err(error), |data| appended(&data))
+        match self.store.request.lock().unwrap().take() {
+            Some(data) => appended(&data),
+            None => Err(error),
+        }
     }
 
+    /// Runs `start` with these options.
     async fn typed(&self, options: &[String]) -> Reading {
         capture_output();
         let line = ["x", "start", "--by=ada"].into_iter().chain(options.iter().map(String::as_str));
@@ -116,15 +128,17 @@ fn draw(r: &mut Random) -> (Value, Option<Vec<String>>) {
     let (strategy, option) = r.pick(&operations).unwrap();
     let n = 5 + r.below(50);
     let id = r.uuid();
-    let resize = u32::from(strategy.contains("TypeUpdate"));
-    let only = |wanted: &str| 100 * u32::from(strategy == wanted);
+    let if_resize = |percent: u32| if strategy.contains("TypeUpdate") { percent } else { 0 };
+    let only = |wanted: &str| if strategy == wanted { 100 } else { 0 };
     let time = format!("2027-06-01T02:{n:02}:00Z");
     let window = json!({ "cron": "0 2 * * SAT", "minutes": n, "timeZone": "Europe/Madrid" });
+
+    // Each row has the chance in percent that the request has the field, its name, its value, and its option.
     let fields = [
-        (100 * resize, "targetInstanceType", json!("m6i.xlarge"), "target-type=m6i.xlarge".into()),
-        (50 * resize, "fallbackTypes", json!(["r6i.large"]), "fallback-types=r6i.large".into()),
-        (50 * resize, "canary", json!({ "seconds": n }), format!("canary={n}s")),
-        (50 * resize, "planDigest", json!("9f86d081884c7d65"), "plan-digest=9f86d081884c7d65".into()),
+        (if_resize(100), "targetInstanceType", json!("m6i.xlarge"), "target-type=m6i.xlarge".into()),
+        (if_resize(50), "fallbackTypes", json!(["r6i.large"]), "fallback-types=r6i.large".into()),
+        (if_resize(50), "canary", json!({ "seconds": n }), format!("canary={n}s")),
+        (if_resize(50), "planDigest", json!("9f86d081884c7d65"), "plan-digest=9f86d081884c7d65".into()),
         (only("Scavenge"), "scavenge", json!({ "throttlePercent": n }), format!("throttle={n}")),
         (only("Command"), "run", json!({ "command": "patch", "arguments": { "A_b": "C" } }), "argument=A_b=C".into()),
         (50, "probe", json!({ "maxWriteGapSeconds": n }), format!("max-write-gap={n}s")),
@@ -144,12 +158,15 @@ fn draw(r: &mut Random) -> (Value, Option<Vec<String>>) {
 
     let mut document = json!({ "cluster": "prod", "strategy": strategy, "by": "ada" });
     let mut options = vec![option.to_owned()];
-    for (_, field, value, option) in fields.into_iter().filter(|(percent, ..)| r.percent(*percent)) {
-        document[field] = value;
-        options.push(format!("--{option}"));
+    for (percent, field, value, option) in fields {
+        if r.percent(percent) {
+            document[field] = value;
+            options.push(format!("--{option}"));
+        }
     }
 
-    let options = document.get("resumes").is_none().then_some(options);
+    // `resumes` has no option.
+    let options = if document.get("resumes").is_some() { None } else { Some(options) };
     (document, options)
 }
 
@@ -175,9 +192,13 @@ fn as_in_the_article(r: &mut Random, mut document: Value) -> (Value, &'static st
         ("canary", "Canary"),
     ];
 
-    let certain = names[usize::from(document.get("targetInstanceType").is_some() && r.percent(50))];
-    for (from, to) in names.into_iter().filter(|names| *names == certain || r.percent(50)) {
-        rename(&mut document, from, to, |value| value);
+    // One of the first two fields is always renamed, and each other field half of the time.
+    let renames_type = document.get("targetInstanceType").is_some() && r.percent(50);
+    let always_renamed = if renames_type { names[1] } else { names[0] };
+    for (from, to) in names {
+        if (from, to) == always_renamed || r.percent(50) {
+            rename(&mut document, from, to, |value| value);
+        }
     }
 
     if r.percent(50) {
@@ -191,9 +212,10 @@ fn as_in_the_article(r: &mut Random, mut document: Value) -> (Value, &'static st
             json!([{ "NodeName": "esdb-2", "NodeUpdateStatus": "Success", "OriginalNodePriority": priority }])
         });
     }
-    (document, certain.1)
+    (document, always_renamed.1)
 }
 
+/// Changes the case or inserts a separator. In a name of six letters or more, it may drop, replace or add a letter.
 fn misspell(r: &mut Random, name: &str) -> String {
     let (head, tail) = name.split_at(r.below(name.len() as u64) as usize);
     match r.below(if name.len() < 6 { 2 } else { 5 }) {
@@ -215,7 +237,7 @@ fn assert_names(reading: &Reading, names: &[&str], document: &Value) {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn every_entry_point_reads_the_same_request_or_names_the_field() {
     let rig = Rig::new(quick_world(76));
-    let store = Arc::new(Capture(rig.log.clone(), Mutex::default()));
+    let store = Arc::new(Capture { inner: rig.log.clone(), request: Mutex::default() });
     let config = parse("x.toml".as_ref(), "[clusters.prod]\nseeds = ['10.0.1.1:2113']").unwrap();
     let api: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
     let mut worker = Rig { log: store.clone(), ..rig.share() }.worker(0);
@@ -232,15 +254,18 @@ async fn every_entry_point_reads_the_same_request_or_names_the_field() {
         let r = &mut Random::named(seed, "request");
         let (document, options) = draw(r);
         let expected = Ok(appended(&document).unwrap());
+
+        // Options, a file and the API give the same request. Only a direct append refuses the article's spelling.
         if let Some(options) = options {
             assert_eq!(clients.typed(&options).await, expected, "{options:?}");
         }
-        let (article, article_name) = as_in_the_article(r, document.clone());
+        let (mut article, article_name) = as_in_the_article(r, document.clone());
         for document in [&document, &article] {
             assert_eq!(clients.sent(document).await, [expected.clone(), expected.clone()], "{document}");
         }
         assert_names(&appended(&article), &[article_name], &article);
 
+        // Every entry point refuses a misspelt field, and names the correct one.
         let names: Vec<&str> = document.as_object().unwrap().keys().map(String::as_str).collect();
         let name = r.pick(&names).unwrap();
         let mut misspelt = document.clone();
@@ -250,11 +275,14 @@ async fn every_entry_point_reads_the_same_request_or_names_the_field() {
             assert_names(&reading, &[&typo, name], &misspelt);
         }
 
-        let [mut extended, mut article] = [document, article];
+        // A direct append may have an unknown field, but a file and the API refuse it.
+        let mut extended = document;
         extended["ticket"] = json!(7);
         article["ticket"] = json!(7);
         assert_eq!(appended(&extended), expected, "{extended}");
         let strict = if r.percent(50) { extended } else { article };
-        clients.sent(&strict).await.iter().for_each(|reading| assert_names(reading, &["ticket"], &strict));
+        for reading in clients.sent(&strict).await {
+            assert_names(&reading, &["ticket"], &strict);
+        }
     }
 }

@@ -12,6 +12,10 @@ use uuid::Uuid;
 
 use crate::support::{Cluster, PATIENCE, config};
 
+/// Values for the `sync_only` parameter of `start_scavenge`.
+const SYNC_ONLY: bool = true;
+const FULL: bool = false;
+
 fn admin() -> HttpAdmin {
     HttpAdmin::new(AdminConfig { tls: false, ca_file: None, credentials: None }).unwrap()
 }
@@ -31,15 +35,16 @@ async fn the_options_reach_the_server_and_the_last_result_is_read() {
     let node = &cluster.addresses[cluster.leader()];
     assert_eq!(admin.last_scavenge(node).await.unwrap().unwrap().result, "Unknown");
 
+    // The server refuses to throttle several threads.
     let mut options = Scavenge::default();
     options.all_chunks = true;
     options.threads = Some(2);
     options.throttle_percent = Some(50);
-    let refused = admin.start_scavenge(node, &options, false).await.unwrap_err();
+    let refused = admin.start_scavenge(node, &options, FULL).await.unwrap_err();
     assert!(matches!(&refused, NodeError::Status { status: 400, what, .. } if what.contains("multi-threaded")));
 
     options.throttle_percent = None;
-    admin.start_scavenge(node, &options, true).await.unwrap();
+    admin.start_scavenge(node, &options, SYNC_ONLY).await.unwrap();
 
     let has_ended = async {
         while admin.scavenge(node).await.unwrap().is_some() {
@@ -50,10 +55,12 @@ async fn the_options_reach_the_server_and_the_last_result_is_read() {
     tokio::time::timeout(PATIENCE, has_ended).await.unwrap();
     assert_eq!(cluster.world.with(|w| w.scavenge_points()), 0, "a syncOnly run creates no point");
 
-    let id = admin.start_scavenge(node, &options, false).await.unwrap();
+    // A full run creates a scavenge point. `all_chunks` is sent as a threshold of -1.
+    let id = admin.start_scavenge(node, &options, FULL).await.unwrap();
     let point = cluster.world.until(|w| w.committed().into_iter().find(|record| record.stream == "$scavengePoints"));
     let point = tokio::time::timeout(PATIENCE, point).await.unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&point.data).unwrap(), json!({ "threshold": -1 }));
+
     admin.stop_scavenge(node, &id).await.unwrap();
     assert_eq!(admin.last_scavenge(node).await, Ok(Some(LastScavenge::new(&id, "Stopped"))));
 
@@ -62,6 +69,7 @@ async fn the_options_reach_the_server_and_the_last_result_is_read() {
     let is_result = |record: &Record| record.stream == stream && record.event_type == Scavenged::EVENT;
     let result = cluster.world.until(|w| w.committed().iter().any(is_result).then_some(()));
     tokio::time::timeout(PATIENCE, result).await.unwrap();
+
     let event_type = "$scavengeChunksCompleted".into();
     let data = b"{}".to_vec();
     let late = ProposedEvent { id: Uuid::from_u128(1), event_type, is_json: true, data, metadata: Vec::new() };
@@ -89,8 +97,9 @@ async fn a_disabled_admin_ui_is_named_as_the_cause() {
     let (cluster, ca) = Cluster::start_hardened(config("26.0.3"), |_| vec!["127.0.0.1".to_owned()], hardening).await;
     let admin = operator(&ca);
     let node = &cluster.addresses[0];
+
     let poll = admin.scavenge(node).await.unwrap_err();
-    let start = admin.start_scavenge(node, &Scavenge::default(), true).await.unwrap_err();
+    let start = admin.start_scavenge(node, &Scavenge::default(), SYNC_ONLY).await.unwrap_err();
     for error in [poll, start] {
         let is_explained =
             matches!(&error, NodeError::Status { status: 404, what, .. } if what.contains("DisableAdminUi"));
@@ -105,7 +114,7 @@ async fn an_operator_reads_the_result_from_the_replica_of_a_secure_cluster() {
     let admin = operator(&ca);
     let replica = &cluster.addresses[cluster.replica()];
 
-    let id = admin.start_scavenge(replica, &Scavenge::default(), true).await.unwrap();
+    let id = admin.start_scavenge(replica, &Scavenge::default(), SYNC_ONLY).await.unwrap();
     // The read is denied until the stream's ACL has been replicated.
     let result = async {
         loop {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use esdb_rollout::sim::model::Reachability;
 use esdb_rollout::sim::wire::Hardening;
 use esdb_rollout::sim::wire::proto::event_store::client::{StreamIdentifier, Uuid as WireUuid, uuid as wire_uuid};
 use esdb_rollout::sim::wire::proto::gossip::gossip_client::GossipClient;
@@ -20,7 +21,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig};
 use tonic::{Request, Status};
 use uuid::Uuid;
 
-use crate::support::recorded::{GRPC_SECURE, HTTP_SECURE, without_its_id};
+use crate::support::recorded::{GRPC_SECURE, HTTP_SECURE, Recording, without_its_id};
 use crate::support::{Cluster, PATIENCE, config};
 
 async fn secure() -> (Cluster, String) {
@@ -73,7 +74,7 @@ fn name(stream: &str) -> Option<StreamIdentifier> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a client's own id")]
-fn appended(stream: &str, event_type: &str, data: &str) -> Vec<AppendReq> {
+fn append_messages(stream: &str, event_type: &str, data: &str) -> Vec<AppendReq> {
     use append_req::{Content, Options, ProposedMessage, options::ExpectedStreamRevision};
     let content_type = if event_type == "$>" { "application/octet-stream" } else { "application/json" };
     let options = Content::Options(Options {
@@ -94,7 +95,7 @@ fn appended(stream: &str, event_type: &str, data: &str) -> Vec<AppendReq> {
 }
 
 async fn append(channel: &Channel, caller: &str, stream: &str, event_type: &str, data: &str) -> Result<Value, Status> {
-    let messages = stream::iter(appended(stream, event_type, data));
+    let messages = stream::iter(append_messages(stream, event_type, data));
     let answer = StreamsClient::new(channel.clone()).append(request(caller, messages)).await?;
     match answer.into_inner().result.expect("a result") {
         append_resp::Result::Success(append_resp::Success {
@@ -105,11 +106,11 @@ async fn append(channel: &Channel, caller: &str, stream: &str, event_type: &str,
     }
 }
 
-/// Reads up to `count` events from a stream, or from `$all` if `stream` is `None`. A count of 0 subscribes instead.
-async fn read(channel: &Channel, caller: &str, stream: Option<&str>, count: u64) -> Result<Value, Status> {
+/// The options of [`read`].
+fn read_options(stream: Option<&str>, count: u64) -> read_req::Options {
     use read_req::options::*;
     let prefix = filter_options::Expression { regex: String::new(), prefix: vec!["clusterUpdate-".to_owned()] };
-    let options = read_req::Options {
+    read_req::Options {
         stream_option: Some(match stream {
             Some(stream) => StreamOption::Stream(StreamOptions {
                 stream_identifier: name(stream),
@@ -133,28 +134,30 @@ async fn read(channel: &Channel, caller: &str, stream: Option<&str>, count: u64)
         }),
         uuid_option: Some(UuidOption { content: Some(uuid_option::Content::String(())) }),
         control_option: None,
-    };
+    }
+}
 
+/// Reads up to `count` events from a stream, or from `$all` if `stream` is `None`. A count of 0 subscribes instead.
+async fn read(channel: &Channel, caller: &str, stream: Option<&str>, count: u64) -> Result<Value, Status> {
+    let options = read_options(stream, count);
     let answer = StreamsClient::new(channel.clone()).read(request(caller, ReadReq { options: Some(options) })).await?;
     let mut messages = answer.into_inner();
     let mut kinds = Vec::new();
 
+    // A call that goes idle without ending is a subscription.
     let open = loop {
-        match tokio::time::timeout(Duration::from_millis(250), messages.message()).await {
-            Err(_) => break true,
-            Ok(message) => match message? {
-                None => break false,
-                Some(message) => kinds.push(match message.content.expect("content") {
-                    read_resp::Content::Event(_) => "event",
-                    read_resp::Content::Confirmation(_) => "confirmation",
-                    read_resp::Content::CaughtUp(_) => "caught_up",
-                    read_resp::Content::Checkpoint(_) => "checkpoint",
-                    other => panic!("unexpected {other:?}"),
-                }),
-            },
-        }
+        let Ok(next) = tokio::time::timeout(Duration::from_millis(250), messages.message()).await else { break true };
+        let Some(message) = next? else { break false };
+        kinds.push(match message.content.expect("content") {
+            read_resp::Content::Event(_) => "event",
+            read_resp::Content::Confirmation(_) => "confirmation",
+            read_resp::Content::CaughtUp(_) => "caught_up",
+            read_resp::Content::Checkpoint(_) => "checkpoint",
+            other => panic!("unexpected {other:?}"),
+        });
     };
 
+    // The recording has the number of messages, and the kinds of the first two.
     let number = kinds.len();
     kinds.truncate(2);
     let mut shown = json!({"out": kinds, "count": number});
@@ -187,6 +190,7 @@ async fn status_of(http: &reqwest::Client, cluster: &Cluster, caller: &str, meth
     Err(status)
 }
 
+/// Converts an error from the simulator to the recorder's format.
 fn refused(error: &Status) -> Value {
     let mut trailers = Map::new();
     for key in ["exception", "leader-endpoint-host", "leader-endpoint-port"] {
@@ -203,6 +207,27 @@ fn client(ca: &str) -> reqwest::Client {
     builder.timeout(PATIENCE).build().expect("a client")
 }
 
+/// The recorded response to a gRPC call, with the address of the simulated leader, and without the length of a
+/// subscription.
+fn expected_response(recording: &Recording, cluster: &Cluster) -> Value {
+    let mut expected = recording.clone();
+    expected.remove("case");
+    expected.remove("as");
+
+    if expected.contains_key("open") {
+        expected.insert("count".to_owned(), Value::Null);
+    }
+
+    if let Some(trailers) = expected.get_mut("trailers")
+        && trailers.get("leader-endpoint-host").is_some()
+    {
+        let leader = &cluster.addresses[cluster.leader()];
+        trailers["leader-endpoint-host"] = leader.host.as_str().into();
+        trailers["leader-endpoint-port"] = leader.port.to_string().into();
+    }
+    Value::Object(expected)
+}
+
 #[tokio::test]
 async fn grpc_authorization_matches_the_recording() {
     const STREAM: &str = "clusterUpdate-95aa05cd-180d-4c86-bd47-2025b645afed";
@@ -216,6 +241,7 @@ async fn grpc_authorization_matches_the_recording() {
     let leader = channel(&cluster, &ca, cluster.leader()).await;
     let follower = channel(&cluster, &ca, cluster.follower()).await;
     let replica = channel(&cluster, &ca, cluster.replica()).await;
+
     // The simulator does not run the category projection, so the test writes its ACL and links itself.
     append(&leader, "admin", &format!("$${CATEGORY}"), "$metadata", ANYBODY_READS).await.expect("metadata");
 
@@ -228,7 +254,11 @@ async fn grpc_authorization_matches_the_recording() {
         }
 
         let metadata = format!("$${STREAM}");
-        let what = case.split_once(": ").filter(|(when, _)| when.starts_with("after")).map_or(case, |(_, what)| what);
+        // A repeated case has a prefix, as in "after …: read $all".
+        let what = match case.split_once(": ") {
+            Some((when, what)) if when.starts_with("after") => what,
+            _ => case,
+        };
 
         let answer = match what {
             "append clusterUpdate-…" => append(&leader, caller, STREAM, "t", "{}").await,
@@ -267,26 +297,13 @@ async fn grpc_authorization_matches_the_recording() {
             other => panic!("neither replayed nor excused: {other} as {caller}"),
         };
 
-        if (what.starts_with("append clusterUpdate") && answer.is_ok()) || what.starts_with("append over follower") {
+        let appended_on_leader = what.starts_with("append clusterUpdate") && answer.is_ok();
+        if appended_on_leader || what.starts_with("append over follower") {
             append(&leader, "admin", CATEGORY, "$>", &format!("0@{STREAM}")).await.expect("a link");
         }
+
         let shown = answer.unwrap_or_else(|error| refused(&error));
-        let mut expected = Value::Object(recording.clone());
-        for key in ["case", "as"] {
-            expected.as_object_mut().expect("an object").remove(key);
-        }
-
-        let map = expected.as_object_mut().expect("an object");
-        if map.contains_key("open") {
-            map.insert("count".to_owned(), Value::Null);
-        }
-
-        if let Some(trailers) = map.get_mut("trailers").filter(|t| t.get("leader-endpoint-host").is_some()) {
-            let leader = &cluster.addresses[cluster.leader()];
-            trailers["leader-endpoint-host"] = leader.host.as_str().into();
-            trailers["leader-endpoint-port"] = leader.port.to_string().into();
-        }
-        assert_eq!(shown, expected, "{case} as {caller}");
+        assert_eq!(shown, expected_response(&recording, &cluster), "{case} as {caller}");
         replayed += 1;
     }
 
@@ -305,6 +322,74 @@ fn keys(body: &str) -> Vec<&str> {
     seen
 }
 
+/// Sends a recorded request to a node. A restarted node refuses connections until it has bound its port again.
+async fn send_recorded(
+    http: &reqwest::Client,
+    cluster: &Cluster,
+    node: usize,
+    recording: &Recording,
+) -> reqwest::Response {
+    let case = recording["case"].as_str().expect("a case");
+    let (method, path) = recording["request"].as_str().and_then(|r| r.split_once(' ')).expect("a request");
+
+    let mut tries = 0;
+    loop {
+        let mut request = http.request(method.parse().expect("a method"), cluster.https(node, path));
+        for (key, value) in recording["requestHeaders"].as_object().expect("headers") {
+            request = request.header(key, value.as_str().expect("text"));
+        }
+        match request.send().await {
+            Ok(response) => return response,
+            Err(error) if error.is_connect() && tries < 50 => {
+                tries += 1;
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            Err(error) => panic!("{case}: {error:?}"),
+        }
+    }
+}
+
+fn assert_headers_match(case: &str, ours: &reqwest::header::HeaderMap, recorded: &Map<String, Value>) {
+    assert_eq!(ours.contains_key("www-authenticate"), recorded.contains_key("WWW-Authenticate"), "{case}");
+
+    for (key, value) in recorded.iter().filter(|(key, _)| *key != "Content-Length") {
+        let our_value = ours.get(key).map(|v| v.to_str().expect("ASCII"));
+        if key == "ETag" {
+            // The ETag consists of a position and a hash, and both differ between clusters.
+            let is_tag = |text: &str| text.trim_matches('"').split(';').all(|n| n.parse::<u64>().is_ok());
+            assert!(our_value.is_some_and(is_tag), "{case}: {our_value:?}");
+            assert!(value.as_str().is_some_and(is_tag), "{case}: {value}");
+        } else {
+            assert_eq!(our_value, value.as_str(), "{case}: {key}");
+        }
+    }
+}
+
+/// Compares the keys of a JSON body, and the whole text of any other.
+fn assert_bodies_match(case: &str, ours: &str, recorded: &str) {
+    let is_nonempty_json = recorded.starts_with(['{', '[']) && recorded.len() > 2;
+    if is_nonempty_json {
+        // The recorder truncated long bodies.
+        let is_whole = serde_json::from_str::<Value>(recorded).is_ok();
+        let compared = if is_whole { usize::MAX } else { keys(recorded).len() };
+        assert_eq!(keys(ours).into_iter().take(compared).collect::<Vec<_>>(), keys(recorded), "{case}");
+    } else {
+        assert_eq!(without_its_id(ours), without_its_id(recorded), "{case}");
+    }
+
+    if case.starts_with("info") {
+        let authentication = |text: &str| serde_json::from_str::<Value>(text).ok().map(|v| v["authentication"].clone());
+        assert_eq!(authentication(ours), authentication(recorded), "{case}");
+    }
+
+    if case.starts_with("gossip, a") {
+        for line in ["\"internalTcpPort\": 0,", "\"externalTcpPort\": 0,", "\"externalSecureTcpPort\": 1113,"] {
+            assert!(ours.contains(line), "{case}: {line}");
+            assert!(recorded.contains(line), "{case}: {line}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn http_authorization_matches_the_recording() {
     let (cluster, ca) = secure().await;
@@ -321,6 +406,7 @@ async fn http_authorization_matches_the_recording() {
             continue;
         }
 
+        // Before these two cases, the recorded cluster lost its leader, and then the follower was restarted.
         if case == "leaderless node: gossip with admin" {
             for n in (0..3).filter(|&n| n != follower) {
                 cluster.world.with(|w| w.shutdown(n));
@@ -335,76 +421,24 @@ async fn http_authorization_matches_the_recording() {
             });
             cluster
                 .until("the node is back", |w| {
-                    w.process_generation(follower) >= before
-                        && w.reachability(follower) == esdb_rollout::sim::model::Reachability::Answers
+                    w.process_generation(follower) >= before && w.reachability(follower) == Reachability::Answers
                 })
                 .await;
         }
 
-        let node = match case {
-            _ if case.starts_with("replica") => replica,
-            _ if case.starts_with("stats replication") => leader,
-            _ => follower,
-        };
-        let (method, path) = recording["request"].as_str().and_then(|r| r.split_once(' ')).expect("a request");
-
-        // A restarted node refuses connections until it has bound its port again.
-        let mut tries = 0;
-        let response = loop {
-            let mut request = http.request(method.parse().expect("a method"), cluster.https(node, path));
-            for (key, value) in recording["requestHeaders"].as_object().expect("headers") {
-                request = request.header(key, value.as_str().expect("text"));
-            }
-            match request.send().await {
-                Ok(response) => break response,
-                Err(error) if error.is_connect() && tries < 50 => {
-                    tries += 1;
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-                Err(error) => panic!("{case}: {error:?}"),
-            }
-        };
-        assert_eq!(u64::from(response.status().as_u16()), recording["status"].as_u64().expect("a status"), "{case}");
-
-        let recorded_headers = recording["headers"].as_object().expect("headers");
-        assert_eq!(
-            response.headers().contains_key("www-authenticate"),
-            recorded_headers.contains_key("WWW-Authenticate"),
-            "{case}"
-        );
-
-        for (key, value) in recorded_headers.iter().filter(|(key, _)| *key != "Content-Length") {
-            let ours = response.headers().get(key).map(|v| v.to_str().expect("ASCII"));
-            if key == "ETag" {
-                // The ETag consists of a position and a hash, and both differ between clusters.
-                let is_tag = |t: &str| t.trim_matches('"').split(';').all(|n| n.parse::<u64>().is_ok());
-                assert!(ours.is_some_and(is_tag) && value.as_str().is_some_and(is_tag), "{case}: {ours:?}");
-            } else {
-                assert_eq!(ours, value.as_str(), "{case}: {key}");
-            }
-        }
-
-        let recorded = recording["body"].as_str().expect("a body");
-        let ours = response.text().await.expect("a body");
-        if recorded.starts_with(['{', '[']) && recorded.len() > 2 {
-            // The recorder truncated long bodies.
-            let whole = serde_json::from_str::<Value>(recorded).is_ok();
-            let cut = if whole { usize::MAX } else { keys(recorded).len() };
-            assert_eq!(keys(&ours).into_iter().take(cut).collect::<Vec<_>>(), keys(recorded), "{case}");
+        let node = if case.starts_with("replica") {
+            replica
+        } else if case.starts_with("stats replication") {
+            leader
         } else {
-            assert_eq!(without_its_id(&ours), without_its_id(recorded), "{case}");
-        }
+            follower
+        };
+        let response = send_recorded(&http, &cluster, node, &recording).await;
 
-        if case.starts_with("info") {
-            let parsed = |text: &str| serde_json::from_str::<Value>(text).ok().map(|v| v["authentication"].clone());
-            assert_eq!(parsed(&ours), parsed(recorded), "{case}");
-        }
-
-        if case.starts_with("gossip, a") {
-            for line in ["\"internalTcpPort\": 0,", "\"externalTcpPort\": 0,", "\"externalSecureTcpPort\": 1113,"] {
-                assert!(ours.contains(line) && recorded.contains(line), "{case}: {line}");
-            }
-        }
+        assert_eq!(u64::from(response.status().as_u16()), recording["status"].as_u64().expect("a status"), "{case}");
+        assert_headers_match(case, response.headers(), recording["headers"].as_object().expect("headers"));
+        let body = response.text().await.expect("a body");
+        assert_bodies_match(case, &body, recording["body"].as_str().expect("a body"));
         replayed += 1;
     }
 
@@ -516,6 +550,8 @@ async fn denied_batch_append_does_not_end_the_call() {
             batch_append_resp::Result::Success(_) => (0, String::new()),
         });
     }
+
+    // 7 is gRPC's PERMISSION_DENIED.
     assert_eq!(codes, [(7, "AccessDenied".to_owned()), (0, String::new())]);
     cluster.wire.shutdown().await;
 }
@@ -524,14 +560,16 @@ async fn denied_batch_append_does_not_end_the_call() {
 #[tokio::test]
 async fn client_without_the_ca_or_tls_cannot_connect() {
     let (cluster, ca) = secure().await;
-    let other = Cluster::start_secure(config("23.10.5.0"), |_| vec!["127.0.0.1".to_owned()]).await;
-    let error = client(&other.1).get(cluster.https(0, "/gossip")).send().await.expect_err("another CA");
+    let (other, other_ca) = Cluster::start_secure(config("23.10.5.0"), |_| vec!["127.0.0.1".to_owned()]).await;
+
+    let error = client(&other_ca).get(cluster.https(0, "/gossip")).send().await.expect_err("another CA");
     assert!(format!("{error:?}").contains("InvalidCertificate"), "{error:?}");
 
     let error = client(&ca).get(cluster.http(0, "/gossip")).send().await.expect_err("no TLS");
     assert!(!error.is_timeout(), "{error:?}");
+
     let protocol = client(&ca).get(cluster.https(0, "/gossip")).send().await.expect("a response").version();
     assert_eq!(protocol, reqwest::Version::HTTP_2, "ALPN selects the preferred protocol");
     cluster.wire.shutdown().await;
-    other.0.wire.shutdown().await;
+    other.wire.shutdown().await;
 }

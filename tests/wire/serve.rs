@@ -36,6 +36,8 @@ use uuid::Uuid;
 use crate::support::free_addresses;
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
+
+/// A token file. Each line has a name, its permissions and its token.
 const TOKENS: &str = "\
 ada steer,start,waive,approve-others 0123456789abcdef
 bob Approve_Others 00112233445566778899
@@ -63,9 +65,12 @@ impl Served {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("tokens");
         std::fs::write(&file, tokens.unwrap_or_default()).unwrap();
-        let access = Access::new(at, tokens.map(|_| file.as_path())).unwrap();
+        let token_file = if tokens.is_some() { Some(file.as_path()) } else { None };
+        let access = Access::new(at, token_file).unwrap();
+
         let worker = beside(worker, &config(), at, access);
-        (worker, Served { at, client: Client::new(), token: tokens.map(|_| ADA) })
+        let token = if tokens.is_some() { Some(ADA) } else { None };
+        (worker, Served { at, client: Client::new(), token })
     }
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
@@ -95,9 +100,9 @@ impl Served {
     /// Polls until `condition` holds, because the first read can take longer than a request waits.
     async fn until(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
         loop {
-            let found = self.json(path).await;
-            if condition(&found) {
-                return found;
+            let response = self.json(path).await;
+            if condition(&response) {
+                return response;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -112,6 +117,7 @@ impl Served {
         self.send(Method::POST, &format!("/api/updates/{update}/{command}"), &body).await
     }
 
+    /// Requests an update with a chosen id, which makes the request idempotent.
     async fn start_once(&self, update: UpdateId, request: &Value) -> (u16, Value) {
         self.send(Method::PUT, &format!("/api/updates/{update}"), request).await
     }
@@ -120,6 +126,17 @@ impl Served {
 fn config() -> Config {
     let text = "[store]\nconnection = \"esdb://10.0.1.1:2113\"\n[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n";
     parse("x.toml".as_ref(), text).unwrap()
+}
+
+/// Whether a response of `/api/updates` lists every update.
+fn is_complete(list: &Value) -> bool {
+    list["complete"] == true
+}
+
+/// Asserts that the text of a problem's `error` contains `expected`.
+#[track_caller]
+fn assert_error_contains(problem: &Value, expected: &str) {
+    assert!(problem["error"].as_str().unwrap().contains(expected), "{problem}, expected {expected}");
 }
 
 /// One update that has completed, and one whose worker died with a node down.
@@ -159,19 +176,42 @@ impl Document {
     /// document uses.
     fn check(&self, schema: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
         let schema = self.resolve(schema);
-        if let Some(any) = schema["anyOf"].as_array() {
-            let fits = |one: &Value| {
-                let mut errors = Vec::new();
-                self.check(one, value, at, &mut errors);
-                errors
-            };
-            let found: Vec<Vec<String>> = any.iter().map(fits).collect();
-            if found.iter().all(|errors| !errors.is_empty()) {
-                errors.extend(found.into_iter().flatten());
-            }
+        if let Some(alternatives) = schema["anyOf"].as_array() {
+            self.check_any_of(alternatives, value, at, errors);
             return;
         }
 
+        Self::check_type(&schema["type"], value, at, errors);
+
+        if let Some(words) = schema["enum"].as_array()
+            && value.is_string()
+            && !words.contains(value)
+        {
+            errors.push(format!("{at}: {value} is none of {words:?}"));
+        }
+
+        for (n, item) in value.as_array().into_iter().flatten().enumerate() {
+            self.check(&schema["items"], item, &format!("{at}/{n}"), errors);
+        }
+
+        self.check_properties(schema, value, at, errors);
+    }
+
+    /// If no alternative fits, reports the violations of all of them.
+    fn check_any_of(&self, alternatives: &[Value], value: &Value, at: &str, errors: &mut Vec<String>) {
+        let violations_of = |alternative: &Value| {
+            let mut violations = Vec::new();
+            self.check(alternative, value, at, &mut violations);
+            violations
+        };
+        let violations: Vec<Vec<String>> = alternatives.iter().map(violations_of).collect();
+        if !violations.iter().any(Vec::is_empty) {
+            errors.extend(violations.into_iter().flatten());
+        }
+    }
+
+    /// `allowed` is the name of a type, or a list of names.
+    fn check_type(allowed: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
         let kind = match value {
             Value::Null => "null",
             Value::Bool(_) => "boolean",
@@ -182,59 +222,62 @@ impl Document {
             Value::Object(_) => "object",
         };
 
-        let is_kind = |wanted: &Value| wanted == kind || (wanted == "number" && kind == "integer");
-        let kinds = &schema["type"];
-        if !(is_kind(kinds) || kinds.as_array().is_some_and(|kinds| kinds.iter().any(is_kind))) {
-            errors.push(format!("{at}: expected {kinds}, found {value}"));
+        let fits = |wanted: &Value| wanted == kind || (wanted == "number" && kind == "integer");
+        let is_allowed = match allowed.as_array() {
+            Some(names) => names.iter().any(fits),
+            None => fits(allowed),
+        };
+        if !is_allowed {
+            errors.push(format!("{at}: expected {allowed}, found {value}"));
         }
+    }
 
-        if let (Some(words), Value::String(_)) = (schema["enum"].as_array(), value)
-            && !words.contains(value)
-        {
-            errors.push(format!("{at}: {value} is none of {words:?}"));
-        }
+    /// An object must have every required property, and no undocumented one.
+    fn check_properties(&self, schema: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
+        let Some(properties) = schema["properties"].as_object() else { return };
+        let Some(object) = value.as_object() else { return };
 
-        for (n, item) in value.as_array().into_iter().flatten().enumerate() {
-            self.check(&schema["items"], item, &format!("{at}/{n}"), errors);
-        }
+        let required = schema["required"].as_array().unwrap();
+        let missing = required.iter().filter(|name| !object.contains_key(name.as_str().unwrap()));
+        errors.extend(missing.map(|name| format!("{at}: {name} is missing")));
 
-        if let (Some(properties), Value::Object(found)) = (schema["properties"].as_object(), value) {
-            let required = schema["required"].as_array().unwrap();
-            let missing = required.iter().filter(|name| !found.contains_key(name.as_str().unwrap()));
-            errors.extend(missing.map(|name| format!("{at}: {name} is missing")));
-            for (name, inner) in found {
-                match properties.get(name) {
-                    Some(schema) => self.check(schema, inner, &format!("{at}/{name}"), errors),
-                    None => errors.push(format!("{at}: {name} is undocumented")),
-                }
+        for (name, inner) in object {
+            match properties.get(name) {
+                Some(schema) => self.check(schema, inner, &format!("{at}/{name}"), errors),
+                None => errors.push(format!("{at}: {name} is undocumented")),
             }
         }
     }
 }
 
+/// Converts a route such as `/updates/:id` to OpenAPI's `/updates/{id}`.
+fn to_template(route: &str) -> String {
+    let convert = |part: &str| match part.strip_prefix(':') {
+        Some(parameter) => format!("{{{parameter}}}"),
+        None => part.to_owned(),
+    };
+    route.split('/').map(convert).collect::<Vec<_>>().join("/")
+}
+
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_api_conforms_to_its_openapi_document() {
     let (first, second, mut served) = two_updates().await;
-    served.until("/api/updates", |found| found["complete"] == true).await;
+    served.until("/api/updates", is_complete).await;
     let document = Document::read();
     assert_eq!(served.json("/api/openapi.json").await, document.0);
 
+    // The document lists exactly the routes in the source code.
     let routes = include_str!("../../src/serve/routes.rs").split(".route(").skip(1);
-    let to_template = |path: &str| {
-        path.split('/')
-            .map(|part| part.strip_prefix(':').map_or(part.into(), |p| format!("{{{p}}}")))
-            .collect::<Vec<_>>()
-            .join("/")
-    };
     let served_at: BTreeSet<String> = routes.filter_map(|rest| rest.split('"').nth(1)).map(to_template).collect();
     let documented: BTreeSet<String> = document.0["paths"].as_object().unwrap().keys().cloned().collect();
     assert_eq!(documented, served_at);
 
+    // Every read endpoint responds as documented, also to an unknown and to a malformed id.
     let mut errors = Vec::new();
-    let json_of = |response: &Value| response["content"]["application/json"]["schema"].clone();
+    let schema_of = |response: &Value| response["content"]["application/json"]["schema"].clone();
     for (path, methods) in document.0["paths"].as_object().unwrap() {
         let Some(responses) = methods["get"]["responses"].as_object() else { continue };
-        let schema = json_of(&responses["200"]);
+        let schema = schema_of(&responses["200"]);
         if !schema.is_null() && path != "/api/openapi.json" {
             for update in [first.update, second.update] {
                 let response = served.json(&path.replace("{id}", &update.to_string())).await;
@@ -248,7 +291,7 @@ async fn the_api_conforms_to_its_openapi_document() {
         for (unknown, status) in [(Uuid::nil().to_string(), "404"), ("x".into(), "400")] {
             let response = served.get(&path.replace("{id}", &unknown)).await;
             assert_eq!(response.status().as_str(), status, "{path}");
-            document.check(&json_of(&responses[status]), &response.json().await.unwrap(), path, &mut errors);
+            document.check(&schema_of(&responses[status]), &response.json().await.unwrap(), path, &mut errors);
         }
     }
 
@@ -260,13 +303,14 @@ async fn the_api_conforms_to_its_openapi_document() {
             let method: Method = method.to_uppercase().parse().unwrap();
             let (status, problem) = served.send(method.clone(), &at, &json!({ "why": "x" })).await;
             assert_eq!(status, 403, "{path}: {problem}");
-            document.check(&json_of(&operation["responses"]["403"]), &problem, path, &mut errors);
+            document.check(&schema_of(&operation["responses"]["403"]), &problem, path, &mut errors);
 
             served.token = Some(ADA);
             let oversized = json!({ "why": "x".repeat(16 << 10) });
             let (status, problem) = served.send(method, &at.replace("{name}", "prod"), &oversized).await;
-            assert!(status == 413 && problem["error"].to_string().contains("16 KiB"), "{path}: {problem}");
-            document.check(&json_of(&operation["responses"]["413"]), &problem, path, &mut errors);
+            assert_eq!(status, 413, "{path}: {problem}");
+            assert!(problem["error"].to_string().contains("16 KiB"), "{path}: {problem}");
+            document.check(&schema_of(&operation["responses"]["413"]), &problem, path, &mut errors);
             served.token = Some(PROMETHEUS);
         }
     }
@@ -276,33 +320,33 @@ async fn the_api_conforms_to_its_openapi_document() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     let (first, second, served) = two_updates().await;
-    let found = served.until("/api/updates", |found| found["complete"] == true).await;
-    let actual: Vec<(&Value, &Value)> =
-        found["updates"].as_array().unwrap().iter().map(|u| (&u["update"], &u["verdict"])).collect();
-    let one = json!(first.update);
-    let two = json!(second.update);
-    assert_eq!(actual, [(&two, &json!("running")), (&one, &json!("completed"))]);
+    let list = served.until("/api/updates", is_complete).await;
+    let verdicts: Vec<(&Value, &Value)> =
+        list["updates"].as_array().unwrap().iter().map(|u| (&u["update"], &u["verdict"])).collect();
+    assert_eq!(verdicts, [(&json!(second.update), &json!("running")), (&json!(first.update), &json!("completed"))]);
 
     let clusters = served.json("/api/clusters").await;
     let cluster = &clusters["clusters"][0];
     let down = cluster["outOfService"][0]["node"].as_str().expect("a node is down");
     assert_eq!(cluster["update"]["inHand"], down);
+
+    // `does` explains the effect of each command.
     let does = &cluster["update"]["does"];
-    let finished = format!("{down} will be finished first. No other node will be changed until the update is resumed.");
-    assert_eq!(does["pause"], finished);
+    let pause_effect =
+        format!("{down} will be finished first. No other node will be changed until the update is resumed.");
+    assert_eq!(does["pause"], pause_effect);
 
     let cancel = does["cancel"].as_str().unwrap();
+    assert!(cancel.starts_with(&format!("{down} will ")), "{does}");
+    assert!(cancel.ends_with(" stay unchanged. Then the update will end."), "{does}");
+
+    let rollback = served.json(&format!("/api/updates/{}", first.update)).await["does"]["rollback"].to_string();
     assert!(
-        cancel.starts_with(&format!("{down} will ")) && cancel.ends_with(" stay unchanged. Then the update will end."),
-        "{does}"
+        rollback.contains(" will be rolled back to m6i.large, one at a time. A separate update will do this."),
+        "{rollback}"
     );
 
-    let back = served.json(&format!("/api/updates/{}", first.update)).await["does"]["rollback"].to_string();
-    assert!(
-        back.contains(" will be rolled back to m6i.large, one at a time. A separate update will do this."),
-        "{back}"
-    );
-
+    // The cluster still lists the stopped node, without a state.
     let node = cluster["nodes"].as_array().unwrap().iter().find(|node| node["name"] == down).unwrap();
     assert_eq!(&node["state"], &Value::Null);
     assert_eq!(node["serves"], json!(false));
@@ -315,13 +359,15 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     let events = format!("/api/updates/{}/events", second.update);
     let mut stream = served.request(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
     assert_eq!(stream.headers()["x-accel-buffering"], "no", "nginx would buffer the events");
+
     let why = "month-end run <b>&amp;</b>";
     let (status, written) = served.steer(second.update, "pause", json!({ "why": why })).await;
     assert_eq!(status, 202);
     assert_eq!(written["revision"], json!(last.next()));
 
     let event = String::from_utf8(stream.chunk().await.unwrap().unwrap().to_vec()).unwrap();
-    assert!(event.contains(&format!("id: {}\n", last.next())) && event.contains("event: fact\n"), "{event}");
+    assert!(event.contains(&format!("id: {}\n", last.next())), "{event}");
+    assert!(event.contains("event: fact\n"), "{event}");
     let data = event.lines().find_map(|line| line.strip_prefix("data: ")).unwrap();
     let fact: Value = serde_json::from_str(data).unwrap();
     assert_eq!(fact["type"], json!("PauseRequested"));
@@ -336,11 +382,11 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
         ("pause", json!({ "why": "x", "by": "eve" }), 422),
         ("reboot", json!({ "why": "x" }), 404),
     ];
-
-    for (command, body, status) in refused {
-        let (found, problem) = served.steer(second.update, command, body).await;
-        assert_eq!(found, status, "{command}: {problem}");
-        assert!(problem["error"].is_string() && problem["remedy"].is_string(), "{problem}");
+    for (command, body, expected_status) in refused {
+        let (status, problem) = served.steer(second.update, command, body).await;
+        assert_eq!(status, expected_status, "{command}: {problem}");
+        assert!(problem["error"].is_string(), "{problem}");
+        assert!(problem["remedy"].is_string(), "{problem}");
     }
     assert_eq!(served.steer(first.update, "cancel", json!({ "why": "x" })).await.0, 409, "it has ended");
     assert_eq!(served.steer(first.update, "retry", json!({ "why": "x" })).await.0, 409, "it has completed");
@@ -350,7 +396,11 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     assert_eq!(status, 201, "{started}");
 
     let follow_up = served.json(started["status"].as_str().unwrap()).await;
-    assert_eq!([&follow_up["targetInstanceType"], &follow_up["by"], &follow_up["why"]], ["m6i.large", "ada", "slower"]);
+    assert_eq!(follow_up["targetInstanceType"], "m6i.large");
+    assert_eq!(follow_up["by"], "ada");
+    assert_eq!(follow_up["why"], "slower");
+
+    // A command must be sent as JSON. Of all these commands, only the first pause was written.
     let pause = format!("/api/updates/{}/pause", second.update);
     let form = served.request(Method::POST, &pause).header(CONTENT_TYPE, "text/plain").body(r#"{"why":"x"}"#);
     assert_eq!(form.send().await.unwrap().status(), 415, "a cross-site form can send this content type");
@@ -362,8 +412,8 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     let first_stream = first.read().await;
     assert_eq!(whole.matches("event: fact\n").count(), first_stream.recorded().len());
     let last = first_stream.recorded().last().unwrap().revision;
-    let none = served.request(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
-    assert_eq!(none.status(), 204);
+    let reconnected = served.request(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
+    assert_eq!(reconnected.status(), 204);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -376,19 +426,18 @@ async fn the_report_is_a_download_in_the_requested_time_zone() {
     assert_eq!(response.headers()["content-disposition"], name.as_str());
 
     let html = response.text().await.unwrap();
-    assert!(
-        html.contains("All 4 nodes of prod were running as m6i.xlarge") && html.contains(" in Europe/Madrid"),
-        "{html}"
-    );
+    assert!(html.contains("All 4 nodes of prod were running as m6i.xlarge"), "{html}");
+    assert!(html.contains(" in Europe/Madrid"), "{html}");
     assert!(!served.get(&report).await.text().await.unwrap().contains("Madrid"));
     assert_eq!(served.get(&format!("{report}?timeZone=Nowhere")).await.status(), 400);
 
     // The page shows the same timeline, in the viewer's time zone.
-    let drawn = format!("/api/updates/{}/timeline", first.update);
-    let drawn = served.get(&format!("{drawn}?timeZone=Europe%2FMadrid")).await.text().await.unwrap();
-    assert!(drawn.starts_with("<figure class=\"timeline\">") && drawn.contains("<p>Europe/Madrid</p>"), "{drawn}");
+    let path = format!("/api/updates/{}/timeline?timeZone=Europe%2FMadrid", first.update);
+    let timeline = served.get(&path).await.text().await.unwrap();
+    assert!(timeline.starts_with("<figure class=\"timeline\">"), "{timeline}");
+    assert!(timeline.contains("<p>Europe/Madrid</p>"), "{timeline}");
     let rows = |html: &str| html.matches("<svg class=\"track\"").count();
-    assert_eq!(rows(&drawn), 4);
+    assert_eq!(rows(&timeline), 4);
     assert_eq!(rows(&html), 4);
 }
 
@@ -399,41 +448,50 @@ async fn the_api_plans_updates_and_freezes_clusters() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     tokio::time::resume();
     served.get("/").await;
+
+    // A plan shows when the window opens, and the sizes before and after.
     let window = json!({ "cron": "0 2 * * SAT", "minutes": 180, "timeZone": "Europe/Madrid" });
     let wanted = json!({ "targetInstanceType": "m6i.xlarge", "window": window, "gates": ["beforeLeader"] });
     let (status, plan) = served.send(Method::POST, "/api/plan", &wanted).await;
-    assert!(status == 200 && plan["verdict"] != "refused", "{plan}");
+    assert_eq!(status, 200, "{plan}");
+    assert_ne!(plan["verdict"], "refused", "{plan}");
 
     let opens: Vec<&str> = plan["opens"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
-    assert!(opens.len() == 3 && opens[0] == "Sat 3 Jan 02:00 (Europe/Madrid)", "{opens:?}");
+    assert_eq!(opens.len(), 3, "{opens:?}");
+    assert_eq!(opens[0], "Sat 3 Jan 02:00 (Europe/Madrid)", "{opens:?}");
 
     let size = &plan["sizes"][0];
-    assert_eq!(
-        [&size["load"], &size["now"]["vcpus"], &size["then"]["vcpus"]],
-        [&json!(1.0), &json!(2), &json!(4)],
-        "{size}"
-    );
+    assert_eq!(size["load"], json!(1.0), "{size}");
+    assert_eq!(size["now"]["vcpus"], json!(2), "{size}");
+    assert_eq!(size["then"]["vcpus"], json!(4), "{size}");
     assert_eq!(served.json("/api/updates").await["updates"], json!([]), "planning starts no update");
 
-    let exactly = |digest: Value| json!({ "targetInstanceType": "m6i.xlarge", "planDigest": digest });
-    let refused = served.send(Method::POST, "/api/plan", &exactly(json!("0"))).await.1;
+    // A request with the digest of another plan is refused.
+    let other_digest = json!({ "targetInstanceType": "m6i.xlarge", "planDigest": "0" });
+    let (_, refused) = served.send(Method::POST, "/api/plan", &other_digest).await;
     assert_eq!(refused["verdict"], "refused", "{refused}");
-    assert!(plan.get("hint").is_none() && refused.get("hint").is_none(), "{refused}");
 
+    // Only a mistyped type gets a hint.
+    assert!(plan.get("hint").is_none(), "{plan}");
+    assert!(refused.get("hint").is_none(), "{refused}");
     for request in [
         json!({ "targetInstanceType": "m6i.xlarg" }),
         json!({ "targetInstanceType": "m6i.2xlarge", "fallbackTypes": ["m6i.xl"] }),
     ] {
-        let mistyped = served.send(Method::POST, "/api/plan", &request).await.1;
+        let (_, mistyped) = served.send(Method::POST, "/api/plan", &request).await;
         assert_eq!(mistyped["hint"], "did you mean m6i.xlarge?", "{mistyped}");
         assert!(!mistyped["reasons"].to_string().contains("did you mean"), "{mistyped}");
     }
 
-    let frozen = |found: &Value| found["clusters"][0]["frozen"].clone();
+    // A freeze needs an end in the future, a known cluster and the permission.
     let freeze = |until: &str| json!({ "until": until, "why": "sales" });
-    for (path, until, status) in [("prod", "2020-01-01T00:00:00Z", 422), ("staging", "2040-01-01T00:00:00Z", 404)] {
-        let (found, problem) = served.send(Method::POST, &format!("/api/clusters/{path}/freeze"), &freeze(until)).await;
-        assert!(found == status && problem["remedy"].is_string(), "{problem}");
+    for (cluster, until, expected_status) in
+        [("prod", "2020-01-01T00:00:00Z", 422), ("staging", "2040-01-01T00:00:00Z", 404)]
+    {
+        let path = format!("/api/clusters/{cluster}/freeze");
+        let (status, problem) = served.send(Method::POST, &path, &freeze(until)).await;
+        assert_eq!(status, expected_status, "{problem}");
+        assert!(problem["remedy"].is_string(), "{problem}");
     }
 
     let at = "/api/clusters/prod/freeze";
@@ -441,6 +499,7 @@ async fn the_api_plans_updates_and_freezes_clusters() {
     served.token = Some(ALARMS);
     assert_eq!(served.send(Method::POST, at, &freeze(until)).await.0, 403);
 
+    // A freeze replaces the previous one. The response says if that shortens it.
     served.token = Some(ADA);
     let longer = "2041-01-01T00:00:00Z";
     let stored = |until: &str| json!({ "until": until, "by": "ada", "why": "sales" });
@@ -452,19 +511,24 @@ async fn the_api_plans_updates_and_freezes_clusters() {
         assert_eq!(served.send(Method::POST, at, &freeze(until)).await, (200, expected));
     }
 
-    let found = served.until("/api/clusters", |found| frozen(found)["until"] == until).await;
-    assert_eq!(frozen(&found), stored(until));
+    // The cluster, the metrics and a plan show the freeze.
+    let frozen = |clusters: &Value| clusters["clusters"][0]["frozen"].clone();
+    let clusters = served.until("/api/clusters", |clusters| frozen(clusters)["until"] == until).await;
+    assert_eq!(frozen(&clusters), stored(until));
     let metrics = served.get("/metrics").await.text().await.unwrap();
     for series in ["frozen{cluster=\"prod\"} 1\n", "frozen_until_timestamp_seconds{cluster=\"prod\"} 2208988800"] {
         assert!(metrics.contains(&format!("esdb_rollout_{series}")), "{metrics}");
     }
 
-    let plan = served.send(Method::POST, "/api/plan", &json!({ "strategy": "Scavenge" })).await.1;
-    let actual = [&plan["strategy"], &plan["verdict"], &plan["reasons"][0]["code"], &plan["freeze"]["until"]];
-    assert_eq!(actual, ["Scavenge", "refused", "frozen", until]);
-    assert_eq!(served.send(Method::POST, "/api/clusters/prod/thaw", &json!({})).await.0, 200);
+    let (_, plan) = served.send(Method::POST, "/api/plan", &json!({ "strategy": "Scavenge" })).await;
+    assert_eq!(plan["strategy"], "Scavenge");
+    assert_eq!(plan["verdict"], "refused");
+    assert_eq!(plan["reasons"][0]["code"], "frozen");
+    assert_eq!(plan["freeze"]["until"], until);
 
-    served.until("/api/clusters", |found| frozen(found).is_null()).await;
+    // A thaw ends the freeze.
+    assert_eq!(served.send(Method::POST, "/api/clusters/prod/thaw", &json!({})).await.0, 200);
+    served.until("/api/clusters", |clusters| frozen(clusters).is_null()).await;
     let metrics = served.get("/metrics").await.text().await.unwrap();
     assert!(metrics.contains("esdb_rollout_frozen{cluster=\"prod\"} 0\n"), "{metrics}");
     assert!(!metrics.contains("frozen_until_timestamp_seconds{"), "{metrics}");
@@ -475,28 +539,31 @@ async fn tokens_and_host_names_control_access() {
     let rig = Rig::new(quick_world(72));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (_worker, mut served) = Served::start(rig.worker(0), Some(TOKENS));
+
+    // The page loads only files from this server.
     let page = served.get("/").await;
     let policy = page.headers()["content-security-policy"].to_str().unwrap().to_owned();
     assert!(policy.starts_with("default-src 'none'; script-src 'self'; style-src 'self'"), "{policy}");
 
     let page = page.text().await.unwrap();
-    for file in
-        page.split(['"', '\'']).filter(|word| word.ends_with(".css") || word.ends_with(".js") || word.ends_with(".svg"))
-    {
+    let is_asset = |word: &&str| word.ends_with(".css") || word.ends_with(".js") || word.ends_with(".svg");
+    for file in page.split(['"', '\'']).filter(is_asset) {
         assert_eq!(served.get(&format!("/{file}")).await.status(), 200, "{file}");
     }
-    assert!(
-        !page.contains("://") && !page.contains("style=") && !page.contains("onclick"),
-        "the page loads no external or inline content"
-    );
+    for forbidden in ["://", "style=", "onclick"] {
+        assert!(!page.contains(forbidden), "the page loads no external or inline content: {forbidden}");
+    }
 
-    for (token, statuses) in
-        [(None, [401, 401]), (Some("0123456789abcdeF"), [401, 401]), (Some(PROMETHEUS), [200, 403])]
+    // A missing or wrong token permits nothing, and a read-only token permits no command.
+    let almost_ada = "0123456789abcdeF";
+    for (token, read_status, command_status) in
+        [(None, 401, 401), (Some(almost_ada), 401, 401), (Some(PROMETHEUS), 200, 403)]
     {
         served.token = token;
         let read = served.get("/metrics").await.status().as_u16();
         let steered = served.steer(rig.update, "cancel", json!({ "why": "x" })).await.0;
-        assert_eq!([read, steered], statuses, "{token:?}");
+        assert_eq!(read, read_status, "{token:?}");
+        assert_eq!(steered, command_status, "{token:?}");
     }
 
     let (_worker, open) = Served::start(rig.worker(0), None);
@@ -507,6 +574,7 @@ async fn tokens_and_host_names_control_access() {
         "without tokens the API is read-only"
     );
 
+    // Without tokens, the server refuses other host names, which prevents DNS rebinding.
     for path in ["/", "/api/clusters", "/metrics"] {
         let by_another_name = open.request(Method::GET, path).header(HOST, "rebound.example").send().await.unwrap();
         assert_eq!(by_another_name.status(), 403, "{path}");
@@ -521,117 +589,133 @@ async fn a_repeated_request_starts_one_update() {
     let (_worker, served) = Served::start(rig.worker(0), Some(TOKENS));
     tokio::time::resume();
     served.get("/").await;
+
+    // Two concurrent requests with one id get the same response.
     let request =
         json!({ "targetInstanceType": "m6i.xlarge", "why": "busy", "by": "eve", "waive": ["stopProtection@esdb-2"] });
-    let (one, two) = tokio::join!(served.start_once(rig.update, &request), served.start_once(rig.update, &request));
-    assert_eq!(one.0, 201);
-    assert_eq!(&one, &two);
+    let (first, second) =
+        tokio::join!(served.start_once(rig.update, &request), served.start_once(rig.update, &request));
+    assert_eq!(first.0, 201);
+    assert_eq!(&first, &second);
 
     let document = Document::read();
     let mut errors = Vec::new();
-    document.check(&document.0["components"]["schemas"]["Started"], &one.1, "started", &mut errors);
+    document.check(&document.0["components"]["schemas"]["Started"], &first.1, "started", &mut errors);
     assert!(errors.is_empty(), "{errors:?}");
 
     let (_worker, mut served) = Served::start(rig.worker(1), Some(TOKENS));
     served.get("/").await;
-    assert_eq!(served.start_once(rig.update, &request).await, one, "the response is the same after a restart");
-    let actual = served.json(&format!("/api/updates/{}/history", rig.update)).await;
-    let actual: Vec<(&Value, &Value)> =
-        actual.as_array().unwrap().iter().map(|e| (&e["type"], &e["data"]["by"])).collect();
-    assert_eq!(actual, [(&json!("UpdateRequested"), &json!("ada")), (&json!("CheckWaived"), &json!("ada"))]);
+    assert_eq!(served.start_once(rig.update, &request).await, first, "the response is the same after a restart");
 
-    let type_of = |target: &str| json!({ "targetInstanceType": target });
-    let with = |field: &str, value: Value| {
-        let mut request = type_of("m6i.xlarge");
+    // The request was written once, in the name of the token's owner and not of its `by`.
+    let history = served.json(&format!("/api/updates/{}/history", rig.update)).await;
+    let authors: Vec<(&Value, &Value)> =
+        history.as_array().unwrap().iter().map(|e| (&e["type"], &e["data"]["by"])).collect();
+    assert_eq!(authors, [(&json!("UpdateRequested"), &json!("ada")), (&json!("CheckWaived"), &json!("ada"))]);
+
+    let resize_to = |target: &str| json!({ "targetInstanceType": target });
+    let resize_with = |field: &str, value: Value| {
+        let mut request = resize_to("m6i.xlarge");
         request[field] = value;
         request
     };
 
-    for (token, request, status, expected) in [
-        (ADA, type_of("m6i.2xlarge"), 409, "another request"),
+    // The id is refused for another request, and so is a request that exceeds the token's permissions.
+    for (token, request, expected_status, expected_error) in [
+        (ADA, resize_to("m6i.2xlarge"), 409, "another request"),
         (ALARMS, request, 403, "`waive`"),
-        (ALARMS, with("supersedes", json!(rig.update)), 403, "`steer`"),
-        (BOB, type_of("m6i.xlarge"), 403, "`start`"),
+        (ALARMS, resize_with("supersedes", json!(rig.update)), 403, "`steer`"),
+        (BOB, resize_to("m6i.xlarge"), 403, "`start`"),
     ] {
         served.token = Some(token);
-        let (found, problem) = served.start_once(rig.update, &request).await;
-        assert!(
-            found == status && problem["error"].as_str().unwrap().contains(expected),
-            "{problem}, expected {expected}"
-        );
+        let (status, problem) = served.start_once(rig.update, &request).await;
+        assert_eq!(status, expected_status, "{problem}, expected {expected_error}");
+        assert_error_contains(&problem, expected_error);
     }
 
     // Running a command requires its own permission.
     let command = json!({ "strategy": "Command", "run": { "command": "upgrade" } });
-    for (token, request, status) in [
+    for (token, request, expected_status) in [
         (ADA, &command, 403),
         (EVE, &command, 201),
         (ADA, &json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 50 } }), 201),
         (ADA, &json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 101 } }), 422),
     ] {
         served.token = Some(token);
-        let (found, actual) = served.send(Method::POST, "/api/updates", request).await;
-        assert_eq!(found, status, "{actual}");
+        let (status, response) = served.send(Method::POST, "/api/updates", request).await;
+        assert_eq!(status, expected_status, "{response}");
 
-        if let Some(update) = actual["update"].as_str() {
-            let actual = served.json(&format!("/api/updates/{update}/history")).await;
-            let data = &actual[0]["data"];
-            let field = if token == EVE { "run" } else { "scavenge" };
-            assert_eq!([&data["strategy"], &data[field]], [&request["strategy"], &request[field]], "{actual}");
+        if let Some(update) = response["update"].as_str() {
+            let history = served.json(&format!("/api/updates/{update}/history")).await;
+            let stored = &history[0]["data"];
+            let options = if token == EVE { "run" } else { "scavenge" };
+            assert_eq!(stored["strategy"], request["strategy"], "{history}");
+            assert_eq!(stored[options], request[options], "{history}");
         }
     }
 
+    // An invalid request gets an error that names the mistake, and a remedy.
     served.token = Some(ADA);
-    for (request, status, expected) in [
+    for (request, expected_status, expected_error) in [
         (json!({}), 409, "targetTypeMissing"),
-        (with("dwellSeconds", json!(-1)), 409, "badNumber"),
+        (resize_with("dwellSeconds", json!(-1)), 409, "badNumber"),
         (json!({ "targetInstanceType": "m6i.xlarge", "why": "x", "waive": ["votersDiffer"] }), 409, "notWaivable"),
-        (with("waive", json!(["stopProtection"])), 409, "whyMissing"),
-        (with("waive", json!(["stopProtection@"])), 422, "`waive`"),
-        (with("cluster", json!("test")), 422, "unknown cluster `test`"),
-        (with("targetType", json!("x")), 422, "unknown field `targetType`"),
-        (with("gates", json!(["never"])), 422, "never"),
+        (resize_with("waive", json!(["stopProtection"])), 409, "whyMissing"),
+        (resize_with("waive", json!(["stopProtection@"])), 422, "`waive`"),
+        (resize_with("cluster", json!("test")), 422, "unknown cluster `test`"),
+        (resize_with("targetType", json!("x")), 422, "unknown field `targetType`"),
+        (resize_with("gates", json!(["never"])), 422, "never"),
         (json!([]), 422, "body: expected an object, found a list"),
-        (with("waive", json!(7)), 422, "waive: expected a list, found 7"),
+        (resize_with("waive", json!(7)), 422, "waive: expected a list, found 7"),
         (json!({ "strategy": "Command" }), 422, "`run`: expected an object, found null"),
         (json!({ "strategy": "Scavenge", "scavenge": { "threads": "x" } }), 422, "a whole number, found \"x\""),
     ] {
-        let (found, problem) = served.send(Method::POST, "/api/updates", &request).await;
-        assert!(
-            found == status && problem["error"].as_str().unwrap().contains(expected),
-            "{problem}, expected {expected}"
-        );
+        let (status, problem) = served.send(Method::POST, "/api/updates", &request).await;
+        assert_eq!(status, expected_status, "{problem}, expected {expected_error}");
+        assert_error_contains(&problem, expected_error);
         assert!(!problem["remedy"].as_str().unwrap().is_empty(), "{problem}");
     }
 
     let (status, problem) = served.send(Method::DELETE, "/api/updates", &json!({})).await;
-    assert!(status == 405 && problem["remedy"].is_string(), "{status} {problem}");
+    assert_eq!(status, 405, "{problem}");
+    assert!(problem["remedy"].is_string(), "{problem}");
 
-    let (_, problem) = served.send(Method::POST, "/api/updates", &with("a; b", json!("x"))).await;
+    // A semicolon in the name of a field does not start the remedy.
+    let (_, problem) = served.send(Method::POST, "/api/updates", &resize_with("a; b", json!("x"))).await;
     assert_eq!(problem["error"], "invalid request document: unknown field `a; b`");
     let remedy = problem["remedy"].as_str().unwrap();
-    assert!(remedy.starts_with("correct or remove it") && remedy.ends_with("waive, waiveUntil"), "{problem}");
+    assert!(remedy.starts_with("correct or remove it"), "{problem}");
+    assert!(remedy.ends_with("waive, waiveUntil"), "{problem}");
 
-    let response = served.request(Method::POST, "/api/updates").json(&type_of("m6i.xlarge")).send().await.unwrap();
-    let at = response.headers()[LOCATION].to_str().unwrap().to_owned();
+    // `Location` names the new update.
+    let response = served.request(Method::POST, "/api/updates").json(&resize_to("m6i.xlarge")).send().await.unwrap();
+    let location = response.headers()[LOCATION].to_str().unwrap().to_owned();
     assert_eq!(response.status().as_u16(), 201);
-    assert_eq!(served.json(&at).await["by"].as_str(), Some("ada"));
+    assert_eq!(served.json(&location).await["by"].as_str(), Some("ada"));
 
     // Links include the path prefix of a reverse proxy.
-    let below = |request: RequestBuilder| request.header("X-Forwarded-Prefix", "/rollout/");
+    let behind_proxy = |request: RequestBuilder| request.header("X-Forwarded-Prefix", "/rollout/");
     let response =
-        below(served.request(Method::POST, "/api/updates")).json(&type_of("m6i.xlarge")).send().await.unwrap();
-    let at = response.headers()[LOCATION].to_str().unwrap().to_owned();
-    let actual: Value = response.json().await.unwrap();
-    assert_eq!(at, format!("/rollout/api/updates/{}", actual["update"].as_str().unwrap()));
-    assert_eq!([&actual["status"], &actual["events"]], [&json!(at), &json!(format!("{at}/events"))]);
-    let nothing: Value = below(served.request(Method::GET, "/old")).send().await.unwrap().json().await.unwrap();
-    assert_eq!(nothing["remedy"], "the web page is at /rollout/, and /rollout/api/openapi.json lists the API's paths");
+        behind_proxy(served.request(Method::POST, "/api/updates")).json(&resize_to("m6i.xlarge")).send().await.unwrap();
+    let location = response.headers()[LOCATION].to_str().unwrap().to_owned();
+    let started: Value = response.json().await.unwrap();
+    assert_eq!(location, format!("/rollout/api/updates/{}", started["update"].as_str().unwrap()));
+    assert_eq!(started["status"], location);
+    assert_eq!(started["events"], format!("{location}/events"));
+
+    let not_found: Value =
+        behind_proxy(served.request(Method::GET, "/old")).send().await.unwrap().json().await.unwrap();
+    assert_eq!(
+        not_found["remedy"],
+        "the web page is at /rollout/, and /rollout/api/openapi.json lists the API's paths"
+    );
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_for_a_busy_cluster_is_rejected() {
     let rig = Rig::new(quick_world(77));
+
+    // An update that waits for its start time keeps the cluster busy.
     let later = "2040-01-01T00:00:00Z".parse().ok();
     rig.append(UpdateRequested { not_before: later, ..request("m6i.xlarge") }.into(), 1).await;
     let (worker, served) = Served::start(rig.worker(0), Some(TOKENS));
@@ -641,18 +725,22 @@ async fn a_request_for_a_busy_cluster_is_rejected() {
     rig.until("WorkerAssigned", 1).await;
     tokio::time::resume();
     served.get("/").await;
+
     let update = UpdateId(Uuid::from_u128(7));
     let wanted = json!({ "targetInstanceType": "m6i.2xlarge" });
     let refused = served.start_once(update, &wanted).await;
-    let error = refused.1["error"].as_str().unwrap();
-    let remedy = refused.1["remedy"].as_str().unwrap();
-    assert!(refused.0 == 409 && error.contains("clusterBusy") && remedy.contains("another id"), "{refused:?}");
+    let (status, problem) = &refused;
+    assert_eq!(*status, 409, "{problem}");
+    assert_error_contains(problem, "clusterBusy");
+    assert!(problem["remedy"].as_str().unwrap().contains("another id"), "{problem}");
     assert_eq!(served.start_once(update, &wanted).await, refused, "a repeated request gets the same response");
 
     // Other clients see the rejection in the list and in the metrics.
-    let listed = served.until("/api/updates", |found| found["updates"][0]["verdict"] == "rejected").await;
-    let actual = &listed["updates"][0];
-    assert_eq!([&actual["update"], &actual["reasons"][0]["code"]], [&json!(update), &json!("clusterBusy")], "{listed}");
+    let listed = served.until("/api/updates", |list| list["updates"][0]["verdict"] == "rejected").await;
+    let rejected = &listed["updates"][0];
+    assert_eq!(rejected["update"], json!(update), "{listed}");
+    assert_eq!(rejected["reasons"][0]["code"], "clusterBusy", "{listed}");
+
     let series = "esdb_rollout_request_refused_timestamp_seconds{cluster=\"prod\",code=\"clusterBusy\"} ";
     let metrics = served.get("/metrics").await.text().await.unwrap();
     assert!(metrics.contains(series), "{metrics}");
@@ -660,7 +748,7 @@ async fn a_request_for_a_busy_cluster_is_rejected() {
     // A later rejection arrives through the subscription.
     let another = UpdateId(Uuid::from_u128(8));
     assert_eq!(served.start_once(another, &wanted).await.0, 409);
-    served.until("/api/updates", |found| found["updates"][0]["update"] == json!(another)).await;
+    served.until("/api/updates", |list| list["updates"][0]["update"] == json!(another)).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -670,17 +758,18 @@ async fn the_list_labels_a_rolled_back_update() {
     let (_worker, _stop) = rig.spawn(0);
     rig.until("NodeUpdated", 1).await;
     rig.append(RollbackRequested::default().into(), 2).await;
-
     rig.until_end(LIMIT).await;
+
     let next = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
     next.append(request("m6i.2xlarge").into(), 500).await;
     next.until("WorkerAssigned", 1).await;
     let (_worker, served) = Served::start(rig.worker(1), None);
     tokio::time::resume();
 
-    let found = served.until("/api/updates", |found| found["complete"] == true).await;
-    let first = &found["updates"][1];
-    assert_eq!([&first["verdict"], &first["standing"]], ["cancelled", "rolled back"], "{found}");
+    let list = served.until("/api/updates", is_complete).await;
+    let first = &list["updates"][1];
+    assert_eq!(first["verdict"], "cancelled", "{list}");
+    assert_eq!(first["standing"], "rolled back", "{list}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -733,7 +822,9 @@ async fn a_requester_cannot_approve_with_approve_others() {
     assert_eq!(update["commands"], json!(["pause", "rollback", "cancel"]));
 
     let (status, problem) = served.steer(rig.update, "approve", approval.clone()).await;
-    assert!(status == 403 && problem["error"].as_str().unwrap().contains("ada requested this update"), "{problem}");
+    assert_eq!(status, 403, "{problem}");
+    assert_error_contains(&problem, "ada requested this update");
+
     served.token = Some(BOB);
     assert_eq!(served.json(&path).await["commands"], json!(["approve"]));
     assert_eq!(served.json("/api/clusters").await["may"], json!(["look", "approve-others"]));
@@ -758,7 +849,8 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
     served.get("/").await;
     let event = include_str!("../python/alarm_event.json");
 
-    let delivered = |event: String| {
+    // Runs the function, which prints the path of the update's status.
+    let deliver = |event: String| {
         let mut function = Command::new(&python);
         function.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/python/alarm.py"));
         // Nothing listens on the first address.
@@ -774,15 +866,15 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
         })
     };
 
-    let status = delivered(event.to_owned()).await.unwrap();
-    assert_eq!(delivered(event.to_owned()).await.unwrap(), status);
+    let status_path = deliver(event.to_owned()).await.unwrap();
+    assert_eq!(deliver(event.to_owned()).await.unwrap(), status_path);
     assert_eq!(
-        delivered(event.replace("\"ALARM\"", "\"OK\"")).await.unwrap(),
+        deliver(event.replace("\"ALARM\"", "\"OK\"")).await.unwrap(),
         "None",
         "a resolved alarm starts no update"
     );
 
-    let history = served.json(&format!("{status}/history")).await;
+    let history = served.json(&format!("{status_path}/history")).await;
     let [request] = history.as_array().unwrap().as_slice() else { panic!("{history}") };
     assert_eq!(request["type"], json!("UpdateRequested"));
     assert_eq!(request["data"]["by"], json!("alarms"));
@@ -806,26 +898,29 @@ impl Tap for Reads {
 }
 
 /// Writes `count` completed updates directly to the event store.
-async fn ended(rig: &Rig, count: u128) {
+async fn write_completed_updates(rig: &Rig, count: u128) {
     let writer = Writer { worker: WorkerName::from("w1"), incarnation: Incarnation(Uuid::from_u128(1)) };
     let cluster = ClusterName::from("prod");
     let at = rig.clock.wall();
-    let end: Event = UpdateCompleted { seconds: 60.0, nodes: vec![], elections: 1, not_running: vec![] }.into();
-    let mut last = None;
+    let completed: Event = UpdateCompleted { seconds: 60.0, nodes: vec![], elections: 1, not_running: vec![] }.into();
+    let mut last_admission = None;
+
     for n in 0..count {
         let update = UpdateId(Uuid::from_u128(0xa00_0000 + n));
         let requested =
             encode_command(&request("m6i.xlarge").into(), Uuid::from_u128(0xb00_0000 + n), json!({})).unwrap();
         let first = (Revision(0), requested.id);
         let mut events = vec![requested];
-        events.extend(encode_facts(update, std::slice::from_ref(&end), Some(first), &writer, at).unwrap());
+        events.extend(encode_facts(update, std::slice::from_ref(&completed), Some(first), &writer, at).unwrap());
         while rig.log.append(&update.stream(), Expected::NoStream, events.clone()).await.is_err() {}
 
         for event in [AdmissionEvent::UpdateAdmitted, AdmissionEvent::UpdateReleased] {
-            let event = encode_admission(&cluster, &event(Admission { update }), last, &writer, at).unwrap();
+            let event = encode_admission(&cluster, &event(Admission { update }), last_admission, &writer, at).unwrap();
             let stream = cluster.admission_stream();
-            last = loop {
-                if let Ok(appended) = rig.log.append(&stream, Expected::after(last), vec![event.clone()]).await {
+            last_admission = loop {
+                if let Ok(appended) =
+                    rig.log.append(&stream, Expected::after(last_admission), vec![event.clone()]).await
+                {
                     break Some(appended.last);
                 }
             };
@@ -837,30 +932,31 @@ async fn ended(rig: &Rig, count: u128) {
 async fn ended_updates_are_read_once_and_only_on_demand() {
     const MANY: usize = 300;
     let rig = Rig::new(quick_world(73));
-    ended(&rig, MANY as u128).await;
+    write_completed_updates(&rig, MANY as u128).await;
     let reads = Arc::new(Reads::default());
     let (_worker, served) = Served::start(tapped(&rig, reads.clone()).worker(0), None);
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert_eq!(reads.0.load(Ordering::Relaxed), 0, "nothing is read without a client");
 
     tokio::time::resume();
-    let found = served.until("/api/updates?limit=1000", |found| found["complete"] == true).await;
-    let updates = found["updates"].as_array().unwrap();
-    assert!(
-        updates.len() == MANY && updates.iter().all(|u| u["verdict"] == "completed" && u["by"] == "test"),
-        "{found}"
-    );
+    let list = served.until("/api/updates?limit=1000", is_complete).await;
+    let updates = list["updates"].as_array().unwrap();
+    assert_eq!(updates.len(), MANY, "{list}");
+    for update in updates {
+        assert_eq!(update["verdict"], "completed", "{list}");
+        assert_eq!(update["by"], "test", "{list}");
+    }
 
-    let first = reads.0.load(Ordering::Relaxed);
-    assert!(first < 2 * MANY, "{first} reads");
+    let first_reads = reads.0.load(Ordering::Relaxed);
+    assert!(first_reads < 2 * MANY, "{first_reads} reads");
 
     let metrics = served.get("/metrics").await.text().await.unwrap();
     assert!(metrics.contains("esdb_rollout_updates{cluster=\"prod\",state=\"completed\"} 300\n"), "{metrics}");
 
     // A refresh costs the same regardless of the number of updates: it reads the admissions and this worker's
     // heartbeat.
-    let again = reads.0.load(Ordering::Relaxed) - first;
-    assert!(again <= 6, "{again} reads");
+    let further_reads = reads.0.load(Ordering::Relaxed) - first_reads;
+    assert!(further_reads <= 6, "{further_reads} reads");
 }
 
 /// Delays each read of an update by this many milliseconds.
@@ -869,8 +965,9 @@ struct SlowReads(u64);
 #[async_trait]
 impl Tap for SlowReads {
     async fn before(&self, kind: Kind, stream: &str) -> usize {
-        // The last update is read first, together with the admissions.
-        if kind == Kind::Read && stream.starts_with("clusterUpdate-") && !stream.ends_with("0a00001f") {
+        // The last of the 32 updates is read first, together with the admissions.
+        let is_earlier_update = stream.starts_with("clusterUpdate-") && !stream.ends_with("0a00001f");
+        if kind == Kind::Read && is_earlier_update {
             tokio::time::sleep(Duration::from_millis(self.0)).await;
         }
         0
@@ -883,21 +980,23 @@ impl Tap for SlowReads {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_first_list_is_complete_or_reports_that_it_is_loading() {
     let rig = Rig::new(quick_world(80));
-    ended(&rig, 32).await;
+    write_completed_updates(&rig, 32).await;
     tokio::time::resume();
-    for (delay, count, loading) in [(100, 32, false), (60_000, 1, true)] {
-        let (_worker, served) = Served::start(tapped(&rig, Arc::new(SlowReads(delay))).worker(0), None);
+
+    for (delay_ms, listed, is_loading) in [(100, 32, false), (60_000, 1, true)] {
+        let (_worker, served) = Served::start(tapped(&rig, Arc::new(SlowReads(delay_ms))).worker(0), None);
         let list = served.json("/api/updates").await;
-        assert_eq!(list["updates"].as_array().unwrap().len(), count, "{list}");
-        assert_eq!([&list["loading"], &list["complete"]], [loading, !loading]);
+        assert_eq!(list["updates"].as_array().unwrap().len(), listed, "{list}");
+        assert_eq!(list["loading"], is_loading);
+        assert_eq!(list["complete"], !is_loading);
     }
 }
 
 /// An alert rule uses the last read time to detect an unreadable event store.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failed_read_does_not_advance_the_last_read_time() {
-    let away = Arc::new(Away::default());
-    let (_worker, served) = Served::start(tapped(&Rig::new(quick_world(79)), away.clone()).worker(0), None);
+    let outage = Arc::new(Away::default());
+    let (_worker, served) = Served::start(tapped(&Rig::new(quick_world(79)), outage.clone()).worker(0), None);
     tokio::time::resume();
     let last_read = async || {
         let metrics = served.get("/metrics").await.text().await.unwrap();
@@ -905,43 +1004,49 @@ async fn a_failed_read_does_not_advance_the_last_read_time() {
         value.map(|value| value.parse::<f64>().unwrap())
     };
 
-    served.until("/api/updates", |found| found["complete"] == true).await;
-    away.0.store(true, Ordering::SeqCst);
-    assert_eq!(served.until("/api/updates", |found| found["complete"] == false).await["loading"], false);
+    served.until("/api/updates", is_complete).await;
+    outage.0.store(true, Ordering::SeqCst);
+    assert_eq!(served.until("/api/updates", |list| list["complete"] == false).await["loading"], false);
 
     let before = last_read().await.expect("it was read once");
     tokio::time::sleep(Duration::from_millis(2500)).await;
     assert_eq!(last_read().await, Some(before));
-    away.0.store(false, Ordering::SeqCst);
-    served.until("/api/updates", |found| found["complete"] == true).await;
+
+    outage.0.store(false, Ordering::SeqCst);
+    served.until("/api/updates", is_complete).await;
     assert!(last_read().await > Some(before));
 }
 
 /// Returns the metric names in `text`, without histogram suffixes.
 fn metrics_in(text: &str) -> BTreeSet<&str> {
-    let words =
-        text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| word.starts_with("esdb_rollout_"));
-    words.map(|word| ["_bucket", "_count"].iter().find_map(|part| word.strip_suffix(part)).unwrap_or(word)).collect()
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let names = words.filter(|word| word.starts_with("esdb_rollout_"));
+    names.map(|name| name.strip_suffix("_bucket").or(name.strip_suffix("_count")).unwrap_or(name)).collect()
 }
 
 /// Runs `promtool`, if it is installed.
-fn promtool(line: &[&str], input: &str) {
+fn promtool(arguments: &[&str], input: &str) {
     let Some(tool) = crate::support::tools::promtool() else { return };
-    let piped =
-        |command: &mut Command| command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut running = piped(Command::new(tool).args(line)).expect("promtool runs");
+
+    let mut command = Command::new(tool);
+    command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut running = command.spawn().expect("promtool runs");
     running.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = running.wait_with_output().unwrap();
-    let printed = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    assert!(output.status.success() && printed[1].is_empty(), "{line:?}\n{}", printed.join("\n"));
+
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{arguments:?}\n{stdout}\n{stderr}");
+    assert!(stderr.is_empty(), "{arguments:?}\n{stdout}\n{stderr}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn alerts_and_dashboard_use_only_exported_metrics() {
     let (_first, _second, served) = two_updates().await;
-    served.until("/api/updates", |found| found["complete"] == true).await;
+    served.until("/api/updates", is_complete).await;
     let text = served.get("/metrics").await.text().await.unwrap();
-    let actual: BTreeMap<&str, &str> =
+
+    let samples: BTreeMap<&str, &str> =
         text.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.rsplit_once(' ')).collect();
     for (series, value) in [
         ("esdb_rollout_updates{cluster=\"prod\",state=\"completed\"}", "1"),
@@ -950,7 +1055,7 @@ async fn alerts_and_dashboard_use_only_exported_metrics() {
         ("esdb_rollout_nodes_out_of_service{cluster=\"prod\"}", "1"),
         ("esdb_rollout_elections_total{cluster=\"prod\"}", "1"),
     ] {
-        assert_eq!(actual.get(series), Some(&value), "{series}\n{text}");
+        assert_eq!(samples.get(series), Some(&value), "{series}\n{text}");
     }
 
     // `projections` has a default implementation, so the instrumented port must forward it explicitly.
@@ -959,23 +1064,25 @@ async fn alerts_and_dashboard_use_only_exported_metrics() {
 
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/prometheus/esdb-rollout");
     promtool(&["test", "rules", &format!("{rules}.test.yml")], "");
+
     let dashboard: Value = serde_json::from_str(include_str!("../../packaging/grafana/esdb-rollout.json")).unwrap();
     let panels = dashboard["panels"].as_array().unwrap();
     let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().unwrap());
     let queries: Vec<&str> = targets.map(|target| target["expr"].as_str().unwrap()).collect();
     assert!(queries.len() > 8, "{queries:?}");
 
-    let known = metrics_in(&text);
-    for expression in queries.iter().copied().chain([include_str!("../../packaging/prometheus/esdb-rollout.rules.yml")])
-    {
-        let unknown: Vec<&str> = metrics_in(expression).into_iter().filter(|name| !known.contains(name)).collect();
+    let exported = metrics_in(&text);
+    let alert_rules = include_str!("../../packaging/prometheus/esdb-rollout.rules.yml");
+    for expression in queries.iter().copied().chain([alert_rules]) {
+        let unknown: Vec<&str> = metrics_in(expression).into_iter().filter(|name| !exported.contains(name)).collect();
         assert!(unknown.is_empty(), "{unknown:?} is not exported, but is used in: {expression}");
     }
 
     // `promtool` checks expressions only as rules, so each query is wrapped in one.
     let rule = |expression: &str| {
         let expression = expression.replace("$__rate_interval", "1m").replace("$cluster", ".*");
-        json!({ "record": format!("x:{:x}", Uuid::new_v5(&Uuid::nil(), expression.as_bytes()).as_u128()), "expr": expression })
+        let name = format!("x:{:x}", Uuid::new_v5(&Uuid::nil(), expression.as_bytes()).as_u128());
+        json!({ "record": name, "expr": expression })
     };
     let group =
         json!({ "groups": [{ "name": "dashboard", "rules": queries.into_iter().map(rule).collect::<Vec<_>>() }] });
@@ -991,7 +1098,7 @@ async fn a_data_loss_is_exported_with_the_time_at_which_its_update_ended() {
     config.faults.push(Fault::ComesBackEmpty { node: 0 });
     let rig = Rig::new(config);
     rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
-    let ended = rig.clock.wall().as_second() as f64;
+    let ended_at = rig.clock.wall().as_second() as f64;
 
     // A later event must not raise the alert again.
     tokio::time::sleep(Duration::from_secs(600)).await;
@@ -999,13 +1106,15 @@ async fn a_data_loss_is_exported_with_the_time_at_which_its_update_ended() {
     tokio::time::resume();
     let (_worker, served) = Served::start(rig.worker(1), None);
 
-    served.until("/api/updates", |found| found["complete"] == true).await;
+    served.until("/api/updates", is_complete).await;
     let text = served.get("/metrics").await.text().await.unwrap();
-    let [lost, down, group] = ["dataLost", "leftDown", "groupAbandoned"].map(|code| {
+    let alert_time = |code: &str| {
         let series = format!("esdb_rollout_update_final_alert_timestamp_seconds{{cluster=\"prod\",code=\"{code}\"}} ");
         text.lines().find_map(|line| line.strip_prefix(&series)?.parse::<f64>().ok()).expect(&text)
-    });
-    assert!((lost - ended).abs() < 60.0 && [down, group] == [0.0; 2], "{ended}: {text}");
+    };
+    assert!((alert_time("dataLost") - ended_at).abs() < 60.0, "{ended_at}: {text}");
+    assert_eq!(alert_time("leftDown"), 0.0, "{text}");
+    assert_eq!(alert_time("groupAbandoned"), 0.0, "{text}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -1015,6 +1124,7 @@ async fn a_repeated_rollback_gets_the_response_of_the_first() {
     tokio::time::resume();
     let (_worker, served) = Served::start(rig.worker(1), Some(TOKENS));
     served.get("/api/updates").await;
+
     let first = served.steer(rig.update, "rollback", json!({ "why": "slower" })).await;
     assert_eq!(first.0, 201, "{first:?}");
     assert_eq!(served.steer(rig.update, "rollback", json!({ "why": "still slower" })).await, first);
@@ -1028,9 +1138,12 @@ async fn a_rollback_that_would_overwrite_a_later_resize_is_a_conflict() {
         rig.run_to_end_as(worker, UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request(target) }, LIMIT)
             .await;
     }
+
     tokio::time::resume();
     let (_worker, served) = Served::start(later.worker(2), Some(TOKENS));
     served.get("/api/updates").await;
+
     let (status, problem) = served.steer(first.update, "rollback", json!({ "why": "slower" })).await;
-    assert!(status == 409 && problem["remedy"].to_string().contains("--target-type m6i.large"), "{problem}");
+    assert_eq!(status, 409, "{problem}");
+    assert!(problem["remedy"].to_string().contains("--target-type m6i.large"), "{problem}");
 }

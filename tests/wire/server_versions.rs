@@ -25,7 +25,9 @@ fn recorded(recording: &str, path: &str) -> (StatusCode, Value) {
     let responses: Vec<Value> = serde_json::from_str(recording).unwrap();
     let response = responses.iter().find(|response| response["request"] == request).expect("a recorded request");
     let status = StatusCode::from_u16(response["status"].as_u64().unwrap().try_into().unwrap()).unwrap();
-    (status, if path == "/stats" { serde_json::json!({ "sys": response["body"] }) } else { response["body"].clone() })
+
+    let body = response["body"].clone();
+    if path == "/stats" { (status, serde_json::json!({ "sys": body })) } else { (status, body) }
 }
 
 /// Replaces each value with the name of its type, and keeps only the first element of each array.
@@ -98,6 +100,7 @@ async fn the_root_disk_is_ignored_only_on_the_versions_that_always_report_it() {
     });
     assert_eq!(admin.has_license(node).await, Ok(true));
 
+    // The version, the database's mount point, and the disk that the adapter returns. Each node reports `/`.
     let cases = [("24.10.0", "/data", None), ("24.10.1", "/data", None), ("24.10.14", "/", Some("/"))];
     for (version, mount, expected) in cases {
         cluster.world.with(|w| {

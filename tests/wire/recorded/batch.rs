@@ -11,39 +11,44 @@ use super::*;
 use crate::support::config;
 use crate::support::recorded::BATCH_APPEND;
 
-fn batch_request(given: &Value) -> BatchAppendReq {
+fn batch_options(given: &Value) -> batch_append_req::Options {
     use batch_append_req::options::{DeadlineOption, ExpectedStreamPosition as Expected};
-    use batch_append_req::{Options, ProposedMessage};
 
-    let options = given.get("options").map(|o| Options {
-        stream_identifier: name(o["stream_identifier"]["stream_name"].as_str().expect("a stream")),
-        expected_stream_position: Some(if let Some(n) = o["stream_position"].as_str() {
-            Expected::StreamPosition(n.parse().expect("a position"))
-        } else if o.get("no_stream").is_some() {
-            Expected::NoStream(())
-        } else if o.get("stream_exists").is_some() {
-            Expected::StreamExists(())
-        } else {
-            Expected::Any(())
-        }),
-        deadline_option: o.get("deadline").map(|d| {
-            let seconds = d["seconds"].as_str().expect("seconds").parse().expect("a number");
+    let expected = if let Some(n) = given["stream_position"].as_str() {
+        Expected::StreamPosition(n.parse().expect("a position"))
+    } else if given.get("no_stream").is_some() {
+        Expected::NoStream(())
+    } else if given.get("stream_exists").is_some() {
+        Expected::StreamExists(())
+    } else {
+        Expected::Any(())
+    };
+
+    batch_append_req::Options {
+        stream_identifier: name(given["stream_identifier"]["stream_name"].as_str().expect("a stream")),
+        expected_stream_position: Some(expected),
+        deadline_option: given.get("deadline").map(|deadline| {
+            let seconds = deadline["seconds"].as_str().expect("seconds").parse().expect("a number");
             DeadlineOption::Deadline(prost_types::Duration { seconds, nanos: 0 })
         }),
-    });
+    }
+}
 
-    let correlation_id = given.get("correlation_id").map(|c| WireUuid {
-        value: Some(match c["string"].as_str() {
-            Some(text) => wire_uuid::Value::String(text.to_owned()),
-            None => {
-                let half = |key: &str| c["structured"][key].as_str().expect(key).parse().expect("a number");
-                wire_uuid::Value::Structured(wire_uuid::Structured {
-                    most_significant_bits: half("most_significant_bits"),
-                    least_significant_bits: half("least_significant_bits"),
-                })
-            }
+fn correlation_id(given: &Value) -> WireUuid {
+    let half = |key: &str| given["structured"][key].as_str().expect(key).parse().expect("a number");
+    let value = match given["string"].as_str() {
+        Some(text) => wire_uuid::Value::String(text.to_owned()),
+        None => wire_uuid::Value::Structured(wire_uuid::Structured {
+            most_significant_bits: half("most_significant_bits"),
+            least_significant_bits: half("least_significant_bits"),
         }),
-    });
+    };
+    WireUuid { value: Some(value) }
+}
+
+/// Converts a recorded request to a message.
+fn batch_request(given: &Value) -> BatchAppendReq {
+    use batch_append_req::ProposedMessage;
 
     let proposed_messages = given["proposed_messages"].as_array().expect("events").iter().map(|e| ProposedMessage {
         id: id(e["id"]["string"].as_str().expect("an id")),
@@ -57,13 +62,14 @@ fn batch_request(given: &Value) -> BatchAppendReq {
         data: data(e["data"].as_str().expect("data")),
     });
     BatchAppendReq {
-        correlation_id,
-        options,
+        correlation_id: given.get("correlation_id").map(correlation_id),
+        options: given.get("options").map(batch_options),
         proposed_messages: proposed_messages.collect(),
         is_final: given["is_final"] == true,
     }
 }
 
+/// Converts a response to the recorder's format.
 fn shown_batch(response: BatchAppendResp) -> Value {
     use batch_append_resp::{Result, success};
     assert!(response.expected_stream_position.is_none());
@@ -115,9 +121,12 @@ fn shown_batch(response: BatchAppendResp) -> Value {
 async fn batch_appends_match_the_recording() {
     let cluster = Cluster::start(config("23.10.5.0")).await;
     let nodes = Nodes::of(&cluster).await;
+
     for recording in BATCH_APPEND.lines() {
         let case = recording["case"].as_str().expect("a case").to_owned();
         let call = &recording["call"];
+
+        // The recording does not contain the call that tombstoned the stream.
         if case == "tombstoned stream, after" {
             let options = tombstone_req::Options {
                 stream_identifier: name("tomb-batch-01b6f080"),
@@ -133,6 +142,7 @@ async fn batch_appends_match_the_recording() {
         let half_closes = recording.contains_key("ended");
         let requests = stream::iter(requests);
         let requests = if half_closes { requests.boxed() } else { requests.chain(stream::pending()).boxed() };
+
         let answer = StreamsClient::new(nodes.to(call)).batch_append(request(call, requests)).await;
         let (responses, error, open) = match answer {
             Ok(messages) => collected(messages.into_inner()).await,

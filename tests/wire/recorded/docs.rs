@@ -14,15 +14,17 @@ fn page() -> PathBuf {
 }
 
 /// Renders a file's section: the number of matching recordings and a table of the others.
-fn told(file: &File) -> String {
+fn section(file: &File) -> String {
     let lines = file.lines();
     let mut others: Vec<(&str, &str)> = Vec::new();
     let mut same = 0;
     for recording in &lines {
-        match (recording["case"].as_str().unwrap_or_default(), file.told(recording)) {
-            (_, "same") => same += 1,
-            other if others.contains(&other) => {}
-            other => others.push(other),
+        let case = recording["case"].as_str().unwrap_or_default();
+        let response = file.told(recording);
+        if response == "same" {
+            same += 1;
+        } else if !others.contains(&(case, response)) {
+            others.push((case, response));
         }
     }
 
@@ -30,37 +32,41 @@ fn told(file: &File) -> String {
     let mut text = format!("\n**{}** (`{}`): {same} of {all} recorded responses match.\n", file.what, file.name);
     if !others.is_empty() {
         text.push_str("\n| request | simulator's response |\n| --- | --- |\n");
-        others.iter().for_each(|(case, answer)| text.push_str(&format!("| `{case}` | {answer} |\n")));
+        for (case, response) in others {
+            text.push_str(&format!("| `{case}` | {response} |\n"));
+        }
     }
     text
 }
 
 #[test]
 fn differences_from_the_recordings_are_documented() {
-    let kept = std::fs::read_to_string(page()).expect("crates/wire/README.md");
-    let (before, _) = kept.split_once(BEGIN).expect("the marker before the tables");
-    let made = FILES.iter().fold(format!("{before}{BEGIN}"), |text, file| text + &told(file));
+    let committed = std::fs::read_to_string(page()).expect("crates/wire/README.md");
+    let (before, _) = committed.split_once(BEGIN).expect("the marker before the tables");
+    let generated = FILES.iter().fold(format!("{before}{BEGIN}"), |text, file| text + &section(file));
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_DOCS").is_some() {
-        std::fs::write(page(), &made).expect("the page is written");
+        std::fs::write(page(), &generated).expect("the page is written");
     } else {
-        assert!(kept == made, "the tables are out of date; refresh them with: {REFRESH}");
+        assert!(committed == generated, "the tables are out of date; refresh them with: {REFRESH}");
     }
 
-    // Every recording file is listed, and every listed difference refers to an existing recording.
+    // Every recording file is listed.
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/recorded");
     for entry in std::fs::read_dir(folder).expect("the recordings") {
         let name = entry.expect("an entry").file_name().into_string().expect("UTF-8");
         // The projection tests replay and document their own recordings.
-        let elsewhere = name.starts_with("projections-");
-        assert!(
-            !name.ends_with(".jsonl") || elsewhere || FILES.iter().any(|f| f.name == name),
-            "{name} is not documented"
-        );
+        if name.ends_with(".jsonl") && !name.starts_with("projections-") {
+            assert!(FILES.iter().any(|file| file.name == name), "{name} is not documented");
+        }
     }
+
+    // Every listed difference refers to an existing recording.
     for file in FILES {
         let lines = file.lines();
-        for case in file.excused.iter().map(|(c, ..)| c).chain(file.noted.iter().map(|(c, _)| c)) {
-            assert!(lines.iter().any(|l| l["case"] == *case), "{case} is not recorded");
+        let excused = file.excused.iter().map(|(case, ..)| case);
+        let noted = file.noted.iter().map(|(case, _)| case);
+        for case in excused.chain(noted) {
+            assert!(lines.iter().any(|line| line["case"] == *case), "{case} is not recorded");
         }
     }
 }
@@ -91,9 +97,11 @@ async fn unsimulated_features_fail_clearly_and_are_documented() {
     let cluster = Cluster::start_with_atom_pub(config("23.10.5.0")).await;
     let page = std::fs::read_to_string(page()).expect("crates/wire/README.md");
     let http = reqwest::Client::builder().http2_prior_knowledge().timeout(PATIENCE).build().expect("a client");
+
     for call in CALLS {
         let message_text = services::not_implemented(&http, &cluster, &format!("/event_store.client.{call}")).await;
         assert!(message_text.starts_with("the simulated cluster "), "{call}: {message_text}");
+
         let (service, method) = call.split_once('/').expect("a method");
         let service = service.rsplit('.').next().unwrap_or_default();
         assert!(
@@ -107,7 +115,9 @@ async fn unsimulated_features_fail_clearly_and_are_documented() {
         let response = request.header("accept", *accept).send().await.expect("a response");
         assert_eq!(response.status().as_u16(), *status, "{path}");
         let message_text = response.text().await.expect("a body");
-        assert!(*status == 404 || message_text.starts_with("the simulated "), "{path}: {message_text}");
+        if *status != 404 {
+            assert!(message_text.starts_with("the simulated "), "{path}: {message_text}");
+        }
         assert!(page.contains(&format!("`{path}`")), "{path} is not documented");
     }
     cluster.wire.shutdown().await;

@@ -62,7 +62,7 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
 
     // Map the recorded nodes' addresses to the simulated ones.
     let nodes = [cluster.leader(), cluster.follower(), cluster.replica()];
-    let ours = |text: &str| {
+    let with_our_addresses = |text: &str| {
         recorded.iter().zip(nodes).fold(text.to_owned(), |text, (host, n)| {
             text.replace(&format!("{net}.{host}:2113"), &cluster.addresses[n].to_string())
         })
@@ -80,41 +80,60 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
         if let Some(body) = recording["requestBody"].as_str() {
             request = request.body(body.to_owned());
         }
+
         let response = request.send().await.unwrap_or_else(|e| panic!("{case}: {e}"));
         assert_eq!(u64::from(response.status().as_u16()), recording["status"].as_u64().expect("a status"), "{case}");
 
         for (key, value) in recording["headers"].as_object().expect("headers") {
             let actual = response.headers().get(key).map(|v| comparable(key, v.to_str().expect("ASCII")));
             if key != "Content-Length" {
-                assert_eq!(actual, value.as_str().map(|v| comparable(key, &ours(v))), "{case}: {key}");
+                assert_eq!(actual, value.as_str().map(|v| comparable(key, &with_our_addresses(v))), "{case}: {key}");
             }
         }
 
-        let recorded = recording["body"].as_str().expect("a body");
-        let actual = response.text().await.expect("a body");
+        let recorded_body = recording["body"].as_str().expect("a body");
+        let body = response.text().await.expect("a body");
         if case.contains("over HTTP") {
-            // The recorder truncated long bodies.
-            let actual = timeless(&actual);
-            let recorded = timeless(&ours(recorded));
-            let enough = if recorded.len() > 2000 { actual.split_at(recorded.len()).0 } else { &actual };
-            assert_eq!(enough, recorded, "{case}");
-        } else if recorded.starts_with("<?xml") {
-            let cut = elements(recorded).len();
-            assert_eq!(elements(&actual).into_iter().take(cut).collect::<Vec<_>>(), elements(recorded), "{case}");
-        } else if recorded.starts_with(['{', '[']) && recorded.len() > 2 {
-            let cut = if serde_json::from_str::<Value>(recorded).is_ok() { usize::MAX } else { keys(recorded).len() };
-            assert_eq!(keys(&actual).into_iter().take(cut).collect::<Vec<_>>(), keys(recorded), "{case}");
+            assert_same_text(&case, &body, &with_our_addresses(recorded_body));
         } else {
-            assert_eq!(without_its_id(&actual), without_its_id(recorded), "{case}");
+            assert_same_structure(&case, &body, recorded_body);
         }
 
         if case.starts_with("info") {
-            let features =
-                |text: &str| serde_json::from_str::<Value>(text).map(|v| v["features"].clone()).expect("JSON");
-            for feature in ["userManagement", "atomPub"] {
-                assert_eq!(features(&actual)[feature], features(recorded)[feature], "{case}: {feature}");
-            }
+            assert_same_features(&case, &body, recorded_body);
         }
     }
     cluster.wire.shutdown().await;
+}
+
+/// Compares two bodies without their timestamps, as far as the recorded one goes.
+fn assert_same_text(case: &str, actual: &str, recorded: &str) {
+    let actual = timeless(actual);
+    let recorded = timeless(recorded);
+
+    // The recorder truncated long bodies.
+    let compared = if recorded.len() > 2000 { &actual[..recorded.len()] } else { &actual };
+    assert_eq!(compared, recorded, "{case}");
+}
+
+/// Compares the elements of XML and the keys of JSON, as far as the recorded body goes, and all of any other text.
+fn assert_same_structure(case: &str, actual: &str, recorded: &str) {
+    let is_nonempty_json = recorded.starts_with(['{', '[']) && recorded.len() > 2;
+    if recorded.starts_with("<?xml") {
+        let compared = elements(recorded).len();
+        assert_eq!(elements(actual).into_iter().take(compared).collect::<Vec<_>>(), elements(recorded), "{case}");
+    } else if is_nonempty_json {
+        let is_whole = serde_json::from_str::<Value>(recorded).is_ok();
+        let compared = if is_whole { usize::MAX } else { keys(recorded).len() };
+        assert_eq!(keys(actual).into_iter().take(compared).collect::<Vec<_>>(), keys(recorded), "{case}");
+    } else {
+        assert_eq!(without_its_id(actual), without_its_id(recorded), "{case}");
+    }
+}
+
+fn assert_same_features(case: &str, actual: &str, recorded: &str) {
+    let features = |text: &str| serde_json::from_str::<Value>(text).map(|v| v["features"].clone()).expect("JSON");
+    for feature in ["userManagement", "atomPub"] {
+        assert_eq!(features(actual)[feature], features(recorded)[feature], "{case}: {feature}");
+    }
 }

@@ -21,6 +21,9 @@ use uuid::Uuid;
 use crate::support::Cluster;
 use crate::support::recorded::Recording;
 
+/// A time in 2023, in the server's ticks of 100 ns since 1970. A smaller timestamp has another unit.
+const TICKS_IN_2023: i64 = 17_000_000_000_000_000;
+
 fn name(stream: &str) -> Option<StreamIdentifier> {
     Some(StreamIdentifier { stream_name: stream.as_bytes().to_vec() })
 }
@@ -70,6 +73,7 @@ impl Nodes {
     }
 }
 
+/// Wraps a message in a request, with the `requires-leader` header if the recorded call had it.
 fn request<T>(call: &Value, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if call["metadata"]["requires-leader"] == "true" {
@@ -78,23 +82,24 @@ fn request<T>(call: &Value, message: T) -> Request<T> {
     request
 }
 
+/// Whether the recorder added this field to name the variant of a `oneof`.
+fn is_added_by_recorder(key: &str, value: &Value) -> bool {
+    let is_payload = value.as_str().is_some_and(|text| text.starts_with("base64:"));
+    match key {
+        "position" => value.is_string(),
+        "content" | "result" | "value" => value.is_string() && !is_payload,
+        _ => key.contains("_option") && !is_payload,
+    }
+}
+
 /// Normalizes a recorded message by removing cluster-specific values and the fields that the recorder added.
 fn normal(value: &Value) -> Value {
+    const CLUSTER_SPECIFIC: [&str; 4] = ["commit_position", "prepare_position", "created", "subscription_id"];
     match value {
         Value::Object(map) => {
-            let kept = map.iter().filter(|(key, value)| {
-                let is_added = key.contains("_option")
-                    || (["content", "result", "value"].contains(&key.as_str()) && value.is_string());
-                let is_payload = value.as_str().is_some_and(|text| text.starts_with("base64:"));
-                if is_added && !is_payload {
-                    return false;
-                }
-
-                let is_named_position = *key == "position" && value.is_string();
-                let varies =
-                    ["commit_position", "prepare_position", "created", "subscription_id"].contains(&key.as_str());
-                !is_named_position && !varies
-            });
+            let kept = map
+                .iter()
+                .filter(|(key, value)| !is_added_by_recorder(key, value) && !CLUSTER_SPECIFIC.contains(&key.as_str()));
             Value::Object(kept.map(|(key, value)| (key.clone(), normal(value))).collect())
         }
         Value::Array(list) => list.iter().map(normal).collect(),

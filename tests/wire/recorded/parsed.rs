@@ -31,12 +31,12 @@ fn bodies(lines: &str, request: &str) -> Vec<String> {
 async fn node_with(bodies: &[(&str, &str)]) -> Address {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let own = json!({
+    let own_entry = json!({
         "instanceId": Uuid::from_u128(1), "timeStamp": "now", "state": "Leader", "isAlive": true,
         "httpEndPointIp": "127.0.0.1", "httpEndPointPort": port, "nodePriority": 0, "isReadOnlyReplica": false
     });
 
-    let gossip = json!({ "members": [own], "serverIp": "127.0.0.1", "serverPort": port }).to_string();
+    let gossip = json!({ "members": [own_entry], "serverIp": "127.0.0.1", "serverPort": port }).to_string();
     let mut routes = Router::new();
     for (path, body) in bodies.iter().chain([&("/gossip", gossip.as_str())]) {
         let body = (*body).to_owned();
@@ -74,9 +74,9 @@ fn assert_not_invented(simulated: &Value, recorded: &Value) {
 async fn a_recorded_projection_without_emit_enabled_does_not_emit() {
     for (recorded, emit) in parse(QUERIES).as_array().unwrap().iter().zip([false, true]) {
         let node = node_with(&[("/projection/p/query", &recorded.to_string())]).await;
-        let found = projections_of(&node).await.text("p").await.unwrap().unwrap();
-        assert_eq!(found.text.as_str(), "…");
-        assert_eq!(found.emit, emit);
+        let query = projections_of(&node).await.text("p").await.unwrap().unwrap();
+        assert_eq!(query.text.as_str(), "…");
+        assert_eq!(query.emit, emit);
     }
 }
 
@@ -86,11 +86,12 @@ async fn a_simulated_projection_has_emit_enabled_only_if_it_is_true() {
     let leader = projections_of(&cluster.addresses[cluster.leader()]).await;
     let text = "fromAll().when({ $any: function () {} })";
     leader.create("p", text).await.unwrap();
+
     for (recorded, emit) in parse(QUERIES).as_array().unwrap().iter().zip([false, true]) {
         leader.update("p", text, emit).await.unwrap();
-        let found = simulated(&cluster, "/projection/p/query?config=yes").await;
-        assert_not_invented(&found, recorded);
-        assert_eq!(found.get("emitEnabled"), recorded.get("emitEnabled"));
+        let query = simulated(&cluster, "/projection/p/query?config=yes").await;
+        assert_not_invented(&query, recorded);
+        assert_eq!(query.get("emitEnabled"), recorded.get("emitEnabled"));
     }
     cluster.wire.shutdown().await;
 }
@@ -98,10 +99,13 @@ async fn a_simulated_projection_has_emit_enabled_only_if_it_is_true() {
 #[tokio::test]
 async fn auto_scavenge_and_the_license_are_read_and_simulated_as_recorded() {
     let cluster = Cluster::start(config("26.0.3")).await;
+
+    // Without a license, the feature is disabled.
     let unlicensed = parse(UNLICENSED);
     let disabled = unlicensed.as_array().unwrap().iter().find(|line| line["request"] == "GET /auto-scavenge/status");
     assert_eq!(simulated(&cluster, "/auto-scavenge/status").await, disabled.unwrap()["body"]);
 
+    // The adapter reads each recorded status, and the simulator serves it again.
     let enabled = bodies(AUTO_SCAVENGE, "GET /auto-scavenge/enabled").remove(0);
     let mut states = Vec::new();
     for recorded in bodies(AUTO_SCAVENGE, "GET /auto-scavenge/status") {
@@ -138,6 +142,8 @@ async fn a_scavenge_is_read_and_simulated_as_recorded() {
     let lines = HTTP_26_1.lines();
     let admin = admin();
     let body = |case: &str| lines.iter().find(|line| line["case"] == case).unwrap()["body"].as_str().unwrap();
+
+    // The adapter reads the recorded responses.
     let node = node_with(&[
         ("/admin/scavenge/current", body("scavenge current")),
         ("/admin/scavenge", body("scavenge start")),
@@ -149,11 +155,13 @@ async fn a_scavenge_is_read_and_simulated_as_recorded() {
     let id = admin.start_scavenge(&node, &Scavenge::default(), false).await.unwrap();
     assert_eq!(admin.last_scavenge(&node).await, Ok(Some(LastScavenge::new(id, "InProgress"))));
 
+    // It also reads the events that ended the recorded scavenges.
     let events = SCAVENGES.lines().map(parse).filter_map(|line| line["detail"].as_array().cloned()).flatten();
     let ends = Vec::from_iter(events.filter(|event| event["type"] == Scavenged::EVENT));
     let results = ends.iter().map(|end| Scavenged::read(end["data"].to_string().as_bytes()).unwrap().result);
     assert_eq!(Vec::from_iter(results), ["Success", "Success", "Stopped", "Success", "Interrupted", "Success"]);
 
+    // The simulator's event has no field that the recorded one lacks.
     let cluster = Cluster::start(config("24.10.14")).await;
     admin.start_scavenge(&cluster.addresses[cluster.leader()], &Scavenge::default(), true).await.unwrap();
     let end = cluster.world.until(|w| w.committed().into_iter().find(|record| record.event_type == Scavenged::EVENT));

@@ -1,10 +1,12 @@
 //! Replays recorded calls to Gossip, Operations and ServerFeatures, and checks the services that are not simulated.
 
 use esdb_rollout::domain::cluster::NodeState;
+use esdb_rollout::sim::wire::proto::gossip::MemberInfo;
 use esdb_rollout::sim::wire::proto::gossip::gossip_client::GossipClient;
 use esdb_rollout::sim::wire::proto::gossip::member_info::VNodeState;
 use esdb_rollout::sim::wire::proto::operations::SetNodePriorityReq;
 use esdb_rollout::sim::wire::proto::operations::operations_client::OperationsClient;
+use esdb_rollout::sim::wire::proto::server_features::SupportedMethods;
 use esdb_rollout::sim::wire::proto::server_features::server_features_client::ServerFeaturesClient;
 use esdb_rollout::sim::world::World;
 
@@ -24,70 +26,82 @@ pub async fn answer(cluster: &Cluster, node: Channel, recording: &Recording) -> 
             Ok(json!({}))
         }
         "Operations/SetNodePriority" => {
-            let priority = call["request"]["priority"].as_i64().and_then(|n| i32::try_from(n).ok()).expect("a number");
-            let target = if call["to"] == "follower" { cluster.follower() } else { cluster.replica() };
-            let request = request(call, SetNodePriorityReq { priority });
-            OperationsClient::new(node).set_node_priority(request).await?;
-            // The node's gossip shows the priority within 2 s. As recorded, a read-only replica ignores it.
-            let priority = if call["to"] == "follower" { priority } else { 0 };
-            let address = &cluster.addresses[target];
-            let says = |world: &mut World| {
-                world.view(target).members.iter().any(|m| m.address == *address && m.priority == priority)
-            };
-            let applied = async {
-                while !cluster.world.with(says) {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            };
-            tokio::time::timeout(PATIENCE, applied).await.expect("its own entry has the priority");
+            set_priority(cluster, node, call).await?;
             Ok(json!({}))
         }
         "Gossip/Read" => {
             let members = GossipClient::new(node).read(empty()).await?.into_inner().members;
-            let ours: Vec<Value> = members.into_iter().map(|m| {
-                let id = m.instance_id.and_then(|id| id.value);
-                assert!(matches!(id, Some(wire_uuid::Value::Structured(_))), "{id:?}");
-                assert!(m.time_stamp > 17_000_000_000_000_000, "ticks since 1970: {}", m.time_stamp);
-                let at = m.http_end_point.clone().expect("an address");
-                let state = VNodeState::try_from(m.state).expect("a state");
-                json!({"state": format!("{state:?}"), "is_alive": m.is_alive, "at": format!("{}:{}", at.address, at.port)})
-            }).collect();
-            same_members(cluster, &ours, &recording["ok"]);
+            let ours: Vec<Value> = members.into_iter().map(shown_member).collect();
+            assert_same_members(cluster, &ours, &recording["ok"]);
             Ok(normal(&recording["ok"]))
         }
         "ServerFeatures/GetSupportedMethods" => {
             let ours = ServerFeaturesClient::new(node).get_supported_methods(empty()).await?.into_inner();
-            let methods: Vec<Value> = ours
-                .methods
-                .iter()
-                .map(|m| {
-                    let mut shown = json!({"method_name": m.method_name, "service_name": m.service_name});
-                    if !m.features.is_empty() {
-                        shown["features"] = json!(m.features);
-                    }
-                    shown
-                })
-                .collect();
-            // The simulator advertises only the services that it implements, and those match the recording.
-            let here = |service: &Value| methods.iter().any(|m| m["service_name"] == *service);
-            let recorded = recording["ok"]["methods"].as_array().expect("methods");
-            let kept: Vec<Value> = recorded.iter().filter(|m| here(&m["service_name"])).cloned().collect();
-            assert_eq!(methods, kept);
-            let version = &recording["ok"]["event_store_server_version"];
-            assert_eq!(version, &json!(ours.event_store_server_version));
-            let http = reqwest::Client::builder().http2_prior_knowledge().timeout(PATIENCE).build().expect("a client");
-            for method in recorded.iter().filter(|m| !here(&m["service_name"])) {
-                let path = |key: &str| method[key].as_str().expect("a name").to_owned();
-                not_implemented(&http, cluster, &format!("/{}/{}", path("service_name"), path("method_name"))).await;
-            }
+            assert_same_features(cluster, &ours, &recording["ok"]).await;
             Ok(normal(&recording["ok"]))
         }
         other => panic!("{other} is not replayed; list exceptions in `support::recorded`"),
     }
 }
 
+/// Replays `SetNodePriority`, and waits until the node's gossip shows the result, which takes up to 2 s.
+async fn set_priority(cluster: &Cluster, node: Channel, call: &Value) -> Result<(), Status> {
+    let priority = call["request"]["priority"].as_i64().and_then(|n| i32::try_from(n).ok()).expect("a number");
+    let is_follower = call["to"] == "follower";
+    let target = if is_follower { cluster.follower() } else { cluster.replica() };
+    OperationsClient::new(node).set_node_priority(request(call, SetNodePriorityReq { priority })).await?;
+
+    // As recorded, a read-only replica ignores the priority.
+    let expected = if is_follower { priority } else { 0 };
+    let address = &cluster.addresses[target];
+    let shows_priority =
+        |world: &mut World| world.view(target).members.iter().any(|m| m.address == *address && m.priority == expected);
+    let applied = async {
+        while !cluster.world.with(shows_priority) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, applied).await.expect("its own entry has the priority");
+    Ok(())
+}
+
+/// Checks the format of a member's id and timestamp, and returns its state, liveness and address.
+fn shown_member(member: MemberInfo) -> Value {
+    let id = member.instance_id.and_then(|id| id.value);
+    assert!(matches!(id, Some(wire_uuid::Value::Structured(_))), "{id:?}");
+    assert!(member.time_stamp > TICKS_IN_2023, "ticks since 1970: {}", member.time_stamp);
+
+    let at = member.http_end_point.expect("an address");
+    let state = VNodeState::try_from(member.state).expect("a state");
+    json!({"state": format!("{state:?}"), "is_alive": member.is_alive, "at": format!("{}:{}", at.address, at.port)})
+}
+
+/// The simulator advertises only the services that it implements, and those match the recording.
+async fn assert_same_features(cluster: &Cluster, ours: &SupportedMethods, recorded: &Value) {
+    let mut methods = Vec::new();
+    for method in &ours.methods {
+        let mut shown = json!({"method_name": method.method_name, "service_name": method.service_name});
+        if !method.features.is_empty() {
+            shown["features"] = json!(method.features);
+        }
+        methods.push(shown);
+    }
+
+    let is_of_simulated_service = |method: &Value| methods.iter().any(|m| m["service_name"] == method["service_name"]);
+    let recorded_methods = recorded["methods"].as_array().expect("methods").iter().cloned();
+    let (simulated, unsimulated): (Vec<Value>, Vec<Value>) = recorded_methods.partition(is_of_simulated_service);
+    assert_eq!(methods, simulated);
+    assert_eq!(recorded["event_store_server_version"], json!(ours.event_store_server_version));
+
+    let http = reqwest::Client::builder().http2_prior_knowledge().timeout(PATIENCE).build().expect("a client");
+    for method in unsimulated {
+        let text = |key: &str| method[key].as_str().expect("a name");
+        not_implemented(&http, cluster, &format!("/{}/{}", text("service_name"), text("method_name"))).await;
+    }
+}
+
 /// Compares the set of roles and the descending address order. The addresses and which node has which role differ.
-fn same_members(cluster: &Cluster, ours: &[Value], recorded: &Value) {
+fn assert_same_members(cluster: &Cluster, ours: &[Value], recorded: &Value) {
     let recorded = recorded["members"].as_array().expect("members");
     let states = |members: &[Value]| {
         let mut states: Vec<String> =
@@ -102,8 +116,11 @@ fn same_members(cluster: &Cluster, ours: &[Value], recorded: &Value) {
     addresses.sort_by(|a, b| b.cmp(a));
     let shown: Vec<Value> = ours.iter().map(|m| m["at"].clone()).collect();
     assert_eq!(shown, addresses.iter().map(|a| json!(a.to_string())).collect::<Vec<_>>());
+
     let hosts: Vec<&str> = recorded.iter().filter_map(|m| m["http_end_point"]["address"].as_str()).collect();
-    assert!(hosts.len() == 4 && hosts.is_sorted_by(|a, b| a > b), "{hosts:?}");
+    assert_eq!(hosts.len(), 4, "{hosts:?}");
+    assert!(hosts.is_sorted_by(|a, b| a > b), "{hosts:?}");
+
     let leader = ours.iter().find(|m| m["state"] == format!("{:?}", NodeState::Leader)).expect("a leader");
     assert_eq!(leader["at"], cluster.addresses[cluster.leader()].to_string());
 }
@@ -124,6 +141,8 @@ pub async fn not_implemented(http: &reqwest::Client, cluster: &Cluster, path: &s
     let call = http.post(cluster.http(cluster.leader(), path)).header("content-type", "application/grpc");
     // An empty gRPC message: uncompressed, with length 0.
     let response = call.body(vec![0; 5]).send().await.expect("a response");
+
+    // 12 is gRPC's UNIMPLEMENTED.
     let headers = response.headers();
     assert_eq!(headers.get("grpc-status").map(|s| s.to_str().expect("ASCII")), Some("12"), "{path}");
     let message = headers.get("grpc-message").expect("an error message").to_str().expect("ASCII");

@@ -11,6 +11,7 @@ use super::*;
 use crate::support::recorded::GRPC;
 use crate::support::{PATIENCE, config};
 
+/// Converts the response to an append to the recorder's format.
 fn shown_append(response: AppendResp) -> Value {
     use append_resp::wrong_expected_version as wrong;
     use append_resp::{Result, success};
@@ -164,41 +165,51 @@ fn filter_options(given: &Value) -> read_req::options::FilterOptions {
     }
 }
 
-fn shown_read(response: ReadResp, known: &[String]) -> Value {
+fn shown_stream(stream: Option<StreamIdentifier>) -> Value {
+    json!({"stream_name": String::from_utf8(stream.expect("a stream").stream_name).expect("UTF-8")})
+}
+
+/// Checks the values that differ between clusters, and converts the rest of an event to the recorder's format.
+fn shown_event(event: read_resp::read_event::RecordedEvent, fixed_ids: &[String]) -> Value {
+    assert_eq!(event.commit_position, event.prepare_position);
+    let created: i64 = event.metadata["created"].parse().expect("ticks");
+    assert!(created > TICKS_IN_2023, "ticks since 1970: {created}");
+
+    let id = match event.id.and_then(|id| id.value).expect("an id") {
+        wire_uuid::Value::String(text) => {
+            json!({"string": if fixed_ids.contains(&text) { text } else { "random".to_owned() }})
+        }
+        wire_uuid::Value::Structured(s) => json!({"structured": {
+            "most_significant_bits": s.most_significant_bits.to_string(),
+            "least_significant_bits": s.least_significant_bits.to_string(),
+        }}),
+    };
+    let mut shown = json!({
+        "id": id,
+        "stream_identifier": shown_stream(event.stream_identifier),
+        "metadata": {"type": event.metadata["type"], "content-type": event.metadata["content-type"]},
+    });
+
+    // The recording omits fields that have their default value.
+    if event.stream_revision > 0 {
+        shown["stream_revision"] = event.stream_revision.to_string().into();
+    }
+    if !event.custom_metadata.is_empty() {
+        shown["custom_metadata"] = String::from_utf8(event.custom_metadata).expect("UTF-8").into();
+    }
+    if !event.data.is_empty() {
+        shown["data"] = String::from_utf8(event.data).expect("UTF-8").into();
+    }
+    shown
+}
+
+/// Converts a message of a read to the recorder's format.
+fn shown_read(response: ReadResp, fixed_ids: &[String]) -> Value {
     use read_resp::Content;
     match response.content.expect("content") {
         Content::Event(e) => {
             assert!(e.link.is_none());
-            let event = e.event.expect("an event");
-            assert_eq!(event.commit_position, event.prepare_position);
-            let created: i64 = event.metadata["created"].parse().expect("ticks");
-            assert!(created > 17_000_000_000_000_000, "ticks since 1970: {created}");
-            let id = match event.id.and_then(|id| id.value).expect("an id") {
-                wire_uuid::Value::String(text) => {
-                    json!({"string": if known.contains(&text) { text } else { "random".to_owned() }})
-                }
-                wire_uuid::Value::Structured(s) => json!({"structured": {
-                    "most_significant_bits": s.most_significant_bits.to_string(),
-                    "least_significant_bits": s.least_significant_bits.to_string(),
-                }}),
-            };
-            let mut shown = json!({
-                "id": id,
-                "stream_identifier": {"stream_name": String::from_utf8(event.stream_identifier.expect("a stream").stream_name).expect("UTF-8")},
-                "metadata": {"type": event.metadata["type"], "content-type": event.metadata["content-type"]},
-            });
-            let map = shown.as_object_mut().expect("an object");
-            if event.stream_revision > 0 {
-                map.insert("stream_revision".to_owned(), event.stream_revision.to_string().into());
-            }
-            if !event.custom_metadata.is_empty() {
-                let text = String::from_utf8(event.custom_metadata).expect("UTF-8");
-                map.insert("custom_metadata".to_owned(), text.into());
-            }
-            if !event.data.is_empty() {
-                map.insert("data".to_owned(), String::from_utf8(event.data).expect("UTF-8").into());
-            }
-            json!({"event": {"event": shown}})
+            json!({"event": {"event": shown_event(e.event.expect("an event"), fixed_ids)}})
         }
         Content::Confirmation(c) => {
             assert!(Uuid::parse_str(&c.subscription_id).is_ok());
@@ -206,8 +217,7 @@ fn shown_read(response: ReadResp, known: &[String]) -> Value {
         }
         Content::Checkpoint(_) => json!({"checkpoint": {}}),
         Content::StreamNotFound(s) => {
-            let stream = String::from_utf8(s.stream_identifier.expect("a stream").stream_name).expect("UTF-8");
-            json!({"stream_not_found": {"stream_identifier": {"stream_name": stream}}})
+            json!({"stream_not_found": {"stream_identifier": shown_stream(s.stream_identifier)}})
         }
         Content::CaughtUp(_) => json!({"caught_up": {}}),
         other => panic!("unexpected {other:?}"),
@@ -215,20 +225,21 @@ fn shown_read(response: ReadResp, known: &[String]) -> Value {
 }
 
 /// Replaces the ids that were generated during recording with `random`.
-fn forget_random(value: &mut Value, known: &[String]) {
+fn forget_random(value: &mut Value, fixed_ids: &[String]) {
     match value {
         Value::Object(map) => {
             if let Some(Value::String(text)) = map.get_mut("string")
-                && !known.contains(text)
+                && !fixed_ids.contains(text)
             {
                 *text = "random".to_owned();
             }
-            map.values_mut().for_each(|v| forget_random(v, known));
+            map.values_mut().for_each(|v| forget_random(v, fixed_ids));
         }
-        Value::Array(list) => list.iter_mut().for_each(|v| forget_random(v, known)),
+        Value::Array(list) => list.iter_mut().for_each(|v| forget_random(v, fixed_ids)),
         _ => {}
     }
 }
+
 /// Appends events to a stream, with any expected revision.
 async fn append(client: &mut StreamsClient<Channel>, stream: &str, events: Vec<append_req::ProposedMessage>) {
     use append_req::{Content, Options, options::ExpectedStreamRevision};
@@ -265,12 +276,12 @@ async fn append_preexisting_events(client: &mut StreamsClient<Channel>, recordin
 
 /// The number of filler events after the system events. With this many, a filtered read finds no match in its first
 /// page of 32 events.
-const BETWEEN: usize = 58;
+const FILLER_EVENTS: usize = 58;
 
 async fn read(
     client: &mut StreamsClient<Channel>,
     recording: &Recording,
-    known: &[String],
+    fixed_ids: &[String],
 ) -> Result<Vec<Value>, Status> {
     let call = &recording["call"];
     let messages = client.read(request(call, ReadReq { options: Some(read_options(call)) })).await?;
@@ -280,7 +291,7 @@ async fn read(
     }
     let subscribes = recording.contains_key("open") || recording.contains_key("kinds");
     assert_eq!(open, subscribes, "{}: open", recording["case"]);
-    Ok(messages.into_iter().map(|m| shown_read(m, known)).collect())
+    Ok(messages.into_iter().map(|m| shown_read(m, fixed_ids)).collect())
 }
 
 /// Summarizes a long response as the recorder does: the number of messages of each kind, and the first and last ones.
@@ -303,17 +314,20 @@ async fn grpc_responses_match_the_recording() {
     let nodes = Nodes::of(&cluster).await;
     let http = reqwest::Client::builder().http2_prior_knowledge().timeout(PATIENCE).build().expect("a client");
     let all = GRPC.lines();
-    let known: Vec<String> = all
+
+    // The ids that the recorded appends chose. Any other id differs between runs.
+    let fixed_ids: Vec<String> = all
         .iter()
         .flat_map(|r| r["call"]["events"].as_array().cloned().unwrap_or_default())
         .filter_map(|e| e["id"].as_str().map(str::to_owned))
         .collect();
 
+    // Start the log as the recorded one started.
     let first = all.iter().find(|r| r["case"] == "read $all forwards 2").expect("what was first in the log");
     let mut leader = StreamsClient::new(nodes.leader.clone());
     append_preexisting_events(&mut leader, first).await;
     let filler = json!({"metadata": {"type": "t", "content-type": "application/json"}, "data": "{}"});
-    append(&mut leader, "others", vec![proposed(&filler); BETWEEN]).await;
+    append(&mut leader, "others", vec![proposed(&filler); FILLER_EVENTS]).await;
 
     for recording in &all {
         let case = recording["case"].as_str().expect("a case");
@@ -324,27 +338,29 @@ async fn grpc_responses_match_the_recording() {
 
         let call = &recording["call"];
         let mut client = StreamsClient::new(nodes.to(call));
-        let normal_or_error = |key: &str| recording.get(key).map(normal);
+        let recorded_success = recording.get("ok").map(normal);
+
+        // `expected` is `None` if the recorded call failed.
         let (answer, expected) = match call["method"].as_str().expect("a method") {
             "Streams/Append" => {
                 let answer = client.append(request(call, stream::iter(append_messages(call)))).await;
-                (answer.map(|r| shown_append(r.into_inner())), normal_or_error("ok"))
+                (answer.map(|r| shown_append(r.into_inner())), recorded_success)
             }
             "Streams/Delete" => {
                 let options = delete_req::Options {
-                    stream_identifier: name(asked_stream(call)),
+                    stream_identifier: name(requested_stream(call)),
                     expected_stream_revision: Some(delete_req::options::ExpectedStreamRevision::Any(())),
                 };
                 let answer = client.delete(request(call, DeleteReq { options: Some(options) })).await;
-                (answer.map(|_| json!({"position": {}})), normal_or_error("ok"))
+                (answer.map(|_| json!({"position": {}})), recorded_success)
             }
             "Streams/Tombstone" => {
                 let options = tombstone_req::Options {
-                    stream_identifier: name(asked_stream(call)),
+                    stream_identifier: name(requested_stream(call)),
                     expected_stream_revision: Some(tombstone_req::options::ExpectedStreamRevision::Any(())),
                 };
                 let answer = client.tombstone(request(call, TombstoneReq { options: Some(options) })).await;
-                (answer.map(|_| json!({"position": {}})), normal_or_error("ok"))
+                (answer.map(|_| json!({"position": {}})), recorded_success)
             }
             "Streams/Read" => {
                 if case == "read $all backwards 1" {
@@ -352,21 +368,21 @@ async fn grpc_responses_match_the_recording() {
                 }
                 // Other nodes learn of a write slightly later than the leader.
                 cluster.until("replication to all nodes", crate::support::all_know_all).await;
-                let answer = read(&mut client, recording, &known).await;
+                let answer = read(&mut client, recording, &fixed_ids).await;
                 if recording.contains_key("kinds") {
                     let recorded = json!({
                         "kinds": recording["kinds"],
-                        "first": recorded_messages(&recording["first"], &known),
-                        "last": recorded_messages(&recording["last"], &known),
+                        "first": recorded_messages(&recording["first"], &fixed_ids),
+                        "last": recorded_messages(&recording["last"], &fixed_ids),
                     });
                     (answer.map(|messages| summary(&messages, recording)), Some(recorded))
                 } else {
-                    let recorded = recording.get("out").map(|out| recorded_messages(out, &known));
+                    let recorded = recording.get("out").map(|out| recorded_messages(out, &fixed_ids));
                     let is_refused = recording.contains_key("code");
                     (answer.map(Value::Array), if is_refused { None } else { recorded })
                 }
             }
-            _ => (services::answer(&cluster, nodes.to(call), recording).await, normal_or_error("ok")),
+            _ => (services::answer(&cluster, nodes.to(call), recording).await, recorded_success),
         };
 
         match (answer, expected) {
@@ -374,7 +390,7 @@ async fn grpc_responses_match_the_recording() {
             (Err(error), None) => {
                 assert_eq!(refused(&error), recorded_refusal(recording), "{case}");
                 if error.code() == Code::NotFound {
-                    names_the_leader(&error, &cluster);
+                    assert_names_the_leader(&error, &cluster);
                 }
             }
             (answer, expected) => panic!("{case}: {answer:?} instead of {expected:?}"),
@@ -383,17 +399,17 @@ async fn grpc_responses_match_the_recording() {
     cluster.wire.shutdown().await;
 }
 
-fn asked_stream(call: &Value) -> &str {
+fn requested_stream(call: &Value) -> &str {
     call["request"]["options"]["stream_identifier"]["stream_name"].as_str().expect("a stream")
 }
 
-fn recorded_messages(recorded: &Value, known: &[String]) -> Value {
+fn recorded_messages(recorded: &Value, fixed_ids: &[String]) -> Value {
     let mut messages = normal(recorded);
-    forget_random(&mut messages, known);
+    forget_random(&mut messages, fixed_ids);
     messages
 }
 
-fn names_the_leader(error: &Status, cluster: &Cluster) {
+fn assert_names_the_leader(error: &Status, cluster: &Cluster) {
     let leader = &cluster.addresses[cluster.leader()];
     assert_eq!(error.metadata().get("leader-endpoint-host").expect("a host"), leader.host.as_str());
     assert_eq!(error.metadata().get("leader-endpoint-port").expect("a port"), leader.port.to_string().as_str());

@@ -9,6 +9,8 @@ async fn a_released_update_without_a_stream_is_neither_running_nor_the_latest() 
     let rig = Rig::new(quick_world(71));
     let replica = |target| UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request(target) };
     rig.run_to_end(replica("m6i.xlarge"), LIMIT).await;
+
+    // Three later updates complete, and then lose their streams.
     for (number, how) in [(2, Deletion::Delete), (3, Deletion::Tombstone), (4, Deletion::Delete)] {
         let later = Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
         later.run_to_end_as(number, replica("m6i.xlarge"), LIMIT).await;
@@ -18,7 +20,7 @@ async fn a_released_update_without_a_stream_is_neither_running_nor_the_latest() 
     let (_worker, served) = Served::start(rig.worker(9), None);
     tokio::time::resume();
 
-    served.until("/api/updates", |list| list["complete"] == true).await;
+    served.until("/api/updates", is_complete).await;
     let metrics = served.get("/metrics").await.text().await.unwrap();
     for (state, count) in [("running", 0), ("completed", 1), ("unreadable", 3)] {
         let line = format!("esdb_rollout_updates{{cluster=\"prod\",state=\"{state}\"}} {count}\n");

@@ -25,8 +25,11 @@ use tokio::time::sleep;
 
 use super::*;
 
-/// The node that goes first, and its index in the world.
-const FIRST: (&str, usize) = ("esdb-4", 3);
+/// The node that is updated first.
+const FIRST_NODE: &str = "esdb-4";
+
+/// The index of [`FIRST_NODE`] in the world.
+const FIRST_INDEX: usize = 3;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -34,6 +37,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// happens, and `refuse` fails. All others succeed.
 struct Scripts {
     world: SimWorld,
+    /// The command of the `before_node` hook. If there is one, `undrain` runs after each node.
     before_node: Option<&'static str>,
 }
 
@@ -41,14 +45,16 @@ struct Scripts {
 impl Commands for Scripts {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
         let terms = Terms::new(Duration::from_secs(600), false);
-        let restarts = terms.restarting_the_machine().with_restart_wait(Duration::from_secs(90));
-        Ok(if run.command == "patch" { restarts } else { terms })
+        if run.command == "patch" {
+            return Ok(terms.restarting_the_machine().with_restart_wait(Duration::from_secs(90)));
+        }
+        Ok(terms)
     }
 
     fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
         match when {
             AroundNode::BeforeNode => self.before_node.map(Run::of),
-            AroundNode::AfterNode => self.before_node.map(|_| Run::of("undrain")),
+            AroundNode::AfterNode if self.before_node.is_some() => Some(Run::of("undrain")),
             _ => None,
         }
     }
@@ -94,10 +100,12 @@ struct Running {
     served: Served,
     inbox: Arc<Inbox>,
     tasks: JoinSet<()>,
+    /// Keeps the stop channels of the worker and the notifier open.
     _signals: (watch::Sender<Stop>, watch::Sender<bool>),
 }
 
 impl Running {
+    /// Appends a request with this `data`, and starts a worker. `before_node` is the command of that hook.
     async fn start(rig: Rig, mut data: Value, before_node: Option<&'static str>) -> Self {
         data["cluster"] = json!("prod");
         let event =
@@ -134,7 +142,8 @@ impl Running {
         for _ in 0..1200 {
             if let Ok(read) = told(&*self.rig.log, &*self.rig.clock, &config(), self.rig.update).await {
                 let status = read.account(&*self.rig.clock);
-                if status.progress.waiting.as_ref().map_or(status.progress.verdict, |why| &why.code) == code {
+                let current = status.progress.waiting.as_ref().map_or(status.progress.verdict, |why| &why.code);
+                if current == code {
                     return status;
                 }
                 last = status.to_string();
@@ -144,6 +153,7 @@ impl Running {
         panic!("the update does not reach {code}:\n{last}");
     }
 
+    /// Waits for the first notification of this kind.
     async fn message(&self, moment: &str) -> Message {
         for _ in 0..HOUR.as_secs() {
             if let Some(message) = self.inbox.0.lock().unwrap().iter().find(|message| message.moment == moment) {
@@ -161,9 +171,10 @@ impl Running {
         tokio::time::resume();
 
         // The first poll reaches only the seed.
-        let is_read = |found: &Value| {
-            let cluster = &found["clusters"][0];
-            cluster["update"].is_object() && [1, 2].iter().any(|n| cluster["nodes"][n]["serves"] == true)
+        let is_read = |clusters: &Value| {
+            let cluster = &clusters["clusters"][0];
+            let another_voter_serves = [1, 2].iter().any(|n| cluster["nodes"][n]["serves"] == true);
+            cluster["update"].is_object() && another_voter_serves
         };
         self.served.until("/api/clusters", is_read).await;
 
@@ -178,6 +189,7 @@ impl Running {
         self.served.json("/api/clusters").await["clusters"][0].take()
     }
 
+    /// Gets a path, in which `ID` stands for the update's id.
     async fn text(&self, path: &str) -> String {
         self.served.get(&path.replace("ID", &self.rig.update.to_string())).await.text().await.unwrap()
     }
@@ -217,7 +229,7 @@ fn command(name: &str) -> Value {
 async fn a_command_that_fails_with_its_node_down_is_named_with_its_failure() {
     let mut running = Running::start(Rig::new(quick_world(501)), command("crash"), None).await;
     let during = running.status_at("nodeSilent").await;
-    assert_eq!(during.progress.not_running, [FIRST.0.into()], "{during}");
+    assert_eq!(during.progress.not_running, [FIRST_NODE.into()], "{during}");
     assert_contains(&during.to_string(), &["esdb-4 is not responding during command `crash`"]);
 
     let failure = "command `crash` on esdb-4 failed: exit code 3\n";
@@ -228,7 +240,8 @@ async fn a_command_that_fails_with_its_node_down_is_named_with_its_failure() {
 
     let status = running.status_at("nodeSilent").await.to_string();
     let cause = format!("\n{failure}  | unpacking\n  | stopping the server\n  | the disk is full\nupdate ");
-    assert!(status.starts_with("esdb-4 is DOWN (") && status.contains(&cause), "{status}");
+    assert!(status.starts_with("esdb-4 is DOWN ("), "{status}");
+    assert!(status.contains(&cause), "{status}");
     assert_contains(&status, &["Command `crash version=24.10` on prod: parked"]);
     assert_lacks(&status, &["another restart", "booting", "restart of", "Restart of"]);
 
@@ -253,13 +266,13 @@ async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
 
         if dies {
             running.tasks.shutdown().await;
-            running.rig.world.with(|w| w.restart_from_inside(FIRST.1, HOUR));
+            running.rig.world.with(|w| w.restart_from_inside(FIRST_INDEX, HOUR));
             // Until its peers report it dead, it is only unreachable.
             sleep(Duration::from_secs(5)).await;
         }
 
         let cluster = running.open_page().await;
-        let down = if dies { json!([FIRST.0]) } else { json!([]) };
+        let down = if dies { json!([FIRST_NODE]) } else { json!([]) };
         assert_eq!(cluster["update"]["notRunning"], down, "{cluster}");
         assert_eq!(cluster["outOfService"][0]["node"], down[0], "{cluster}");
 
@@ -308,7 +321,7 @@ async fn a_node_is_down_while_it_reboots() {
     running.rig.until("TaskStarted", 1).await;
 
     let cluster = running.open_page().await;
-    assert_eq!(cluster["update"]["notRunning"], json!([FIRST.0]), "{cluster}");
+    assert_eq!(cluster["update"]["notRunning"], json!([FIRST_NODE]), "{cluster}");
     assert!(cluster["outOfService"][0]["since"].is_string(), "{cluster}");
     assert_contains(&running.events().await, &["UpdateRequested - reboot of prod", "UpdateAccepted - reboot, "]);
 }
@@ -331,14 +344,14 @@ async fn the_report_shows_a_canarys_election_and_verdict() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
     let mut request = command("patch");
-    request["nodes"] = json!([FIRST.0]);
+    request["nodes"] = json!([FIRST_NODE]);
     let mut running = Running::start(Rig::new(quick_world(504)), request, Some("drain")).await;
     assert_contains(&running.status_at("hookRuns").await.to_string(), &["running before_node `drain` for esdb-4"]);
 
-    let waits = running.status_at("restartAwaited").await;
-    assert!(waits.progress.not_running.is_empty(), "{waits}");
-    assert_contains(&waits.to_string(), &["awaiting restart", "waiting for the machine of esdb-4 to restart"]);
-    assert_contains(&waits.to_string(), &["ESDB_ROLLOUT_NO_RESTART_FILE", "restart_wait_seconds"]);
+    let waiting = running.status_at("restartAwaited").await;
+    assert!(waiting.progress.not_running.is_empty(), "{waiting}");
+    assert_contains(&waiting.to_string(), &["awaiting restart", "waiting for the machine of esdb-4 to restart"]);
+    assert_contains(&waiting.to_string(), &["ESDB_ROLLOUT_NO_RESTART_FILE", "restart_wait_seconds"]);
 
     let warning = "esdb-4 did not restart within";
     let status = running.status_at("completed").await;
@@ -346,10 +359,11 @@ async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
         status.to_string().lines().last().unwrap().starts_with(&format!("WARNING: restartNotSeen: {warning}")),
         "{status}"
     );
-    assert_eq!(json!(status)["warnings"][0]["node"], FIRST.0);
+    assert_eq!(json!(status)["warnings"][0]["node"], FIRST_NODE);
 
     let ended = running.message("ended").await;
-    assert!(ended.subject.ends_with("has completed, with 1 warning") && ended.text.contains(warning), "{ended:?}");
+    assert!(ended.subject.ends_with("has completed, with 1 warning"), "{ended:?}");
+    assert!(ended.text.contains(warning), "{ended:?}");
 
     assert_eq!(running.open_page().await["update"]["warnings"][0]["code"], "restartNotSeen");
     assert_contains(&running.text("/api/updates/ID/report").await, &["completed with 1 warning", warning]);
@@ -378,7 +392,7 @@ async fn the_retry_button_names_the_hook_that_it_skips_and_a_drained_node_counts
         let mut running = Running::start(Rig::new(quick_world(505)), resize, Some("refuse")).await;
         let trouble = running.status_at("hookFailed").await.trouble.expect("it is parked");
         assert_eq!(trouble.title, "the before_node hook is failing");
-        assert_eq!(trouble.node, Some(FIRST.0.into()));
+        assert_eq!(trouble.node, Some(FIRST_NODE.into()));
 
         if cancels {
             running.rig.append(CancelRequested::default().into(), 2).await;
@@ -403,7 +417,7 @@ async fn a_rollback_of_a_command_says_that_nothing_was_undone() {
 
     let status = running.status_at("cancelled").await;
     let ended = running.message("ended").await;
-    assert_eq!(running.open_page().await["update"]["notUndone"], json!([FIRST.0]));
+    assert_eq!(running.open_page().await["update"]["notUndone"], json!([FIRST_NODE]));
 
     let expected = "was undone, because the command `tune` cannot be rolled back: it has already run on esdb-4";
     for text in [status.to_string(), ended.subject + &ended.text, running.text("/api/updates/ID/report").await] {
@@ -439,7 +453,8 @@ async fn the_report_of_a_probed_update_has_only_the_result_of_the_probe() {
     successor.abort();
 
     let longest = status.writes.as_ref().expect("writes were probed").longest_gap_seconds;
-    assert!(longest > 10.0 && status.unmeasured_seconds > Some(10.0), "{status}");
+    assert!(longest > 10.0, "{status}");
+    assert!(status.unmeasured_seconds > Some(10.0), "{status}");
 
     running.open_page().await;
     let report = running.text("/api/updates/ID/report").await;
@@ -480,10 +495,11 @@ async fn a_certificate_of_an_unknown_ca_is_a_tls_error_and_not_a_node_that_is_do
     let mut running = Running::start(rig, json!({ "targetInstanceType": "m6i.xlarge" }), None).await;
 
     running.rig.until("InstanceStopped", 1).await;
-    *admin.distrusted.lock().unwrap() = Some(running.rig.world.with(|w| w.address(FIRST.1).clone()));
+    *admin.distrusted.lock().unwrap() = Some(running.rig.world.with(|w| w.address(FIRST_INDEX).clone()));
     let status = running.status_at("tlsFailed").await;
     let alert = running.message("needsPerson").await;
-    assert!(status.progress.not_running.is_empty() && alert.down.is_empty(), "{status}");
+    assert!(status.progress.not_running.is_empty(), "{status}");
+    assert!(alert.down.is_empty(), "{status}");
 
     for text in [status.to_string(), alert.subject + &alert.text] {
         assert_contains(&text, &["TLS with", "UnknownIssuer", "ca_file"]);
@@ -491,29 +507,32 @@ async fn a_certificate_of_an_unknown_ca_is_a_tls_error_and_not_a_node_that_is_do
     }
 
     let cluster = running.open_page().await;
-    assert_contains(cluster["nodes"][FIRST.1]["tlsError"].as_str().unwrap_or_default(), &["UnknownIssuer"]);
+    assert_contains(cluster["nodes"][FIRST_INDEX]["tlsError"].as_str().unwrap_or_default(), &["UnknownIssuer"]);
 
     // The page derives "down" from `notRunning`. The node still counts as out of service, because it was stopped and
     // nothing has confirmed that it caught up.
     let update = &cluster["update"];
-    let out = &cluster["outOfService"][0];
+    let out_of_service = &cluster["outOfService"][0];
     assert_eq!(update["notRunning"], json!([]), "{cluster}");
     assert_eq!(update["trouble"]["code"], "nodeNotReached", "the other nodes report it in service");
-    assert_eq!(out["node"], json!(FIRST.0), "{cluster}");
-    assert_eq!(out["comesBack"], json!(false), "{cluster}");
+    assert_eq!(out_of_service["node"], json!(FIRST_NODE), "{cluster}");
+    assert_eq!(out_of_service["comesBack"], json!(false), "{cluster}");
     assert_lacks(&update.to_string(), &["DOWN", "booting"]);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn unresponsive_nodes_are_recorded_and_drawn_on_the_timeline() {
-    let resize = json!({ "targetInstanceType": "m6i.xlarge", "nodes": [FIRST.0, "esdb-2"], "gates": ["afterFirst"] });
+    let resize =
+        json!({ "targetInstanceType": "m6i.xlarge", "nodes": [FIRST_NODE, "esdb-2"], "gates": ["afterFirst"] });
     let mut running = Running::start(Rig::new(quick_world(508)), resize, None).await;
     running.status_at("approvalAwaited").await;
 
-    running.rig.world.with(|w| w.restart_from_inside(FIRST.1, HOUR));
+    // The replica and a follower other than the next node, esdb-2, become unresponsive.
+    running.rig.world.with(|w| w.restart_from_inside(FIRST_INDEX, HOUR));
     let other = running.rig.world.with(|w| [0, 2].into_iter().find(|n| w.leader() != Some(*n)).unwrap());
     running.rig.world.with(|w| w.restart_from_inside(other, HOUR));
 
+    // After the approval, the update waits for them.
     let answers = running.rig.read().await.state().awaited.clone().unwrap().revision;
     let grant = serde_json::from_value(json!({ "type": "ApprovalGranted", "data": { "answers": answers } })).unwrap();
     sleep(Duration::from_secs(30)).await;
@@ -523,6 +542,6 @@ async fn unresponsive_nodes_are_recorded_and_drawn_on_the_timeline() {
     running.open_page().await;
     let events = running.served.json(&format!("/api/updates/{}/history", running.rig.update)).await;
     let delay = events.as_array().unwrap().iter().rfind(|event| event["type"] == "StepDelayed").expect("a delay");
-    assert_eq!(delay["data"]["unresponsive"], json!([format!("esdb-{}", other + 1), FIRST.0]), "{delay}");
+    assert_eq!(delay["data"]["unresponsive"], json!([format!("esdb-{}", other + 1), FIRST_NODE]), "{delay}");
     assert_contains(&running.text("/api/updates/ID/timeline").await, &["<rect class=\"silent\""]);
 }

@@ -13,13 +13,15 @@ enum Phase {
     Parked,
 }
 
+/// Runs an update until `phase`, stops a follower from outside, and checks every output.
 async fn check(mut request: Value, phase: Phase) {
     let case = format!("{} {phase:?}", request["strategy"]);
     if phase == Phase::AtAGate {
         request["gates"] = json!(["afterFirst"]);
     }
 
-    let hook = (phase == Phase::Parked).then_some("refuse");
+    // A failing hook parks the update.
+    let hook = if phase == Phase::Parked { Some("refuse") } else { None };
     let mut world = quick_world(520);
     if request.get("targetInstanceType").is_some() {
         // Beside a stopped voter, a resize fails as soon as its node is back.
@@ -38,9 +40,9 @@ async fn check(mut request: Value, phase: Phase) {
         running.rig.append(PauseRequested::default().into(), 2).await;
     }
 
-    let n = (running.rig.world.with(|w| w.leader()).unwrap() + 1) % 3;
-    let node = format!("esdb-{}", n + 1);
-    let instance = running.rig.world.with(|w| w.instance_of(n).clone());
+    let follower = (running.rig.world.with(|w| w.leader()).unwrap() + 1) % 3;
+    let node = format!("esdb-{}", follower + 1);
+    let instance = running.rig.world.with(|w| w.instance_of(follower).clone());
     running.rig.fleet.stop(&instance).await.unwrap();
     sleep(Duration::from_secs(30)).await;
 
@@ -58,13 +60,14 @@ async fn check(mut request: Value, phase: Phase) {
 
     let cluster = running.open_page().await;
     let update = running.served.json(&format!("/api/updates/{}", running.rig.update)).await;
-    for served in [&json!(status), &json!(alert), &cluster, &cluster["update"], &update] {
-        let notice = &served["notices"][0];
-        let found = ["code", "severity", "node", "title"].map(|key| notice[key].as_str().unwrap_or_default());
-        assert_eq!(found, ["voterDown", "alert", &node, &title], "{case}: {served}");
+    for output in [&json!(status), &json!(alert), &cluster, &cluster["update"], &update] {
+        let notice = &output["notices"][0];
+        let fields = ["code", "severity", "node", "title"].map(|key| notice[key].as_str().unwrap_or_default());
+        assert_eq!(fields, ["voterDown", "alert", &node, &title], "{case}: {output}");
     }
     assert!(update["notRunning"].as_array().unwrap().contains(&json!(node)), "{case}: {update}");
     assert_contains(&running.text("/api/updates/ID/report").await, &[&title, message]);
+
     let metric = format!("node=\"{node}\",code=\"voterDown\"}} 1\n");
     assert_contains(&running.text("/metrics").await, &[&metric]);
 }
@@ -102,11 +105,13 @@ async fn a_command_that_is_named_like_a_phase_is_shown_as_running() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_reclaimed_space_is_served_and_notified() {
-    let request = json!({ "strategy": "Scavenge", "nodes": [FIRST.0] });
+    let request = json!({ "strategy": "Scavenge", "nodes": [FIRST_NODE] });
     let mut running = Running::start(Rig::new(quick_world(522)), request, None).await;
     assert_contains(&running.message("ended").await.text, &["disk space: the cluster reclaimed"]);
+
     let update = running.open_page().await["update"].take();
-    assert!(update["reclaimedBytes"].is_i64() && update["endedAt"].is_string(), "{update}");
+    assert!(update["reclaimedBytes"].is_i64(), "{update}");
+    assert!(update["endedAt"].is_string(), "{update}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -115,6 +120,7 @@ async fn a_suspended_group_is_in_every_output() {
     rig.world.with(|w| _ = w.add_to_group("esdb", 0..4));
     let request = json!({ "strategy": "Ec2InstanceRestart", "gates": ["afterFirst"] });
     let mut running = Running::start(rig, request, None).await;
+
     let notice = "Auto Scaling group esdb is suspended";
     assert_contains(&running.message("needsPerson").await.text, &[notice]);
     assert_contains(&running.status_at("approvalAwaited").await.to_string(), &[notice]);
@@ -136,10 +142,13 @@ async fn the_page_recommends_no_resume_and_draws_the_outage_while_a_voter_is_dow
     // The first node is the page's only seed.
     running.rig.world.with(|w| w.restart_from_inside(if w.leader() == Some(1) { 2 } else { 1 }, HOUR));
     sleep(Duration::from_secs(200)).await;
+
     let cluster = running.open_page().await;
     let update = &cluster["update"];
     assert_lacks(update["does"]["resume"].as_str().unwrap(), &["be resized"]);
-    assert_eq!(json!([cluster["attention"], update["state"], update["recommended"]]), json!(["alert", "paused", null]));
+    assert_eq!(cluster["attention"], "alert");
+    assert_eq!(update["state"], "paused");
+    assert_eq!(update["recommended"], Value::Null);
     assert_contains(&running.text("/api/updates/ID/timeline").await, &["<rect class=\"down\"", "m6i.large, 3m2"]);
 }
 
@@ -152,10 +161,10 @@ async fn the_page_says_that_a_pause_at_a_gate_needs_both_commands() {
     running.status_at("paused").await;
 
     let cluster = running.open_page().await;
-
     let update = &cluster["update"];
     let does = &update["does"];
-    assert_eq!(json!([cluster["attention"], update["recommended"]]), json!(["approval", "resume"]));
+    assert_eq!(cluster["attention"], "approval");
+    assert_eq!(update["recommended"], "resume");
     assert_contains(does["resume"].as_str().unwrap(), &["still needs the approval"]);
     assert_contains(does["approve"].as_str().unwrap(), &["will stay paused", "remaining nodes"]);
 }
@@ -165,12 +174,21 @@ async fn a_rollback_lists_each_nodes_types_in_the_order_of_the_current_roles() {
     let request = json!({ "targetInstanceType": "m6i.xlarge,esdb-4=m6i.2xlarge" });
     let mut running = Running::start(Rig::new(quick_world(524)), request, None).await;
     running.status_at("completed").await;
+
     let leader = format!("esdb-{}", running.rig.world.with(|w| w.leader()).unwrap() + 1);
-    let step = |node: &str, role: &str, from: &str| json!({ "node": node, "role": role, "fromType": from, "toType": "m6i.large" });
+    let step = |node: &str, role: &str, from: &str| {
+        json!({
+            "node": node,
+            "role": role,
+            "fromType": from,
+            "toType": "m6i.large",
+        })
+    };
     let mut expected = vec![step("esdb-4", "ReadOnlyReplica", "m6i.2xlarge")];
     let followers = ["esdb-1", "esdb-2", "esdb-3"].into_iter().filter(|node| *node != leader);
     expected.extend(followers.map(|node| step(node, "Follower", "m6i.xlarge")));
     expected.push(step(&leader, "Leader", "m6i.xlarge"));
+
     let update = &running.open_page().await["update"];
     assert_eq!(update["rollbackSteps"], json!(expected));
     assert_contains(
@@ -186,7 +204,8 @@ async fn the_list_of_updates_names_a_fallback_type_that_was_used() {
     let request = json!({ "targetInstanceType": "m6i.xlarge", "fallbackTypes": ["m6i.2xlarge"] });
     let mut running = Running::start(Rig::new(WorldConfig { faults, ..quick_world(524) }), request, None).await;
     running.status_at("completed").await;
+
     running.open_page().await;
-    let listed = running.served.until("/api/updates", |found| found["complete"] == true).await;
+    let listed = running.served.until("/api/updates", is_complete).await;
     assert_eq!(listed["updates"][0]["what"], "resize to m6i.xlarge, but 4 nodes got m6i.2xlarge");
 }
