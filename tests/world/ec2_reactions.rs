@@ -17,6 +17,9 @@ use serde_json::{Value, json};
 
 const TARGET: &str = "m6i.xlarge";
 
+/// How often a permanent fault applies.
+const ALWAYS: u32 = u32::MAX;
+
 /// What the operator does about an update that needs attention.
 enum Intervention {
     Nothing,
@@ -39,8 +42,7 @@ struct Row {
     fields: Value,
     /// `completed`, `failed CODE`, `parked CODE` or `paused`.
     verdict: &'static str,
-    /// The exit code that belongs to the verdict. `docs/reference/exit-codes.md` lists them.
-    exit: u8,
+    exit: Exit,
     /// Text that the history or the status must contain when the verdict is reached.
     expected: &'static [&'static str],
     /// Text that they must not contain.
@@ -51,32 +53,47 @@ struct Row {
 }
 
 impl Row {
-    fn new(name: &'static str, verdict: &'static str, exit: u8, expected: &'static [&'static str]) -> Row {
-        let intervention = Intervention::Nothing;
-        Row { name, faults: vec![], fields: json!({}), verdict, exit, expected, forbidden: &[], intervention, then: "" }
+    /// A row without a fault. It fails until it is given a verdict.
+    fn new(name: &'static str) -> Row {
+        Row {
+            name,
+            faults: vec![],
+            fields: json!({}),
+            verdict: "",
+            exit: Exit::Other,
+            expected: &[],
+            forbidden: &[],
+            intervention: Intervention::Nothing,
+            then: "",
+        }
     }
 
     /// A row with the fault of `rehearse --fault` that has this name.
-    fn named(name: &'static str, verdict: &'static str, exit: u8, expected: &'static [&'static str]) -> Row {
+    fn named(name: &'static str) -> Row {
         let faults = Fault::by_name(name, &config(), TARGET).into_iter().collect();
-        Row { faults, ..Row::new(name, verdict, exit, expected) }
+        Row { faults, ..Row::new(name) }
     }
 
     /// A row in which `action` fails `times` times with `code`.
-    fn call_fails(
-        action: &str,
-        code: &'static str,
-        times: u32,
-        verdict: &'static str,
-        exit: u8,
-        expected: &'static [&'static str],
-    ) -> Row {
+    fn call_fails(action: &str, code: &'static str, times: u32) -> Row {
         let faults = vec![Fault::CallFails { action: action.into(), code: code.into(), times }];
-        Row { faults, ..Row::new(code, verdict, exit, expected) }
+        Row { faults, ..Row::new(code) }
     }
 
     fn with_fields(self, fields: Value) -> Row {
         Row { fields, ..self }
+    }
+
+    fn reaches(self, verdict: &'static str, exit: Exit) -> Row {
+        Row { verdict, exit, ..self }
+    }
+
+    fn completes(self) -> Row {
+        self.reaches("completed", Exit::Completed)
+    }
+
+    fn shows(self, expected: &'static [&'static str]) -> Row {
+        Row { expected, ..self }
     }
 
     fn without(self, forbidden: &'static [&'static str]) -> Row {
@@ -210,7 +227,7 @@ async fn check_row(row: Row) {
     let mut stream = settled(&rig).await;
     let mut shown = rendered(&rig, &stream);
     assert_eq!(verdict(stream.state()), row.verdict, "{name}\n{shown}");
-    assert_eq!(Exit::of(stream.state()).map(Exit::code), Some(row.exit), "{name}\n{shown}");
+    assert_eq!(Exit::of(stream.state()), Some(row.exit), "{name}\n{shown}");
 
     for expected in row.expected {
         assert!(shown.contains(expected), "{name}: `{expected}` is missing\n{shown}");
@@ -246,49 +263,56 @@ async fn check_row(row: Row) {
 
 /// One row for each fault of `rehearse --fault`, with a default request. Three tests each run a consecutive part.
 fn named() -> Vec<Row> {
-    // The fault, the verdict, the exit code, and the expected text.
     vec![
-        Row::named("capacity", "failed InsufficientInstanceCapacity", 4, &["InstanceStartFailed", "NodeRolledBack"]),
-        Row::named("start-capacity", "completed", 0, &["InsufficientInstanceCapacity"]),
-        Row::named("falls-back-to-stopped", "completed", 0, &["Server.InsufficientInstanceCapacity"]),
-        Row::named(
-            "capacity-both-ways",
-            "failed InsufficientInstanceCapacity",
-            4,
-            &["instanceWillNotStart", "NodeRolledBack"],
-        ),
-        Row::named("start-unsupported", "failed Unsupported", 4, &["NodeRolledBack"]),
-        Row::named(
-            "quota",
-            "failed VcpuLimitExceeded",
-            4,
-            &["NodeRolledBack", "failed: VcpuLimitExceeded: EC2 error: \"You have requested more vCPU"],
-        ),
-        Row::named("kms", "parked instanceWillNotStart", 7, &["Client.InternalError", "type=\"m6i.large\""])
+        Row::named("capacity")
+            .reaches("failed InsufficientInstanceCapacity", Exit::Failed)
+            .shows(&["InstanceStartFailed", "NodeRolledBack"]),
+        Row::named("start-capacity").completes().shows(&["InsufficientInstanceCapacity"]),
+        Row::named("falls-back-to-stopped").completes().shows(&["Server.InsufficientInstanceCapacity"]),
+        Row::named("capacity-both-ways")
+            .reaches("failed InsufficientInstanceCapacity", Exit::Failed)
+            .shows(&["instanceWillNotStart", "NodeRolledBack"]),
+        Row::named("start-unsupported").reaches("failed Unsupported", Exit::Failed).shows(&["NodeRolledBack"]),
+        Row::named("quota")
+            .reaches("failed VcpuLimitExceeded", Exit::Failed)
+            .shows(&["NodeRolledBack", "failed: VcpuLimitExceeded: EC2 error: \"You have requested more vCPU"]),
+        Row::named("kms")
+            .reaches("parked instanceWillNotStart", Exit::Waiting)
+            .shows(&["Client.InternalError", "type=\"m6i.large\""])
             .then(Intervention::FixCause, "failed Client.InternalError"),
-        Row::named("host-fault", "completed", 0, &["Server.InternalError"]),
-        Row::named("throttled", "completed", 0, &[]),
-        Row::named("credentials-expire", "completed", 0, &["RequestExpired", "instanceUnseen"]),
-        Row::named("stop-hangs", "completed", 0, &["instanceStopsNot"]),
-        Row::named("no-rejoin", "parked nodeSilent", 7, &["did not respond within"])
+        Row::named("host-fault").completes().shows(&["Server.InternalError"]),
+        Row::named("throttled").completes(),
+        Row::named("credentials-expire").completes().shows(&["RequestExpired", "instanceUnseen"]),
+        Row::named("stop-hangs").completes().shows(&["instanceStopsNot"]),
+        Row::named("no-rejoin")
+            .reaches("parked nodeSilent", Exit::Waiting)
+            .shows(&["did not respond within"])
             .then(Intervention::Reboot, "completed"),
-        Row::named("stays-silent", "completed", 0, &[]),
-        Row::named("exits-once", "completed", 0, &[]),
-        Row::named("data-lost", "failed dataLost", 4, &["CaughtUp", "NodeFailed"]),
-        Row::named("resign-ignored", "completed", 0, &["LeadershipTransferred"]),
-        Row::named("leader-reelected", "completed", 0, &["LeadershipTransferred"]),
+        Row::named("stays-silent").completes(),
+        Row::named("exits-once").completes(),
+        Row::named("data-lost").reaches("failed dataLost", Exit::Failed).shows(&["CaughtUp", "NodeFailed"]),
+        Row::named("resign-ignored").completes().shows(&["LeadershipTransferred"]),
+        Row::named("leader-reelected").completes().shows(&["LeadershipTransferred"]),
         // The second voter is still frozen at the end.
-        Row::named("store-lost", "failed storeLost", 5, &["NodeRolledBack"]),
-        Row::named("store-hangs", "failed storeLost", 4, &["NodeRolledBack"]),
+        Row::named("store-lost").reaches("failed storeLost", Exit::NodeNotRunning).shows(&["NodeRolledBack"]),
+        Row::named("store-hangs").reaches("failed storeLost", Exit::Failed).shows(&["NodeRolledBack"]),
         // A call that was never made must not be reported as having an unknown outcome.
-        Row::named("store-slow", "failed storeLost", 4, &["storeSlow", "NodeRolledBack"])
+        Row::named("store-slow")
+            .reaches("failed storeLost", Exit::Failed)
+            .shows(&["storeSlow", "NodeRolledBack"])
             .without(&["EC2 has not confirmed", "it is not known yet whether"]),
-        Row::named("store-stalls", "completed", 0, &[]),
-        Row::named("foreign-type", "paused", 7, &["ForeignChangeSeen", "m6i.2xlarge"])
+        Row::named("store-stalls").completes(),
+        Row::named("foreign-type")
+            .reaches("paused", Exit::Waiting)
+            .shows(&["ForeignChangeSeen", "m6i.2xlarge"])
             .then(Intervention::Resume, "completed"),
-        Row::named("foreign-stop", "paused", 7, &["Client.UserInitiatedShutdown; User initiated (2026-01-01 00:"])
+        Row::named("foreign-stop")
+            .reaches("paused", Exit::Waiting)
+            .shows(&["Client.UserInitiatedShutdown; User initiated (2026-01-01 00:"])
             .then(Intervention::Resume, "completed"),
-        Row::named("scheduled-stop", "parked replicaFailed", 7, &["AWS stopped it for a scheduled event"])
+        Row::named("scheduled-stop")
+            .reaches("parked replicaFailed", Exit::Waiting)
+            .shows(&["AWS stopped it for a scheduled event"])
             .then(Intervention::Start, "completed"),
     ]
 }
@@ -331,15 +355,24 @@ async fn named_leader_store_and_external_faults() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn request_options_change_the_outcome() {
     check_rows([
-        Row::named("capacity", "completed", 0, &["InsufficientInstanceCapacity"])
+        Row::named("capacity")
             .with_fields(json!({ "fallbackTypes": ["m6i.2xlarge"] }))
+            .completes()
+            .shows(&["InsufficientInstanceCapacity"])
             .without(&["capacityAwaited"]),
         // When the target type is abandoned, the result names the fallback type.
-        Row::call_fails("StartInstances", "InvalidParameterValue", 3, "completed", 0, &["running as m6i.2xlarge"])
-            .with_fields(json!({ "fallbackTypes": ["m6i.2xlarge"] })),
-        Row::named("capacity", "parked heldAfterFailure", 7, &["NodeRolledBack"])
-            .with_fields(json!({ "onFailure": "hold" })),
-        Row::named("no-rejoin", "completed", 0, &["InstanceRebooted"]).with_fields(json!({ "onSilentNode": "reboot" })),
+        Row::call_fails("StartInstances", "InvalidParameterValue", 3)
+            .with_fields(json!({ "fallbackTypes": ["m6i.2xlarge"] }))
+            .completes()
+            .shows(&["running as m6i.2xlarge"]),
+        Row::named("capacity")
+            .with_fields(json!({ "onFailure": "hold" }))
+            .reaches("parked heldAfterFailure", Exit::Waiting)
+            .shows(&["NodeRolledBack"]),
+        Row::named("no-rejoin")
+            .with_fields(json!({ "onSilentNode": "reboot" }))
+            .completes()
+            .shows(&["InstanceRebooted"]),
         // A voter that is stopped externally between two node updates is reported and stays stopped.
         Row {
             faults: vec![Fault::SomebodyStops {
@@ -347,12 +380,15 @@ async fn request_options_change_the_outcome() {
                 reason: "Server.ScheduledStop".into(),
                 after: Duration::from_secs(30),
             }],
-            ..Row::new("stopped between two nodes", "paused", 7, &["ForeignChangeSeen", "AWS stopped it"])
+            ..Row::new("stopped between two nodes")
         }
         .with_fields(json!({ "dwellSeconds": 120 }))
+        .reaches("paused", Exit::Waiting)
+        .shows(&["ForeignChangeSeen", "AWS stopped it"])
         .then(Intervention::StartAndResume, "completed"),
-        Row::named("quota", "failed VcpuLimitExceeded", 4, &[])
-            .with_fields(json!({ "fallbackTypes": ["m6i.xlarge"], "onFailure": "rollBackAll" })),
+        Row::named("quota")
+            .with_fields(json!({ "fallbackTypes": ["m6i.xlarge"], "onFailure": "rollBackAll" }))
+            .reaches("failed VcpuLimitExceeded", Exit::Failed),
     ])
     .await;
 }
@@ -360,34 +396,30 @@ async fn request_options_change_the_outcome() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn transient_errors_only_delay_the_update() {
-    // The call, its error, how often it fails, the verdict, the exit code, and the expected text.
     check_rows([
-        Row::call_fails("StopInstances", "IncorrectInstanceState", 2, "completed", 0, &[]),
-        Row::call_fails("ModifyInstanceAttribute", "IncorrectInstanceState", 2, "completed", 0, &[]),
-        Row::call_fails("StartInstances", "IncorrectInstanceState", 2, "completed", 0, &["IncorrectInstanceState"]),
-        Row::call_fails("DescribeInstances", "InvalidInstanceID.NotFound", 4, "completed", 0, &[]),
-        Row::call_fails(
-            "StartInstances",
-            "InvalidInstanceID.NotFound",
-            2,
-            "completed",
-            0,
-            &["InvalidInstanceID.NotFound"],
-        ),
-        Row::call_fails("StartInstances", "RequestLimitExceeded", 6, "completed", 0, &["RequestLimitExceeded"]),
-        Row::call_fails("StopInstances", "RequestLimitExceeded", 4, "completed", 0, &["ec2Refused"]),
+        Row::call_fails("StopInstances", "IncorrectInstanceState", 2).completes(),
+        Row::call_fails("ModifyInstanceAttribute", "IncorrectInstanceState", 2).completes(),
+        Row::call_fails("StartInstances", "IncorrectInstanceState", 2).completes().shows(&["IncorrectInstanceState"]),
+        Row::call_fails("DescribeInstances", "InvalidInstanceID.NotFound", 4).completes(),
+        Row::call_fails("StartInstances", "InvalidInstanceID.NotFound", 2)
+            .completes()
+            .shows(&["InvalidInstanceID.NotFound"]),
+        Row::call_fails("StartInstances", "RequestLimitExceeded", 6).completes().shows(&["RequestLimitExceeded"]),
+        Row::call_fails("StopInstances", "RequestLimitExceeded", 4).completes().shows(&["ec2Refused"]),
         // EC2 is eventually consistent and may validate a start against the old type, so one error causes no fallback.
-        Row::call_fails("StartInstances", "InvalidParameterValue", 1, "completed", 0, &["InvalidParameterValue"])
+        Row::call_fails("StartInstances", "InvalidParameterValue", 1)
             .with_fields(json!({ "fallbackTypes": ["m6i.2xlarge"] }))
+            .completes()
+            .shows(&["InvalidParameterValue"])
             .without(&["running as"]),
-        Row::call_fails("StartInstances", "VcpuLimitExceeded", 2, "completed", 0, &["VcpuLimitExceeded"]),
+        Row::call_fails("StartInstances", "VcpuLimitExceeded", 2).completes().shows(&["VcpuLimitExceeded"]),
         // Credentials that are renewed in time cause neither a failure nor a fallback.
-        Row::call_fails("StopInstances", "RequestExpired", 3, "completed", 0, &["credentialsRefused"]),
-        Row::call_fails("ModifyInstanceAttribute", "AuthFailure", 3, "completed", 0, &["credentialsRefused"]),
-        Row::call_fails("StartInstances", "ExpiredToken", 3, "completed", 0, &["credentialsRefused"]),
+        Row::call_fails("StopInstances", "RequestExpired", 3).completes().shows(&["credentialsRefused"]),
+        Row::call_fails("ModifyInstanceAttribute", "AuthFailure", 3).completes().shows(&["credentialsRefused"]),
+        Row::call_fails("StartInstances", "ExpiredToken", 3).completes().shows(&["credentialsRefused"]),
         // Another client is tagging the same instance.
-        Row::call_fails("CreateTags", "ConcurrentTagAccess", 2, "completed", 0, &["ec2Refused"]),
-        Row::call_fails("DeleteTags", "ConcurrentTagAccess", 2, "completed", 0, &["ec2Refused"]),
+        Row::call_fails("CreateTags", "ConcurrentTagAccess", 2).completes().shows(&["ec2Refused"]),
+        Row::call_fails("DeleteTags", "ConcurrentTagAccess", 2).completes().shows(&["ec2Refused"]),
     ])
     .await;
 }
@@ -396,27 +428,34 @@ async fn transient_errors_only_delay_the_update() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_call_is_attempted_at_most_ten_times() {
-    let reboot_fails = |code: &'static str, times, verdict, exit, expected| {
-        let mut row = Row::named("no-rejoin", verdict, exit, expected).with_fields(json!({ "onSilentNode": "reboot" }));
+    let reboot_fails = |code: &'static str, times| {
+        let mut row = Row::named("no-rejoin").with_fields(json!({ "onSilentNode": "reboot" }));
         row.faults.push(Fault::CallFails { action: "RebootInstances".into(), code: code.into(), times });
         row
     };
 
-    // The call, its error, how often it fails, the verdict, the exit code, and the expected text.
     for (code, failed) in
         [("RequestLimitExceeded", "failed RequestLimitExceeded"), ("RequestExpired", "failed RequestExpired")]
     {
         check_rows([
-            Row::call_fails("CreateTags", code, 9, "completed", 0, &[]),
-            Row::call_fails("CreateTags", code, 10, "failed fenceNotWritten", 4, &["ForeignChangeSeen"]),
-            Row::call_fails("StopInstances", code, 9, "completed", 0, &[]),
-            Row::call_fails("StopInstances", code, 10, "failed stopRefused", 4, &["ForeignChangeSeen"]),
-            Row::call_fails("ModifyInstanceAttribute", code, 9, "completed", 0, &[]),
-            Row::call_fails("ModifyInstanceAttribute", code, 10, failed, 4, &["NodeRolledBack"]),
-            Row::call_fails("StartInstances", code, 9, "completed", 0, &[]),
-            Row::call_fails("StartInstances", code, 10, failed, 4, &["NodeRolledBack"]),
-            reboot_fails(code, 9, "completed", 0, &["InstanceRebooted"]),
-            reboot_fails(code, 10, "parked nodeSilent", 7, &["InstanceRebooted"])
+            Row::call_fails("CreateTags", code, 9).completes(),
+            Row::call_fails("CreateTags", code, 10)
+                .reaches("failed fenceNotWritten", Exit::Failed)
+                .shows(&["ForeignChangeSeen"]),
+            Row::call_fails("StopInstances", code, 9).completes(),
+            Row::call_fails("StopInstances", code, 10)
+                .reaches("failed stopRefused", Exit::Failed)
+                .shows(&["ForeignChangeSeen"]),
+            Row::call_fails("ModifyInstanceAttribute", code, 9).completes(),
+            Row::call_fails("ModifyInstanceAttribute", code, 10)
+                .reaches(failed, Exit::Failed)
+                .shows(&["NodeRolledBack"]),
+            Row::call_fails("StartInstances", code, 9).completes(),
+            Row::call_fails("StartInstances", code, 10).reaches(failed, Exit::Failed).shows(&["NodeRolledBack"]),
+            reboot_fails(code, 9).completes().shows(&["InstanceRebooted"]),
+            reboot_fails(code, 10)
+                .reaches("parked nodeSilent", Exit::Waiting)
+                .shows(&["InstanceRebooted"])
                 .then(Intervention::Reboot, "completed"),
         ])
         .await;
@@ -428,69 +467,59 @@ const MARKETPLACE: &str = "waiting: instanceWillNotStart: i-0000000000000000d ca
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn permanent_errors_roll_back_or_alert() {
-    let falls_back = |reason: &'static str, times, verdict, exit, expected| Row {
+    let falls_back = |reason: &'static str, times| Row {
         faults: vec![Fault::FallsBackToStopped { node: Some(0), reason: reason.into(), times }],
-        ..Row::new(reason, verdict, exit, expected)
+        ..Row::new(reason)
     };
 
-    let target_fails = |code: &'static str, verdict, expected| Row {
-        faults: vec![Fault::StartFails { instance_type: TARGET.into(), code: code.into(), times: u32::MAX }],
-        ..Row::new(code, verdict, 4, expected)
+    let target_fails = |code: &'static str| Row {
+        faults: vec![Fault::StartFails { instance_type: TARGET.into(), code: code.into(), times: ALWAYS }],
+        ..Row::new(code)
     };
 
-    let every_start_fails = |code: &'static str, minutes: u64, verdict, expected| Row {
-        faults: vec![Fault::EveryStartFails { code: code.into(), for_: Duration::from_secs(60 * minutes) }],
-        ..Row::new(code, verdict, 4, expected)
+    let every_start_fails = |code: &'static str, for_: Duration| Row {
+        faults: vec![Fault::EveryStartFails { code: code.into(), for_ }],
+        ..Row::new(code)
     };
 
     check_rows([
         // The stop is denied permanently, so the node stays in service.
-        Row::call_fails(
-            "StopInstances",
-            "UnauthorizedOperation",
-            1,
-            "failed stopRefused",
-            4,
-            &["ForeignChangeSeen", "stopRefused"],
-        ),
-        Row::call_fails(
-            "StopInstances",
-            "OperationNotPermitted",
-            1,
-            "failed stopRefused",
-            4,
-            &["ForeignChangeSeen", "stopRefused"],
-        ),
+        Row::call_fails("StopInstances", "UnauthorizedOperation", 1)
+            .reaches("failed stopRefused", Exit::Failed)
+            .shows(&["ForeignChangeSeen", "stopRefused"]),
+        Row::call_fails("StopInstances", "OperationNotPermitted", 1)
+            .reaches("failed stopRefused", Exit::Failed)
+            .shows(&["ForeignChangeSeen", "stopRefused"]),
         // Tagging fails before anything has changed.
-        Row::call_fails("CreateTags", "TagLimitExceeded", 1, "failed fenceNotWritten", 4, &["ForeignChangeSeen"]),
-        Row::call_fails("CreateTags", "TagPolicyViolation", 1, "failed fenceNotWritten", 4, &["ForeignChangeSeen"]),
+        Row::call_fails("CreateTags", "TagLimitExceeded", 1)
+            .reaches("failed fenceNotWritten", Exit::Failed)
+            .shows(&["ForeignChangeSeen"]),
+        Row::call_fails("CreateTags", "TagPolicyViolation", 1)
+            .reaches("failed fenceNotWritten", Exit::Failed)
+            .shows(&["ForeignChangeSeen"]),
         // The permission to change the type is revoked. The node can still start with its original type.
-        Row::call_fails(
-            "ModifyInstanceAttribute",
-            "UnauthorizedOperation",
-            u32::MAX,
-            "failed UnauthorizedOperation",
-            4,
-            &[],
-        ),
+        Row::call_fails("ModifyInstanceAttribute", "UnauthorizedOperation", ALWAYS)
+            .reaches("failed UnauthorizedOperation", Exit::Failed),
         // Without permission to start, no other type helps: the update alerts at once, and retries until it is allowed.
-        Row::call_fails(
-            "StartInstances",
-            "UnauthorizedOperation",
-            4,
-            "failed UnauthorizedOperation",
-            4,
-            &["instanceWillNotStart"],
-        ),
+        Row::call_fails("StartInstances", "UnauthorizedOperation", 4)
+            .reaches("failed UnauthorizedOperation", Exit::Failed)
+            .shows(&["instanceWillNotStart"]),
         // EC2's error message tells the operator what to fix.
-        Row { exit: 7, ..every_start_fails("OptInRequired", 600, "parked instanceWillNotStart", &[MARKETPLACE]) }
+        every_start_fails("OptInRequired", Duration::from_secs(10 * 3600))
+            .reaches("parked instanceWillNotStart", Exit::Waiting)
+            .shows(&[MARKETPLACE])
             .then(Intervention::FixCause, "failed OptInRequired"),
-        every_start_fails("PendingVerification", 1, "failed PendingVerification", &["instanceWillNotStart"]),
-        target_fails("ReservationCapacityExceeded", "failed ReservationCapacityExceeded", &[]),
-        target_fails("InsufficientHostCapacity", "failed InsufficientHostCapacity", &[]),
-        target_fails("InvalidParameterCombination", "failed InvalidParameterCombination", &[]),
-        falls_back("Client.VolumeLimitExceeded", 1, "failed Client.VolumeLimitExceeded", 4, &["NodeRolledBack"]),
-        falls_back("Client.InvalidSnapshot.NotFound", u32::MAX, "parked instanceWillNotStart", 7, &[])
+        every_start_fails("PendingVerification", Duration::from_secs(60))
+            .reaches("failed PendingVerification", Exit::Failed)
+            .shows(&["instanceWillNotStart"]),
+        target_fails("ReservationCapacityExceeded").reaches("failed ReservationCapacityExceeded", Exit::Failed),
+        target_fails("InsufficientHostCapacity").reaches("failed InsufficientHostCapacity", Exit::Failed),
+        target_fails("InvalidParameterCombination").reaches("failed InvalidParameterCombination", Exit::Failed),
+        falls_back("Client.VolumeLimitExceeded", 1)
+            .reaches("failed Client.VolumeLimitExceeded", Exit::Failed)
+            .shows(&["NodeRolledBack"]),
+        falls_back("Client.InvalidSnapshot.NotFound", ALWAYS)
+            .reaches("parked instanceWillNotStart", Exit::Waiting)
             .then(Intervention::FixCause, "failed Client.InvalidSnapshot.NotFound"),
     ])
     .await;
@@ -502,7 +531,7 @@ async fn permanent_errors_roll_back_or_alert() {
 async fn a_type_that_a_zone_lacks_is_not_tried_first_by_the_next_node_there() {
     // There are three zones, and the first has two nodes. The columns are how often the fault applies, the failed
     // starts, and the nodes that get the fallback type.
-    for (times, expected_failures, expected_fallbacks) in [(u32::MAX, 3 * 3, 4), (2, 2, 0)] {
+    for (times, expected_failures, expected_fallbacks) in [(ALWAYS, 3 * 3, 4), (2, 2, 0)] {
         let code = "InsufficientInstanceCapacity".to_owned();
         let faults = vec![Fault::StartFails { instance_type: TARGET.into(), code, times }];
         let rig = Rig::new(WorldConfig { faults, ..config() });
@@ -676,7 +705,7 @@ async fn an_external_start_is_reported_as_an_external_change() {
 async fn a_start_that_is_never_seen_pending_quotes_the_state_reason() {
     // Returns the number of failed starts, and the texts of the delay and of the alert.
     let texts = async |reason: &str| {
-        let faults = vec![Fault::FallsBackToStopped { node: None, reason: reason.into(), times: u32::MAX }];
+        let faults = vec![Fault::FallsBackToStopped { node: None, reason: reason.into(), times: ALWAYS }];
         let rig = Rig::new(WorldConfig { faults, ec2_start: Duration::ZERO, ..world(31) });
         rig.append(request(TARGET).into(), 1).await;
         let _worker = rig.spawn(0);

@@ -133,27 +133,24 @@ impl Play {
 
     /// Sets the faults of each worker's link, ends the processes that crash or have exited, and starts missing ones.
     fn disturb_workers(&mut self, faults: &[Fault], second: u64) {
-        for (number, host) in self.hosts.iter_mut().enumerate() {
-            let mut link = LinkFaults::default();
-            let mut has_crashed = false;
-            for fault in faults {
-                match *fault {
-                    Fault::LostRoute(worker, route) if worker == number => {
-                        link = LinkFaults { denial: link.denial, ..route };
-                    }
-                    Fault::Denial(denial) => link.denial = Some(denial),
-                    Fault::WorkerCrash(worker) if worker == number => has_crashed = true,
-                    _ => {}
-                }
-            }
-            host.link.set(link);
+        for (worker, host) in self.hosts.iter_mut().enumerate() {
+            host.link.set(link_faults(faults, worker));
 
-            if host.process.take_if(|(_, process)| has_crashed || process.has_exited()).is_some() {
-                self.trace.push(format!("{second:>4} {} ends", host.name));
-            } else if host.process.is_none() && !has_crashed {
+            let has_crashed =
+                faults.iter().any(|fault| matches!(fault, Fault::WorkerCrash(crashed) if *crashed == worker));
+            if let Some((_, process)) = &host.process {
+                // Its successor starts in the next second at the earliest.
+                if has_crashed || process.has_exited() {
+                    host.process = None;
+                    self.trace.push(format!("{second:>4} {} ends", host.name));
+                }
+            } else if !has_crashed {
                 let number = self.incarnations.len() as u128 + 1;
-                self.incarnations.push(self.rig.worker(number).writer.incarnation.0.to_string());
-                host.process = Some((number, healthy(&host.link.to(&self.rig), &host.name, number, &self.mailbox)));
+                let incarnation = self.rig.worker(number).writer.incarnation;
+                self.incarnations.push(incarnation.0.to_string());
+
+                let process = healthy(&host.link.to(&self.rig), &host.name, number, &self.mailbox);
+                host.process = Some((number, process));
             }
         }
     }
@@ -217,6 +214,20 @@ impl Play {
         }
         Ok(())
     }
+}
+
+/// The faults of one worker's link: its own lost route, and the denial that applies to every worker.
+fn link_faults(faults: &[Fault], worker: usize) -> LinkFaults {
+    let mut route = LinkFaults::default();
+    let mut denial = None;
+    for fault in faults {
+        match *fault {
+            Fault::LostRoute(affected, lost) if affected == worker => route = lost,
+            Fault::Denial(denied) => denial = Some(denied),
+            _ => {}
+        }
+    }
+    LinkFaults { denial, ..route }
 }
 
 fn volumes_hang(faults: &[Fault]) -> bool {
