@@ -12,7 +12,7 @@ use esdb_rollout::sim::world::World;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::fixture::{FILE, Fixture};
+use crate::fixture::{FILE, Fixture, exit};
 use crate::support::all_know_all;
 
 /// A user whose name needs quoting in a shell.
@@ -184,11 +184,11 @@ fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
     let init = "esdb-rollout init --worker-user rollout --credentials-file ADMIN.cred";
     let outputs = [
         setup(&fixture, "rollout", ""),
-        shell(&fixture, DOCTOR, 1, &[]),
-        shell(&fixture, PLAN, 3, &[]),
-        shell(&fixture, "esdb-rollout init", 1, &[]),
-        shell(&fixture, init, 3, &["Nothing was changed"]),
-        shell(&fixture, &format!("{init} --dry-run"), 3, &[]),
+        shell(&fixture, DOCTOR, exit::ERROR, &[]),
+        shell(&fixture, PLAN, exit::REFUSED, &[]),
+        shell(&fixture, "esdb-rollout init", exit::ERROR, &[]),
+        shell(&fixture, init, exit::REFUSED, &["Nothing was changed"]),
+        shell(&fixture, &format!("{init} --dry-run"), exit::REFUSED, &[]),
     ];
 
     let command = advice(&outputs[0]);
@@ -200,8 +200,13 @@ fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
     // Nothing is written until the admin runs that command.
     let text = fixture.read(FILE);
     fixture.write("standing.toml", text.replace("standing_worker = false", ""));
-    shell(&fixture, &format!("{PLAN} --config standing.toml"), 3, &[&format!("{command} --config standing.toml")]);
-    shell(&fixture, "esdb-rollout apply --target-type m6i.xlarge --yes", 1, &[DOCTOR]);
+    shell(
+        &fixture,
+        &format!("{PLAN} --config standing.toml"),
+        exit::REFUSED,
+        &[&format!("{command} --config standing.toml")],
+    );
+    shell(&fixture, "esdb-rollout apply --target-type m6i.xlarge --yes", exit::ERROR, &[DOCTOR]);
     shell(&fixture, &format!("{command} --dry-run"), 0, &["Would add", "the default ACL"]);
     assert_eq!(events(&fixture), before);
 
@@ -234,7 +239,11 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
     append(&fixture, "$$$all", "$metadata", &json!({ "$acl": { "$r": "rollout" } }));
     let before = events(&fixture);
 
-    let outputs = [setup(&fixture, "rollout", ""), shell(&fixture, DOCTOR, 1, &[]), shell(&fixture, PLAN, 3, &[])];
+    let outputs = [
+        setup(&fixture, "rollout", ""),
+        shell(&fixture, DOCTOR, exit::ERROR, &[]),
+        shell(&fixture, PLAN, exit::REFUSED, &[]),
+    ];
     for output in &outputs {
         assert!(output.contains("stream policy"), "{output}");
         assert_eq!(advice(output), advice(&outputs[0]), "{output}");
@@ -295,13 +304,13 @@ fn each_denied_permission_gets_the_narrowest_advice() {
     shell(&fixture, &init("member"), 0, &["can already"]);
     setup(&fixture, "root", "");
     shell(&fixture, &init("member"), 0, &["can already"]);
-    shell(&fixture, &init("rollout"), 3, &["the default ACL"]);
+    shell(&fixture, &init("rollout"), exit::REFUSED, &["the default ACL"]);
     assert_eq!(events(&fixture), before);
 
     // A stream's own ACL is extended, and its other metadata is kept.
     setup(&fixture, "member", "--cluster prod");
     append(&fixture, "$$updatedCluster-prod", "$metadata", &json!({ "$maxAge": 9000, "$acl": { "$w": "rollout" } }));
-    let output = shell(&fixture, DOCTOR, 1, &["cannot write updatedCluster-prod, so"]);
+    let output = shell(&fixture, DOCTOR, exit::ERROR, &["cannot write updatedCluster-prod, so"]);
     assert_eq!(advice(&output), init("member"));
     shell(&fixture, advice(&output), 0, &[]);
     assert_eq!(
@@ -327,8 +336,9 @@ fn denied_writes_are_found_without_writing_and_the_advice_is_quoted() {
     let config = "--config 'my file.toml'";
 
     setup(&fixture, ODD_USER, config);
-    let output = shell(&fixture, &format!("{PLAN} {config}"), 3, &["write clusterUpdate-*", "the default ACL"]);
-    shell(&fixture, &format!("{DOCTOR} {config}"), 1, &[advice(&output)]);
+    let output =
+        shell(&fixture, &format!("{PLAN} {config}"), exit::REFUSED, &["write clusterUpdate-*", "the default ACL"]);
+    shell(&fixture, &format!("{DOCTOR} {config}"), exit::ERROR, &[advice(&output)]);
     assert_eq!(events(&fixture), before);
 
     shell(&fixture, advice(&output), 0, &[]);
@@ -338,14 +348,14 @@ fn denied_writes_are_found_without_writing_and_the_advice_is_quoted() {
     // A wrong password is not blamed on an ACL.
     setup(&fixture, "rollout", "");
     log_in(&fixture, "rollout:wrong");
-    let output = shell(&fixture, DOCTOR, 1, &["rejected the configured user name or password"]);
+    let output = shell(&fixture, DOCTOR, exit::ERROR, &["rejected the configured user name or password"]);
     assert!(!output.contains("ACL"), "{output}");
     let init = "esdb-rollout init --credentials-file ADMIN.cred --worker-user";
-    shell(&fixture, &format!("{init} rollout"), 3, &["rejected the configured user name or password"]);
+    shell(&fixture, &format!("{init} rollout"), exit::REFUSED, &["rejected the configured user name or password"]);
 
     // No permission on streams helps a user that cannot manage the nodes.
     log_in(&fixture, "app:secret");
-    shell(&fixture, &format!("{init} app"), 3, &["is not in $ops"]);
+    shell(&fixture, &format!("{init} app"), exit::REFUSED, &["is not in $ops"]);
 }
 
 #[test]
@@ -354,18 +364,18 @@ fn init_finds_policies_that_a_server_option_selects_and_never_assumes_success() 
     setup(&fixture, "member", "");
     let init = "esdb-rollout init --worker-user member --credentials-file ADMIN.cred";
     // Without a valid policy, the server allows only admins, although the ACLs allow the user.
-    let output = shell(&fixture, init, 1, &["still cannot", "license"]);
+    let output = shell(&fixture, init, exit::ERROR, &["still cannot", "license"]);
     assert!(!output.contains("can now"), "{output}");
     assert!(last_event(&fixture, "updateWorkerCheckpoint").is_null(), "{output}");
 
     // The role `$all` includes a member of `$ops` that has another group too, so only `$all` is denied.
     append(&fixture, "$policies", "$policy-updated", &policies());
-    let output = shell(&fixture, DOCTOR, 1, &["cannot read $all, so"]);
+    let output = shell(&fixture, DOCTOR, exit::ERROR, &["cannot read $all, so"]);
     assert_eq!(advice(&output), init);
     shell(&fixture, init, 0, &["the readers of $all in $policies"]);
     assert_ready(&fixture, "");
 
     // A selection that the program does not know is refused.
     append(&fixture, "$authorization-policy-settings", "$authorization-policy-changed", &json!({}));
-    shell(&fixture, &init.replace("member", "rollout"), 3, &["selects neither"]);
+    shell(&fixture, &init.replace("member", "rollout"), exit::REFUSED, &["selects neither"]);
 }

@@ -7,7 +7,7 @@ use esdb_rollout::ports::EventLog;
 use esdb_rollout::sim::model::WorldConfig;
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, PLAN, wait_for, wait_until};
+use crate::fixture::{FILE, Fixture, PLAN, exit, wait_for, wait_until};
 use crate::support::{VERSION, config};
 
 const MANUAL: &str = include_str!("../../docs/how-to/prepare-applications.md");
@@ -53,7 +53,7 @@ fn a_shared_store_is_announced_and_the_manuals_filter_hides_it() {
 
     // A refused plan has only its fix.
     let (code, typo) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg"]);
-    assert_eq!(code, 3, "{typo}");
+    assert_eq!(code, exit::REFUSED, "{typo}");
     assert!(!typo.contains(NOTE), "{typo}");
     assert!(typo.contains("fix: did you mean m6i.xlarge?"), "{typo}");
     let (_, json) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg", "--output", "json"]);
@@ -138,7 +138,7 @@ fn a_single_voter_needs_a_separate_store_and_then_gets_no_event() {
     // As its own event store, the voter is refused.
     assert_eq!(setup(&fixture, &[]).0, 0);
     for line in [&PLAN[..], &resize] {
-        assert_outcome(fixture.outcome(line), 3, &["tooFewVoters", "`--store esdb://"]);
+        assert_outcome(fixture.outcome(line), exit::REFUSED, &["tooFewVoters", "`--store esdb://"]);
     }
 
     // With a separate store, no command prints the note.

@@ -11,7 +11,7 @@ use esdb_rollout::ports::{EventLog, StoredEvent};
 use serde_json::Value;
 
 use crate::fixture::process::{Process, send_signal};
-use crate::fixture::{FILE, Fixture, PROGRAM, wait_until};
+use crate::fixture::{FILE, Fixture, PROGRAM, exit, wait_until};
 
 const README: &str = include_str!("../../README.md");
 const RESIZE: [&str; 3] = ["apply", "--target-type", "m6i.xlarge"];
@@ -125,7 +125,7 @@ fn follow_the_readme(is_secure: bool) {
     assert_eq!(code, 0, "{output}");
     assert_eq!(output.contains(grant), is_secure, "{output}");
     let (code, output) = fixture.outcome(&plan);
-    assert_eq!(code, if is_secure { 3 } else { 0 }, "{output}");
+    assert_eq!(code, if is_secure { exit::REFUSED } else { 0 }, "{output}");
     assert_eq!(output.contains(grant), is_secure, "{output}");
     assert_eq!(output.starts_with("READY"), !is_secure, "{output}");
     assert_eq!(events(&fixture), events_before, "setup and plan write nothing");
@@ -133,7 +133,7 @@ fn follow_the_readme(is_secure: bool) {
 
     if is_secure {
         let (code, output) = fixture.outcome(&apply);
-        assert_eq!(code, 1, "{output}");
+        assert_eq!(code, exit::ERROR, "{output}");
         assert!(output.contains(grant), "{output}");
         assert!(output.contains("$all"), "{output}");
         assert!(!output.contains("READY") && !output.contains("password is wrong"), "{output}");
@@ -183,14 +183,14 @@ fn nothing_is_written_without_a_confirmation() {
     let before = events(&fixture);
 
     let (code, output) = fixture.outcome(&["plan", "--target-type", "m6i.xlarge"]);
-    assert_eq!(code, 3, "a missing standing worker refuses the plan: {output}");
+    assert_eq!(code, exit::REFUSED, "a missing standing worker refuses the plan: {output}");
     assert!(output.contains("\nSTEP  NODE "), "{output}");
 
     // The question is declined, or cannot be answered.
     let (code, output) = fixture.command(&RESIZE).input("no\n").outcome();
-    assert_eq!(code, 3, "{output}");
+    assert_eq!(code, exit::REFUSED, "{output}");
     let (code, output) = fixture.command(&RESIZE).input("").outcome();
-    assert_eq!(code, 2, "{output}");
+    assert_eq!(code, exit::USAGE, "{output}");
     assert!(output.contains("--yes"), "{output}");
 
     // There is nothing to recover.
@@ -213,7 +213,7 @@ async fn each_signal_brings_the_node_back_and_pauses() {
                 let mut apply = stops_a_voter(&fixture, if name == "HUP" { Streams::Closed } else { Streams::Open });
 
                 apply.signal(name);
-                assert_eq!(apply.wait(TIMEOUT_SECONDS), Some(130), "{name}");
+                assert_eq!(apply.wait(TIMEOUT_SECONDS), Some(exit::INTERRUPTED), "{name}");
                 assert_running(&fixture, 1);
 
                 let log = apply.log();
@@ -240,7 +240,7 @@ fn continues_after_a_clean_exit(fixture: &Fixture) {
 
     // The same command continues the update, without planning it again.
     let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes", "--timeout", "6"]].concat());
-    assert_eq!(code, 8, "{output}");
+    assert_eq!(code, exit::TIMED_OUT, "{output}");
     assert!(output.contains("continuing update"), "{output}");
     assert!(output.contains("previous process"), "{output}");
     assert!(!output.contains("UpdatePlanned") && !output.contains("holds the lease"), "{output}");
@@ -256,7 +256,7 @@ fn a_pause_beside_a_standing_worker_does_not_say_that_nothing_watches() {
     fixture.wait_for_event(&mut worker, update.trim(), "NodeUpdated");
 
     let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes"]].concat());
-    assert_eq!(code, 7, "{output}");
+    assert_eq!(code, exit::NEEDS_OPERATOR, "{output}");
     assert!(output.contains("esdb-rollout resume"), "{output}");
     assert!(!output.contains("nothing watches") && !output.contains("apply --update"), "{output}");
 }
@@ -273,12 +273,12 @@ fn a_terminal_gets_text_that_fits_and_no_noise() {
 
     let (code, refusal) =
         fixture.command(&["plan", "--from", "-"]).input(r#"{"gates": ["eachNode"], "gates": []}"#).outcome();
-    assert_eq!(code, 2, "{refusal}");
+    assert_eq!(code, exit::USAGE, "{refusal}");
     assert!(refusal.contains("`gates` has two values"), "{refusal}");
 
     // A pipe gets no colours, and the next command once.
     let (code, piped) = fixture.outcome(&[&RESIZE[..], &["--yes", "--gates", "afterFirst"]].concat());
-    assert_eq!(code, 7, "{piped}");
+    assert_eq!(code, exit::NEEDS_OPERATOR, "{piped}");
     assert!(!piped.contains("standing worker"), "{piped}");
     assert!(!piped.contains('\x1b'), "{piped}");
     assert_eq!(piped.matches("esdb-rollout approve").count(), 1, "{piped}");
@@ -320,7 +320,7 @@ fn a_terminal_that_is_not_read_does_not_delay_a_signal() {
     std::thread::sleep(Duration::from_millis(600));
     send_signal(fixture.read("pid").trim().parse().unwrap(), "TERM");
 
-    assert_eq!(terminal.wait(TIMEOUT_SECONDS), Some(130));
+    assert_eq!(terminal.wait(TIMEOUT_SECONDS), Some(exit::INTERRUPTED));
     assert_running(&fixture, 1);
     assert!(!terminal.log().contains("interrupted by"), "the terminal was blocked");
 }
@@ -337,7 +337,7 @@ fn a_failing_hook_is_alerted_before_the_exit_and_the_advice_fits_an_update_witho
 
     // The alert has been sent by the time of the exit.
     let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes"]].concat());
-    assert_eq!(code, 7, "{output}{}", fixture.read("alerts"));
+    assert_eq!(code, exit::NEEDS_OPERATOR, "{output}{}", fixture.read("alerts"));
     assert!(fixture.read("alerts").contains("hookFailed"), "{output}{}", fixture.read("alerts"));
 
     // Its command runs the update, because no worker will.
@@ -439,7 +439,7 @@ fn after_a_kill_the_node_is_brought_back_before_the_question() {
     drop(stops_a_voter(&fixture, Streams::Open));
 
     let (code, output) = fixture.command(&RESIZE).input("no\n").outcome();
-    assert_eq!(code, 3, "{output}");
+    assert_eq!(code, exit::REFUSED, "{output}");
     assert!(output.contains("Continue this update?"), "{output}");
     assert!(output.contains("lease to expire") && output.contains("this command took over"), "{output}");
     assert!(!output.contains("noWorker") && !output.contains("responding again"), "{output}");

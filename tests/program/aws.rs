@@ -14,7 +14,7 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 
 use crate::fixture::process::{Invocation, Outcome, assert_outcome};
-use crate::fixture::{FILE, Fixture, PLAN, REPOSITORY, wait_until};
+use crate::fixture::{FILE, Fixture, PLAN, REPOSITORY, exit, wait_until};
 use crate::support::{Cluster, VERSION, config};
 
 const APPLY: [&str; 4] = ["apply", "--target-type", "m6i.xlarge", "--yes"];
@@ -65,16 +65,16 @@ fn another_account_with_the_same_addresses_is_refused() {
     let other = altered_ec2(&fixture, |_, body| body.replace("123456789012", "210987654321"));
 
     let refusal = "for AWS account 210987654321, but the cluster belongs to 123456789012";
-    assert_outcome(run_against(&fixture, &other, &PLAN), 3, &["awsAccountDiffers", refusal]);
-    assert_outcome(run_against(&fixture, &other, &APPLY), 3, &[refusal]);
-    assert_outcome(run_against(&fixture, &other, &["doctor"]), 1, &[refusal]);
+    assert_outcome(run_against(&fixture, &other, &PLAN), exit::REFUSED, &["awsAccountDiffers", refusal]);
+    assert_outcome(run_against(&fixture, &other, &APPLY), exit::REFUSED, &[refusal]);
+    assert_outcome(run_against(&fixture, &other, &["doctor"]), exit::ERROR, &[refusal]);
     assert_unchanged(&fixture);
 
     // The account may be omitted or have hyphens, but must otherwise be a number.
     assert_outcome(fixture.outcome_with(ACCOUNT_LINE, "", &PLAN), 0, &["AWS account: 123456789012"]);
     assert_outcome(fixture.outcome_with(ACCOUNT_LINE, "", &["doctor"]), 0, &["every worker is upgraded", ACCOUNT_LINE]);
     assert_outcome(fixture.outcome_with("123456789012", "1234-5678-9012", &["doctor"]), 0, &["0 warnings"]);
-    assert_outcome(fixture.outcome_with("123456789012", "prod", &PLAN), 2, &["aws_account", "12 digits"]);
+    assert_outcome(fixture.outcome_with("123456789012", "prod", &PLAN), exit::USAGE, &["aws_account", "12 digits"]);
 }
 
 #[test]
@@ -91,13 +91,15 @@ fn an_indented_profile_is_reported_without_its_secret() {
     };
 
     // The configuration has a region, so only the credentials need the profile.
-    check(with_profile(&fixture, secret, &["doctor"]), 1, unparsable);
+    check(with_profile(&fixture, secret, &["doctor"]), exit::ERROR, unparsable);
 
     // Now the region needs it too. An indented section would continue the region's value.
     fixture.write(FILE, fixture.read(FILE).replace("region = \"eu-west-1\"", "profile = \"default\""));
     let continued = format!("region = eu-west-1\n  [profile prod]\n{secret}");
-    for (settings, code_of_apply, cause) in [(secret, 9, unparsable), (&continued, 2, "region continues")] {
-        for (line, code) in [(&setup[..], 2), (&["doctor"], 1), (&APPLY, code_of_apply)] {
+    for (settings, code_of_apply, cause) in
+        [(secret, exit::UNREACHABLE, unparsable), (&continued, exit::USAGE, "region continues")]
+    {
+        for (line, code) in [(&setup[..], exit::USAGE), (&["doctor"], exit::ERROR), (&APPLY, code_of_apply)] {
             check(with_profile(&fixture, settings, line).env_remove("AWS_REGION"), code, cause);
         }
     }
@@ -120,7 +122,7 @@ fn a_slow_clock_is_noticed_and_is_not_in_the_digest() {
 
     // A plan that depends on the time is refused.
     let scheduled = [&PLAN[..], &["--window", "0 2 * * */3h/UTC"]].concat();
-    assert_outcome(run_against(&fixture, &later, &scheduled), 3, &["REFUSED  clockDiffers"]);
+    assert_outcome(run_against(&fixture, &later, &scheduled), exit::REFUSED, &["REFUSED  clockDiffers"]);
 
     let freeze = ["freeze", "--until", "2h"];
     assert_outcome(run_against(&fixture, &later, &freeze), 0, &["warning: this machine's clock is", "behind AWS's"]);
@@ -168,7 +170,7 @@ fn a_stated_expiry_counts_until_a_call_succeeds_well_after_it() {
 
     let warning = "the AWS credentials expire at";
     // AWS's GitHub action adds the quotes.
-    assert_outcome(apply(format!("\"{}\"", in_seconds(-60))).input("no\n").outcome(), 3, &[warning]);
+    assert_outcome(apply(format!("\"{}\"", in_seconds(-60))).input("no\n").outcome(), exit::REFUSED, &[warning]);
 
     let (code, output) = apply(in_seconds(-86_400).to_string()).args(&["--yes"]).outcome();
     assert_eq!(code, 0, "{output}");
@@ -199,7 +201,7 @@ fn a_plan_warns_that_the_packaged_scripts_get_no_container_token() {
 #[test]
 fn an_omitted_ena_attribute_is_off_unless_the_current_type_requires_ena() {
     const ENABLED: &str = "<enaSupport>true</enaSupport>";
-    for (current, expected_code, is_ena_missing) in [("m4.large", 3, true), ("m6i.large", 0, false)] {
+    for (current, expected_code, is_ena_missing) in [("m4.large", exit::REFUSED, true), ("m6i.large", 0, false)] {
         let mut world = config(VERSION);
         world.instance_type = current.into();
         world.offered_types.push(("m4.large".into(), "x86_64".into()));
@@ -222,7 +224,7 @@ fn no_node_is_stopped_with_the_last_credentials_of_a_session() {
     // The helper works only once, so the credentials cannot be renewed.
     log_in(&fixture, 200);
     let expected = ["credentialsExpiring", "cannot be renewed", "No such file", "aws configure export-credentials"];
-    assert_outcome(with_profile(&fixture, helper, &apply).outcome(), 7, &expected);
+    assert_outcome(with_profile(&fixture, helper, &apply).outcome(), exit::NEEDS_OPERATOR, &expected);
     assert_unchanged(&fixture);
 
     // Credentials of `aws login` always last 15 minutes at most.
@@ -270,12 +272,12 @@ fn a_ca_bundle_is_honoured_as_by_the_aws_cli() {
     // The variable takes precedence over the profile.
     assert_outcome(run("company.pem", "other.pem", &["doctor"]), 0, &[]);
     assert_outcome(run("", "~/company.pem", &["doctor"]), 0, &[]);
-    assert_outcome(run("other.pem", "company.pem", &["doctor"]), 1, &["no trusted CA"]);
+    assert_outcome(run("other.pem", "company.pem", &["doctor"]), exit::ERROR, &["no trusted CA"]);
 
     // Without a usable bundle, the error names the setting.
-    assert_outcome(run("", "", &PLAN), 3, &["ec2Denied", "set AWS_CA_BUNDLE"]);
-    assert_outcome(run("missing.pem", "", &["doctor"]), 1, &["missing.pem, which AWS_CA_BUNDLE names"]);
-    assert_outcome(run("", FILE, &PLAN), 2, &["ca_bundle names: it has no certificate"]);
+    assert_outcome(run("", "", &PLAN), exit::REFUSED, &["ec2Denied", "set AWS_CA_BUNDLE"]);
+    assert_outcome(run("missing.pem", "", &["doctor"]), exit::ERROR, &["missing.pem, which AWS_CA_BUNDLE names"]);
+    assert_outcome(run("", FILE, &PLAN), exit::USAGE, &["ca_bundle names: it has no certificate"]);
 }
 
 #[test]
@@ -288,7 +290,7 @@ fn setup_names_what_is_wrong_with_a_ca_file() {
         (root.pem().as_bytes(), "the node omits its intermediate certificate"),
     ] {
         fixture.write("ca.pem", contents);
-        assert_outcome(fixture.setup(&[&fixture.node(1)]), 2, &[expected]);
+        assert_outcome(fixture.setup(&[&fixture.node(1)]), exit::USAGE, &[expected]);
     }
 }
 
@@ -317,13 +319,13 @@ fn nodes_that_advertise_ipv6_addresses_are_no_event_store() {
     let replica = cluster.addresses[3].to_string();
     for scheme in ["esdb+discover", "esdb"] {
         let (code, output) = fixture.outcome(&["list", "--store", &format!("{scheme}://{replica}?tls=false")]);
-        assert_eq!(code, 9, "{output}");
+        assert_eq!(code, exit::UNREACHABLE, "{output}");
         assert!(output.contains("AdvertiseHostToClientAs"), "{output}");
         assert!(!output.contains("panicked"), "{output}");
     }
     assert_outcome(
         fixture.setup(&[&replica, "--config", "new.toml"]),
-        2,
+        exit::USAGE,
         &["IPv6", "AdvertiseHostToClientAs", "--store"],
     );
 }

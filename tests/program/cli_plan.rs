@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use esdb_rollout::domain::inspection::ScheduledEvent;
 use serde_json::Value;
 
-use crate::fixture::{FILE, Fixture};
+use crate::fixture::{FILE, Fixture, exit};
 use crate::support::{VERSION, config};
 
 /// A cluster and its worker, because a plan is ready only while a worker is running.
@@ -107,14 +107,14 @@ fn a_plan_is_shown_and_changes_nothing() {
 
     // Another digest is refused.
     let (code, other) = json_plan(&fixture, &["--target-type", "r6i.large", "--plan-digest", "0123456789abcdef"]);
-    assert_eq!(code, 3);
+    assert_eq!(code, exit::REFUSED);
     assert_eq!(other["reasons"][0]["code"].as_str(), Some("planDigestDiffers"));
 
     // Every unknown configuration key is reported.
     let text = fixture.configuration().replace("tls = false", "tls = false\nvoterz = 3") + "\n[clustrs]\nx = 1\n";
     fixture.write(FILE, text);
     let (code, _, stderr) = fixture.run(&["plan", "--target-type", "r6i.large"]);
-    assert_eq!(code, 2);
+    assert_eq!(code, exit::USAGE);
     assert!(stderr.contains("voterz") && stderr.contains("clustrs"), "{stderr}");
 
     // No plan has changed the cluster.
@@ -125,7 +125,7 @@ fn a_plan_is_shown_and_changes_nothing() {
     fixture.write(FILE, fixture.configuration());
     fixture.servers.clear();
     let (code, alone) = json_plan(&fixture, &["--target-type", "R6I.large "]);
-    assert_eq!(code, 3);
+    assert_eq!(code, exit::REFUSED);
     assert_eq!(alone["verdict"].as_str(), Some("refused"));
     assert_eq!(alone["digest"].as_str(), Some(digest));
     assert_eq!(alone["reasons"][0]["code"], "noWorker");
@@ -222,7 +222,7 @@ fn preflight_checks_detect_misconfigured_instances() {
     expected.extend(warned.map(|c| (c, "failed", "warn")));
     expected.insert(("encryptedVolumes", "unknown", "warn"));
     assert_eq!(failed_checks(&plan), expected);
-    assert_eq!(code, 3);
+    assert_eq!(code, exit::REFUSED);
     assert_eq!(plan["verdict"].as_str(), Some("refused"));
 }
 
@@ -255,10 +255,10 @@ fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
 
     // `--strict` refuses the warnings.
     let (code, strict, _) = fixture.run(&[&["plan", "--strict"], &waive[..]].concat());
-    assert_eq!(code, 3, "{strict}");
+    assert_eq!(code, exit::REFUSED, "{strict}");
     assert!(strict.starts_with("NOT READY: "), "{strict}");
     assert!(!strict.contains("--plan-digest"), "{strict}");
-    assert_eq!(json_plan(&fixture, &line).0, 3, "nothing is waived by default");
+    assert_eq!(json_plan(&fixture, &line).0, exit::REFUSED, "nothing is waived by default");
 
     // With the same options, `start` appends the waiver directly after the request.
     let start = [&["start"], &waive[..], &["--plan-digest", plan["digest"].as_str().unwrap()]].concat();
@@ -314,9 +314,9 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     ] {
         let (plan_code, plan) = json_plan(&fixture, line);
         let (start_code, id, stderr) = start(line);
-        assert_eq!(plan_code, 3, "{line:?}");
+        assert_eq!(plan_code, exit::REFUSED, "{line:?}");
         assert_eq!(plan["reasons"][0]["code"].as_str(), Some(refusal), "{line:?}");
-        assert_eq!(start_code, 3, "{line:?}: {stderr}");
+        assert_eq!(start_code, exit::REFUSED, "{line:?}: {stderr}");
         assert!(id.is_empty(), "{line:?}: {stderr}");
         assert!(stderr.contains(refusal), "{line:?}: {stderr}");
     }
@@ -336,7 +336,7 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     // The text shows the command, the hooks and the probe, even while the cluster is frozen.
     assert_eq!(fixture.run(&["freeze", "--until", "2040-01-01T00:00:00Z", "--why", "sales"]).0, 0);
     let (code, text, _) = fixture.run(&[&["plan"], &upgrade[..]].concat());
-    assert_eq!(code, 3, "{text}");
+    assert_eq!(code, exit::REFUSED, "{text}");
 
     for line in [
         "NOT READY: command `upgrade version=24.10.14` on prod would wait, because the cluster is frozen\n",
@@ -364,7 +364,7 @@ fn worker_without_a_region(aws: &str, region: Option<&str>) -> (i32, String) {
 #[test]
 fn a_worker_without_a_region_exits_with_a_retryable_code() {
     let (code, printed) = worker_without_a_region("", None);
-    assert_eq!(code, 9, "{printed}");
+    assert_eq!(code, exit::UNREACHABLE, "{printed}");
     assert!(printed.contains("cluster prod") && printed.contains("AWS_REGION"), "{printed}");
 }
 
@@ -375,7 +375,7 @@ fn an_invalid_region_is_a_usage_error_that_suggests_the_correct_one() {
         ("", Some("eu-west-1a"), "set eu-west-1 in AWS_REGION"),
     ] {
         let (code, printed) = worker_without_a_region(aws, region);
-        assert_eq!(code, 2, "{printed}");
+        assert_eq!(code, exit::USAGE, "{printed}");
         assert!(printed.contains("cluster prod") && printed.contains(fix), "{printed}");
     }
 }
@@ -393,7 +393,7 @@ fn a_refusal_keeps_its_exit_code_on_a_broken_pipe() {
     ] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        assert_eq!(fixture.command(line).stdout(writer).run().0, 3, "{line:?}");
+        assert_eq!(fixture.command(line).stdout(writer).run().0, exit::REFUSED, "{line:?}");
     }
 }
 
@@ -407,7 +407,7 @@ fn a_superseding_request_that_would_be_rejected_cancels_nothing() {
     assert!(!stderr.contains("scheduled: scheduled"), "{stderr}");
 
     let (code, _, stderr) = fixture.run(&["start", "--target-type", "r7g.large", "--supersede", old.trim()]);
-    assert_eq!(code, 3, "{stderr}");
+    assert_eq!(code, exit::REFUSED, "{stderr}");
     assert!(stderr.contains("architectureDiffers"), "{stderr}");
     assert!(stderr.contains("nothing was started"), "{stderr}");
 
@@ -423,7 +423,7 @@ fn the_plan_of_an_unfinished_request_says_that_apply_continues_it() {
     for (line, continues) in [(&SCHEDULED[..], true), (&SCHEDULED[..2], false)] {
         let (code, plan) = json_plan(&fixture, line);
         let reason = plan["reasons"][0].to_string();
-        assert_eq!(code, 3, "{plan}");
+        assert_eq!(code, exit::REFUSED, "{plan}");
         assert!(reason.contains("clusterBusy"), "{plan}");
         assert_eq!(reason.contains("would continue it"), continues, "{reason}");
     }
@@ -434,7 +434,7 @@ fn a_scheduled_request_is_checked_at_once_if_ec2_can_be_asked() {
     let fixture = with_worker();
     let misspelt = [&["start", "--target-type", "r6i.xlrage"], &SCHEDULED[2..]].concat();
     let (code, id, stderr) = fixture.run(&misspelt);
-    assert_eq!(code, 3, "{stderr}");
+    assert_eq!(code, exit::REFUSED, "{stderr}");
     assert!(id.is_empty(), "{stderr}");
     assert!(stderr.contains("r6i.xlrage"), "{stderr}");
     assert!(stderr.contains("did you mean r6i.xlarge?"), "{stderr}");

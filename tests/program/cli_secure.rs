@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::fixture::{FILE, Fixture};
+use crate::fixture::{FILE, Fixture, exit};
 
 /// Writes a configuration that uses other credentials for the cluster, and returns its path.
 fn config_as(fixture: &Fixture, user: &str) -> String {
@@ -30,7 +30,7 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
 
     // The worker's user cannot read $all until an admin grants it.
     let (code, _, stderr) = fixture.run(&["init"]);
-    assert_eq!(code, 1, "{stderr}");
+    assert_eq!(code, exit::ERROR, "{stderr}");
     assert!(stderr.contains("--worker-user"), "{stderr}");
 
     // A worker that starts before the grant waits for it.
@@ -39,14 +39,14 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
 
     // A grant needs an admin's credentials, and the name of a user that exists.
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "worker"]);
-    assert_eq!(code, 1, "{stderr}");
+    assert_eq!(code, exit::ERROR, "{stderr}");
     assert!(stderr.contains("--credentials-file"), "{stderr}");
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "$ops", "--credentials-file", &admin]);
-    assert_eq!(code, 2, "{stderr}");
+    assert_eq!(code, exit::USAGE, "{stderr}");
     assert!(stderr.contains("login name"), "{stderr}");
 
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "nobody", "--credentials-file", &admin]);
-    assert_eq!(code, 3, "{stderr}");
+    assert_eq!(code, exit::REFUSED, "{stderr}");
     assert!(stderr.contains("no user nobody"), "{stderr}");
 
     // The grant can be previewed and repeated.
@@ -76,7 +76,7 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
         let _worker = worker.env("ESDB_ROLLOUT_CONFIG", &config_as(&fixture, user)).spawn(user);
         let (code, stdout, stderr) =
             fixture.run(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge", "--wait", "--timeout", "90s"]);
-        assert_eq!(code, 3, "{stdout}{stderr}");
+        assert_eq!(code, exit::REFUSED, "{stdout}{stderr}");
 
         let (code, listed, _) = fixture.run(&["list", "--output", "json"]);
         assert_eq!(code, 0);

@@ -10,7 +10,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use crate::fixture::process::Process;
-use crate::fixture::{FILE, Fixture, wait_for, wait_until};
+use crate::fixture::{FILE, Fixture, exit, wait_for, wait_until};
 use crate::support::{VERSION, config, free_addresses};
 
 /// The timeout for one command. An update of three nodes takes about half a minute, because gossip runs in real time.
@@ -53,7 +53,7 @@ fn an_update_runs_end_to_end_from_the_command_line() {
 
     // A worker refuses to start before `init` has set the checkpoint.
     let (code, _, stderr) = fixture.run(&["worker", "--name", "w1"]);
-    assert_eq!(code, 2, "{stderr}");
+    assert_eq!(code, exit::USAGE, "{stderr}");
     assert!(stderr.contains("esdb-rollout init"), "{stderr}");
 
     // `init` lists a request that was stored before it, and can be repeated.
@@ -125,7 +125,7 @@ fn an_update_runs_end_to_end_from_the_command_line() {
             assert!(fixture.run_ok(&[command]).contains(&id), "{command}");
         }
         let (code, _, stderr) = fixture.run(&["rollback"]);
-        assert_eq!(code, 2, "{stderr}");
+        assert_eq!(code, exit::NOT_RECORDED, "{stderr}");
         assert!(stderr.contains("no update is in progress"), "{stderr}");
     }
 
@@ -140,13 +140,13 @@ fn an_update_runs_end_to_end_from_the_command_line() {
 
     // Commands to an update that has ended are refused without being written.
     let (code, _, stderr) = fixture.run(&["pause", &id]);
-    assert_eq!(code, 3, "{stderr}");
+    assert_eq!(code, exit::REFUSED, "{stderr}");
     assert!(stderr.contains("has already ended (completed)"), "{stderr}");
 
     // A second update stops at an approval gate after its first node.
     let line = ["start", "--strategy", "Ec2InstanceRestart", "--gates", "afterFirst", "--wait", "--output", "json"];
     let (code, stdout, stderr) = fixture.run(&line);
-    assert_eq!(code, 7, "{stdout}\n{stderr}");
+    assert_eq!(code, exit::NEEDS_OPERATOR, "{stdout}\n{stderr}");
 
     let waiting = json(&stdout);
     assert_eq!(waiting["verdict"].as_str(), Some("parked"));
@@ -156,7 +156,7 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     // A third is rejected, which both `start` and `list` report.
     let (code, stdout, stderr) = fixture.run(&["start", "--target-type", "M6I.large"]);
     let third = stdout.trim().to_owned();
-    assert_eq!(code, 3, "{stdout}\n{stderr}");
+    assert_eq!(code, exit::REFUSED, "{stdout}\n{stderr}");
     assert!(stderr.contains("clusterBusy"), "{stdout}\n{stderr}");
     assert!(stderr.contains(&second), "{stdout}\n{stderr}");
     let list = fixture.run_ok(&["list"]);
@@ -169,17 +169,17 @@ fn an_update_runs_end_to_end_from_the_command_line() {
 
     // A second pause is refused.
     let (code, _, stderr) = fixture.run(&["pause", &second]);
-    assert_eq!(code, 3, "{stderr}");
+    assert_eq!(code, exit::REFUSED, "{stderr}");
     assert!(stderr.contains("alreadyPaused"), "{stderr}");
 
     // An approval needs the gate's revision. The update is then cancelled.
     let (code, _, stderr) = fixture.run(&["approve", &second]);
-    assert_eq!(code, 2, "{stderr}");
+    assert_eq!(code, exit::NOT_RECORDED, "{stderr}");
     let answers = stderr.rsplit_once("--answers ").expect("the suggested command").1.trim().to_owned();
     fixture.run_ok(&["approve", &second, "--answers", &answers]);
     fixture.run_ok(&["cancel", &second]);
     let (code, stdout, stderr) = fixture.run(&["watch", &second, "--timeout", "60"]);
-    assert_eq!(code, 6, "{stdout}\n{stderr}");
+    assert_eq!(code, exit::CANCELLED, "{stdout}\n{stderr}");
     assert!(stdout.contains("UpdateCancelled") && stdout.contains("cancelled after"), "{stdout}");
 
     let list = fixture.run_ok(&["list", "--output", "json"]);
@@ -301,12 +301,12 @@ fn a_missing_worker_is_reported() {
 
     // A valid request, which no worker picks up.
     let (code, stdout, stderr) = fixture.run(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "12"]);
-    assert_eq!(code, 8, "{stdout}\n{stderr}");
+    assert_eq!(code, exit::TIMED_OUT, "{stdout}\n{stderr}");
     assert!(!stderr.contains("not initialized"), "{stderr}");
     assert!(stderr.contains("no worker has picked up the update after 10 s"), "{stderr}");
     let id = stdout.lines().next().expect("the id").to_owned();
     let (code, stdout, _) = fixture.run(&["status", &id, "--exit-code"]);
-    assert_eq!(code, 1, "an update without a worker counts as running");
+    assert_eq!(code, exit::STILL_RUNNING, "an update without a worker counts as running");
     assert!(stdout.contains("noWorker"), "{stdout}");
 
     // Only that one is listed.
@@ -361,19 +361,19 @@ fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     let table = fixture.run_ok(&["status", &id]);
     assert!(table.contains(", cancelling"), "{table}");
     let (code, _, stderr) = fixture.run(&["retry", &id]);
-    assert_eq!(code, 3, "{stderr}");
+    assert_eq!(code, exit::REFUSED, "{stderr}");
     assert!(stderr.contains("is being cancelled"), "{stderr}");
 
     // By now `watch` has detected the missing heartbeats itself. Ctrl-C stops only the watching.
     watch.signal("INT");
-    assert_eq!(watch.wait(TIMEOUT_SECONDS), Some(130));
+    assert_eq!(watch.wait(TIMEOUT_SECONDS), Some(exit::INTERRUPTED));
     let stderr = watch.log();
     assert!(stderr.contains(expected) && stderr.contains("the update has not ended"), "{stderr}");
 
     // Another worker brings the node back, and ends the update.
     let successor = start_worker(&fixture, "w2");
     let (code, stdout, stderr) = fixture.run(&["watch", &id]);
-    assert_eq!(code, 6, "cancelled, every node runs\n{stdout}\n{stderr}");
+    assert_eq!(code, exit::CANCELLED, "cancelled, every node runs\n{stdout}\n{stderr}");
     drop(successor);
 }
 
@@ -386,19 +386,19 @@ fn errors_have_an_exit_code_and_a_remedy() {
 
     // Each row has a command line, its exit code and a part of its error.
     let table: [(&[&str], i32, &str); 9] = [
-        (&["history"], 2, "no updates in prod"),
-        (&["status", unknown], 1, "not found in this event store"),
-        (&["history", unknown], 1, "not found in this event store"),
-        (&["status", "prod"], 2, "esdb-rollout list"),
-        (&["status", "--cluster", "test"], 1, "has no updates"),
-        (&["start"], 3, "targetTypeMissing"),
+        (&["history"], exit::USAGE, "no updates in prod"),
+        (&["status", unknown], exit::ERROR, "not found in this event store"),
+        (&["history", unknown], exit::ERROR, "not found in this event store"),
+        (&["status", "prod"], exit::USAGE, "esdb-rollout list"),
+        (&["status", "--cluster", "test"], exit::ERROR, "has no updates"),
+        (&["start"], exit::REFUSED, "targetTypeMissing"),
         (
             &["start", "--strategy", "Ec2InstanceRestart", "--from", "/nonexistent.json"],
-            2,
+            exit::USAGE,
             "cannot read /nonexistent.json",
         ),
-        (&["status", unknown, "--store", &unreachable], 9, "check the connection string"),
-        (&["status", unknown, "--store", "http://a"], 2, "change the scheme"),
+        (&["status", unknown, "--store", &unreachable], exit::UNREACHABLE, "check the connection string"),
+        (&["status", unknown, "--store", "http://a"], exit::USAGE, "change the scheme"),
     ];
 
     for (line, expected_code, expected) in table {
@@ -426,7 +426,7 @@ fn errors_have_an_exit_code_and_a_remedy() {
 
     fixture.write(FILE, "[stoer]\n");
     let (code, _, stderr) = fixture.run(&["list"]);
-    assert_eq!(code, 2);
+    assert_eq!(code, exit::USAGE);
     assert!(stderr.contains("esdb-rollout.toml: stoer: expected one of store, clusters"), "{stderr}");
 }
 

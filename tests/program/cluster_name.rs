@@ -20,7 +20,7 @@ use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::fixture::cluster::{NAME, WILDCARD, has_resolver};
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, PLAN, PORT};
+use crate::fixture::{FILE, Fixture, PLAN, PORT, exit};
 use crate::support::PATIENCE;
 
 /// Nodes that advertise IP addresses and have wildcard certificates.
@@ -31,7 +31,7 @@ fn with_wildcard() -> Fixture {
 /// Returns the remedies that `setup` prints for the cluster's name.
 fn refusal(fixture: &Fixture) -> String {
     let (code, output) = fixture.setup(&[&format!("{NAME}:{PORT}")]);
-    assert_eq!(code, 2, "{output}");
+    assert_eq!(code, exit::USAGE, "{output}");
     assert!(output.contains("cannot be its own event store"), "{output}");
     assert!(!fixture.exists(FILE), "{output}");
     output
@@ -58,15 +58,19 @@ fn a_resize_completes_if_the_user_disables_verification_for_the_store() {
 
     // The nodes are still verified, whatever the store's connection string says.
     let key = format!("cluster_dns = \"{NAME}\"");
-    assert_outcome(fixture.outcome_with(&key, "", &PLAN), 3, &["nodeNotTrusted", "set `cluster_dns`"]);
+    assert_outcome(fixture.outcome_with(&key, "", &PLAN), exit::REFUSED, &["nodeNotTrusted", "set `cluster_dns`"]);
     assert_outcome(
         fixture.outcome_with(&key, "", &["doctor"]),
-        1,
+        exit::ERROR,
         &["valid only for *.lab.test. Fix: set `cluster_dns`"],
     );
-    assert_outcome(fixture.outcome_with(NAME, "lab.test", &PLAN), 3, &["nodeNotTrusted", "nor does it cover lab.test"]);
+    assert_outcome(
+        fixture.outcome_with(NAME, "lab.test", &PLAN),
+        exit::REFUSED,
+        &["nodeNotTrusted", "nor does it cover lab.test"],
+    );
     fixture.write("other.pem", Certificates::make(&[]).unwrap().ca_pem());
-    assert_outcome(fixture.outcome_with("ca.pem", "other.pem", &PLAN), 3, &["nodeNotTrusted"]);
+    assert_outcome(fixture.outcome_with("ca.pem", "other.pem", &PLAN), exit::REFUSED, &["nodeNotTrusted"]);
 
     fixture.resize();
 }
@@ -85,11 +89,15 @@ fn a_store_elsewhere_has_its_own_ca_and_credentials() {
     let ca = other.path("ca.pem");
 
     // Each store that cannot be used gets its own cause.
-    assert_outcome(with_store(&format!("esdb://{}.9:{PORT}", fixture.net)), 9, &["--store", "refused"]);
-    assert_outcome(with_store(&format!("esdb://{host}?tls=false")), 2, &["set tls=true"]);
-    assert_outcome(with_store(&format!("esdb://{host}")), 2, &["not signed by a trusted CA", "tlsCaFile"]);
+    assert_outcome(with_store(&format!("esdb://{}.9:{PORT}", fixture.net)), exit::UNREACHABLE, &["--store", "refused"]);
+    assert_outcome(with_store(&format!("esdb://{host}?tls=false")), exit::USAGE, &["set tls=true"]);
+    assert_outcome(with_store(&format!("esdb://{host}")), exit::USAGE, &["not signed by a trusted CA", "tlsCaFile"]);
     // The name leads to a node, but the client is then sent to the leader's IP address.
-    assert_outcome(with_store(&format!("esdb://{NAME}:{PORT}")), 2, &["valid only for *.lab.test", "tlsVerifyCert"]);
+    assert_outcome(
+        with_store(&format!("esdb://{NAME}:{PORT}")),
+        exit::USAGE,
+        &["valid only for *.lab.test", "tlsVerifyCert"],
+    );
 
     // The other store would accept the cluster's password, but is not given it.
     assert_outcome(with_store(&format!("esdb://{host}?tlsCaFile={ca}")), 0, &["an anonymous user cannot run updates"]);
@@ -105,7 +113,7 @@ fn a_store_elsewhere_has_its_own_ca_and_credentials() {
     assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
 
     // A probe writes to the cluster itself, so it has the same problem as a store there.
-    assert_outcome(fixture.outcome(&["probe", "--for", "7s"]), 9, &["AdvertiseHostToClientAs"]);
+    assert_outcome(fixture.outcome(&["probe", "--for", "7s"]), exit::UNREACHABLE, &["AdvertiseHostToClientAs"]);
 
     // A store that is configured by hand gets the same remedies.
     let store = text.split_once("[store]").unwrap().1.split_once("[clusters").unwrap().0;
@@ -113,10 +121,10 @@ fn a_store_elsewhere_has_its_own_ca_and_credentials() {
     let remedies = ["AdvertiseHostToClientAs", "another", "add tlsVerifyCert=false"];
     assert_outcome(
         fixture.outcome_with(store, &own_store, &["doctor"]),
-        1,
+        exit::ERROR,
         &[&remedies[..], &["Fix: the event store's"]].concat(),
     );
-    assert_outcome(fixture.outcome_with(store, &own_store, &PLAN), 3, &remedies);
+    assert_outcome(fixture.outcome_with(store, &own_store, &PLAN), exit::REFUSED, &remedies);
 }
 
 #[test]
@@ -160,7 +168,11 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
     let rejected = format!("is valid only for esdb1.lab.test, {NAME}");
     for hosts in [&first, &second, &format!("esdb1.lab.test:{PORT},{NAME}:{PORT}")] {
         let address = format!("esdb://{hosts}?tlsVerifyCert=false");
-        assert_outcome(fixture.setup(&[&address]), 2, &[&rejected, "the servers' ClusterDns) as the only host"]);
+        assert_outcome(
+            fixture.setup(&[&address]),
+            exit::USAGE,
+            &[&rejected, "the servers' ClusterDns) as the only host"],
+        );
     }
 
     assert_outcome(fixture.setup(&[&format!("esdb://{NAME}:{PORT}?tlsVerifyCert=false")]), 0, &[]);

@@ -7,7 +7,7 @@ use esdb_rollout::sim::world::{Shape, World};
 use serde_json::{Value, json};
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, now, wait_for, wait_until};
+use crate::fixture::{FILE, Fixture, exit, now, wait_for, wait_until};
 use crate::support::{self, VERSION, free_addresses};
 
 /// Serves another cluster, and adds it to the fixture's configuration without mapping its nodes to instances.
@@ -94,7 +94,7 @@ fn nodes_shows_each_cluster_without_an_event_store() {
     assert_eq!(leader["diskTotalBytes"], disk.total);
     assert_eq!(shown["problems"], json!([]));
 
-    assert_outcome(prod.outcome(&["nodes", "--cluster", "production"]), 2, &["prod, staging"]);
+    assert_outcome(prod.outcome(&["nodes", "--cluster", "production"]), exit::USAGE, &["prod, staging"]);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn what_nodes_cannot_read_hides_nothing_else() {
     let (code, stdout, _) = prod.run(&["nodes", "--output", "json"]);
     let [absent, broken, whole, without_ec2] = &json_lines(&stdout)[..] else { panic!("{stdout}") };
     let problems = |cluster: &Value| cluster["problems"].as_array().unwrap().len();
-    assert_eq!(code, 9, "{stdout}");
+    assert_eq!(code, exit::UNREACHABLE, "{stdout}");
     assert_eq!([absent, broken, whole, without_ec2].map(problems), [1, 1, 0, 1], "{stdout}");
     assert!(broken["problems"][0].to_string().contains("missing.pem"), "{broken}");
 
@@ -166,7 +166,7 @@ fn a_bare_status_starts_with_every_cluster() {
         assert!(second.contains(&format!("{stopped} is DOWN")) && second.contains("2098"), "{stdout}");
         lines
     };
-    status(2);
+    status(exit::USAGE);
 
     // With one active update, `status` is about that update.
     let _worker = prod.command(&["worker", "--max-concurrent-updates", "2"]).spawn("worker");
@@ -178,7 +178,7 @@ fn a_bare_status_starts_with_every_cluster() {
 
     // With two, the command is ambiguous again.
     let second = schedule(&prod, "staging");
-    let lines = status(2);
+    let lines = status(exit::USAGE);
     assert!(lines[0].contains(&first), "{lines:?}");
     assert!(lines[1].contains(&second), "{lines:?}");
     assert!(lines[1].contains("scheduled"), "{lines:?}");
@@ -194,15 +194,15 @@ fn apply_needs_only_the_credentials_of_its_own_cluster() {
 
     // Each row breaks the section of prod, and has the exit code and the cause that only prod then gets.
     for (from, to, code, cause) in [
-        ("region = 'eu-west-1', ", "", 9, "no AWS region"),
-        ("tls = false\n", "ca_file = 'missing.pem'\n", 2, "missing.pem"),
-        ("tls = false\n", "credentials_file = 'missing.cred'\n", 2, "missing.cred"),
+        ("region = 'eu-west-1', ", "", exit::UNREACHABLE, "no AWS region"),
+        ("tls = false\n", "ca_file = 'missing.pem'\n", exit::USAGE, "missing.pem"),
+        ("tls = false\n", "credentials_file = 'missing.cred'\n", exit::USAGE, "missing.cred"),
     ] {
         prod.write(FILE, format!("standing_worker = false\n{}", complete.replacen(from, to, 1)));
         assert_outcome(recover("staging"), 0, &["nothing to recover"]);
         assert_outcome(recover("prod"), code, &["cluster prod", cause]);
     }
-    assert_outcome(prod.command(&resize).input("no\n").outcome(), 3, &["read $all"]);
+    assert_outcome(prod.command(&resize).input("no\n").outcome(), exit::REFUSED, &["read $all"]);
 
     // The limit on concurrent updates still counts the other cluster's update.
     prod.write("only-prod.toml", prod.configuration());
@@ -223,7 +223,9 @@ fn a_mistyped_cluster_gets_the_configured_names() {
     let (prod, _staging) = two_clusters();
     prod.run_ok(&["init"]);
     let others = ["history", "watch", "report", "pause", "resume", "cancel", "approve", "rollback", "retry"];
-    for (command, code) in [("list", 0), ("status", 1)].into_iter().chain(others.map(|command| (command, 2))) {
+    for (command, code) in
+        [("list", 0), ("status", exit::ERROR)].into_iter().chain(others.map(|command| (command, exit::USAGE)))
+    {
         assert_outcome(prod.outcome(&[command, "--cluster", "prd"]), code, &["prd is not configured", "prod, staging"]);
     }
 
@@ -290,7 +292,7 @@ fn setup_and_doctor_explain_that_a_freeze_stays_in_its_event_store() {
     assert!(note.starts_with("note"), "{note}");
     assert!(note.contains("is cluster prod"), "{note}");
     assert!(note.contains("freeze"), "{note}");
-    assert_outcome(prod.setup(&[&staging.cluster().addresses[0].to_string()]), 2, &[GUIDE, "freeze"]);
+    assert_outcome(prod.setup(&[&staging.cluster().addresses[0].to_string()]), exit::USAGE, &[GUIDE, "freeze"]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use esdb_rollout::sim::wire::{Certificates, Security};
 use esdb_rollout::sim::world::World;
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{AWS_KEYS, FILE, Fixture};
+use crate::fixture::{AWS_KEYS, FILE, Fixture, exit};
 use crate::support::{self, VERSION, free_addresses};
 
 #[test]
@@ -40,7 +40,7 @@ fn commands_work_with_tls_from_another_continent() {
 
     assert_outcome(list, 0, &[]);
     assert_outcome(redirected, 0, &[]);
-    assert_outcome(status, 1, &["4 of 4 nodes in service, leader", "has no updates yet"]);
+    assert_outcome(status, exit::ERROR, &["4 of 4 nodes in service, leader", "has no updates yet"]);
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! The fixture of every test that starts a process: a temporary home directory, an isolated environment, and optionally
 //! a simulated cluster.
 //!
-//! [`process`] runs the commands. The cluster is either a process ([`simulator`]), or is served by the test's own
-//! process, so that the test can inspect and change it ([`cluster`]).
+//! [`process`] runs the commands, and [`exit`] names their exit codes. The cluster is either a process ([`simulator`]),
+//! or is served by the test's own process, so that the test can inspect and change it ([`cluster`]).
 
 pub mod cluster;
+pub mod exit;
 pub mod process;
 #[cfg(target_os = "linux")]
 pub mod screen;

@@ -2,7 +2,6 @@
 
 mod consent;
 mod doctor;
-mod exit;
 mod follow_up_rules;
 mod healthy;
 mod record;
@@ -21,7 +20,7 @@ use esdb_rollout::sim::model::Fault;
 use serde_json::Value;
 
 use crate::fixture::process::{Process, send_signal};
-use crate::fixture::{FILE, Fixture, wait_for, wait_until};
+use crate::fixture::{FILE, Fixture, exit, wait_for, wait_until};
 use crate::support::{VERSION, config};
 
 /// Resizes the replica, `esdb-4`, and then waits for an approval before `esdb-1`.
@@ -260,7 +259,8 @@ fn one_command_rolls_back_after_apply_was_killed_at_its_question() {
 
     // The lease expires while this question does. A session leader may be a script, so it has less time.
     terminal.types("script -qec 'exec esdb-rollout approve' /dev/null\n").until(&[CONFIRM]);
-    assert_shows(&terminal.until(&[READY]), &["no answer within 30 s", "--answers", "exit 2"]);
+    let prompt = format!("exit {}", exit::NOT_RECORDED);
+    assert_shows(&terminal.until(&[READY]), &["no answer within 30 s", "--answers", &prompt]);
 
     terminal.runs("rollback").confirms(RUN_HERE).exits(0);
     assert_eq!(terminal.events("ApprovalGranted").len(), 0);

@@ -1,7 +1,7 @@
 //! The program under a Mac's conditions, which `imitate_mac.c` creates on Linux.
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, PLAN, REPOSITORY};
+use crate::fixture::{FILE, Fixture, PLAN, REPOSITORY, exit};
 
 const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
 
@@ -26,10 +26,10 @@ fn sim_prints_the_tutorials_command_that_adds_its_addresses() {
     let mut fixture = Fixture::new();
     imitate(&mut fixture);
     let command = TUTORIAL.lines().find(|line| line.contains("ifconfig lo0")).expect("the tutorial's command");
-    assert_outcome(fixture.outcome(&["sim"]), 1, &[command]);
+    assert_outcome(fixture.outcome(&["sim"]), exit::ERROR, &[command]);
     assert_outcome(
         fixture.outcome(&["sim", "--base-ip", "127.0.0.1"]),
-        1,
+        exit::ERROR,
         &["in 127.0.0.2 127.0.0.3 127.0.0.4 127.0.10"],
     );
 }

@@ -14,7 +14,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::fixture::{EC2_PORT, Fixture, REPOSITORY, wait_until};
+use crate::fixture::{EC2_PORT, Fixture, REPOSITORY, exit, wait_until};
 use crate::support::tools::python;
 
 const NODES: [&str; 4] = ["esdb-1", "esdb-2", "esdb-3", "esdb-4"];
@@ -58,7 +58,7 @@ fn an_update_completes_with_moto_as_ec2() {
 
     // The simulator needs an instance for each node.
     let (code, _, stderr) = fixture.sim(&options).run();
-    assert_eq!(code, 2);
+    assert_eq!(code, exit::USAGE);
     assert!(stderr.contains(&format!("the instance of the node at {}.1: expected one", fixture.net)), "{stderr}");
 
     let created = seed(&fixture);

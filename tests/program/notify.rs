@@ -22,7 +22,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 use crate::fixture::process::Output;
-use crate::fixture::{Fixture, wait_until};
+use crate::fixture::{Fixture, exit, wait_until};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
@@ -407,7 +407,7 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
     write("pagerduty.key", "short");
     std::fs::remove_file(fixture.scratch("hook.secret")).unwrap();
     let (code, shown, _) = notify_test(&fixture, &["slack", "pagerduty", "bearer", "teams"]);
-    assert_eq!(code, 1, "{shown}");
+    assert_eq!(code, exit::ERROR, "{shown}");
 
     for expected in [
         "410 Gone: channel_is_archived",
@@ -422,7 +422,7 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
     assert_eq!(shown.lines().count(), 5, "{shown}");
 
     write("x.toml", "");
-    assert_eq!(notify_test(&fixture, &[]).0, 2, "no channel is configured");
+    assert_eq!(notify_test(&fixture, &[]).0, exit::USAGE, "no channel is configured");
 }
 
 #[test]

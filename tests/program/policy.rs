@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::fixture::process::Output;
-use crate::fixture::{AWS_KEYS, FILE, Fixture, REPOSITORY};
+use crate::fixture::{AWS_KEYS, FILE, Fixture, REPOSITORY, exit};
 use crate::support::{Cluster, VERSION, config};
 
 /// A cluster that is never contacted.
@@ -264,7 +264,7 @@ fn clusters_share_a_policy_only_if_they_share_a_role() {
         ("--operations reboot --hold-capacity", "`resize` or `restart`"),
     ] {
         let (code, stdout, stderr) = run(&with_role, options);
-        assert_eq!(code, 2, "{options}: {stderr}");
+        assert_eq!(code, exit::USAGE, "{options}: {stderr}");
         assert!(stdout.is_empty(), "{options}: {stderr}");
         assert!(stderr.contains(fix), "{options}: {stderr}");
     }

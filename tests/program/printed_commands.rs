@@ -6,7 +6,7 @@ use esdb_rollout::sim::world::Shape;
 
 use crate::fixture::cluster::has_resolver;
 use crate::fixture::process::{Outcome, assert_outcome};
-use crate::fixture::{FILE, Fixture, PLAN, PROGRAM};
+use crate::fixture::{FILE, Fixture, PLAN, PROGRAM, exit};
 
 const CLUSTER: &str = "Bob's-\"prod\"";
 const NODE: &str = "EventStore Node 2, `b`";
@@ -45,7 +45,7 @@ fn names_are_quoted() {
     assert_outcome(paste(&fixture, &fixture.outcome(&PLAN), "Value=1 && ", " && until"), 0, &[NODE]);
 
     // In a list of nodes, the comma must be escaped.
-    assert_outcome(fixture.outcome(&["plan", "--strategy", "restart", "--nodes", NODE]), 3, &[r"as \,"]);
+    assert_outcome(fixture.outcome(&["plan", "--strategy", "restart", "--nodes", NODE]), exit::REFUSED, &[r"as \,"]);
     let one_differs = format!("m6i.xlarge,{}=m6i.large", NODE.replace(',', r"\,"));
     assert_outcome(fixture.outcome(&["plan", "--target-type", &one_differs]), 0, &[]);
 
@@ -65,8 +65,8 @@ fn the_typed_configuration_is_repeated_except_in_json() {
     fs::rename(fixture.path(FILE), fixture.path(CONFIG)).unwrap();
     let run = |line: &[&str]| fixture.outcome(&[&["--config", CONFIG], line].concat());
 
-    assert_outcome(run(&PLAN), 3, &["&& esdb-rollout --config 'my two.toml' start "]);
-    assert_outcome(run(&[&PLAN[..], &["--output", "json"]].concat()), 3, &["&& esdb-rollout start "]);
+    assert_outcome(run(&PLAN), exit::REFUSED, &["&& esdb-rollout --config 'my two.toml' start "]);
+    assert_outcome(run(&[&PLAN[..], &["--output", "json"]].concat()), exit::REFUSED, &["&& esdb-rollout start "]);
 
     let frozen = fixture.outcome(&["freeze", "--until", "1h", "--why", "sales", "--config", CONFIG]);
     assert_outcome(paste(&fixture, &frozen, "end the freeze: `", "`"), 0, &[CLUSTER]);
@@ -81,7 +81,7 @@ fn a_reason_is_shown_as_typed() {
 
     // The update, its pause and a freeze all have that reason.
     let apply = ["apply", "--strategy", "restart", "--gates", "eachNode", "--yes", "--why", WHY];
-    assert_outcome(fixture.outcome(&apply), 7, &[]);
+    assert_outcome(fixture.outcome(&apply), exit::NEEDS_OPERATOR, &[]);
     fixture.run_ok(&["pause", "--by", "ann", "--why", WHY]);
     fixture.run_ok(&["freeze", "--until", "1h", "--why", WHY]);
 

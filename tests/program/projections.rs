@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use uuid::Uuid;
 
-use crate::fixture::{FILE, Fixture};
+use crate::fixture::{FILE, Fixture, exit};
 use crate::support::{Cluster, PATIENCE, VERSION, config};
 
 const LINKS: &str = "esdb-rollout-cluster-updates";
@@ -124,7 +124,7 @@ async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
     let cluster = start(VERSION).await;
     let fixture = configured(&cluster);
     let (code, missing) = run_for_rows(&fixture, &["projections", "status", "--output", "json"]);
-    assert_eq!(code, 1);
+    assert_eq!(code, exit::ERROR);
     assert_eq!(missing[STATES].status, "missing");
     assert_eq!(missing["$by_category"].status, "Running");
 
@@ -164,7 +164,7 @@ async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
     let other = update_stream(2);
     append(&cluster, &other, &history("rejected")).await;
     let (code, stdout, _) = fixture.run(&["projections", "status"]);
-    assert_eq!(code, 1, "{stdout}");
+    assert_eq!(code, exit::ERROR, "{stdout}");
     assert!(stdout.contains("Faulted (Enabled)"), "{stdout}");
 
     let reason = format!("{LINKS}: 'emit' is not allowed by the projection/configuration/mode");
@@ -191,7 +191,7 @@ async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
     service.update(change("fromAll(")).await.unwrap();
     service.disable(wire::DisableReq { options: Some(disable(STATES)) }).await.unwrap();
     let (code, stdout, _) = fixture.run(&["projections", "status"]);
-    assert_eq!(code, 1, "{stdout}");
+    assert_eq!(code, exit::ERROR, "{stdout}");
     assert!(stdout.contains(&format!("{LINKS}: its source cannot be loaded")), "{stdout}");
     let (code, rows) = run_for_rows(&fixture, &deploy);
     assert_eq!(code, 0);

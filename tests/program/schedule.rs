@@ -3,7 +3,7 @@
 use esdb_rollout::sim::model::Write;
 
 use crate::fixture::process::{Process, assert_outcome};
-use crate::fixture::{Fixture, wait_for};
+use crate::fixture::{Fixture, exit, wait_for};
 use crate::support::{VERSION, config};
 
 const PAGE: &str = include_str!("../../docs/how-to/schedule.md");
@@ -64,7 +64,7 @@ fn a_cluster_is_scaled_down_on_monday_only_if_it_was_scaled_up_on_friday() {
 
     // The first resize fails for lack of capacity, so nothing is scheduled.
     fixture.world().with(|world| world.sell_out("m6i.2xlarge", true));
-    assert_eq!(start_the_chain(&fixture, past).wait(600), Some(4));
+    assert_eq!(start_the_chain(&fixture, past).wait(600), Some(exit::FAILED));
     assert_eq!(scheduled(&fixture), None);
 
     // It succeeds, so the way back is scheduled.
@@ -85,14 +85,14 @@ fn urgent_work_replaces_a_scheduled_resize_and_retry_restores_it_unless_that_und
     // The recipe cancels Friday's update, which ends the chain, and then schedules that update again.
     let urgent_work = recipe("--supersede ID").replace("ID", &friday);
     fixture.program("bash", &["-ec", &urgent_work]).input("yes\n").run_ok();
-    assert_eq!(chain.wait(60), Some(6));
+    assert_eq!(chain.wait(60), Some(exit::CANCELLED));
     let again = scheduled(&fixture).unwrap();
     assert_outcome(fixture.outcome(&["status", &again]), 0, &["to m6i.2xlarge", LATER]);
 
     // If the urgent work is itself a resize, the retry is refused.
     resize_the_replica(&fixture, &["--supersede", &again]);
     let refusal = ["would overwrite a later resize", &format!("--target-type m6i.2xlarge --not-before {LATER}`")];
-    assert_outcome(fixture.outcome(&["retry", &again]), 3, &refusal);
+    assert_outcome(fixture.outcome(&["retry", &again]), exit::REFUSED, &refusal);
     assert_eq!(scheduled(&fixture), None);
 }
 
@@ -101,13 +101,13 @@ fn a_retry_that_cannot_check_for_later_resizes_offers_a_command_with_the_start_t
     let fixture = with_a_worker(|_| String::new());
     let resize = schedule(&fixture, &["--target-type", "m6i.xlarge"]);
     fixture.run_ok(&["cancel", &resize]);
-    assert_outcome(fixture.outcome(&["watch", &resize]), 6, &[]);
+    assert_outcome(fixture.outcome(&["watch", &resize]), exit::CANCELLED, &[]);
 
     // The event store refuses to read a stream that has been deleted permanently.
     fixture.write_stream("updatedCluster-prod", Write::Tombstone);
 
     let refusal = ["cannot check whether this would overwrite", &format!("m6i.xlarge --not-before {LATER}`")];
-    assert_outcome(fixture.outcome(&["retry", &resize]), 3, &refusal);
+    assert_outcome(fixture.outcome(&["retry", &resize]), exit::REFUSED, &refusal);
 }
 
 #[test]
@@ -119,16 +119,16 @@ fn a_command_that_meets_a_scheduled_update_gives_its_time_and_a_way_past_it() {
     assert_outcome(fixture.outcome(&["list"]), 0, &[&format!("{other}: scheduled to start at {LATER}")]);
     for command in ["plan", "start", "apply"] {
         let refusal = fixture.outcome(&[command, "--strategy", "reboot"]);
-        assert_outcome(refusal, 3, &[LATER_IN_WORDS, &format!("--supersede {other}")]);
+        assert_outcome(refusal, exit::REFUSED, &[LATER_IN_WORDS, &format!("--supersede {other}")]);
     }
 
     // `rollback` has no `--supersede`, so it suggests a cancellation, after which it works.
     let refusal = fixture.outcome(&["rollback", &resize]);
     assert!(!refusal.1.contains("--supersede"), "{}", refusal.1);
-    assert_outcome(refusal, 3, &[LATER_IN_WORDS, &format!("esdb-rollout cancel {other}")]);
+    assert_outcome(refusal, exit::REFUSED, &[LATER_IN_WORDS, &format!("esdb-rollout cancel {other}")]);
 
     fixture.run_ok(&["cancel", &other]);
-    assert_outcome(fixture.outcome(&["watch", &other]), 6, &[]);
+    assert_outcome(fixture.outcome(&["watch", &other]), exit::CANCELLED, &[]);
     fixture.run_ok(&["rollback", &resize]);
 }
 
@@ -138,9 +138,13 @@ fn a_rollback_after_a_cancelled_schedule_names_the_resize_before_it() {
     let resize = resize_the_replica(&fixture, &[]);
     let other = schedule(&fixture, &["--target-type", "m6i.2xlarge"]);
     fixture.run_ok(&["cancel", &other]);
-    assert_outcome(fixture.outcome(&["watch", &other]), 6, &[]);
+    assert_outcome(fixture.outcome(&["watch", &other]), exit::CANCELLED, &[]);
 
-    assert_outcome(fixture.outcome(&["rollback"]), 2, &[&format!("to m6i.large: esdb-rollout rollback {resize}")]);
+    assert_outcome(
+        fixture.outcome(&["rollback"]),
+        exit::NOT_RECORDED,
+        &[&format!("to m6i.large: esdb-rollout rollback {resize}")],
+    );
     assert_eq!(types(&fixture)[3], "m6i.xlarge");
 }
 

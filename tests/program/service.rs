@@ -4,7 +4,7 @@
 use std::os::unix::net::UnixDatagram;
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, PROGRAM, wait_until};
+use crate::fixture::{FILE, Fixture, PROGRAM, exit, wait_until};
 use crate::support::{VERSION, config};
 
 #[test]
@@ -20,10 +20,10 @@ fn a_worker_reports_its_start_unless_it_is_misconfigured() {
     let worker = || fixture.command(&["worker"]).env("NOTIFY_SOCKET", &fixture.path("notify"));
 
     // Neither an uninitialised event store nor an invalid configuration is reported as a start.
-    assert_outcome(worker().outcome(), 2, &["esdb-rollout init"]);
+    assert_outcome(worker().outcome(), exit::USAGE, &["esdb-rollout init"]);
     fixture.run_ok(&["init"]);
     fixture.write("invalid.toml", fixture.read(FILE) + "unknown = 1\n");
-    assert_outcome(worker().args(&["--config", "invalid.toml"]).outcome(), 2, &["unknown"]);
+    assert_outcome(worker().args(&["--config", "invalid.toml"]).outcome(), exit::USAGE, &["unknown"]);
     assert!(!is_ready());
 
     // A correct configuration is, even if the event store is unreachable.
@@ -42,5 +42,5 @@ fn a_command_that_prompts_fails_instead_of_waiting_for_its_timeout() {
 
     let line = format!("'{PROGRAM}' apply --run ask --nodes esdb-4 --yes >output 2>&1");
     let (code, _) = fixture.program("script", &["-qec", &line, "/dev/null"]).outcome();
-    assert_outcome((code, fixture.read("output")), 4, &["exit code 42"]);
+    assert_outcome((code, fixture.read("output")), exit::FAILED, &["exit code 42"]);
 }

@@ -15,7 +15,7 @@ use esdb_rollout::sim::wire::{Certificates, Hardening};
 use serde_json::Value;
 
 use crate::fixture::process::{Outcome, assert_outcome};
-use crate::fixture::{FILE, Fixture, PORT, PROGRAM, wait_until};
+use crate::fixture::{FILE, Fixture, PORT, PROGRAM, exit, wait_until};
 
 /// The stream to which the simulator itself writes.
 const BACKGROUND_LOAD: &str = "load-1";
@@ -121,25 +121,41 @@ fn assert_problems(outcome: Outcome, expected_code: i32, patterns: &[&str]) {
 fn one_address_of_an_insecure_cluster_is_enough() {
     let (fixture, stage) = start(VERSION, NO_TLS, Hardening::default());
     let before = state(&stage);
-    assert_problems(doctor(&fixture), 2, &["failed file configuration*esdb-rollout setup"]);
+    assert_problems(doctor(&fixture), exit::USAGE, &["failed file configuration*esdb-rollout setup"]);
 
     // `setup` explains each address that it cannot use.
-    assert_outcome(fixture.outcome(&["setup", &fixture.node(9)]), 9, &[&fixture.node(9), "refused", "route"]);
+    assert_outcome(
+        fixture.outcome(&["setup", &fixture.node(9)]),
+        exit::UNREACHABLE,
+        &[&fixture.node(9), "refused", "route"],
+    );
     // This host accepts connections and never responds, like one behind a broken tunnel.
     let _silent = TcpListener::bind(fixture.node(8)).unwrap();
-    assert_outcome(fixture.outcome(&["setup", &fixture.node(8)]), 9, &["no response", "within 3000 ms"]);
-    assert_outcome(fixture.outcome(&["setup", stage.ec2_url()]), 9, &["HTTP port of an EventStoreDB node"]);
-    assert_outcome(fixture.outcome(&["setup", &format!("esdb://{}", fixture.node(1))]), 2, &["does not use TLS"]);
+    assert_outcome(
+        fixture.outcome(&["setup", &fixture.node(8)]),
+        exit::UNREACHABLE,
+        &["no response", "within 3000 ms"],
+    );
+    assert_outcome(
+        fixture.outcome(&["setup", stage.ec2_url()]),
+        exit::UNREACHABLE,
+        &["HTTP port of an EventStoreDB node"],
+    );
+    assert_outcome(
+        fixture.outcome(&["setup", &format!("esdb://{}", fixture.node(1))]),
+        exit::USAGE,
+        &["does not use TLS"],
+    );
 
     // It also explains each wrong AWS setting, and writes no file after a failure.
     let wrong_region = fixture.outcome(&["setup", &fixture.node(1), "--region", "us-east-2"]);
-    assert_outcome(wrong_region, 2, &["EC2 in us-east-2 has no instance", "--region"]);
+    assert_outcome(wrong_region, exit::USAGE, &["EC2 in us-east-2 has no instance", "--region"]);
     let zone = fixture.outcome(&["setup", &fixture.node(1), "--region", "eu-west-1a"]);
-    assert_outcome(zone, 2, &["EC2 in eu-west-1a has no instance"]);
+    assert_outcome(zone, exit::USAGE, &["EC2 in eu-west-1a has no instance"]);
     let no_region = fixture.command(&["setup", &fixture.node(1)]).env_remove("AWS_REGION").outcome();
-    assert_outcome(no_region, 2, &["no AWS region", "--region"]);
+    assert_outcome(no_region, exit::USAGE, &["no AWS region", "--region"]);
     let no_keys = fixture.command(&["setup", &fixture.node(1)]).env_remove("AWS_ACCESS_KEY_ID").outcome();
-    assert_outcome(no_keys, 2, &["no usable AWS credentials: none were found;", "--profile"]);
+    assert_outcome(no_keys, exit::USAGE, &["no usable AWS credentials: none were found;", "--profile"]);
     assert_eq!(files(&fixture), [""; 0]);
 
     // The first host is down, and the second is a read-only replica.
@@ -160,7 +176,11 @@ fn one_address_of_an_insecure_cluster_is_enough() {
     assert!(!cluster.tls);
     assert_eq!(cluster.aws.region.as_deref(), Some("eu-west-1"));
 
-    assert_outcome(fixture.outcome(&["setup", &fixture.node(1), "--cluster", "other"]), 2, &["never overwrites"]);
+    assert_outcome(
+        fixture.outcome(&["setup", &fixture.node(1), "--cluster", "other"]),
+        exit::USAGE,
+        &["never overwrites"],
+    );
     assert_eq!(fixture.read(FILE), text);
 
     // `doctor` accepts it, and neither command has changed the cluster.
@@ -172,33 +192,45 @@ fn one_address_of_an_insecure_cluster_is_enough() {
     assert_problems(doctor_with(&fixture, "[store]", commands, &["--offline"]), 0, &[]);
     assert_problems(
         doctor_with(&fixture, "[store]", commands, &[]),
-        1,
+        exit::ERROR,
         &["failed commands.patch program*no-such-program"],
     );
     assert_problems(
         doctor_with(&fixture, "voters", "votres", &["--offline"]),
-        2,
+        exit::USAGE,
         &["failed file*clusters.esdb.votres"],
     );
 
     let zone = doctor_with(&fixture, "eu-west-1", "eu-west-1a", &["--offline"]);
-    assert_problems(zone, 1, &["failed clusters.esdb configuration*set eu-west-1 in"]);
-    assert_problems(doctor_with(&fixture, "?tls", "?tsl", &["--offline"]), 1, &["failed store configuration*tsl"]);
-    assert_problems(doctor_with(&fixture, "standing_worker = false", "", &[]), 1, &["failed store*esdb-rollout init"]);
+    assert_problems(zone, exit::ERROR, &["failed clusters.esdb configuration*set eu-west-1 in"]);
+    assert_problems(
+        doctor_with(&fixture, "?tls", "?tsl", &["--offline"]),
+        exit::ERROR,
+        &["failed store configuration*tsl"],
+    );
+    assert_problems(
+        doctor_with(&fixture, "standing_worker = false", "", &[]),
+        exit::ERROR,
+        &["failed store*esdb-rollout init"],
+    );
     assert_problems(
         doctor_with(&fixture, "eu-west-1", "us-east-2", &[]),
-        1,
+        exit::ERROR,
         &["instances: EC2 in us-east-2*aws.region"],
     );
 
     // A wrong address is a problem of the store and of the cluster, which the table shows as one.
     let replaced = format!("failed*connection*{}*but lists {}*; if", fixture.node(9), fixture.node(2));
-    assert_problems(doctor_with(&fixture, &fixture.node(2), &fixture.node(9), &[]), 1, &[&replaced, &replaced]);
+    assert_problems(
+        doctor_with(&fixture, &fixture.node(2), &fixture.node(9), &[]),
+        exit::ERROR,
+        &[&replaced, &replaced],
+    );
     let (_, table) = fixture.outcome(&["doctor", "--config", "changed.toml"]);
     assert!(table.contains("store, clusters.esdb") && table.contains("1 check failed"), "{table}");
 
     stage.world.with(|world| world.facts_mut().denied.insert("ModifyInstanceAttribute".into()));
-    assert_problems(doctor(&fixture), 1, &["failed clusters.esdb iam: ec2:ModifyInstanceAttribute*policy"]);
+    assert_problems(doctor(&fixture), exit::ERROR, &["failed clusters.esdb iam: ec2:ModifyInstanceAttribute*policy"]);
 
     // A node without an instance gets a section that is commented out, and valid once it is uncommented.
     stage.world.with(|world| world.move_abroad(3));
@@ -234,25 +266,29 @@ fn a_secure_cluster_needs_its_ca_and_an_operator() {
 
     // `setup` needs the right CA, even if the connection string disables verification.
     let untrusted = ["not signed by a trusted CA", "Simulated EventStoreDB CA", "--ca-file"];
-    assert_outcome(fixture.outcome(&["setup", &format!("esdb://{node}?tlsVerifyCert=false")]), 2, &untrusted);
+    assert_outcome(fixture.outcome(&["setup", &format!("esdb://{node}?tlsVerifyCert=false")]), exit::USAGE, &untrusted);
     assert_outcome(
         fixture.outcome(&["setup", &node, "--ca-file", &other_ca]),
-        2,
+        exit::USAGE,
         &[&format!("{other_ca} is not its CA")],
     );
-    assert_outcome(fixture.outcome(&["setup", &node, "--ca-file", &ca]), 2, &["requires a user", "--credentials-file"]);
+    assert_outcome(
+        fixture.outcome(&["setup", &node, "--ca-file", &ca]),
+        exit::USAGE,
+        &["requires a user", "--credentials-file"],
+    );
 
     // It needs the right password, of a user in `$ops`.
     let (code, output) = as_user(&scratch_file("wrong.cred", "ops:Wr0ng-secret"));
     assert!(!output.contains("Wr0ng-secret"), "{output}");
-    assert_outcome((code, output), 2, &["rejected the user name or password of `ops`"]);
-    assert_outcome(as_user(&credentials_file(&stage, "app")), 2, &["user `app` is not in $ops"]);
+    assert_outcome((code, output), exit::USAGE, &["rejected the user name or password of `ops`"]);
+    assert_outcome(as_user(&credentials_file(&stage, "app")), exit::USAGE, &["user `app` is not in $ops"]);
 
     // It does not overwrite a credentials file.
     let password = password(&stage, "worker");
     let connection = format!("esdb+discover://worker:{password}@{node}?tlsCaFile={ca}&nodePreference=follower");
     fixture.write("esdb-rollout.cred", "mine");
-    assert_outcome(fixture.outcome(&["setup", &connection]), 2, &["esdb-rollout.cred already exists"]);
+    assert_outcome(fixture.outcome(&["setup", &connection]), exit::USAGE, &["esdb-rollout.cred already exists"]);
     assert_eq!(fixture.read("esdb-rollout.cred"), "mine");
     fs::remove_file(fixture.path("esdb-rollout.cred")).unwrap();
     assert_eq!(files(&fixture), [""; 0]);
@@ -269,18 +305,18 @@ fn a_secure_cluster_needs_its_ca_and_an_operator() {
 
     // `doctor` reports the missing grant, which an admin does not need.
     let no_read_all = "failed store permissions*esdb-rollout init --worker-user worker";
-    assert_problems(doctor(&fixture), 1, &[no_read_all]);
+    assert_problems(doctor(&fixture), exit::ERROR, &[no_read_all]);
     assert_problems(doctor_with(&fixture, "esdb-rollout.cred", &credentials_file(&stage, "admin"), &[]), 0, &[]);
     assert_eq!(state(&stage), before);
 
     // With the wrong user or the wrong CA, it cannot check the instances.
     let not_checked = "warning clusters.prod instances: not checked";
     let as_app = doctor_with(&fixture, "esdb-rollout.cred", &credentials_file(&stage, "app"), &[]);
-    assert_problems(as_app, 1, &["--worker-user app", "failed clusters.prod user*$ops", not_checked]);
+    assert_problems(as_app, exit::ERROR, &["--worker-user app", "failed clusters.prod user*$ops", not_checked]);
     // Each of the four nodes fails twice: as part of the store, and of the cluster.
     let mut expected = vec!["failed*certificates*not signed by a trusted CA*`ca_file`"; 8];
     expected.push(not_checked);
-    assert_problems(doctor_with(&fixture, &ca, &other_ca, &[]), 1, &expected);
+    assert_problems(doctor_with(&fixture, &ca, &other_ca, &[]), exit::ERROR, &expected);
 }
 
 /// `script` provides the pseudo-terminal. The cluster runs an untested release, and gossip requires a user.

@@ -6,7 +6,7 @@ use esdb_rollout::sim::world::{Shape, World};
 
 use crate::fixture::cluster::{Covered, NAME, WILDCARD, has_resolver};
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, PLAN, PORT};
+use crate::fixture::{FILE, Fixture, PLAN, PORT, exit};
 use crate::support::{self, VERSION};
 
 /// Certificates that cover the nodes' names, and not their IP addresses.
@@ -117,8 +117,8 @@ fn a_retired_seed_without_a_reported_cluster_size() {
 
     let node = fixture.node(1);
     let retired = fixture.node(97);
-    assert_outcome(fixture.setup(&[&node]), 2, &["3 live voters", &retired, "--voters N"]);
-    assert_outcome(fixture.setup(&[&node, "--voters", "2"]), 2, &["ClusterSize is not 2", "--voters N"]);
+    assert_outcome(fixture.setup(&[&node]), exit::USAGE, &["3 live voters", &retired, "--voters N"]);
+    assert_outcome(fixture.setup(&[&node, "--voters", "2"]), exit::USAGE, &["ClusterSize is not 2", "--voters N"]);
     assert_outcome(fixture.setup(&[&node, "--voters", "3"]), 0, &["note: ", &retired]);
     assert_ready(&fixture, &["note", &retired]);
     fixture.resize();
@@ -136,7 +136,7 @@ fn a_replaced_voter_and_a_removed_replica() {
 
     let node = fixture.node(1);
     let former = [fixture.node(98), fixture.node(99)];
-    assert_outcome(fixture.setup(&[&node, "--voters", "4"]), 2, &["ClusterSize is 3; omit the option"]);
+    assert_outcome(fixture.setup(&[&node, "--voters", "4"]), exit::USAGE, &["ClusterSize is 3; omit the option"]);
 
     let (code, output) = fixture.setup(&[&node]);
     assert_eq!(code, 0, "{output}");
@@ -163,7 +163,7 @@ fn public_addresses_for_clients() {
 fn addresses_for_clients_that_this_machine_cannot_reach() {
     let fixture = Fixture::with_shape(Shape::addressed(Private, Private, Some(Unreachable)), None);
     let advice = ["cannot reach any node", "set AdvertiseHostToClientAs on each node to one that this machine reaches"];
-    assert_outcome(fixture.setup(&[&fixture.node(1)]), 9, &advice);
+    assert_outcome(fixture.setup(&[&fixture.node(1)]), exit::UNREACHABLE, &advice);
 
     let corrected = Fixture::with_shape(Shape::addressed(Private, Private, Some(Private)), None);
     assert_outcome(corrected.setup(&[&corrected.node(1)]), 0, &[]);
@@ -172,8 +172,8 @@ fn addresses_for_clients_that_this_machine_cannot_reach() {
     // `setup` wrote no file, so `plan` and `doctor` get that of the corrected cluster, with these addresses.
     let text = corrected.read(FILE).replace(&corrected.net, &fixture.net);
     fixture.write(FILE, text);
-    assert_outcome(fixture.outcome(&PLAN), 3, &advice);
-    assert_outcome(fixture.outcome(&["doctor"]), 1, &advice);
+    assert_outcome(fixture.outcome(&PLAN), exit::REFUSED, &advice);
+    assert_outcome(fixture.outcome(&["doctor"]), exit::ERROR, &advice);
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn addresses_for_clients_that_ec2_does_not_know() {
         let keys = advice.split_inclusive("= true").next().unwrap().replace(", ", "\n").replace(" and ", "\n");
         text += &format!("[clusters.{cluster}.nodes.n{number}]\ninstance_id{keys}\n");
     }
-    assert_eq!(code, 3, "{refusal}");
+    assert_eq!(code, exit::REFUSED, "{refusal}");
     assert_eq!(text.matches("\ninstance_id").count(), 4, "{refusal}");
 
     fixture.write(FILE, text);

@@ -9,7 +9,7 @@ use esdb_rollout::sim::world::Shape;
 use serde_json::Value;
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, PLAN, PROGRAM, wait_for, wait_until};
+use crate::fixture::{FILE, Fixture, PLAN, PROGRAM, exit, wait_for, wait_until};
 use crate::support::{VERSION, config, free_addresses};
 
 fn configured() -> Fixture {
@@ -39,7 +39,7 @@ fn status_starts_with_the_cluster_as_it_is_now() {
     let (code, output) = fixture.outcome(&["status"]);
     assert!(!output.contains("error"), "{output}");
     assert_eq!(output.matches(&fixture.node(4)).count(), 1, "{output}");
-    assert_outcome((code, output), 1, &["4 of 4 nodes in service, leader node-", "has no updates"]);
+    assert_outcome((code, output), exit::ERROR, &["4 of 4 nodes in service, leader node-", "has no updates"]);
 
     // A voter that is stopped after an update is reported above that update's result.
     assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--nodes", "node-4", "--yes"]), 0, &[]);
@@ -127,7 +127,11 @@ fn without_a_response_or_a_plan_only_what_holds_for_all_roles_is_reported() {
 /// Leaves an update at an approval gate, with a follower that was stopped from outside. Returns the update, that
 /// follower's index and the output of the last `apply`, without its events.
 fn beside_a_stopped_voter(fixture: &Fixture) -> (String, usize, String) {
-    assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--gates", "eachNode", "--yes"]), 7, &[]);
+    assert_outcome(
+        fixture.outcome(&["apply", "--strategy", "restart", "--gates", "eachNode", "--yes"]),
+        exit::NEEDS_OPERATOR,
+        &[],
+    );
     let status: Value = serde_json::from_str(&fixture.run_ok(&["status", "--output", "json"])).unwrap();
     let update = status["update"].as_str().unwrap().to_owned();
 
@@ -213,7 +217,11 @@ fn a_node_that_an_update_left_down_raises_an_alert_only_until_it_serves() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn every_output_agrees_while_no_process_runs_the_update() {
     let fixture = configured();
-    assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--gates", "eachNode", "--yes"]), 7, &[]);
+    assert_outcome(
+        fixture.outcome(&["apply", "--strategy", "restart", "--gates", "eachNode", "--yes"]),
+        exit::NEEDS_OPERATOR,
+        &[],
+    );
     stop(&fixture, voter_after_leader(&fixture));
 
     let steps = ["start-instances", "esdb-rollout resume", "esdb-rollout approve", "apply --update"];
@@ -223,10 +231,10 @@ fn every_output_agrees_while_no_process_runs_the_update() {
         (&["pause"], 0, &["alreadyPaused"]),
         (&["status"], 0, &steps),
         (&["list"], 0, &steps),
-        (&["watch", "--timeout", "20"], 7, &steps),
+        (&["watch", "--timeout", "20"], exit::NEEDS_OPERATOR, &steps),
         (&["report"], 0, &["is DOWN"]),
         (&["cancel"], 0, &steps[3..]),
-        (&["rollback"], 3, &["nothingToRollBack"]),
+        (&["rollback"], exit::REFUSED, &["nothingToRollBack"]),
     ];
 
     let mut wrong = String::new();
@@ -247,7 +255,7 @@ fn doctor_names_a_stopped_instance_instead_of_the_network() {
     let (code, output) = fixture.outcome(&["doctor"]);
     assert!(!output.contains("VPN"), "{output}");
     let start = format!("aws ec2 start-instances --region eu-west-1 --instance-ids {instance}");
-    assert_outcome((code, output), 1, &[&format!("{instance} is stopped"), &start]);
+    assert_outcome((code, output), exit::ERROR, &[&format!("{instance} is stopped"), &start]);
 }
 
 #[test]
@@ -290,7 +298,7 @@ fn the_terraform_module_withdraws_a_request_that_no_worker_picks_up() {
     // The next `apply` ends it, because no worker will find it afterwards.
     let withdrawn = status.lines().find_map(|line| line.strip_prefix("update ")).unwrap();
     assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--nodes", "node-4", "--yes"]), 0, &[]);
-    assert_outcome(fixture.outcome(&["status", withdrawn, "--exit-code"]), 6, &[]);
+    assert_outcome(fixture.outcome(&["status", withdrawn, "--exit-code"]), exit::CANCELLED, &[]);
 }
 
 #[test]
@@ -352,7 +360,11 @@ fn a_retirement_is_shown_before_the_first_update() {
     // The worker first polls the scheduled events after a minute.
     sleep(Duration::from_secs(60));
     wait_until("the retirement in the list", 120, || fixture.output_of(&["list"]).contains("AWS will retire"));
-    assert_outcome(fixture.outcome(&["status"]), 1, &["AWS will retire the instance of node-2", "has no updates"]);
+    assert_outcome(
+        fixture.outcome(&["status"]),
+        exit::ERROR,
+        &["AWS will retire the instance of node-2", "has no updates"],
+    );
 }
 
 #[test]

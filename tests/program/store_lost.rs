@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 
 use crate::fixture::simulator::FORM;
-use crate::fixture::{EC2_PORT, FILE, Fixture, PORT, wait_for, wait_until};
+use crate::fixture::{EC2_PORT, FILE, Fixture, PORT, exit, wait_for, wait_until};
 use crate::processes::invariants::assert_no_duplicates;
 
 /// A mutating EC2 call: the action and the instance id.
@@ -158,7 +158,7 @@ fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() 
 
     let (code, status, _) = fixture.run(&["status", &update, "--exit-code", "--output", "json"]);
     let status: Value = serde_json::from_str(&status).unwrap();
-    assert_eq!(code, 5, "{status}");
+    assert_eq!(code, exit::NODE_DOWN, "{status}");
     assert_eq!(status["verdict"], "failed", "{status}");
     assert_eq!(status["code"], "storeLost", "{status}");
     assert_eq!(status["notRunning"], serde_json::json!([missing]), "{status}");

@@ -6,7 +6,7 @@ use std::path::Path;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 
-use crate::fixture::{EC2_PORT, Fixture, PROGRAM};
+use crate::fixture::{EC2_PORT, Fixture, PROGRAM, exit};
 use crate::support::tools;
 
 const SCRIPTS: &str = include_str!("../../docs/how-to/patch.md");
@@ -38,7 +38,7 @@ fn assert_succeeds(fixture: &Fixture, commands: &str) {
 #[test]
 fn the_installed_program_runs_a_script_and_reports_its_failure() {
     assert_succeeds(&Fixture::new(), "esdb-rollout plan --target-type m6i.xlarge");
-    assert_eq!(exit_code(&Fixture::new(), "esdb-rollout plan --target-type m7g.large"), Some(1));
+    assert_eq!(exit_code(&Fixture::new(), "esdb-rollout plan --target-type m7g.large"), Some(exit::ERROR));
 }
 
 /// The commands that configure the manual's patch, and the command that runs the patch.

@@ -8,7 +8,7 @@ use esdb_rollout::sim::model::WorldConfig;
 use serde_json::Value;
 
 use crate::fixture::process::Process;
-use crate::fixture::{FILE, Fixture, wait_for, wait_until};
+use crate::fixture::{FILE, Fixture, exit, wait_for, wait_until};
 use crate::support::{VERSION, config};
 
 const RESIZE: &str = "apply --target-type m6i.xlarge --yes";
@@ -93,7 +93,7 @@ fn a_closed_terminal_sends_the_command_that_continues_the_update_and_ctrl_c_does
         let mut apply = fixture.program("env", &line).spawn("apply");
         wait_for_the_stop(&fixture);
         apply.signal(signal);
-        assert_eq!(apply.wait(180), Some(130), "{}", apply.log());
+        assert_eq!(apply.wait(180), Some(exit::INTERRUPTED), "{}", apply.log());
 
         let messages = fixture.read("messages");
         let messages = serde_json::Deserializer::from_str(&messages).into_iter::<Value>().map(Result::unwrap);

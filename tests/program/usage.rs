@@ -2,7 +2,7 @@
 
 use regex_lite::Regex;
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, exit};
 
 /// Asserts that each command line is refused with one tip, which has the expected text, or with none of ours.
 fn assert_tips(rows: &[(&str, Option<&str>)]) {
@@ -11,7 +11,7 @@ fn assert_tips(rows: &[(&str, Option<&str>)]) {
         let (code, message) = fixture.outcome(&Vec::from_iter(line.split(' ')));
         let tips = Vec::from_iter(message.lines().filter(|line| line.contains("tip: ")));
 
-        assert_eq!(code, 2, "{line}: {message}");
+        assert_eq!(code, exit::USAGE, "{line}: {message}");
         match expected {
             Some(text) => {
                 assert_eq!(tips.len(), 1, "{line}: {message}");

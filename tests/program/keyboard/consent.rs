@@ -1,8 +1,8 @@
 //! No command ends or continues an update against what another operator has asked for.
 
-use super::{RESIZE, RESUME_HERE, Terminal, assert_shows, exit};
+use super::{RESIZE, RESUME_HERE, Terminal, assert_shows};
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, wait_until};
+use crate::fixture::{FILE, exit, wait_until};
 
 const CHANGED: [&str; 1] = ["changed during the question"];
 

@@ -1,8 +1,8 @@
 //! The screens of `doctor`, at 80 columns. `INSTA_UPDATE=always` rewrites the snapshots.
 
 use super::Terminal;
-use crate::fixture::FILE;
 use crate::fixture::screen::of_command;
+use crate::fixture::{FILE, exit};
 
 #[test]
 fn checks_are_grouped_and_only_a_problem_takes_several_lines() {
@@ -16,5 +16,5 @@ fn checks_are_grouped_and_only_a_problem_takes_several_lines() {
         "[commands.patch]\ncommand = ['/missing/patch.sh']\nrestarts = 'machine'\n\
          [[notify]]\nname = 'pager'\ncommand = ['/bin/sh']\n",
     );
-    insta::assert_snapshot!("problems", of_command(&terminal.runs("doctor").exits(1)));
+    insta::assert_snapshot!("problems", of_command(&terminal.runs("doctor").exits(exit::ERROR)));
 }

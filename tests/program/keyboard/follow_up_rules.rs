@@ -1,8 +1,8 @@
 //! Whether `rollback` and `retry` of an ended update ask, store and run, in every combination of their circumstances.
 //! The table under "Questions" in `docs/reference/command-line.md` says the same.
 
-use super::{CONFIRM, READY, RESIZE, Terminal, exit};
-use crate::fixture::FILE;
+use super::{CONFIRM, READY, RESIZE, Terminal};
+use crate::fixture::{FILE, exit};
 
 /// Exactly one row matches each combination. A question is answered with `yes`. `worker` is the setting
 /// `standing_worker`, and `refused` is about this machine's plan.

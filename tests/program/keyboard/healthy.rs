@@ -2,7 +2,8 @@
 
 use regex_lite::Regex;
 
-use super::{CONFIRM, CTRL_C, RESIZE, Terminal, exit};
+use super::{CONFIRM, CTRL_C, RESIZE, Terminal};
+use crate::fixture::exit;
 use crate::fixture::screen::render;
 
 /// The output from the last `start` to the shell's prompt, without the values that differ between runs.

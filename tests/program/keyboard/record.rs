@@ -3,9 +3,9 @@
 use esdb_rollout::sim::model::Fault;
 use regex_lite::Regex;
 
-use super::{Terminal, assert_shows, exit};
+use super::{Terminal, assert_shows};
 use crate::fixture::screen::of_command;
-use crate::fixture::wait_until;
+use crate::fixture::{exit, wait_until};
 
 impl Terminal {
     /// Runs an `apply` as a script, and returns its update.

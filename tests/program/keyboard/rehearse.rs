@@ -1,6 +1,7 @@
 //! The screens of `rehearse`. `INSTA_UPDATE=always` rewrites the snapshots.
 
-use super::{Terminal, exit};
+use super::Terminal;
+use crate::fixture::exit;
 use crate::fixture::screen::{masked, of_command, render};
 
 const REHEARSE: &str = "rehearse --seed 3 --speed 100";

@@ -1,8 +1,8 @@
 //! What `resume` asks and stores, for an update that no process runs. `INSTA_UPDATE=always` rewrites the snapshots.
 
-use super::{CONFIRM, CTRL_C, CTRL_D, RESUME_HERE, RUN_HERE, STAGING, Terminal, assert_shows, exit};
+use super::{CONFIRM, CTRL_C, CTRL_D, RESUME_HERE, RUN_HERE, STAGING, Terminal, assert_shows};
 use crate::fixture::screen::{masked, of_command};
-use crate::fixture::wait_until;
+use crate::fixture::{exit, wait_until};
 
 const TWO_NODES: [&str; 6] = ["apply", "--target-type", "m6i.xlarge", "--nodes", "esdb-1,esdb-4", "--yes"];
 

@@ -1,6 +1,7 @@
 //! The length of the everyday screens, as a terminal of 80 columns shows them. `src/cli/screen_tests.rs` has their text.
 
-use super::{CONFIRM, RESUME_HERE, RUN_HERE, Terminal, exit};
+use super::{CONFIRM, RESUME_HERE, RUN_HERE, Terminal};
+use crate::fixture::exit;
 
 const MAX_LINES: usize = 15;
 

@@ -4,9 +4,9 @@ use esdb_rollout::ports::{Clock, SystemClock};
 use jiff::SignedDuration;
 use regex_lite::Regex;
 
-use super::{Terminal, assert_shows, exit};
+use super::{Terminal, assert_shows};
 use crate::fixture::screen::{masked, of_command};
-use crate::fixture::wait_until;
+use crate::fixture::{exit, wait_until};
 
 #[test]
 fn a_window_is_announced_only_for_a_request_that_is_not_rejected() {

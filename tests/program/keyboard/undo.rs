@@ -5,10 +5,10 @@ use axum::http::header::CONTENT_TYPE;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::{CONFIRM, CTRL_C, READY, RESIZE, RUN_HERE, STAGING, Terminal, assert_shows, exit};
+use super::{CONFIRM, CTRL_C, READY, RESIZE, RUN_HERE, STAGING, Terminal, assert_shows};
 use crate::fixture::process::assert_outcome;
 use crate::fixture::simulator::FORM;
-use crate::fixture::{FILE, Fixture, wait_until};
+use crate::fixture::{FILE, Fixture, exit, wait_until};
 
 const ROLL_BACK: &str = "Roll back, and run the update here?";
 

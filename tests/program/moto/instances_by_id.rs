@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use super::{boto, start_moto};
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, PORT, wait_until};
+use crate::fixture::{FILE, PORT, exit, wait_until};
 
 #[test]
 fn each_node_follows_the_instance_with_its_id() {
@@ -32,13 +32,17 @@ fn each_node_follows_the_instance_with_its_id() {
         (vec![first, second, "i-0123456789abcdef0"], "there is no instance i-0123456789abcdef0 in eu-west-1"),
         (vec![first, second, terminated], "was terminated"),
     ] {
-        assert_outcome(sim(&ids).outcome(), 2, &[message]);
+        assert_outcome(sim(&ids).outcome(), exit::USAGE, &[message]);
     }
 
     let ids = [third, first, second];
-    assert_outcome(sim(&ids).args(&["--ec2-region", "us-east-1"]).outcome(), 2, &["in us-east-1"]);
-    assert_outcome(sim(&ids).args(&["--shell"]).outcome(), 2, &["cannot be used with"]);
-    assert_outcome(fixture.outcome(&["sim", "--ec2-region", "us-east-1"]), 2, &["--ec2-endpoint", "--ec2-instances"]);
+    assert_outcome(sim(&ids).args(&["--ec2-region", "us-east-1"]).outcome(), exit::USAGE, &["in us-east-1"]);
+    assert_outcome(sim(&ids).args(&["--shell"]).outcome(), exit::USAGE, &["cannot be used with"]);
+    assert_outcome(
+        fixture.outcome(&["sim", "--ec2-region", "us-east-1"]),
+        exit::USAGE,
+        &["--ec2-endpoint", "--ec2-instances"],
+    );
 
     // The nodes get the instances in the order of the option.
     let running = sim(&ids).spawn("sim");
