@@ -15,6 +15,7 @@ use esdb_rollout::worker::Stop;
 use esdb_rollout_rig::{Rig, Snapshot, Truth, request, world};
 use serde_json::{Value, json};
 
+const OLD: &str = "m6i.large";
 const TARGET: &str = "m6i.xlarge";
 
 /// How often a permanent fault applies.
@@ -669,7 +670,10 @@ async fn a_stopped_node_is_restarted_while_another_zone_is_impaired() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_external_start_is_reported_as_an_external_change() {
-    for (fields, then) in [(json!({}), "completed"), (json!({ "nodes": ["esdb-4"] }), "completed")] {
+    // The request's fields, and each node's type at the end.
+    let rows = [(json!({}), [TARGET; 4]), (json!({ "nodes": ["esdb-4"] }), [OLD, OLD, OLD, TARGET])];
+
+    for (fields, expected_types) in rows {
         let rig = Rig::new(config());
         let truth = rig.watch_truth();
         rig.append(request_with(&fields).into(), 1).await;
@@ -689,10 +693,11 @@ async fn an_external_start_is_reported_as_an_external_change() {
 
         act(&rig, &Intervention::Resume).await;
         let stream = settled(&rig).await;
-        assert_eq!(verdict(stream.state()), then, "{}", rendered(&rig, &stream));
-        let is_changed =
-            rig.world.with(|w| stream.state().order.len() == w.node_count() || w.instance_type(3) == TARGET);
-        assert!(is_changed, "the type is changed after the resume");
+        let shown = rendered(&rig, &stream);
+        let types: Vec<String> =
+            rig.world.with(|w| (0..w.node_count()).map(|n| w.instance_type(n).to_owned()).collect());
+        assert_eq!(verdict(stream.state()), "completed", "{shown}");
+        assert_eq!(types, expected_types, "{shown}");
 
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
