@@ -524,7 +524,12 @@ async fn a_rollback_skips_a_manually_reverted_node_once() {
     rig.append(RollbackRequested::default().into(), 2).await;
     let stream = rig.until_end(LIMIT).await;
     assert_eq!(types(&rig), [OLD; 4], "{stream}");
-    assert!(stream.count("NodeSkipped") <= 1, "{stream}");
+
+    let skipped = stream.events().filter_map(|event| match event {
+        Event::NodeSkipped(skipped) => Some(skipped.node.as_str()),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(skipped), ["esdb-4"], "{stream}");
 
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
