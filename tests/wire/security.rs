@@ -415,13 +415,14 @@ async fn http_authorization_matches_the_recording() {
         }
 
         if case == "restarted leaderless node: gossip anonymous" {
-            let before = cluster.world.with(|w| {
+            let generation_at_exit = cluster.world.with(|w| {
                 w.kill(follower);
                 w.process_generation(follower)
             });
             cluster
-                .until("the node is back", |w| {
-                    w.process_generation(follower) >= before && w.reachability(follower) == Reachability::Answers
+                .until("a new process responds", |w| {
+                    let has_restarted = w.process_generation(follower) > generation_at_exit;
+                    has_restarted && w.reachability(follower) == Reachability::Answers
                 })
                 .await;
         }
