@@ -169,7 +169,7 @@ impl Page {
         contradictions
     }
 
-    /// The page has the same diagnosis. It expects a node to come back by itself exactly if there is none.
+    /// The page has the same diagnosis. It expects a node to come back by itself exactly if there is no diagnosis.
     async fn in_clusters(&self, account: &Account) -> Vec<String> {
         let diagnosis = Diagnosis::from_status(account);
         let clusters: Value = serde_json::from_str(&self.get("/api/clusters").await).unwrap();
