@@ -7,7 +7,6 @@ use serde::Serialize;
 use crate::aggregate::follow_up::{Instruction, Verb};
 use crate::domain::ids::{Revision, UpdateId};
 #[cfg(feature = "store")]
-use crate::foreground::BY_APPLY;
 use crate::update::event::*;
 use crate::update::state::State;
 
@@ -102,12 +101,6 @@ pub(crate) fn action_for(
         SteeringCommand::Approve => approval(state, answers, by, why)?,
     };
     Ok(SteeringAction::Append(event))
-}
-
-/// Whether an operator's pause would take effect. It replaces one by `apply`, which the next `apply` would lift.
-#[cfg(feature = "store")]
-pub(crate) fn can_pause(state: &State) -> bool {
-    state.expected_pause().is_none_or(|pause| pause.by.as_deref() == Some(BY_APPLY))
 }
 
 /// The event that grants the pending approval, which `answers` must name.

@@ -105,22 +105,15 @@ async fn read(cluster: &ClusterHandle, poll: &ClusterPoll) -> Result<BTreeMap<Ad
     Ok(by_node)
 }
 
-/// Names each node by the configuration, or else by a `Name` tag that no other node has.
+/// The names that a plan would give the nodes.
 fn names(cluster: &ClusterHandle, instances: &BTreeMap<Address, Instance>) -> BTreeMap<Address, NodeName> {
-    let is_unique = |tag: &str| {
-        let tags = instances.values().filter_map(|instance| instance.name_tag.as_deref());
-        tags.chain(cluster.nodes.keys().map(NodeName::as_str)).filter(|name| *name == tag).count() == 1
-    };
+    let configured = cluster.nodes.iter().map(|(name, node)| (node.instance.clone(), name.clone())).collect();
+    let all_instances: Vec<&Instance> = instances.values().collect();
 
     let mut names = BTreeMap::new();
     for (address, instance) in instances {
-        if let Some((name, _)) = cluster.nodes.iter().find(|(_, node)| node.instance == instance.id) {
-            names.insert(address.clone(), name.clone());
-        } else if let Some(tag) = instance.name_tag.as_deref()
-            && !tag.is_empty()
-            && is_unique(tag)
-        {
-            names.insert(address.clone(), tag.into());
+        if let Some(name) = instance.node_name(&configured, &all_instances) {
+            names.insert(address.clone(), name);
         }
     }
     names

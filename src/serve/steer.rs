@@ -14,9 +14,10 @@ use crate::aggregate::follow_up::{self, Instruction, Meaning, Recent};
 use crate::app::append::append_command;
 use crate::app::follow_up::Resolved;
 pub(super) use crate::app::steer::SteeringCommand;
-use crate::app::steer::{SteeringAction, SteeringError, action_for, can_pause};
+use crate::app::steer::{SteeringAction, SteeringError, action_for};
 use crate::app::tracked::Tracked;
 use crate::domain::ids::{Revision, UpdateId};
+use crate::update::event::PauseRequested;
 use crate::update::state::State;
 use crate::views::update_state::UpdateState;
 
@@ -66,7 +67,9 @@ fn applies(command: SteeringCommand, tracked: &Tracked) -> bool {
         SteeringCommand::Approve => state.awaited.is_some(),
         SteeringCommand::Retry => state.retryable_revision().is_some(),
         SteeringCommand::Resume => state.expected_pause().is_some(),
-        SteeringCommand::Pause => can_pause(state) && state.plan.is_some(),
+        SteeringCommand::Pause => {
+            state.plan.is_some() && PauseRequested::default().takes_effect(state.expected_pause().as_ref())
+        }
         SteeringCommand::Rollback => {
             let has_node_to_undo = state.in_hand.is_some() || state.to_roll_back().next().is_some();
             folded.spec().operation.is_reversible() && state.rollback.is_none() && has_node_to_undo

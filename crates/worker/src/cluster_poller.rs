@@ -197,21 +197,9 @@ impl ClusterPoller {
         let unnamed: Vec<&mut PolledNode> = self.latest.nodes.iter_mut().filter(|node| node.name.is_none()).collect();
         let instances = futures::future::try_join_all(unnamed.iter().map(|node| instance_of(node, &[], fleet))).await?;
 
-        let is_unique = |tag: &str| {
-            let tags = instances.iter().flatten().filter_map(|instance| instance.name_tag.as_deref());
-            let configured_names = self.names.values().map(NodeName::as_str);
-            tags.chain(configured_names).filter(|name| *name == tag).count() == 1
-        };
+        let cluster: Vec<&Instance> = instances.iter().flatten().collect();
         for (node, instance) in unnamed.into_iter().zip(&instances) {
-            let Some(Instance { id, name_tag, .. }) = instance else { continue };
-            if let Some(name) = self.names.get(id) {
-                node.name = Some(name.clone());
-            } else if let Some(tag) = name_tag.as_deref()
-                && !tag.is_empty()
-                && is_unique(tag)
-            {
-                node.name = Some(NodeName::from(tag));
-            }
+            node.name = instance.as_ref().and_then(|instance| instance.node_name(&self.names, &cluster));
         }
         Ok(())
     }

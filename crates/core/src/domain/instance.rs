@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::ids::{InstanceId, InstanceType, Revision, UpdateId};
+use super::ids::{InstanceId, InstanceType, NodeName, Revision, UpdateId};
 use super::stored::shown_as_stored;
 
 /// The state of an EC2 instance.
@@ -128,6 +128,25 @@ impl Instance {
     /// A placeholder for a member that EC2 cannot describe and that is not updated.
     pub fn not_of_ec2() -> Self {
         Self { id: PLACEHOLDER_ID.into(), instance_type: PLACEHOLDER_ID.into(), ..Self::default() }
+    }
+
+    /// The name of its node: the `configured` one, or else its `Name` tag, if no other node has that name. `cluster`
+    /// includes this instance.
+    #[doc(hidden)]
+    pub fn node_name(&self, configured: &BTreeMap<InstanceId, NodeName>, cluster: &[&Instance]) -> Option<NodeName> {
+        if let Some(name) = configured.get(&self.id) {
+            return Some(name.clone());
+        }
+
+        let tag = self.name_tag.as_deref()?;
+        let tags = cluster.iter().filter_map(|instance| instance.name_tag.as_deref());
+        let names = tags.chain(configured.values().map(NodeName::as_str));
+        let is_unique = names.filter(|name| *name == tag).count() == 1;
+        if tag.is_empty() || !is_unique {
+            return None;
+        }
+
+        Some(tag.into())
     }
 
     /// The value of the fencing tag.
