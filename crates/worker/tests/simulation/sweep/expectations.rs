@@ -105,9 +105,19 @@ impl Case {
             return Ok(());
         }
 
-        // After two refusals, the last stop is the operator's. A crash may lose a refusal, and so save a stop.
+        // After two refusals, the last stop is the operator's.
         let most = 2 + times;
-        let least = if self.crash.is_some() { most - 1 } else { most };
+        let start_intents = played.trace.matches(" InstanceStartRequested ").count();
+        let start_calls = played.trace.matches(" calls: start ").count();
+        let least = if self.crash.is_none() {
+            most
+        } else if start_calls < start_intents {
+            // The crash has kept the node stopped, so every attempt may fall within the first stop for the change back.
+            2
+        } else {
+            // The crash may have lost a refusal, which saves a stop.
+            most - 1
+        };
 
         ensure(played.trace.contains("NodeRolledBack esdb-1 type=m6i.large"), played, "the previous type")?;
         ensure((least..=most).contains(&played.stops[0]), played, &format!("{least} to {most} stops of esdb-1"))?;
