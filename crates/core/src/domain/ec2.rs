@@ -133,7 +133,8 @@ fn explain_start_failure(code: &str) -> Option<&'static str> {
     }
     match classify(code) {
         CallClass::Capacity => Some("EC2 currently has no capacity for this type in the Availability Zone"),
-        CallClass::Denied => Some("the caller lacks permission to start the instance"),
+        // A failed type change is also recorded as a failed start.
+        CallClass::Denied => Some("the caller lacks permission to change the instance's type or to start it"),
         CallClass::Retry if code.starts_with("Server.") => Some("an internal EC2 error occurred"),
         CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Terminal | CallClass::Unauthenticated => {
             None

@@ -352,17 +352,27 @@ impl NodeContext<'_> {
     fn failed_start_remedy(&self, last: &FailedStart) -> String {
         let id = &self.current.instance;
         let code = self.reason_to_quote(last).unwrap_or(&last.code);
-        let cause = match repair_of_start(code) {
-            Some(repair) => format!("{repair}; changing the type will not help"),
-            None => format!(
+        let cause = if self.is_denied_type_change(last) {
+            "grant the worker's role ec2:ModifyInstanceAttribute on this instance".to_owned()
+        } else if let Some(repair) = repair_of_start(code) {
+            format!("{repair}; changing the type will not help")
+        } else {
+            format!(
                 "fix the cause, or change the instance's type and start it: `aws ec2 modify-instance-attribute \
                  --instance-id {id} --instance-type Value=TYPE && aws ec2 start-instances --instance-ids {id}`"
-            ),
+            )
         };
         let remedy = format!("the update keeps retrying, and continues once the instance is running; {cause}");
 
         // It is compared with the recorded remedy, which has the region.
         self.state.with_region(&remedy)
+    }
+
+    /// Whether EC2 denied the change to this failure's type, which the instance therefore does not have.
+    fn is_denied_type_change(&self, failure: &FailedStart) -> bool {
+        let recorded_type = self.state.types.get(&self.current.node);
+        let has_other_type = recorded_type.is_some_and(|recorded| *recorded != failure.instance_type);
+        classify(&failure.code) == CallClass::Denied && has_other_type
     }
 
     /// Describes a failed start, and the types that remain to be tried.

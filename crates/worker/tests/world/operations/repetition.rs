@@ -129,6 +129,37 @@ async fn after_one_refusal_the_next_restart_restores_the_old_type() {
     }
 }
 
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_park_of_a_stopped_node_names_the_permission_of_the_call_that_was_denied() {
+    let actions = ["ModifyInstanceAttribute", "StartInstances"];
+    for denied in actions {
+        let resize = FailedResize::unresponsive(Rig::new(quick_world(3))).await;
+        // After a denied change, this keeps the node stopped until the next attempt.
+        resize.fail_calls("StartInstances", "Unsupported", 1);
+        resize.fail_calls(denied, "UnauthorizedOperation", u32::MAX);
+        resize.cancel().await;
+        sleep(seconds(25)).await;
+
+        let stream = resize.rig.read().await;
+        let parked = stream.state().parked.as_ref().expect("the update is parked");
+        assert_eq!(parked.code, "instanceWillNotStart", "{stream}");
+        for action in actions {
+            assert_eq!(parked.remedy.contains(&format!("ec2:{action}")), action == denied, "{parked:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn after_lasting_refusals_and_a_failed_start_the_node_is_still_left_running() {
+    let resize = FailedResize::unresponsive(Rig::new(quick_world(3))).await;
+    resize.fail_calls("StartInstances", "Unsupported", 1);
+    resize.refuse_type_changes(u32::MAX);
+    resize.cancel().await;
+
+    sleep(LATER).await;
+    resize.assert_given_up("nodeSilent", " (UnauthorizedOperation)").await;
+}
+
 /// A channel gets one message for each key, for as long as the node stays down.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_park_after_the_last_restart_is_a_new_alert() {
