@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use esdb_rollout_core::codec::{encode_admission, written_at};
 use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::tag_of;
-use esdb_rollout_core::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName};
+use esdb_rollout_core::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName, UpdateId};
 use esdb_rollout_core::domain::instance::FENCE_TAG;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::{Expected, NewEvent, StoredEvent};
@@ -130,7 +130,7 @@ pub async fn replay(rig: &Rig, scripts: &Arc<Scripts>, events: &[StoredEvent]) {
         last_revision = batch.last().map(|event| event.revision);
 
         for event in batch {
-            perform(rig, scripts, event, records_hooks).await;
+            perform(rig, scripts, event, records_hooks);
         }
     }
 }
@@ -186,46 +186,71 @@ async fn in_this_world(rig: &Rig, event: &StoredEvent) -> Value {
     data
 }
 
-/// Makes the call that the event announces. `725c8da` ran hooks without recording events, just before a node's first
-/// and last event, and a scavenge was one call.
-async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent, records_hooks: bool) {
-    let data = &event.data;
-    let text = |field: &str| data[field].as_str().unwrap().to_owned();
-    let processes = || serde_json::from_value::<Vec<String>>(data["processes"].clone()).unwrap();
-    rig.world.with(|w| match event.event_type.as_str() {
-        "GroupSuspendRequested" => w.suspend_processes(&text("group"), &processes()).unwrap(),
-        "GroupResumeRequested" => w.resume_processes(&text("group"), &processes()).unwrap(),
-        _ => {}
+fn text(event: &StoredEvent, field: &str) -> String {
+    event.data[field].as_str().unwrap().to_owned()
+}
+
+/// Makes the call that the event announces.
+fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent, records_hooks: bool) {
+    rig.world.with(|w| {
+        call_auto_scaling(w, event);
+
+        let Some(n) = index_of(w, &event.data["node"]) else { return };
+        let instance = w.instance_of(n).clone();
+        call_ec2(w, rig.update, &instance, event);
+        call_server(w, n, scripts, event);
+        run_command(scripts, instance, event, records_hooks);
     });
+}
 
-    let Some(n) = rig.world.with(|w| index_of(w, &data["node"])) else { return };
-    // The release whose scavenge was one call recorded no disk.
-    let is_single_run = data.get("disk").is_none();
-    let node = NodeName(text("node"));
-    let instance = rig.world.with(|w| w.instance_of(n).clone());
-    let instances = std::slice::from_ref(&instance);
+fn call_auto_scaling(w: &mut World, event: &StoredEvent) {
+    let processes = || serde_json::from_value::<Vec<String>>(event.data["processes"].clone()).unwrap();
 
-    rig.world.with(|w| match event.event_type.as_str() {
-        "NodeSelected" if scripts.has_hooks => _ = scripts.drained.lock().unwrap().insert(node),
-        "NodeUpdated" if !records_hooks => _ = scripts.drained.lock().unwrap().remove(&node),
+    match event.event_type.as_str() {
+        "GroupSuspendRequested" => w.suspend_processes(&text(event, "group"), &processes()).unwrap(),
+        "GroupResumeRequested" => w.resume_processes(&text(event, "group"), &processes()).unwrap(),
+        _ => {}
+    }
+}
+
+fn call_ec2(w: &mut World, update: UpdateId, instance: &InstanceId, event: &StoredEvent) {
+    let data = &event.data;
+    let instances = std::slice::from_ref(instance);
+    let instance_type = || InstanceType(text(event, "type"));
+
+    match event.event_type.as_str() {
         "TagRequested" if data["remove"] == true => w.delete_tags(instances, &[(FENCE_TAG.into(), None)]).unwrap(),
-        "TagRequested" => w.create_tags(instances, &[(FENCE_TAG.into(), text("value"))]).unwrap(),
+        "TagRequested" => w.create_tags(instances, &[(FENCE_TAG.into(), text(event, "value"))]).unwrap(),
+        "InstanceStopRequested" => _ = w.stop_instances(instances).unwrap(),
+        "TypeModificationRequested" => w.modify_instance_type(instance, &instance_type()).unwrap(),
+        "InstanceStartRequested" => _ = w.start_instances(instances).unwrap(),
+        "TaskStarted" if data["task"] == "reboot" => w.reboot_instance(instance).unwrap(),
+        "CapacityRequested" => {
+            let zone = w.zone_of(instance).unwrap();
+            let until = text(event, "until").parse().unwrap();
+            let tag = tag_of(update, event.revision);
+            w.reserve(&instance_type(), &zone, until, &tag, &tag).unwrap();
+        }
+        "CapacityReleaseRequested" => {
+            for reservation in w.reservations() {
+                w.cancel_reservation(&reservation.id).unwrap();
+            }
+        }
+        _ => {}
+    }
+}
+
+fn call_server(w: &mut World, n: usize, scripts: &Scripts, event: &StoredEvent) {
+    let data = &event.data;
+    // In `725c8da`, a scavenge was one call, and its event has no disk.
+    let is_single_call_scavenge = data["task"] == "scavenge" && data.get("disk").is_none();
+
+    match event.event_type.as_str() {
         "PriorityLoweringRequested" | "PriorityRestorationRequested" | "ElectionPriorityRequested" => {
             w.set_priority(n, data["priority"].as_i64().unwrap().try_into().unwrap());
         }
         "ResignationRequested" => w.resign(n),
-        "InstanceStopRequested" => _ = w.stop_instances(instances).unwrap(),
-        "TypeModificationRequested" => w.modify_instance_type(&instance, &InstanceType(text("type"))).unwrap(),
-        "InstanceStartRequested" => _ = w.start_instances(instances).unwrap(),
-        "CapacityRequested" => {
-            let zone = w.zone_of(&instance).unwrap();
-            let tag = tag_of(rig.update, event.revision);
-            w.reserve(&InstanceType(text("type")), &zone, text("until").parse().unwrap(), &tag, &tag).unwrap();
-        }
-        "CapacityReleaseRequested" => w.reservations().iter().for_each(|r| w.cancel_reservation(&r.id).unwrap()),
-        "TaskStarted" if data["task"] == "reboot" => w.reboot_instance(&instance).unwrap(),
-        "TaskStarted" if data["task"] == "scavenge" && is_single_run => _ = w.start_scavenge(n, 25).unwrap(),
-        "TaskStarted" if data["task"] == "scavenge" => {}
+        "TaskStarted" if is_single_call_scavenge => _ = w.start_scavenge(n, 25).unwrap(),
         "ScavengeRequested" => {
             let options: Scavenge = serde_json::from_value(json!({ "throttlePercent": 25 })).unwrap();
             let id = w.start_scavenge_with(n, &options, data["step"] != "createPoint").unwrap();
@@ -233,14 +258,31 @@ async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent, records
         }
         "TaskStopRequested" => assert!(w.stop_scavenge(n, "current")),
         "TaskEnded" if data["code"] == "putOff" && data["outcome"].is_null() => assert!(w.stop_scavenge(n, "current")),
-        "TaskStarted" | "HookStarted" => {
-            // A command outlives the worker that started it.
-            let command = text(if event.event_type == "TaskStarted" { "task" } else { "command" });
-            let scripts = scripts.clone();
-            let instance = instance.clone();
-            let id = text("run");
-            tokio::spawn(async move { scripts.execute(&command, node, instance, id.parse().unwrap()).await });
-        }
         _ => {}
-    });
+    }
+}
+
+/// `725c8da` ran hooks without recording events, just before a node's first and last event.
+fn run_command(scripts: &Arc<Scripts>, instance: InstanceId, event: &StoredEvent, records_hooks: bool) {
+    let node = NodeName(text(event, "node"));
+    let is_built_in = event.data["task"] == "reboot" || event.data["task"] == "scavenge";
+
+    let command = match event.event_type.as_str() {
+        "NodeSelected" if scripts.has_hooks => {
+            scripts.drained.lock().unwrap().insert(node);
+            return;
+        }
+        "NodeUpdated" if !records_hooks => {
+            scripts.drained.lock().unwrap().remove(&node);
+            return;
+        }
+        "TaskStarted" if !is_built_in => text(event, "task"),
+        "HookStarted" => text(event, "command"),
+        _ => return,
+    };
+
+    // A command outlives the worker that started it.
+    let scripts = scripts.clone();
+    let id = text(event, "run").parse().unwrap();
+    tokio::spawn(async move { scripts.execute(&command, node, instance, id).await });
 }
