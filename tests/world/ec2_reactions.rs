@@ -500,7 +500,8 @@ async fn permanent_errors_roll_back_or_alert() {
             .shows(&["ForeignChangeSeen"]),
         // The permission to change the type is revoked. The node can still start with its original type.
         Row::call_fails("ModifyInstanceAttribute", "UnauthorizedOperation", ALWAYS)
-            .reaches("failed UnauthorizedOperation", Exit::Failed),
+            .reaches("failed UnauthorizedOperation", Exit::Failed)
+            .shows(&["ec2:ModifyInstanceAttribute"]),
         // Without permission to start, no other type helps: the update alerts at once, and retries until it is allowed.
         Row::call_fails("StartInstances", "UnauthorizedOperation", 4)
             .reaches("failed UnauthorizedOperation", Exit::Failed)
