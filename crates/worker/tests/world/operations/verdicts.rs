@@ -12,7 +12,8 @@ use esdb_rollout_core::ports::{ClusterAdmin, Fleet, FleetError, NodeError};
 use esdb_rollout_core::update::event::{
     CancelRequested, PauseRequested, ResumeRequested, RetryRequested, RollbackRequested,
 };
-use esdb_rollout_rig::{Rig, Snapshot, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
+use esdb_rollout_sim::world::Shape;
 use esdb_rollout_views::status::Status;
 use serde_json::json;
 use tokio::time::sleep;
@@ -315,4 +316,19 @@ async fn a_stream_that_may_be_outdated_does_not_show_who_stopped_a_node() {
     for states in [[None; 4], [Some(Leader), Some(Follower), Some(Follower), None]] {
         assert_contains(json!(status_with(states).await), &["it is unknown whether this update stopped it"]);
     }
+}
+
+/// A dead voter is taken for a former member only if the worker sees a complete cluster without it.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_dead_voter_is_a_member_while_another_voter_is_unreachable() {
+    let shape = Shape::default().with(|shape| shape.replaced_voter = true);
+    let (rig, outside) = Outside::around(Rig::shaped(quick_world(62), shape));
+    let truth = rig.watch_truth();
+    let follower = rig.world.with(|w| (w.leader().unwrap() + 1) % 3);
+    outside.cut_route_to(follower);
+
+    let stream = rig.run_to_end(request(NEW), seconds(300)).await;
+    let reasons = json!(stream.expect_rejected().reasons);
+    assert_contains(reasons, &["dead voter at 10.0.1.98:2113, which is a member"]);
+    assert_eq!(truth.stops(), [0; 4], "{stream}");
 }
