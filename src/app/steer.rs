@@ -6,7 +6,6 @@ use serde::Serialize;
 
 use crate::aggregate::follow_up::{Instruction, Verb};
 use crate::domain::ids::{Revision, UpdateId};
-#[cfg(feature = "store")]
 use crate::update::event::*;
 use crate::update::state::State;
 
