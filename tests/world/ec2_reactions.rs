@@ -513,7 +513,8 @@ async fn permanent_errors_roll_back_or_alert() {
             .then(Intervention::FixCause, "failed OptInRequired"),
         every_start_fails("PendingVerification", Duration::from_secs(60))
             .reaches("failed PendingVerification", Exit::Failed)
-            .shows(&["instanceWillNotStart"]),
+            .shows(&["instanceWillNotStart"])
+            .without(&["ec2:ModifyInstanceAttribute"]),
         target_fails("ReservationCapacityExceeded").reaches("failed ReservationCapacityExceeded", Exit::Failed),
         target_fails("InsufficientHostCapacity").reaches("failed InsufficientHostCapacity", Exit::Failed),
         target_fails("InvalidParameterCombination").reaches("failed InvalidParameterCombination", Exit::Failed),

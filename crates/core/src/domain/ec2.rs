@@ -195,6 +195,12 @@ pub fn lacks_capacity(code: &str) -> bool {
     classify(code) == CallClass::Capacity
 }
 
+/// Whether the code means that the caller lacks a permission. Denials of the whole account have remedies of their own.
+pub(crate) fn lacks_permission(code: &str) -> bool {
+    let has_own_remedy = START_FAILURES.iter().any(|(known, ..)| *known == code);
+    classify(code) == CallClass::Denied && !has_own_remedy
+}
+
 /// Whether the error is transient, that is, may clear without intervention.
 pub fn may_pass(code: &str) -> bool {
     match classify(code) {

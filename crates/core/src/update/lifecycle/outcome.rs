@@ -10,7 +10,7 @@ use super::select::is_fallback;
 use super::{NodeContext, Proposal, record_all};
 use crate::domain::catch_up::{DataJudgement, DataKept};
 use crate::domain::cluster::MemberEntry;
-use crate::domain::ec2::{CallClass, classify, lacks_capacity};
+use crate::domain::ec2::{lacks_capacity, lacks_permission};
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
@@ -209,7 +209,7 @@ impl NodeContext<'_> {
             let advice = if lacks_capacity(code) {
                 "EC2 lacks capacity, so request another type with `--target-type`, allow others with \
                  `--fallback-types`, or reserve it before each stop with `--hold-capacity`; or wait, and"
-            } else if classify(code) == CallClass::Denied {
+            } else if lacks_permission(code) {
                 // A failed type change is also recorded as a failed start, so either call may have been denied.
                 "check that the worker's role has ec2:ModifyInstanceAttribute and ec2:StartInstances, then"
             } else {

@@ -17,7 +17,9 @@ use super::intent::IntentStatus;
 use super::parking::park;
 use super::stop::STUCK_HOST;
 use super::{NodeContext, Proposal, record, record_all};
-use crate::domain::ec2::{CallClass, classify, lacks_capacity, may_pass, repair_of_start, stopped_by, why_no_start};
+use crate::domain::ec2::{
+    CallClass, classify, lacks_capacity, lacks_permission, may_pass, repair_of_start, stopped_by, why_no_start,
+};
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::{HOLD_TAG, InstanceState};
 use crate::domain::reason::{self, Code};
@@ -372,7 +374,7 @@ impl NodeContext<'_> {
     fn is_denied_type_change(&self, failure: &FailedStart) -> bool {
         let recorded_type = self.state.types.get(&self.current.node);
         let has_other_type = recorded_type.is_some_and(|recorded| *recorded != failure.instance_type);
-        classify(&failure.code) == CallClass::Denied && has_other_type
+        lacks_permission(&failure.code) && has_other_type
     }
 
     /// Describes a failed start, and the types that remain to be tried.

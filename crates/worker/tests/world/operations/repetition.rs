@@ -150,6 +150,19 @@ async fn the_park_of_a_stopped_node_names_the_permission_of_the_call_that_was_de
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_type_change_in_a_blocked_account_is_not_blamed_on_a_permission() {
+    let resize = FailedResize::unresponsive(Rig::new(quick_world(3))).await;
+    resize.fail_calls("StartInstances", "Unsupported", 1);
+    resize.fail_calls("ModifyInstanceAttribute", "Blocked", u32::MAX);
+    resize.cancel().await;
+    sleep(seconds(25)).await;
+
+    let stream = resize.rig.read().await;
+    let parked = stream.state().parked.as_ref().expect("the update is parked");
+    assert_contains(&parked.remedy, &["open a case with AWS Support"]);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_lasting_refusals_and_a_failed_start_the_node_is_still_left_running() {
     let resize = FailedResize::unresponsive(Rig::new(quick_world(3))).await;
     resize.fail_calls("StartInstances", "Unsupported", 1);
