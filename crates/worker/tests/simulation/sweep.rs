@@ -84,9 +84,23 @@ impl Case {
 /// The accumulated results of the runs.
 #[derive(Default)]
 struct Tally {
-    verdicts: BTreeMap<String, u32>,
+    verdicts: BTreeMap<String, usize>,
     crashes: usize,
     faults: Vec<String>,
+}
+
+impl Tally {
+    fn runs(&self) -> usize {
+        self.verdicts.values().sum()
+    }
+
+    fn add(&mut self, other: Self) {
+        for (verdict, times) in other.verdicts {
+            *self.verdicts.entry(verdict).or_default() += times;
+        }
+        self.crashes += other.crashes;
+        self.faults.extend(other.faults);
+    }
 }
 
 /// Runs a case and adds it to the tally. Returns the numbers of appends and calls.
@@ -105,9 +119,9 @@ fn run(case: Case, tally: &Mutex<Tally>) -> [usize; 2] {
 }
 
 /// Prints the tally, and fails the test if any run failed. Returns the number of crashes.
-fn conclude(tally: Mutex<Tally>) -> usize {
-    let Tally { verdicts, crashes, faults } = tally.into_inner().unwrap();
-    let runs: u32 = verdicts.values().sum();
+fn conclude(tally: Tally) -> usize {
+    let runs = tally.runs();
+    let Tally { verdicts, crashes, faults } = tally;
     println!("{runs} runs, {crashes} with a crash");
     for (verdict, times) in verdicts {
         println!("{times:>8} {verdict}");
@@ -141,7 +155,7 @@ fn sampled_crashes_keep_the_stream_accurate_and_leak_nothing() {
         }
     });
 
-    let crashes = conclude(tally);
+    let crashes = conclude(tally.into_inner().unwrap());
     assert!(crashes >= setups.len() * SAMPLED * 9 / 10, "only {crashes} runs reached their crash");
 }
 
@@ -151,17 +165,39 @@ fn sampled_crashes_keep_the_stream_accurate_and_leak_nothing() {
 fn every_crash_keeps_the_stream_accurate_and_leaks_nothing() {
     let wanted = std::env::var("ESDB_ROLLOUT_CASE").unwrap_or_default();
     let may_match = |case: &Case| case.prefix().starts_with(&wanted) || wanted.starts_with(&case.prefix());
-    let all = setups().into_iter().flat_map(|setup| STEERINGS.map(|steering| Case { setup, steering, crash: None }));
-    let uncrashed: Vec<Case> = all.filter(may_match).collect();
-    assert!(!uncrashed.is_empty(), "no case has a name that begins with {wanted:?}");
 
+    let mut total = Tally::default();
+    let mut planned_crashes = 0;
+    for setup in setups() {
+        let steered = STEERINGS.map(|steering| Case { setup, steering, crash: None });
+        let uncrashed: Vec<Case> = steered.into_iter().filter(may_match).collect();
+        if uncrashed.is_empty() {
+            continue;
+        }
+
+        // Each setup is reported at once, so that an interrupted sweep keeps its results.
+        let tally = run_with_each_crash(&uncrashed, &wanted);
+        println!("{}: {} runs, {} failed", setup.name(), tally.runs(), tally.faults.len());
+        print!("{}", tally.faults.concat());
+
+        planned_crashes += tally.runs() - uncrashed.len();
+        total.add(tally);
+    }
+    assert!(total.runs() > 0, "no case has a name that begins with {wanted:?}");
+
+    let crashes = conclude(total);
+    assert!(crashes >= planned_crashes * 9 / 10, "only {crashes} of {planned_crashes} runs reached their crash");
+}
+
+/// Runs each case without a crash, and then with every crash that gives it a name with the prefix `wanted`.
+fn run_with_each_crash(uncrashed: &[Case], wanted: &str) -> Tally {
     // The run without a crash shows at which points the worker can crash.
     let tally = Mutex::default();
     let cases = Mutex::new(Vec::new());
     on_all_processors(0, uncrashed.len() as u64, |number| {
         let case = uncrashed[number as usize];
         let counted = run(case, &tally);
-        cases.lock().unwrap().extend(case.with_each_crash(counted).filter(|case| case.name().starts_with(&wanted)));
+        cases.lock().unwrap().extend(case.with_each_crash(counted).filter(|case| case.name().starts_with(wanted)));
     });
     let cases = cases.into_inner().unwrap();
 
@@ -170,6 +206,5 @@ fn every_crash_keeps_the_stream_accurate_and_leaks_nothing() {
     }
 
     on_all_processors(0, cases.len() as u64, |number| _ = run(cases[number as usize], &tally));
-    let crashes = conclude(tally);
-    assert!(crashes >= cases.len() * 9 / 10, "only {crashes} of {} runs reached their crash", cases.len());
+    tally.into_inner().unwrap()
 }
