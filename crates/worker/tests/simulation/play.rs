@@ -1065,6 +1065,12 @@ impl Play {
 
     /// Acts as an operator after the repair, and unblocks waiting updates.
     fn unblock_updates(&mut self) {
+        // If the event store has lost its quorum for good, each second would add a command that is retried in vain.
+        let is_quorum_terminated = self.shared.cluster.with(|w| self.shared.checker(|c| c.is_quorum_terminated(w)));
+        if is_quorum_terminated && !self.scenario.store_elsewhere {
+            return;
+        }
+
         let now = self.shared.cluster.with(|w| w.now());
         let is_recent_pause_of_apply =
             |e: &Entry| e.kind == "PauseRequested" && e.text("by") == "apply" && e.at + EXITS_WITHIN > now;
