@@ -31,11 +31,13 @@ use replay::{Scripts, recorded_world, replay};
 const LIMIT: Duration = Duration::from_secs(3600);
 
 /// The commit of each release whose streams were recorded.
-const RELEASES: [&str; 9] =
-    ["725c8da", "bd844a1f", "87b04854", "e44472f4", "4c36f8f3", "f9683269", "4791637c", "041cec58", "ef7d87f9"];
+const RELEASES: [&str; 10] = [
+    "725c8da", "bd844a1f", "87b04854", "e44472f4", "4c36f8f3", "f9683269", "4791637c", "041cec58", "ef7d87f9",
+    "f4eb78fc",
+];
 
 /// The streams of the releases that support Auto Scaling groups.
-const IN_GROUP: [&str; 8] = [
+const IN_GROUP: [&str; 9] = [
     "bd844a1f/resize-in-group",
     "87b04854/resize-in-group",
     "e44472f4/resize-in-group",
@@ -44,9 +46,10 @@ const IN_GROUP: [&str; 8] = [
     "4791637c/resize-in-group",
     "041cec58/resize-in-group",
     "ef7d87f9/resize-in-group",
+    "f4eb78fc/resize-in-group",
 ];
 
-const WITH_CANARY: [&str; 7] = [
+const WITH_CANARY: [&str; 8] = [
     "87b04854/resize-with-canary",
     "e44472f4/resize-with-canary",
     "4c36f8f3/resize-with-canary",
@@ -54,9 +57,10 @@ const WITH_CANARY: [&str; 7] = [
     "4791637c/resize-with-canary",
     "041cec58/resize-with-canary",
     "ef7d87f9/resize-with-canary",
+    "f4eb78fc/resize-with-canary",
 ];
 
-const WITH_OUTAGE: [&str; 7] = [
+const WITH_OUTAGE: [&str; 8] = [
     "87b04854/resize-with-outage",
     "e44472f4/resize-with-outage",
     "4c36f8f3/resize-with-outage",
@@ -64,6 +68,7 @@ const WITH_OUTAGE: [&str; 7] = [
     "4791637c/resize-with-outage",
     "041cec58/resize-with-outage",
     "ef7d87f9/resize-with-outage",
+    "f4eb78fc/resize-with-outage",
 ];
 
 /// Each stream that every release has, with its spec.
