@@ -20,14 +20,8 @@ jobs:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
-          fetch-depth: 0 # .ci/semver compares with the released commit
       # The runner's own toolchain may be older than `rust-version`.
       - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
-      - uses: actions/cache@0057852bfaa89a56745cba8c7296529d2fc39830 # v4.3.0
-        with:
-          path: ~/.cache/esdb-rollout
-          key: semver-${{ hashFiles('.ci/semver', 'Cargo.lock') }}
-          restore-keys: semver-
       - run: .ci/run
 
   image:

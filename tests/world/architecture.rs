@@ -698,8 +698,7 @@ fn tests_in_virtual_time_seed_their_runtime() {
     }
 
     let is_unseeded = |file| code_only(&fs::read_to_string(file).unwrap()).contains("test(start_paused = true)");
-    let unseeded =
-        Vec::from_iter(rust_files.iter().filter(|file| !file.ends_with("released.rs") && is_unseeded(*file)));
+    let unseeded = Vec::from_iter(rust_files.iter().filter(|file| is_unseeded(*file)));
     assert!(unseeded.is_empty(), "add `crate = \"esdb_rollout_rig::seeded\"` to the tests of {unseeded:#?}");
 }
 

@@ -115,8 +115,6 @@ pub struct NodeMapping {
     pub address_translated: bool,
 }
 
-// Frozen: programs construct it, so it cannot get a field. A new setting is a method of `Commands` with a default; see
-// "Add an option" in CONTRIBUTING.md.
 /// A worker, which runs the updates of its configured clusters.
 #[derive(Clone)]
 pub struct Worker {
