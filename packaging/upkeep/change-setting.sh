@@ -22,4 +22,4 @@ else
         refuse "expected --argument value=VALUE, in letters, digits and _./:,- only, found '$value'"
 fi
 
-job_on_node change-setting.sh action setting value
+job_on_node 'membership change-setting' action setting value

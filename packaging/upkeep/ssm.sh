@@ -48,6 +48,8 @@ ssm_timeout_seconds=${ESDB_ROLLOUT_TIMEOUT_SECONDS:-3600}
 ssm_deadline=$(($(date +%s) + ssm_timeout_seconds))
 ssm_documents=0
 ssm_role_renewal=0
+ssm_node_directory=$(dirname "${BASH_SOURCE[0]}")/node
+ssm_incomplete="$ssm_node_directory is incomplete; copy the scripts together with their node directory"
 
 # Signals that the node will not restart after this script exits, so that the worker does not wait for a restart.
 # Call it only when that is certain: never after a timeout, a cancellation or an unknown result.
@@ -272,24 +274,31 @@ code=\$?; tail -c 2000 \"\$log\"; rm \"\$log\"; echo; [ \$code -gt 128 ] || echo
         "{\"commands\": [\"${script//$'\n'/\\n}\"], \"executionTimeout\": [\"$ssm_timeout_seconds\"]}"
 }
 
-# job_on_node FILE VARIABLE...: runs the job that node/FILE defines, with these variables. See node/job.sh.
+# node_source NAME...: prints the files node/NAME.sh. The comments are left out, because Systems Manager accepts only
+# 64 kB.
+node_source() {
+    local name
+    for name; do
+        grep -v '^ *#' "$ssm_node_directory/$name.sh" || return
+    done
+}
+
+# job_on_node 'NAME...' VARIABLE...: runs the job that node/NAME.sh define, with these variables. See node/job.sh.
 # shellcheck disable=SC2034 # `declare -p` reads the variables by name.
 job_on_node() {
-    local directory script address=${ESDB_ROLLOUT_ADDRESS:-127.0.0.1:2113} config_editor json_reader
+    local names files address=${ESDB_ROLLOUT_ADDRESS:-127.0.0.1:2113} config_editor json_reader
     local health_timeout=${HEALTH_TIMEOUT_SECONDS:-1200} healthy_seconds=${HEALTHY_SECONDS:-30}
     [[ $health_timeout =~ ^[1-9][0-9]{0,5}$ && $healthy_seconds =~ ^[1-9][0-9]{0,5}$ ]] ||
         refuse 'HEALTH_TIMEOUT_SECONDS and HEALTHY_SECONDS must be whole numbers of seconds, such as 600'
-    directory=$(dirname "${BASH_SOURCE[0]}")/node
-    [ -r "$directory/$1" ] || refuse "$directory/$1 is missing; copy the scripts together with their node directory"
-    config_editor=$(<"$directory/config.awk") json_reader=$(<"$directory/json.awk")
+    read -ra names <<<"$1"
+    files=$(node_source job settings server "${names[@]}") || refuse "$ssm_incomplete"
+    config_editor=$(<"$ssm_node_directory/config.awk") json_reader=$(<"$ssm_node_directory/json.awk")
     local stop_before=$ssm_deadline
     local inputs=("${@:2}" address health_timeout healthy_seconds stop_before config_editor json_reader)
-    # The comments are left out, because Systems Manager accepts only 64 kB.
-    script=$(declare -p inputs "${inputs[@]}" &&
-        grep -hv '^ *#' "$directory"/{{job,settings,membership,server,package}.sh,"$1"})
     restarts_synchronously=yes
     shell_on_node '' <<<"bash -s <<'END_OF_JOB'
-$script
+$(declare -p inputs "${inputs[@]}")
+$files
 submit_job </dev/null
 END_OF_JOB"
 }
