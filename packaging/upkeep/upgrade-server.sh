@@ -12,8 +12,9 @@ source "$(dirname "$0")/ssm.sh"
 (($# == 0)) || refuse "unknown option '$1'; this script takes none"
 
 # shellcheck disable=SC2034 # `job_on_node` reads the variables by name.
-version=${ESDB_ROLLOUT_ARGUMENT_VERSION:-} migrates=no discard_unit_edits=${DISCARD_UNIT_EDITS:-no}
+version=${ESDB_ROLLOUT_ARGUMENT_VERSION:-} migrates=no discard_unit_edits=${DISCARD_UNIT_EDITS:-no} \
+    skip_certificate_check=${SKIP_CERTIFICATE_CHECK:-no}
 [[ $version =~ ^(23\.10|24\.10|26\.[012])\.[0-9]+$ ]] ||
     refuse "expected a version of 23.10, 24.10 or 26.0 to 26.2, such as --argument version=24.10.14, found '$version'"
 
-job_on_node 'package compatibility migration upgrade' version migrates discard_unit_edits
+job_on_node 'package compatibility migration upgrade' version migrates discard_unit_edits skip_certificate_check

@@ -20,7 +20,8 @@ from typing import Any
 HERE = Path(__file__).resolve().parent
 SCRIPTS = HERE.parents[1] / "packaging/upkeep"
 UPDATE = "0198c0de-0000-7000-8000-000000000001"
-CONFIG = "# production\nDb: /data/db\nCertificatePrivateKeyFile: /etc/eventstore/node.key\nClusterSize: 3\n"
+CERTIFICATE = "CertificateFile: /etc/eventstore/node.crt\nCertificatePrivateKeyFile: /etc/eventstore/node.key\n"
+CONFIG = f"# production\nDb: /data/db\n{CERTIFICATE}ClusterSize: 3\n"
 
 STAND_INS = """apt-get apt-mark boot chown curl date dpkg dpkg-query findmnt id journalctl maintainer-script mv
     run-job-unit runuser shutdown sleep sync systemctl timeout usermod""".split()
@@ -63,6 +64,13 @@ def build_package(name: str, version: str) -> None:
             write(tree / "DEBIAN" / script, f'#!/bin/sh\nexec maintainer-script {unit} {version} "$1"\n', 0o755)
     line = ["dpkg-deb", "-Znone", "--build", str(tree), f"{BASE}/{tree.name}.deb"]
     subprocess.run(line, check=True, capture_output=True)
+
+
+def issue_certificate(directory: Path, usages: str) -> None:
+    """Writes node.crt and node.key."""
+    line = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=node -keyout node.key -out node.crt".split()
+    line += ["-addext", "keyUsage=digitalSignature,keyAgreement", "-addext", f"extendedKeyUsage={usages}"]
+    subprocess.run(line, cwd=directory, check=True, capture_output=True)
 
 
 def set_up() -> None:
@@ -219,7 +227,8 @@ def template(package: str) -> Node:
     write(node.sandbox / "clock", "1000000\n")
     write(node.sandbox / "owners", f"/data {owner}\n/data/db {owner}\n/etc/eventstore/node.key {owner}\n")
     write(node.root / "data/db/writer.chk", "")
-    write(node.root / "etc/eventstore/node.key", "")
+    (node.root / "etc/eventstore").mkdir(parents=True)
+    issue_certificate(node.root / "etc/eventstore", "serverAuth,clientAuth")
     write(node.config(unit), CONFIG, 0o640)
     node.call("dpkg", "--force-confold", "--install", f"{BASE}/libserver_1.deb", f"{BASE}/{package}.deb")
     node.call("systemctl", "enable", unit)

@@ -7,10 +7,11 @@ import shutil
 import unittest
 from contextlib import ExitStack
 
-from sandbox import BASE, CONFIG, SCRIPTS, Node, Result, write
+from sandbox import BASE, CERTIFICATE, CONFIG, SCRIPTS, Node, Result, issue_certificate, write
 
 UPGRADE, MOVE = "upgrade-server.sh", "upgrade-to-kurrentdb.sh"
 OSS, EE = "eventstore-oss_23.10.5", "eventstoredb-ee_24.10.13"
+NO_CERTIFICATE = CONFIG.replace(CERTIFICATE, "")
 LICENSE = "Licensing:\n  LicenseKey: key\n"
 
 
@@ -87,7 +88,7 @@ class Upgrade(unittest.TestCase):
     def test_move_reassigns_every_file_that_the_server_needs(self) -> None:
         node = Node.running(EE)
         paths = {"Index": "/index", "Log": "/logs", "CertificateFile": "/tls/crt", "TrustedRootCertificatesPath": "/ca"}
-        node.config().write_text(CONFIG + "".join(f"{name}: {path}\n" for name, path in paths.items()))
+        node.config().write_text(NO_CERTIFICATE + "".join(f"{name}: {path}\n" for name, path in paths.items()))
         for file in ["index/map", "logs/log", "tls/crt", "ca/crt"]:
             write(node.root / file, "")
         owners = node.read("owners") + "/index/map 901 901\n/logs/log 901 901\n/tls 0 901\n/tls/crt 0 901\n"
@@ -99,7 +100,7 @@ class Upgrade(unittest.TestCase):
     def with_links(self, owners: str) -> Node:
         """Returns a node whose certificate is renewed by certbot, and whose default index directory is a link."""
         node = Node.running(EE)
-        node.config().write_text(CONFIG + "CertificateFile: /certbot/live/crt\n")
+        node.config().write_text(NO_CERTIFICATE + "CertificateFile: /certbot/live/crt\n")
         for file in ["certbot/archive/crt", "certbot/live/README", "fast/index/map"]:
             write(node.root / file, "")
         (node.root / "certbot/live/crt").symlink_to("../archive/crt")
@@ -229,18 +230,49 @@ class Upgrade(unittest.TestCase):
         node.config().write_text(CONFIG + "TcpPlugin:\n  EnableExternalTcp: true\n")
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
 
-    def test_certificate_needs_both_usages(self) -> None:
-        node = Node.running(OSS)
-        node.config().write_text(CONFIG + "CertificateFile: /node.crt\n")
-        issue = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=node -keyout key -out root/node.crt".split()
-        issue += ["-addext", "keyUsage=digitalSignature,keyAgreement", "-addext"]
-        node.call(*issue, "extendedKeyUsage=serverAuth")
-        self.assert_refused(node, node.run(UPGRADE, version="24.10.14"), "reissue it with: clientAuth")
-        node.config().write_text(CONFIG)
-        write(node.root / "etc/eventstore/config/tls.json", '{"EventStore": {"CertificateFile": "/node.crt"}}')
-        self.assert_refused(node, node.run(UPGRADE, version="24.10.14"), "reissue it with: clientAuth")
-        node.call(*issue, "extendedKeyUsage=serverAuth,clientAuth")
+    def test_certificate_needs_both_usages_in_every_format(self) -> None:
+        password = 's3cret $x "#'
+        export = f"openssl pkcs12 -export -inkey node.key -in node.crt -passout 'pass:{password}'"
+        for conversion, settings in [
+            ("cat node.crt", {}),
+            ("openssl x509 -in node.crt -outform DER", {}),
+            (f"{export} -passout pass:", {}),
+            (export, {"CertificatePassword": password}),
+            # Windows and OpenSSL 1 encrypt with RC2, which OpenSSL 3 reads only on request.
+            (f"{export} -legacy", {"CertificatePassword": password}),
+        ]:
+            with self.subTest(conversion):
+                node = Node.running(OSS)
+                node.config().write_text(NO_CERTIFICATE)
+                settings = json.dumps({"EventStore": {"CertificateFile": "/node.tls", **settings}})
+                write(node.root / "etc/eventstore/config/tls.json", settings)
+                openssl = f'#!/bin/sh\necho "$*" >>$SANDBOX/arguments\nexec {BASE}/bin/openssl "$@"\n'
+                write(node.sandbox / "bin/openssl", openssl, 0o755)
+                # A version that does not exist is the next obstacle after the certificate.
+                for usages, cause in [("serverAuth", "it with: clientAuth"), ("serverAuth,clientAuth", "not found")]:
+                    issue_certificate(node.sandbox, usages)
+                    node.call("sh", "-c", f"{conversion} >root/node.tls")
+                    result = node.run(UPGRADE, version="24.10.99", env={"PATH": f"{node.sandbox}/bin:{BASE}/bin"})
+                    self.assert_refused(node, result, cause)
+                    self.assertNotIn("s3cret", result.output + (node.sandbox / "arguments").read_text())
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
+
+    def test_unreadable_certificate_is_refused_unless_the_check_is_skipped(self) -> None:
+        node = Node.running(OSS)
+        export = "openssl pkcs12 -export -inkey node.key -in node.crt -passout pass:right -out node.p12"
+        node.call("sh", "-c", f"cd root/etc/eventstore && {export}")
+        file = "CertificateFile: /etc/eventstore/node.p12\n"
+        # The script cannot read the second password, which has an escape.
+        for settings in [f"{file}CertificatePassword: s3cret\n", f'{file}CertificatePassword: "s3cret\\t"\n', ""]:
+            node.config().write_text(NO_CERTIFICATE + settings)
+            result = node.run(UPGRADE, version="24.10.14")
+            self.assert_refused(node, result, "SKIP_CERTIFICATE_CHECK")
+            self.assertNotIn("s3cret", result.output)
+        insecure = Node.running(OSS)
+        insecure.config().write_text(NO_CERTIFICATE + "Insecure: true\n")
+        self.assert_upgrades(insecure, UPGRADE, "eventstoredb-ee", "24.10.14")
+        way_out = dict(re.findall(r'(\w+) = "(\w+)"', result.last_line[:200]))
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14", **way_out)
 
     def test_no_upgrade_stops_the_server_after_the_workers_timeout(self) -> None:
         for version in ["24.10.14", "24.10.13"]:

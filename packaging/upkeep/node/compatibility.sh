@@ -55,21 +55,38 @@ check_tcp_clients() {
  the clients to gRPC, or add a license key and move that setting into the section TcpPlugin, without a restart"
 }
 
+# read_certificate FILE: prints the node's certificate as PEM. Like the server, it accepts PEM, DER and PKCS#12.
+read_certificate() {
+    local password options
+    openssl x509 -in "$1" || openssl x509 -inform DER -in "$1" || {
+        password=$(find_setting CertificatePassword && printf %s "$found_value") || return
+        # -clcerts omits the CAs, but needs an attribute that a file may lack. OpenSSL 3 reads RC2 only with -legacy.
+        for options in -clcerts '-clcerts -legacy' '' -legacy; do
+            # shellcheck disable=SC2086 # These are several options, or none.
+            printf '%s\n' "$password" | openssl pkcs12 -in "$1" -passin stdin -nokeys $options |
+                sed -n '/^-----BEGIN/,/^-----END/p' | grep . && return
+        done
+        return 1
+    }
+}
+
 # From 24.2 on, nodes reject each other's certificates unless they have these usages. --what-if does not check them.
 check_certificate() {
-    crosses_24_2 || return 0
-    local insecure relaxed file usages missing=''
+    crosses_24_2 && [ "$skip_certificate_check" != yes ] || return 0
+    local relaxed file certificate usages missing=''
+    local skip="check its usages yourself, and add SKIP_CERTIFICATE_CHECK = \"yes\" to the command's environment"
     find_setting Insecure
-    insecure=$found_value
+    [ "${found_value,,}" != true ] || return 0
     find_setting DisableClientAuthEkuValidation
     relaxed=$found_value
     find_setting CertificateFile
     file=$found_value
-    [ "${insecure,,}" != true ] || return 0
-    if ! usages=$(openssl x509 -in "$root$file" -noout -ext keyUsage,extendedKeyUsage 2>/dev/null); then
-        echo "warning: the key usages of the node's certificate were not checked, because it is not a readable PEM file"
-        return
-    fi
+    [ -n "$file" ] || fail "cannot find the node's certificate, because CertificateFile is not set; $skip"
+    command -v openssl >/dev/null || fail "to check the node's certificate, run this on it: apt-get install openssl"
+    # Every format but one fails, so the errors of openssl do not name the cause.
+    certificate=$(read_certificate "$root/${file#/}" 2>/dev/null) ||
+        fail "cannot read $file, even with CertificatePassword; $skip"
+    usages=$(openssl x509 -noout -ext keyUsage,extendedKeyUsage <<<"$certificate")
     [[ $usages == *'Digital Signature'* ]] || missing+=' digitalSignature'
     [[ $usages =~ Key\ (Encipherment|Agreement) ]] || missing+=' keyEncipherment'
     if [[ $usages == *'Extended Key Usage'* ]]; then
