@@ -25,8 +25,8 @@ CONFIG = f"# production\nDb: /data/db\n{CERTIFICATE}ClusterSize: 3\n"
 
 STAND_INS = """apt-get apt-mark boot chown curl date dpkg dpkg-query findmnt id journalctl maintainer-script mv
     run-job-unit runuser shutdown sleep sync systemctl timeout usermod""".split()
-UTILITIES = """awk bash cat chmod cmp cp diff dirname dpkg-deb dpkg-split env find flock grep ln mkdir mktemp openssl
-    perl readlink realpath rm sed seq setsid sh sort stat tail tar tee touch tr wc""".split()
+UTILITIES = """awk bash cat chmod cmp cp diff dirname dpkg-deb dpkg-split env find flock grep install ln mkdir mktemp
+    openssl perl readlink realpath rm sed seq setsid sh sort stat tail tar tee touch tr wc""".split()
 
 # Holds the programs, the packages and every node.
 BASE = Path(tempfile.mkdtemp(prefix="esdb-rollout-scripts-")).resolve()
@@ -52,6 +52,7 @@ def build_package(name: str, version: str) -> None:
         server = f'#!/bin/sh\nPYTHON={sys.executable} exec sh {HERE}/server.sh {version} {unit} "$@"'
         write(tree / f"usr/share/{unit}/{program}", server, 0o755)
         write(tree / f"usr/share/{unit}/metricsconfig.json", '{ "ExpectedScrapeIntervalSeconds": 15 }\n')
+        write(tree / f"usr/share/{unit}/logconfig.json", f'{{ "Logging": {{ "LogLevel": {{ "{unit}": "Debug" }} }} }}\n')
         # EventStoreDB's maintainer scripts create this link instead.
         if name == "kurrentdb":
             (tree / "usr/bin").mkdir()

@@ -170,6 +170,23 @@ class Upgrade(unittest.TestCase):
         write(node.root / "etc/eventstore/metricsconfig.json", "{}")
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
 
+    def test_move_needs_new_counterparts_of_the_old_log_and_metrics_files(self) -> None:
+        for edited, copied in [("logconfig.json", "metricsconfig.json"), ("metricsconfig.json", "logconfig.json")]:
+            node = Node.running(EE)
+            write(node.root / "usr/share/eventstore" / edited, "{}")
+            write(node.root / "etc/eventstore" / copied, "{}")
+            result = node.run(MOVE, version="26.0.3")
+            self.assert_refused(node, result, "redo your edits")
+            # The way out never replaces a counterpart that the operator has prepared.
+            write(node.root / "etc/kurrentdb" / copied, '{ "Redone": true }')
+            line = node.run(MOVE, version="26.0.3").last_line
+            self.assertLess(len(line.replace(str(node.root), "")), 200)
+            node.call("sh", "-c", line.rpartition(": ")[2])
+            self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
+            new = {name: (node.root / "etc/kurrentdb" / name).read_text() for name in (edited, copied)}
+            packaged = (node.root / "usr/share/kurrentdb" / edited).read_text()
+            self.assertEqual(new, {edited: packaged, copied: '{ "Redone": true }'})
+
     def test_refusals_leave_the_server_running(self) -> None:
         for package, script, version, setting, cause in [
             (OSS, UPGRADE, "24.10.14; reboot", "", "expected a version"),

@@ -17,11 +17,30 @@ check_edited_files() {
         /usr/share/*/metricsconfig.json | /usr/share/*/logconfig.json | /usr/share/*/kestrelsettings.json)
             # The server prefers a copy in its configuration directory, and KurrentDB also reads EventStoreDB's.
             copy=${file##*/}
+            # `check_old_json_files` covers the two that KurrentDB must not inherit.
+            [[ $new_unit == "$old_unit" || $copy == kestrelsettings.json ]] || continue
             [[ -f $root/etc/$new_unit/$copy || -f $root/etc/eventstore/$copy ]] ||
                 fail "the upgrade would discard your edits of $file; copy it to /etc/$unit, where the server prefers it"
             ;;
         esac
-    done <<<"$(dpkg --verify "$old_package" | awk '$1 ~ /^..5/ { print $NF }')"
+    done <<<"$edited_files"
+}
+
+# check_old_json_files DIRECTORY: refuses the move to KurrentDB while a log or metrics file of the operator has no new
+# counterpart. KurrentDB rejects EventStoreDB's log levels, and takes the old metric names from its meters. DIRECTORY
+# has the new package's files, which the operator cannot get from the node otherwise.
+check_old_json_files() {
+    local name missing='' defaults=$state/defaults
+    rm -rf "$defaults"
+    for name in logconfig.json metricsconfig.json; do
+        [[ -f $root/etc/eventstore/$name || $edited_files == *"/usr/share/eventstore/$name"* ]] || continue
+        [ ! -f "$root/etc/kurrentdb/$name" ] || continue
+        install -D -m 0644 -t "$defaults" "$1/$name" ||
+            fail "KurrentDB needs its own $name; redo your edits in the vendor's new file, and put it in /etc/kurrentdb"
+        missing+=${missing:+ and }$name
+    done
+    [ -z "$missing" ] || fail "KurrentDB needs its own $missing; copy its defaults, and redo your edits in them:\
+ install -Dm644 -t $root/etc/kurrentdb $defaults/*"
 }
 
 # Refuses if the new server would find another value for a setting in the same files. See settings.sh for the causes.

@@ -47,6 +47,7 @@ validate_with_download() {
     server=$(find "$job/new" -type f -perm -u+x -regextype posix-extended \
         -regex '.*/(eventstored|kurrentd|EventStore\.ClusterNode|KurrentDB)' | sort | tail -n 1)
     [ -n "$server" ] || fail "found no server program in $new_package $version; nothing was changed"
+    [ "$new_unit" = "$old_unit" ] || check_old_json_files "${server%/*}"
     mkdir -m 0777 "$job/scratch"
     reason=$(
         export_options "$new_unit"
@@ -82,6 +83,8 @@ prepare() {
 
     old_major=${old_version%%.*} new_major=${version%%.*}
     old_json=$(json_settings "$old_major") new_json=$(json_settings "$new_major") from_unit=$(unit_settings)
+    # Some versions of dpkg exit with 1 if they find an edit.
+    edited_files=$({ dpkg --verify "$old_package" || (($? == 1)); } | awk '$1 ~ /^..5/ { print $NF }')
     check_edited_files
     check_settings_are_kept
     check_tcp_clients
