@@ -4,7 +4,6 @@
 # It installs a patch release, or goes from 23.10 to 24.10, from 25.x to 26.0, or from 26.x to 26.1 or 26.2.
 # The vendor's package repository must be configured on the node. 26.2 also needs a license key there.
 # The upgrade cannot be rolled back once the new server has started. Try it on a staging cluster first.
-# Never purge the package that 24.10 replaces: that can delete files that the new server needs.
 #
 # For its configuration, see docs/how-to/upgrade-the-server.md.
 source "$(dirname "$0")/ssm.sh"

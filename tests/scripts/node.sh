@@ -242,7 +242,7 @@ real_dpkg() {
 
 # The vendor's current maintainer scripts are unknown, so these are the least convenient that debhelper generates: they
 # stop and mask the unit on removal, and start it on installation. Like the vendor's older scripts, they also create and
-# delete the link to EventStoreDB's program.
+# delete the link to EventStoreDB's program, and a purge deletes the whole configuration directory.
 maintainer_script() {
     step "$DPKG_MAINTSCRIPT_NAME" "$2" "$3"
     unit=$1
@@ -254,6 +254,7 @@ maintainer_script() {
     case "$DPKG_MAINTSCRIPT_NAME $3" in
     'prerm remove') rm -f "$SANDBOX/running/$unit" ;;
     'postrm remove') ln -sf /dev/null "$units/$unit.service" && reload ;;
+    'postrm purge') rm -rf "${DPKG_ROOT:?}/etc/${unit:?}" "$SANDBOX/enabled/$unit" ;;
     'postinst configure') rm -f "$units/$unit.service" "$SANDBOX/running/$unit" && reload && start ;;
     esac
 }

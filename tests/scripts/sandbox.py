@@ -26,7 +26,7 @@ CONFIG = f"# production\nDb: /data/db\n{CERTIFICATE}ClusterSize: 3\n"
 STAND_INS = """apt-get apt-mark boot chown curl date dpkg dpkg-query findmnt id journalctl maintainer-script mv
     run-job-unit runuser shutdown sleep sync systemctl timeout usermod""".split()
 UTILITIES = """awk bash cat chmod cmp cp diff dirname dpkg-deb dpkg-split env find flock grep install ln mkdir mktemp
-    openssl perl readlink realpath rm sed seq setsid sh sort stat tail tar tee touch tr wc""".split()
+    openssl perl readlink realpath rm sed seq setsid sh sort stat tail tar tee touch tr truncate wc""".split()
 
 # Holds the programs, the packages and every node.
 BASE = Path(tempfile.mkdtemp(prefix="esdb-rollout-scripts-")).resolve()
@@ -148,6 +148,7 @@ class Node:
         no_effect.unlink(missing_ok=True)
         variables = {f"ARGUMENT_{name.upper()}": value for name, value in arguments.items()} | {
             "RUN_ID": run_id or f"run-{self.runs}",
+            "CLUSTER": "prod",
             "UPDATE": UPDATE,
             "INSTANCE": "i-0123456789abcdef0",
             "ADDRESS": "10.0.1.11:2113",

@@ -15,6 +15,20 @@ NO_CERTIFICATE = CONFIG.replace(CERTIFICATE, "")
 LICENSE = "Licensing:\n  LicenseKey: key\n"
 
 
+def assert_survives_purge(node: Node) -> None:
+    """Purges the removed packages as `apt purge '~c'` does, and reboots."""
+    states = node.call("dpkg-query", "--show", "--showformat", "${db:Status-Status} ${Package}\n")
+    node = node.copy()
+
+    def condition() -> object:
+        return node.serving(), {file: file.read_text() for file in node.root.glob("etc/*/*") if file.is_file()}
+
+    before = condition()
+    node.call("dpkg", "--purge", *re.findall(r"^config-files (\S+)", states, re.MULTILINE))
+    node.call("boot")
+    assert node.serving() and condition() == before, (node.serving(), node.read("journal"))
+
+
 class Upgrade(unittest.TestCase):
     def assert_refused(self, node: Node, result: Result, cause: str) -> None:
         self.assertIn(cause, result.last_line, result.output)
@@ -30,10 +44,12 @@ class Upgrade(unittest.TestCase):
     def test_every_supported_upgrade_in_turn(self) -> None:
         node = Node.running(OSS)
         write(node.root / "etc/systemd/system/eventstore.service.d/limits.conf", "[Service]\nLimitNOFILE=500000\n")
-        self.assertNotIn("purge", self.assert_upgrades(node, UPGRADE, "eventstore-oss", "23.10.8"))
-        self.assertIn("never purge eventstore-oss", self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.13"))
+        self.assert_upgrades(node, UPGRADE, "eventstore-oss", "23.10.8")
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.13")
+        assert_survives_purge(node)
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
-        self.assertIn("never purge eventstoredb-ee", self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.2"))
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.2")
+        assert_survives_purge(node)
         self.assert_upgrades(node, UPGRADE, "kurrentdb", "26.0.3")
         self.assertEqual(node.opened(), ["23.10.5", "23.10.8", "24.10.13", "24.10.14", "26.0.2", "26.0.3"])
         config = node.config("kurrentdb")
@@ -339,6 +355,7 @@ class Upgrade(unittest.TestCase):
     def test_failed_installation_restores_the_old_server(self) -> None:
         for old, script, new, version, failing, cause in [
             (OSS, UPGRADE, "eventstoredb-ee", "24.10.14", "^preinst 24", "pre-installation script"),
+            (OSS, UPGRADE, "eventstoredb-ee", "24.10.14", "^postinst 24", "post-installation script"),
             (EE, UPGRADE, "eventstoredb-ee", "24.10.14", "^postinst 24.10.14", "post-installation script"),
             (EE, MOVE, "kurrentdb", "26.0.3", "enable kurrentdb", "No space left"),
         ]:
@@ -351,6 +368,8 @@ class Upgrade(unittest.TestCase):
                 self.assertEqual((result.succeeded, node.serving()), (False, old.split("_")[1]))
                 self.assertEqual((node.packages(), node.config().read_text()), (packages, CONFIG))
                 node.fail()
+                if failing in ("^postinst 24", "enable kurrentdb"):
+                    assert_survives_purge(node)
                 self.assert_upgrades(node, script, new, version)
 
     def test_old_server_returns_even_if_dpkg_can_install_nothing(self) -> None:
@@ -361,6 +380,7 @@ class Upgrade(unittest.TestCase):
             self.assertIn("restored without dpkg", result.last_line)
             self.assertEqual((result.succeeded, node.serving()), (False, "23.10.5"))
         node.fail()
+        assert_survives_purge(node)
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
 
     def test_suspended_restoration_does_not_undo_a_manual_upgrade(self) -> None:
@@ -464,6 +484,8 @@ class Undo(unittest.TestCase):
             with self.subTest(package):
                 node = self.begin(package)
                 self.assert_undoes()
+                if package != KURRENTDB:
+                    assert_survives_purge(node)
                 # Nothing is left that would keep the next upgrade from starting its server.
                 node.fail()
                 self.assertTrue(node.run(script, version=version).succeeded, node.read("journal"))
@@ -475,6 +497,18 @@ class Undo(unittest.TestCase):
             with self.subTest(package):
                 self.begin(package, is_upgraded=False)
                 self.assert_undoes()
+
+    def test_manual_protects_a_node_whose_package_was_replaced_by_other_means(self) -> None:
+        node = self.begin(OSS, is_upgraded=False)
+        node.call("dpkg", "--remove", "eventstore-oss")
+        node.call("dpkg", "--force-confold", "--install", f"{BASE}/{EE}.deb")
+        self.assertRaises(AssertionError, assert_survives_purge, node)
+        installed = node.call("dpkg-query", "--listfiles", "eventstoredb-ee")
+        page = (SCRIPTS.parents[1] / "docs/how-to/upgrade-the-server.md").read_text()
+        (block,) = re.findall(r"```sh\n(for package .*?)```", page, re.DOTALL)
+        self.paste(block)
+        assert_survives_purge(node)
+        self.assertEqual(node.call("dpkg-query", "--listfiles", "eventstoredb-ee"), installed)
 
     def test_old_package_is_kept_by_later_scripts(self) -> None:
         node = self.begin(OSS)

@@ -3,13 +3,14 @@
 
 # How long to wait while another program, such as unattended-upgrades, holds dpkg's lock.
 dpkg_lock_seconds=300
-remember dpkg_lock_seconds
+server_packages=(eventstore-oss eventstore-commercial eventstoredb-ee kurrentdb)
+remember dpkg_lock_seconds server_packages
 
 # Sets `old_package`, `old_version` and `old_selection` for the installed server.
 find_package() {
     local name selection status installed found=()
-    for name in eventstore-oss eventstore-commercial eventstoredb-ee kurrentdb; do
-        status=$(dpkg-query --show --showformat '${Status} ${Version}' $name 2>/dev/null) || continue
+    for name in "${server_packages[@]}"; do
+        status=$(dpkg-query --show --showformat '${Status} ${Version}' "$name" 2>/dev/null) || continue
         read -r selection _ status installed <<<"$status"
         case $status in
         not-installed | config-files) ;;
@@ -82,3 +83,15 @@ install_package() { dpkg --force-hold --force-confold --install "$1"; }
 
 # Never purge: that may delete the database.
 remove_package() { dpkg --force-hold --force-remove-reinstreq --remove "$1"; }
+
+# Makes a later purge of each removed server package delete nothing. Its postrm would delete the configuration
+# directory, the user and the program's link, and dpkg the configuration files in its list. The installed server needs
+# them. dpkg has no command for this. The manual has the same steps, for an undo and for other nodes.
+disown_removed_packages() {
+    local name info=$root/var/lib/dpkg/info
+    for name in "${server_packages[@]}"; do
+        [ "$(dpkg-query --show --showformat '${db:Status-Status}' "$name" 2>/dev/null)" = config-files ] || continue
+        rm -f "$info/$name.postrm" && truncate --no-create --size 0 "$info/$name.list" || return
+    done
+    sync --file-system "$info"
+}

@@ -8,6 +8,7 @@
 
 # The drop-in that prevents a unit from starting.
 blocker=zz-esdb-rollout-blocked.conf
+purge_warning='a purge of the removed package would break this node, so see docs/how-to/upgrade-the-server.md'
 
 is_older() { dpkg --compare-versions "$1" lt "$2"; }
 
@@ -74,7 +75,7 @@ prepare() {
         fail "KurrentDB may have opened this node's database, so $old_version must not start; replace $old_package with\
  kurrentdb, or restore a backup and remove $units/$unit.service.d/$blocker"
     choose_package
-    remember blocker old_package old_version old_selection old_unit was_enabled new_package new_unit
+    remember blocker purge_warning old_package old_version old_selection old_unit was_enabled new_package new_unit
     # The running process may still be an older server, so `apply` restarts it in any case.
     if [ "$new_package ${old_version%%-[0-9]*}" = "$old_package $version" ]; then
         validate_installed
@@ -201,6 +202,7 @@ restore() {
         program_identity >"$job/restored" || true
         result=suspended outcome="the files of $old_version were restored without dpkg; fix dpkg and retry"
     fi
+    disown_removed_packages || outcome+="; $purge_warning"
     install_file "$job/old.conf" "$config"
     [ ! -s "$job/new-owner" ] || change_owner "$(<"$job/new-owner")" "$old_owner"
     unblock "$old_unit"
@@ -232,6 +234,7 @@ apply() {
     done
     [ "$(phase)" != restoring ] || restore
 
+    disown_removed_packages || warning="; $purge_warning"
     # docs/how-to/undo-an-upgrade.md installs this package. The next job would delete it here.
     [ ! -e "$job/old.deb" ] || mv "$job/old.deb" "$state/old.deb" || echo 'warning: the old package was not kept'
 
@@ -240,7 +243,5 @@ apply() {
     unblock "$unit"
     restart_and_check || finish failed "$version is installed, and is not rolled back because it may have opened the\
  database. Fix the node and retry. Cause: $problem"
-    [ "$new_package" = "$old_package" ] ||
-        warning="; never purge $old_package, as apt purge '~c' would: that can delete files that the new server needs"
     finish succeeded "the node is healthy with $new_package $version$warning"
 }
