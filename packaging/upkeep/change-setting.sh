@@ -9,7 +9,8 @@ source "$(dirname "$0")/ssm.sh"
 
 [[ $# == 0 || $* == --remove ]] || refuse "unknown option '$*'; the only option is --remove"
 
-setting=${ESDB_ROLLOUT_ARGUMENT_SETTING:-} value=${ESDB_ROLLOUT_ARGUMENT_VALUE:-}
+# shellcheck disable=SC2034 # `job_on_node` reads the variables by name.
+setting=${ESDB_ROLLOUT_ARGUMENT_SETTING:-} value=${ESDB_ROLLOUT_ARGUMENT_VALUE:-} cluster=${ESDB_ROLLOUT_CLUSTER:-}
 [[ $setting =~ ^[A-Za-z][A-Za-z0-9]*(:[A-Za-z][A-Za-z0-9]*)*$ ]] ||
     refuse "expected --argument setting=NAME or setting=SECTION:NAME, in letters and digits, found '$setting'"
 # shellcheck disable=SC2034 # `job_on_node` reads the variables by name.
@@ -22,4 +23,4 @@ else
         refuse "expected --argument value=VALUE, in letters, digits and _./:,- only, found '$value'"
 fi
 
-job_on_node 'membership change-setting' action setting value
+job_on_node 'management membership change-setting' action setting value cluster

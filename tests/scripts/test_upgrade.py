@@ -224,6 +224,20 @@ class Upgrade(unittest.TestCase):
                 node.config().write_text(CONFIG + setting)
                 self.assert_refused(node, node.run(script, version=version), cause)
 
+    def test_package_is_not_replaced_while_puppet_would_put_it_back(self) -> None:
+        state = "opt/puppetlabs/puppet/cache/state"
+        for package, script, version, resource in [
+            (OSS, UPGRADE, "24.10.14", "package[eventstore-oss]"),
+            (EE, MOVE, "26.0.3", "file[/etc/eventstore/eventstore.conf]"),
+        ]:
+            node = Node.running(package)
+            write(node.root / state / "resources.txt", f"{resource}\n")
+            self.assert_refused(node, node.run(script, version=version), "puppet agent --disable")
+        # A patch release keeps the package and the file.
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14", HEALTHY_SECONDS="5")
+        write(node.root / state / "agent_disabled.lock", "{}")
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3", HEALTHY_SECONDS="5")
+
     def test_changes_to_the_unit_are_not_lost_silently(self) -> None:
         node = Node.running(EE)
         unit = node.root / "lib/systemd/system/eventstore.service"

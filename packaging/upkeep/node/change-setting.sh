@@ -83,6 +83,7 @@ prepare() {
         cat "$config" >"$job/new.conf"
         success="the node is healthy; $config did not set $setting, and was not changed"
     fi
+    cmp -s "$job/new.conf" "$config" || check_file_is_unmanaged
     remember change success
 }
 

@@ -86,6 +86,7 @@ prepare() {
     old_json=$(json_settings "$old_major") new_json=$(json_settings "$new_major") from_unit=$(unit_settings)
     # Some versions of dpkg exit with 1 if they find an edit.
     edited_files=$({ dpkg --verify "$old_package" || (($? == 1)); } | awk '$1 ~ /^..5/ { print $NF }')
+    check_package_is_unmanaged
     check_edited_files
     check_settings_are_kept
     check_tcp_clients
