@@ -16,4 +16,4 @@ version=${ESDB_ROLLOUT_ARGUMENT_VERSION:-} migrates=no discard_unit_edits=${DISC
 [[ $version =~ ^(23\.10|24\.10|26\.[012])\.[0-9]+$ ]] ||
     refuse "expected a version of 23.10, 24.10 or 26.0 to 26.2, such as --argument version=24.10.14, found '$version'"
 
-job_on_node 'package management compatibility migration upgrade' version migrates discard_unit_edits skip_certificate_check
+job_on_node 'package management compatibility upgrade' version migrates discard_unit_edits skip_certificate_check

@@ -9,7 +9,9 @@
 #              or reboot, which also restarts the node)
 #   fail       patterns of the steps that fail
 #   unlock     the time at which another program releases dpkg's lock
-#   owners     "PATH UID GID" for the files that the server needs. It has access to root's files through their group
+#   owners     "PATH UID GID [READER]" for the files that the server needs. It has access to root's files through their
+#              group, and READER has an entry in the file's ACL
+#   groups     the groups to which usermod has added the user kurrent
 #   loaded/    each unit with its drop-ins, as of the last daemon-reload
 #   running/   "START LIFETIME STATE" for each started server
 #   listening  "IP PORT" of the server's replication socket
@@ -115,6 +117,13 @@ start() {
     [ ! -e "$SANDBOX/running/$unit" ] || return 0
     directive User
     user=$(uid_of "$value")
+    directive ExecStartPre
+    if [ -n "$value" ]; then
+        # Only with the prefix + does it run as root, and only with - may it fail.
+        case $value in +* | -+*) ;; *) echo 'ExecStartPre cannot change an ACL' >>"$SANDBOX/violations" ;; esac
+        eval "$(echo "$value" | sed "s|^[-+]*||; s| /var/| $DPKG_ROOT/var/|")" >>"$SANDBOX/journal" 2>&1 ||
+            [ "${value#-}" != "$value" ] || { echo 'the control process exited with an error' >&2 && exit 1; }
+    fi
     process_environment
     directive ExecStart
     fate=$(eval "env RUN_AS=$user $environment \"\$DPKG_ROOT\"$value" 2>>"$SANDBOX/journal") || fate='0 none'
@@ -211,6 +220,20 @@ change_owner() {
             "$SANDBOX/owners" >"$SANDBOX/owners.new"
         /bin/mv "$SANDBOX/owners.new" "$SANDBOX/owners"
     done
+}
+
+# may_read UID [PATH]: whether the user has access to the path and its parents, or else to all files of the server.
+may_read() {
+    awk -v user="$1" -v path="${2:+${2#"$DPKG_ROOT"}/}" -v groups=" $(cat "$SANDBOX/groups" 2>/dev/null) " '
+        path != "" && index(path, $1 "/") != 1 || $4 == user { next }
+        $2 ? $2 != user : $3 != user && !(user == 902 && groups ~ "[ \n]" $3 "[ \n]") { exit 1 }' "$SANDBOX/owners"
+}
+
+# Sets `path` to the node's name for the file that is the last argument.
+resolve_last() {
+    for path; do :; done
+    path=$(realpath "$path")
+    path=${path#"$DPKG_ROOT"}
 }
 
 apt_get() {
@@ -322,10 +345,22 @@ runuser)
     export RUN_AS
     shift 3
     [ "$1" = test ] || exec "$@"
-    awk -v path="${3#"$DPKG_ROOT"}/" -v user="$RUN_AS" \
-        'index(path, $1 "/") == 1 && ($2 ? $2 : $3) != user { exit 1 }' "$SANDBOX/owners"
+    may_read "$RUN_AS" "$3" && may_read "$RUN_AS" "$(realpath "$3")"
+    ;;
+may-read) may_read "$@" ;;
+stat)
+    [ "$3" = %u ] || exec /usr/bin/stat "$@"
+    resolve_last "$@"
+    awk -v path="$path" '$1 == path { owner = $2 } END { print owner + 0 }' "$SANDBOX/owners"
+    ;;
+setfacl)
+    resolve_last "$@"
+    step setfacl "$path"
+    reader=${2#user:}
+    sed -i -E "s|^($path [0-9]+ [0-9]+).*|\\1 $(uid_of "${reader%:rX}")|" "$SANDBOX/owners"
     ;;
 mv) step mv "${2##*/}" && exec /bin/mv "$@" ;;
 sync) [ "${1##*/}" != job ] || step sync job ;;
-usermod | shutdown) step "$program" "$@" ;;
+usermod) step usermod "$@" && echo "$3" >>"$SANDBOX/groups" ;;
+shutdown) step shutdown "$@" ;;
 esac

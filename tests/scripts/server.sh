@@ -76,7 +76,7 @@ OPTIONS
 [ -z "$what_if" ] || exit 0
 
 [ -e "$DPKG_ROOT$database/writer.chk" ] || echo "$version created an empty database" >>"$SANDBOX/violations"
-awk -v user="$RUN_AS" '($2 ? $2 : $3) != user { exit 1 }' "$SANDBOX/owners" || fatal 'Access to the path is denied.'
+may-read "$RUN_AS" || fatal 'Access to the path is denied.'
 [ -z "${denied:-}" ] || fatal 'Host terminated unexpectedly.' "System.UnauthorizedAccessException: Access to the path\
  '$denied' is denied.\n ---> System.IO.IOException: Permission denied$(seq -s '' -f '\n   at System.IO.Frame%g()' 200)"
 echo "${ip:-${old_ip:-127.0.0.1}} ${port:-1112}" >"$SANDBOX/listening"

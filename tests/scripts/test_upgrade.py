@@ -101,17 +101,49 @@ class Upgrade(unittest.TestCase):
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
         self.assertEqual(node.config("kurrentdb").read_text(), "ClusterSize: 3\nDb: /var/lib/eventstore\n")
 
-    def test_move_reassigns_every_file_that_the_server_needs(self) -> None:
+    def test_move_reassigns_what_the_server_writes_and_lets_it_read_the_rest(self) -> None:
         node = Node.running(EE)
         paths = {"Index": "/index", "Log": "/logs", "CertificateFile": "/tls/crt", "TrustedRootCertificatesPath": "/ca"}
         node.config().write_text(NO_CERTIFICATE + "".join(f"{name}: {path}\n" for name, path in paths.items()))
-        for file in ["index/map", "logs/log", "tls/crt", "ca/crt"]:
-            write(node.root / file, "")
-        owners = node.read("owners") + "/index/map 901 901\n/logs/log 901 901\n/tls 0 901\n/tls/crt 0 901\n"
-        owners += "/ca/crt 0 901\n"
-        write(node.sandbox / "owners", owners + "/etc/kurrentdb/kurrentdb.conf 0 0\n")
+        for file in ["index/map", "logs/log", "tls/crt", "ca/crt", "etc/eventstore/config/a.json"]:
+            write(node.root / file, "{}")
+        written = "/data 901 901\n/data/db 901 901\n/index/map 901 901\n/logs/log 0 901\n"
+        read = "/etc/eventstore 901 901\n/etc/eventstore/config/a.json 901 901\n/ca/crt 901 901\n"
+        by_group = "/tls 0 901\n/tls/crt 0 901\n"
+        write(node.sandbox / "owners", f"{written}{read}{by_group}/etc/kurrentdb/kurrentdb.conf 0 0\n")
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
-        self.assertEqual(node.read("owners"), owners.replace("901", "902") + "/etc/kurrentdb/kurrentdb.conf 902 902\n")
+        expected = written.replace("901", "902") + read.replace("\n", " 902\n") + by_group
+        self.assertEqual(node.read("owners"), expected + "/etc/kurrentdb/kurrentdb.conf 902 902\n")
+
+    def test_server_starts_with_a_renewed_key_of_the_old_user(self) -> None:
+        node = self.with_links("")
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
+        self.assert_upgrades(node, UPGRADE, "kurrentdb", "26.1.0", HEALTHY_SECONDS="5")
+        write(node.root / "certbot/renewed/crt", "")
+        link = node.root / "certbot/live/crt"
+        link.unlink()
+        link.symlink_to("../renewed/crt")
+        renewed = "/etc/eventstore/node.key 901 0\n/certbot/renewed 901 0\n/certbot/renewed/crt 901 0\n"
+        write(node.sandbox / "owners", renewed)
+        # A link does not give the server a file that the old user does not own.
+        write(node.root / "etc/shadow", "")
+        (node.root / "etc/eventstore/other").symlink_to("../shadow")
+        node.call("boot")
+        self.assertEqual((node.serving(), node.read("owners")), ("26.1.0", renewed.replace("\n", " 902\n")))
+        self.assertNotIn("setfacl /etc/shadow", node.steps())
+        node.fail("^setfacl")
+        node.call("boot")
+        self.assertEqual(node.serving(), "26.1.0")
+
+    def test_move_without_acls_needs_files_that_the_old_group_can_read(self) -> None:
+        node = Node.running(EE)
+        node.config().write_text(CONFIG + "TrustedRootCertificatesPath: /ca\n")
+        write(node.root / "ca/crt", "")
+        node.fail("^setfacl")
+        write(node.sandbox / "owners", "/ca/crt 901 0\n")
+        self.assertRegex(node.run(MOVE, version="26.0.3").last_line, "was restored.*/ca/crt; let the group")
+        write(node.sandbox / "owners", "/ca/crt 0 901\n")
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
 
     def with_links(self, owners: str) -> Node:
         """Returns a node whose certificate is renewed by certbot, and whose default index directory is a link."""

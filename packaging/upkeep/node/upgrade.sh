@@ -98,6 +98,7 @@ prepare() {
     cat "$config" >"$job/new.conf"
     [ "$new_unit" = "$old_unit" ] || prepare_migration
     download_package "$new_package" "$version" "$job/new.deb"
+    [ "$new_unit" = "$old_unit" ] || command -v setfacl >/dev/null || apt satisfy --no-remove acl
     save_package "$old_package" "$job/old.deb"
     # It outlives the job's private directory, and an edited file in it may hold secrets.
     chmod 0600 "$job/old.deb"
