@@ -46,7 +46,9 @@ ssm_delivery_seconds=120
 ssm_timeout_seconds=${ESDB_ROLLOUT_TIMEOUT_SECONDS:-3600}
 # The time at which the worker terminates this script.
 ssm_deadline=$(($(date +%s) + ssm_timeout_seconds))
+# How many documents that may restart the node have been begun.
 ssm_documents=0
+ssm_is_preparing=no
 ssm_role_renewal=0
 ssm_node_directory=$(dirname "${BASH_SOURCE[0]}")/node
 ssm_incomplete="$ssm_node_directory is incomplete; copy the scripts together with their node directory"
@@ -118,8 +120,8 @@ ssm_check_agent() {
     elif [[ $status != *Online* ]]; then
         echo "the SSM agent of $ESDB_ROLLOUT_INSTANCE is not online (${status:-not registered in this region});" \
             "check the agent, its instance profile and the cluster's aws.region" >&2
-        # An earlier document may have scheduled a restart.
-        ((ssm_documents > 1)) || no_restart_pending
+        # An earlier document may have scheduled a restart. A preparation has not looked for an earlier attempt's.
+        ((ssm_documents != 1)) || no_restart_pending
         exit 2
     fi
 }
@@ -223,13 +225,13 @@ ssm_explain_failure() {
 # on_node DOCUMENT PARAMETERS: runs a document, prints its output, and fails unless it succeeded.
 on_node() {
     local state output text
-    ssm_documents=$((ssm_documents + 1))
+    [ "$ssm_is_preparing" = yes ] || ssm_documents=$((ssm_documents + 1))
     ssm_label=$ESDB_ROLLOUT_RUN_ID
     ((ssm_documents == 1)) || ssm_label+=-$ssm_documents
     ((ssm_documents > 1)) || ssm_signal_no_effect
     command=$(ssm_find_command) || exit
     [ -n "$command" ] || ssm_check_agent
-    ssm_withdraw_no_effect
+    [ "$ssm_is_preparing" = yes ] || ssm_withdraw_no_effect
     ssm_problem='interrupted while sending the command'
     trap ssm_cancel EXIT
     [ -n "$command" ] || ssm_send "$1" "$2"
@@ -272,6 +274,18 @@ code=\$?; tail -c 2000 \"\$log\"; rm \"\$log\"; echo; [ \$code -gt 128 ] || echo
     script=${script//$'\r'/\\r}
     on_node AWS-RunShellScript \
         "{\"commands\": [\"${script//$'\n'/\\n}\"], \"executionTimeout\": [\"$ssm_timeout_seconds\"]}"
+}
+
+# prepare_node 'NAME...' FUNCTION: runs a function of node/NAME.sh that restarts nothing, before the first document.
+# A failure signals no effect. It never signals no restart, because an earlier attempt may have sent that document.
+prepare_node() {
+    local names files ssm_is_preparing=yes restarts_synchronously=no
+    read -ra names <<<"$1"
+    files=$(node_source job "${names[@]}") || refuse "$ssm_incomplete"
+    shell_on_node '' <<<"bash -s <<'END_OF_JOB'
+$files
+$2 </dev/null
+END_OF_JOB"
 }
 
 # node_source NAME...: prints the files node/NAME.sh. The comments are left out, because Systems Manager accepts only

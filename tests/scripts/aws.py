@@ -48,6 +48,13 @@ def run_shell_script(script: str) -> tuple[str, str]:
     return "Failed", (ran.stdout + errors)[:2500]
 
 
+def run_patch() -> tuple[str, str]:
+    """Runs `patch_program` on the node, if there is one. Patch Manager's long log usually displaces its errors."""
+    if "patch_program" not in world:
+        return "Success", world.get("patch_output", "")
+    return run_shell_script(world["patch_program"])[0], "Loading\n---Output truncated---"
+
+
 key = os.environ.get("AWS_ACCESS_KEY_ID", "worker")
 world["calls"].append([operation, key])
 if key.startswith("role-") and now > int(key.removeprefix("role-")) + 3600:
@@ -70,11 +77,13 @@ elif operation == "send-command":
     if len(options["--parameters"]) > 64_000:
         finish(error="MaxDocumentSizeExceeded")
     parameters = json.loads(options["--parameters"])
-    status, text = "Success", world.get("patch_output", "")
+    name = f"command-{len(commands)}"
     if options["--document-name"] == "AWS-RunShellScript":
         status, text = run_shell_script("\n".join(parameters.pop("commands")))
-    name = world.get("command_id", f"command-{len(commands)}")
-    states = world["states"] or ["", status]
+        states = world.get("script_states") or ["", status]
+    else:
+        status, text = run_patch()
+        name, states = world.get("command_id", name), world["states"] or ["", status]
     commands[name] = {"comment": options["--comment"], "parameters": parameters, "output": text, "states": states}
     # The CLI sends a request again if its response is lost.
     if world["loses_response"] and os.environ.get("AWS_MAX_ATTEMPTS") != "1":

@@ -331,7 +331,7 @@ findmnt)
     ;;
 curl) http_get "$@" ;;
 apt-get) apt_get "$@" ;;
-apt-mark) echo "$2 $1" | real_dpkg --set-selections ;;
+apt-mark) echo "$2 $1" | sed 's/unhold$/install/' | real_dpkg --set-selections ;;
 dpkg)
     case "$*" in *--install* | *--remove* | *--set-selections*) step dpkg "$@" ;; esac
     real_dpkg "$@"

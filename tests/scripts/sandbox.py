@@ -52,7 +52,7 @@ def build_package(name: str, version: str) -> None:
         server = f'#!/bin/sh\nPYTHON={sys.executable} exec sh {HERE}/server.sh {version} {unit} "$@"'
         write(tree / f"usr/share/{unit}/{program}", server, 0o755)
         write(tree / f"usr/share/{unit}/metricsconfig.json", '{ "ExpectedScrapeIntervalSeconds": 15 }\n')
-        write(tree / f"usr/share/{unit}/logconfig.json", f'{{ "Logging": {{ "LogLevel": {{ "{unit}": "Debug" }} }} }}\n')
+        write(tree / f"usr/share/{unit}/logconfig.json", json.dumps({"Logging": {"LogLevel": {unit: "Debug"}}}))
         # EventStoreDB's maintainer scripts create this link instead.
         if name == "kurrentdb":
             (tree / "usr/bin").mkdir()
@@ -81,7 +81,7 @@ def set_up() -> None:
     for name in UTILITIES:
         (BASE / "bin" / name).symlink_to(shutil.which(name, path="/usr/bin:/bin") or sys.exit(f"{name} is missing"))
     for name, versions in {
-        "libserver": ["1"],
+        "libserver": ["1", "2"],
         "eventstore-oss": ["20.10.4", "23.10.5", "23.10.8"],
         "eventstore-commercial": ["23.10.5"],
         "eventstoredb-ee": ["24.10.13", "24.10.14"],

@@ -1,22 +1,24 @@
 """Tests of `ssm.sh` and `ssm-patch.sh`: delivery, polling, cancellation, credentials and output."""
 
 import re
+import shutil
 import unittest
 
 from sandbox import BASE, SCRIPTS, UPDATE, Node, Result, write
 
 PATCH = "ssm-patch.sh"
+ONLY_PATCH = "restarts_synchronously=yes; on_node AWS-RunPatchBaseline {}"
 
 
 class SystemsManager(unittest.TestCase):
     def setUp(self) -> None:
         self.node = Node.running()
 
-    def own_script(self, body: str) -> Result:
+    def own_script(self, body: str, **env: str) -> Result:
         """Runs a user's script that sources `ssm.sh`."""
         script = self.node.sandbox / "own.sh"
         write(script, f"#!/usr/bin/env bash\nsource '{SCRIPTS}/ssm.sh'\n{body}\n", 0o755)
-        return self.node.run(str(script))
+        return self.node.run(str(script), env=env)
 
     def count(self, operation: str) -> int:
         return [call[0] for call in self.node.aws()["calls"]].count(operation)
@@ -27,12 +29,12 @@ class SystemsManager(unittest.TestCase):
         self.assertEqual((result.succeeded, result.signalled), (False, False))
 
     def test_rerun_after_a_crash_does_not_send_again(self) -> None:
-        for run_id, sent in [("a", 1), ("a", 1), ("b", 2)]:
+        for run_id, sent in [("a", 2), ("a", 2), ("b", 4)]:
             result = self.node.run(PATCH, run_id=run_id)
             self.assertEqual((result.succeeded, result.signalled, self.count("send-command")), (True, True, sent))
         self.node.aws(denied={"list-commands": 1})
         self.assertFalse(self.node.run(PATCH).covers_earlier_attempts)
-        self.assertEqual(self.count("send-command"), 2)
+        self.assertEqual(self.count("send-command"), 4)
 
     def test_attempt_that_sent_nothing_signals_that_at_once(self) -> None:
         role = {"ESDB_ROLLOUT_AWS_ROLE_ARN": "arn:aws:iam::123456789012:role/x"}
@@ -45,6 +47,11 @@ class SystemsManager(unittest.TestCase):
                 self.assertEqual((result.signalled, result.covers_earlier_attempts), (True, False))
                 self.assertEqual(self.node.read("clock"), before)
         self.assertFalse(self.node.run(PATCH, "--unknown").covers_earlier_attempts)
+        # The hold, which this run has already sent, cannot have restarted the node.
+        self.node.run(PATCH, run_id="a")
+        self.node.aws(commands={"command-0": self.node.aws()["commands"]["command-0"]}, denied={"send-command": 1})
+        result = self.node.run(PATCH, run_id="a")
+        self.assertEqual((result.succeeded, result.signalled, result.covers_earlier_attempts), (False, True, False))
 
     def test_failure_after_any_action_leaves_the_restart_pending(self) -> None:
         second_is_refused = "shell_on_node '' <<<'shutdown -r +1'\non_node Large \"$(seq 20000)\""
@@ -94,16 +101,18 @@ class SystemsManager(unittest.TestCase):
         earlier = UPDATE.replace("1", "2")
         self.node.run(PATCH)
         self.node.run(PATCH, snapshot=earlier)
-        sent = [command["parameters"] for command in self.node.aws()["commands"].values()]
+        sent = [command["parameters"] for command in self.node.aws()["commands"].values()][1::2]
         install = {"Operation": ["Install"], "RebootOption": ["RebootIfNeeded"]}
         self.assertEqual(sent, [install | {"SnapshotId": [snapshot]} for snapshot in (UPDATE, earlier)])
 
     def test_nothing_is_sent_to_an_offline_agent(self) -> None:
         self.node.aws(ping="ConnectionLost")
-        self.assertIn("is not online (ConnectionLost)", self.node.run(PATCH).last_line)
+        result = self.node.run(PATCH)
+        self.assertIn("is not online (ConnectionLost)", result.last_line)
+        self.assertEqual((result.signalled, result.covers_earlier_attempts), (True, False))
         self.assertEqual(self.count("send-command"), 0)
         # The permission for this check is optional.
-        self.node.aws(denied={"describe-instance-information": 1})
+        self.node.aws(denied={"describe-instance-information": 2})
         self.assertTrue(self.node.run(PATCH).succeeded)
 
     def test_late_command_does_nothing(self) -> None:
@@ -130,14 +139,14 @@ class SystemsManager(unittest.TestCase):
         self.assertEqual(self.count("cancel-command"), 0)
         self.node.aws(denied={"list-command-invocations": 99})
         terminate_at = str(int(self.node.read("clock")) + 10)
-        self.assert_unknown(self.node.run(PATCH, env={"TERMINATE_AT": terminate_at}), "AccessDenied")
+        self.assert_unknown(self.own_script(ONLY_PATCH, TERMINATE_AT=terminate_at), "AccessDenied")
 
     def test_command_is_found_after_a_lost_response(self) -> None:
         self.node.aws(loses_response=True)
         self.assertTrue(self.node.run(PATCH).succeeded)
-        self.assertEqual(self.count("send-command"), 1)
+        self.assertEqual(self.count("send-command"), 2)
         self.node.aws(denied={"send-command": 1}, error="InternalServerError")
-        self.assert_unknown(self.node.run(PATCH), "InternalServerError")
+        self.assert_unknown(self.own_script(ONLY_PATCH), "InternalServerError")
 
     def test_script_that_the_agent_lost_may_still_restart_the_node(self) -> None:
         self.node.aws(states=["Failed"])
@@ -154,7 +163,8 @@ class SystemsManager(unittest.TestCase):
         env = {"AWS_REGION": "eu-west-1", "AWS_PROFILE": "production"}
         self.node.aws(required_environment=env)
         result = self.node.run(PATCH, env=env | {"ESDB_ROLLOUT_AWS_ROLE_ARN": "arn:aws:iam::123456789012:role/x"})
-        self.assertEqual((result.succeeded, result.output), (True, "command command-0: Success\n"))
+        output = "command command-0: Success\neventstoredb-ee is held\ncommand command-1: Success\n"
+        self.assertEqual((result.succeeded, result.output), (True, output))
 
     def test_automatic_prompt_of_the_aws_cli_is_off(self) -> None:
         self.node.aws(required_environment={"AWS_CLI_AUTO_PROMPT": "off"})
@@ -192,3 +202,86 @@ class SystemsManager(unittest.TestCase):
         result = self.own_script("shell_on_node x=1 <<<'shutdown -c'\nshell_on_node x=1 <<<'shutdown -r +$x'")
         self.assertEqual((result.succeeded, result.signalled), (True, False), result.output)
         self.assertEqual(self.node.steps(), ["shutdown -c", "shutdown -r +1"])
+
+
+class PatchKeepsTheServer(unittest.TestCase):
+    def patches(self, node: Node) -> int:
+        return sum("Operation" in command["parameters"] for command in node.aws()["commands"].values())
+
+    def assert_refused(self, node: Node, result: Result, cause: str) -> None:
+        """An earlier attempt may have sent the patch, so the refusal must not rule out a restart."""
+        self.assertIn(cause, result.last_line, result.output)
+        self.assertEqual((result.succeeded, result.signalled, result.covers_earlier_attempts), (False, True, False))
+        self.assertEqual(self.patches(node), 0)
+
+    def test_apt_cannot_change_the_server_even_if_it_ignores_the_hold(self) -> None:
+        node = Node.running("kurrentdb_26.0.3")
+        # This is the real apt. It reads APT_CONFIG first, and then no file outside of Dir.
+        settings = {"Dir": node.root, "Dir::Bin::dpkg": BASE / "bin/dpkg", "DPkg::Path": BASE / "bin"}
+        settings |= {"Dir::State::status": node.root / "var/lib/dpkg/status", "APT::Sandbox::User": "root"}
+        write(node.sandbox / "apt.conf", "".join(f'{name} "{value}";\n' for name, value in settings.items()))
+        for directory in ["etc/apt/apt.conf.d", "var/cache/apt/archives/partial", "var/lib/apt", "var/log/apt"]:
+            (node.root / directory).mkdir(parents=True)
+        apt = f"APT_CONFIG={node.sandbox}/apt.conf {shutil.which('apt-get')} --yes --allow-change-held-packages"
+        upgrade = f"{apt} -o DPkg::Options::=--force-confold install {BASE}/kurrentdb_26.1.0.deb"
+        for program in [upgrade, f"{apt} remove kurrentdb"]:
+            node.aws(patch_program=program)
+            result = node.run(PATCH)
+            self.assertEqual((node.packages(), node.opened()), (["kurrentdb 26.0.3 hold ok installed"], ["26.0.3"]))
+            self.assertIn("add kurrentdb to the patch baseline's rejected patches", result.last_line[:200])
+            self.assertFalse(result.succeeded or result.signalled)
+        # Another failure is not blamed on the hold, and other packages are patched.
+        node.aws(patch_program="false")
+        self.assertNotIn("baseline", node.run(PATCH).output)
+        node.aws(patch_program=f"{apt} install {BASE}/libserver_2.deb")
+        patched = node.run(PATCH)
+        self.assertTrue(patched.succeeded and patched.covers_earlier_attempts, patched.output)
+        self.assertEqual(node.call("dpkg-query", "--show", "libserver"), "libserver\t2\n")
+        # The hook hinders neither the upgrade script nor an operator who has removed the hold.
+        self.assertTrue(node.copy().run("upgrade-server.sh", run_id="upgrade", version="26.1.0").succeeded)
+        node.call("sh", "-c", f"{result.last_line.rpartition(': ')[2]} && {upgrade}")
+        self.assertEqual(node.serving(), "26.1.0")
+
+    def test_no_patch_is_sent_without_the_hold(self) -> None:
+        node = Node.running()
+        node.aws(script_states=["TimedOut"])
+        with node.dpkg_locked():
+            self.assert_refused(node, node.run(PATCH), "TimedOut")
+            node.aws(script_states=[])
+            self.assert_refused(node, node.run(PATCH), "cannot hold eventstoredb-ee")
+            write(node.sandbox / "unlock", f"{int(node.read('clock')) + 20}\n")
+            self.assertTrue(node.run(PATCH).succeeded)
+
+    def with_rpm(self, package: str, **programs: str) -> Node:
+        node = Node.running()
+        node.call("dpkg", "--remove", "eventstoredb-ee")
+        for name, text in (programs | {"rpm": f"echo bash; echo {package}"}).items():
+            write(node.sandbox / "bin" / name, f"#!/bin/sh\n{text}\n", 0o755)
+        node.environment["PATH"] += f":{node.sandbox}/bin"
+        return node
+
+    def test_dnf_must_exclude_the_server(self) -> None:
+        self.assertTrue(self.with_rpm("nginx", dnf="").run(PATCH).succeeded)
+        for text in [
+            "[main]\n# excludepkgs=kurrentdb\n[other]\nexcludepkgs=kurrentdb\n",
+            "[main]\nexcludepkgs = kurrentdb\nexcludepkgs = kernel*,\n  kurrentdb-tools\n",
+            "[main]\nexcludepkgs=kurrentdb\nexclude=\n",
+            "[main]\nexclude=kurrentdb\ndisable_excludes=main\n",
+        ]:
+            with self.subTest(text):
+                node = self.with_rpm("kurrentdb", dnf="")
+                config = node.root / "etc/dnf/dnf.conf"
+                write(config, text)
+                result = node.run(PATCH)
+                self.assert_refused(node, result, "dnf")
+                node.call("sh", "-c", result.last_line.partition("run: ")[2])
+                self.assertTrue(node.run(PATCH).succeeded, config.read_text())
+                self.assertEqual("kernel*" in config.read_text(), "kernel*" in text)
+        write(config, "[main]\r\nexclude=kernel\r\n  kurrent*\r\n")
+        self.assertTrue(node.run(PATCH).succeeded)
+
+    def test_yum_must_offer_no_newer_server(self) -> None:
+        for status, cause in [(100, "exclude=kurrentdb"), (1, "cannot tell")]:
+            node = self.with_rpm("kurrentdb", yum=f'case "$*" in *--disableexcludes=main*) exit {status} ;; esac')
+            self.assert_refused(node, node.run(PATCH), cause)
+        self.assertTrue(self.with_rpm("kurrentdb", yum="").run(PATCH).succeeded)
