@@ -125,7 +125,7 @@
     var spec = obj({ operation: operation, holdCapacity: def(bool), probe: opt(probe), canary: opt(canary), rollbackOf: opt(uuid) });
     var outcome = one("succeeded", "failed", "suspended", "notStarted", "unknown"), hook = one("beforeNode", "afterNode", "whileOut");
     var disk = obj({ mount: str, totalBytes: revision, availableBytes: revision });
-    var restart = obj({ kind: one("process", "machine"), waitSeconds: num, onTimeout: one("continue", "park") });
+    var restart = obj({ kind: one("process", "machine"), waitSeconds: num, onTimeout: one("continue", "park", "parkIfNoRestart") });
 
     var request = both(obj({
         cluster: str, strategy: def(function (v) { return str(v) && STRATEGY.test(v); }), targetInstanceType: opt(str),
@@ -192,7 +192,7 @@
         PriorityLoweringRequested: node({ original: i32, priority: i32 }), PriorityLowered: node({ original: i32, priority: i32 }),
         ResignationRequested: node({ from: uuid, epoch: opt(i32), followers: followers }), LeadershipTransferred: node({ newLeader: str, epoch: i32 }),
         InstanceStopRequested: node({
-            instance: str, returnTypes: list(str), process: opt(uuid), disk: def(disk),
+            instance: str, returnTypes: list(str), process: opt(uuid), disk: opt(disk), publicIp: opt(str),
             baseline: opt(obj({ nodeWriter: i64, nodeCommit: i64, leaderWriter: i64, leaderCommit: i64 }))
         }),
         InstanceStopped: node({ instance: str, type: str, ec2: ec2 }), TypeModificationRequested: node({ instance: str, type: str }),
@@ -239,7 +239,7 @@
         UpdateParked: obj({
             code: str, found: str, remedy: str, unresponsive: def(list(str)),
             gate: def(one("freeze", "checks", "hooksMissing", "writeGap", "whileOut", "capacity", "beforeNode", "afterNode", "restart",
-                "groupSuspension", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed", "clock", "credentials", "clusterSize"))
+                "groupSuspension", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed", "clock", "credentials", "clusterSize", "peerCalls"))
         }),
         UpdateCompleted: end({ lowPriorityLeader: lowPriorityLeader }), UpdateFailed: end({ code: str, remedy: str, lowPriorityLeader: lowPriorityLeader }),
         UpdateCancelled: end({ by: opt(str), why: opt(str), lowPriorityLeader: lowPriorityLeader }), UpdateSuperseded: end({ supersededBy: uuid })
@@ -263,6 +263,7 @@
         ElectionPriorityRequested: obj({ node: str, priority: i32, original: i32 }), ElectionPriorityRestored: obj({ node: str, priority: i32 }),
         ElectionRequested: obj({ node: str, epoch: i32, purpose: one("canary", "baseline", "recovery"), attempt: u32, followers: followers }),
         FailoverFailed: obj({ node: str, replication: obj({ host: str, port: whole(0, 65535) }), leader: str }),
+        PeerCallsDenied: obj({ node: str, peer: str }), PeerCallsAccepted: obj({ node: str }),
         ElectionEnded: obj({ node: str, outcome: outcome, seconds: opt(num), reason: opt(str) }),
         CanaryPassed: obj({ node: str }), CanaryReplaced: obj({ node: str, seconds: num }),
         CanaryFailed: obj({ node: str, fault: one("slowWrites", "writeGap", "whileOut", "restarted", "lostLeadership"), found: str, remedy: str }),
@@ -394,6 +395,11 @@
             }
         }
         if (type === "ScavengeRequested" && s.parked && s.parked.code === "catchUpStalled") { s.delayed = s.parked = null; }
+        if (type === "PeerCallsDenied") { warn(s, "peerCallsDenied", body.node); }
+        if (type === "PeerCallsAccepted") {
+            s.warnings = s.warnings.filter(function (w) { return w.code !== "peerCallsDenied" || w.node !== body.node; });
+            if (s.parked && s.parked.code === "peerCallsDenied") { s.delayed = s.parked = null; }
+        }
         if (type === "HookSkipped") { warn(s, "hookSkipped", body.node); }
         if (type === "RestartNotSeen") { warn(s, "restartNotSeen", body.node); }
         if (s.inHand && (type === "RestartSeen" || type === "RestartNotSeen")) { s.inHand.restartPending = false; }

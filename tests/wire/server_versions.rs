@@ -89,6 +89,17 @@ async fn the_simulator_responds_like_each_recorded_version() {
 }
 
 #[tokio::test]
+async fn the_adapter_reads_from_the_metrics_whether_a_node_has_accepted_a_peer() {
+    for (version, _) in RECORDINGS {
+        let cluster = Cluster::start(config(version)).await;
+        let follower = (cluster.leader() + 1) % 3;
+        let address = cluster.world.with(|w| w.address(follower).clone());
+        assert_eq!(admin().has_accepted_a_peer(&address).await, Ok(Some(true)), "{version}");
+        cluster.wire.shutdown().await;
+    }
+}
+
+#[tokio::test]
 async fn the_root_disk_is_ignored_only_on_the_versions_that_always_report_it() {
     let cluster = Cluster::start(config("26.0.3")).await;
     let admin = admin();

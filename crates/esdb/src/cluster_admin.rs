@@ -9,7 +9,7 @@ use reqwest::{Method, StatusCode};
 
 use super::admin::{HttpAdmin, refused_with, unreadable};
 use super::unary::{Empty, SetNodePriorityReq};
-use super::{gossip, projections, subscription_groups};
+use super::{gossip, metrics, projections, subscription_groups};
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, ServerVersion, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::Address;
@@ -156,6 +156,14 @@ impl ClusterAdmin for HttpAdmin {
         match self.get_authenticated(node, "/license").await {
             Ok(_) => Ok(true),
             Err(NodeError::Status { status: 404, .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn has_accepted_a_peer(&self, node: &Address) -> Result<Option<bool>, NodeError> {
+        match self.get_authenticated(node, "/metrics").await {
+            Ok(body) => Ok(Some(metrics::has_accepted_a_peer(&body))),
+            Err(NodeError::Status { status: 401 | 403 | 404, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -21,6 +21,7 @@ mod events;
 mod gossip;
 mod leader_search;
 mod login;
+mod metrics;
 mod node_reads;
 mod probe_result;
 mod projections;

@@ -37,6 +37,7 @@ pub(super) fn router(node: Node) -> Router {
         .route("/info", get(info).fallback(allow(GET)))
         .route("/info/options", get(options).fallback(allow(GET)))
         .route("/license", get(license).fallback(no_method))
+        .route("/metrics", get(metrics).fallback(no_method))
         .route("/ping", get(ping).fallback(allow(GET)))
         .route("/stats", get(statistics).fallback(allow(GET)))
         .route("/stats/replication", get(replication).fallback(allow("GET, GET, OPTIONS")))
@@ -451,6 +452,18 @@ async fn license(State(node): State<Node>) -> Response {
     }
     let summary = serde_json::json!({ "licenseId": "simulated", "isExpired": "false", "isValid": "true" });
     json(&node.version, GET, None, &summary)
+}
+
+/// Returns the only series that is simulated: the gossip calls that the node has accepted from its peers.
+async fn metrics(State(node): State<Node>) -> Response {
+    let prefix = if node.version.at_least(25, 0) { "kurrentdb" } else { "eventstore" };
+    let labels = r#"{activity="push-from-peer",status="successful"}"#;
+    let body = match node.world.with(|w| w.accepted_peer_calls(node.n)) {
+        None => return not_found(&node.version),
+        Some(0) => String::new(),
+        Some(calls) => format!("{prefix}_gossip_processing_duration_seconds_count{labels} {calls}\n"),
+    };
+    build_response(&node.version, StatusCode::OK, None, Some("text/plain; charset=utf-8; version=0.0.4"), body)
 }
 
 /// One replica, as the leader's `/stats/replication` lists it.

@@ -1,7 +1,8 @@
 //! The part of Systems Manager that the packaged patch script uses, served on the EC2 endpoint in AWS JSON 1.1.
 //!
 //! Every instance lacks patches at first. The first `AWS-RunPatchBaseline` on it therefore reboots it, and later ones
-//! change nothing. No other document is accepted, because a simulated node has no shell.
+//! change nothing. A simulated node has no shell, so the only other command is the script that holds the server's
+//! package, which succeeds without running.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -21,6 +22,9 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 const PATCH_DOCUMENT: &str = "AWS-RunPatchBaseline";
+const SHELL_DOCUMENT: &str = "AWS-RunShellScript";
+/// The line with which `ssm-patch.sh` calls `packaging/upkeep/node/hold.sh`.
+const HOLD_CALL: &str = "\nhold_server </dev/null\n";
 
 /// The fields of all supported requests.
 #[derive(Default, Deserialize)]
@@ -46,6 +50,7 @@ struct Filter {
 struct Command {
     id: String,
     node: usize,
+    document: &'static str,
     comment: String,
     output: &'static str,
     /// When its reboot is over, in the world's time.
@@ -66,7 +71,7 @@ impl Command {
 
     fn as_command(&self, world: &World) -> Value {
         json!({
-            "CommandId": self.id, "DocumentName": PATCH_DOCUMENT, "Comment": self.comment,
+            "CommandId": self.id, "DocumentName": self.document, "Comment": self.comment,
             "InstanceIds": [world.instance_of(self.node)], "Status": self.status(world),
         })
     }
@@ -75,7 +80,7 @@ impl Command {
         let status = self.status(world);
         let output = if status == "Success" { self.output } else { "" };
         json!({
-            "CommandId": self.id, "DocumentName": PATCH_DOCUMENT, "Comment": self.comment,
+            "CommandId": self.id, "DocumentName": self.document, "Comment": self.comment,
             "InstanceId": world.instance_of(self.node), "Status": status, "StatusDetails": status,
             "CommandPlugins": [{ "Name": "PatchLinux", "Status": status, "Output": output }],
         })
@@ -124,10 +129,10 @@ impl SystemsManager {
 
     fn send(&mut self, world: &mut World, request: Parameters) -> Result<Value, Ec2Fault> {
         let option = |name: &str| request.parameters[name][0].as_str();
-        if request.document_name != PATCH_DOCUMENT
-            || option("Operation") != Some("Install")
-            || option("RebootOption") == Some("NoReboot")
-        {
+        let is_hold = option("commands").is_some_and(|script| script.contains(HOLD_CALL));
+        let is_install = option("Operation") == Some("Install") && option("RebootOption") != Some("NoReboot");
+        let document = if is_hold { SHELL_DOCUMENT } else { PATCH_DOCUMENT };
+        if request.document_name != document || !(is_hold || is_install) {
             return Err(unsupported(format!("runs only {PATCH_DOCUMENT}, with Install and RebootIfNeeded")));
         }
 
@@ -137,8 +142,10 @@ impl SystemsManager {
         let node = (0..world.node_count()).find(|n| world.instance_of(*n).as_str() == instance && is_online(world, *n));
         let node = node.ok_or_else(|| fault("InvalidInstanceId", format!("{instance} is not a running instance")))?;
 
-        let is_patched = self.commands.iter().any(|command| command.node == node);
-        let (output, duration) = if is_patched {
+        let is_patched = self.commands.iter().any(|command| command.node == node && command.document == PATCH_DOCUMENT);
+        let (output, duration) = if is_hold {
+            ("a simulated node has no package to hold", Duration::ZERO)
+        } else if is_patched {
             ("no simulated patch is missing", Duration::ZERO)
         } else {
             world.restart_from_inside(node, world.config().boot);
@@ -148,6 +155,7 @@ impl SystemsManager {
         let command = Command {
             id: Uuid::from_u128(self.commands.len() as u128 + 1).to_string(),
             node,
+            document,
             comment: request.comment,
             output,
             ends_at: world.now() + duration,

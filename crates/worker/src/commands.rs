@@ -39,7 +39,7 @@ impl Terms {
             restarts,
             restart_kind: RestartKind::Process,
             restart_wait: Self::RESTART_WAIT,
-            on_restart_timeout: OnRestartTimeout::Continue,
+            on_restart_timeout: OnRestartTimeout::ParkIfNoRestart,
         }
     }
 
@@ -55,10 +55,10 @@ impl Terms {
         Self { restart_wait, ..self }
     }
 
-    /// Parks the update if the restart is not observed in time. By default the update continues with a warning.
+    /// Sets what the update does if the restart is not observed in time.
     #[must_use]
-    pub fn parking_on_restart_timeout(self) -> Self {
-        Self { on_restart_timeout: OnRestartTimeout::Park, ..self }
+    pub fn on_restart_timeout(self, on_restart_timeout: OnRestartTimeout) -> Self {
+        Self { on_restart_timeout, ..self }
     }
 
     /// Converts the settings to the form that is recorded in the update's stream.
@@ -188,6 +188,11 @@ pub trait Commands: Send + Sync {
     /// cluster is the worker's own event store.
     fn client(&self, _cluster: &ClusterName) -> Option<Arc<dyn EventLog>> {
         None
+    }
+
+    /// Whether the cluster's owner has agreed to our first write to it.
+    fn may_write_to(&self, _cluster: &ClusterName) -> bool {
+        true
     }
 
     /// The name of the machine that the worker runs on. `None` means that only the worker's name identifies it.

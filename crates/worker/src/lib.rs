@@ -25,9 +25,12 @@ mod last_error;
 mod liveness;
 mod observer;
 mod own_instance;
+mod ownership;
+mod peer_calls;
 mod perform;
 mod preview;
 mod probe;
+mod probe_consent;
 mod probe_reports;
 mod queue;
 mod resolve;
@@ -70,6 +73,7 @@ pub use inventory::read_inventory;
 pub use liveness::{listen, read_without_leader};
 pub use preview::{Preview, preview_for, preview_within};
 pub use probe::Probe;
+pub use probe_consent::probe_needs_consent;
 pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
 pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQueued};
 pub use resolve::{configured_hooks, resolve_spec};
@@ -169,6 +173,9 @@ pub enum WorkerError {
     /// The event store refuses a required call, or was replaced.
     #[error("cannot use the event store: {0}")]
     Store(String),
+    /// The update of a worker for one update belongs to another cluster, as in a restored copy.
+    #[error("{0}")]
+    OtherCluster(String),
     /// A background task ended unexpectedly. This is a bug.
     #[error("a background task of this worker failed: {0}")]
     Died(String),

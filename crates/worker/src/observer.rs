@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::ClusterHandle;
 use super::perform::query_node;
-use crate::aggregate::{WorkloadError, WorkloadKind, WorkloadList, WorkloadRead};
+use crate::aggregate::{AcceptedCalls, PeerCallsPoll, WorkloadError, WorkloadKind, WorkloadList, WorkloadRead};
 use crate::backoff;
 use crate::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use crate::domain::disk::Disk;
@@ -20,6 +20,7 @@ use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::Instance;
 use crate::domain::time::Moment;
 use crate::domain::watch::Answer;
+use crate::peer_calls::watch_peer_calls;
 use crate::ports::{CallClass, Clock, ClusterAdmin, Fleet, NodeError};
 use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 
@@ -72,6 +73,8 @@ pub(super) enum PollResult {
     Age(NodeName, ProcessId, Moment, Duration),
     /// The disk that holds the database of a node's process.
     Disk(NodeName, ProcessId, Disk),
+    /// What a node's metrics show about its peers' calls, and when they were requested.
+    PeerCalls(NodeName, Moment, AcceptedCalls),
 }
 
 impl PollResult {
@@ -79,9 +82,12 @@ impl PollResult {
     pub fn observed_at(&self) -> Option<Moment> {
         match self {
             Self::Node { at, .. } | Self::TlsError(_, at, _) | Self::Instances { at, .. } => Some(*at),
-            Self::Replication(..) | Self::Projections(..) | Self::Workloads(..) | Self::Age(..) | Self::Disk(..) => {
-                None
-            }
+            Self::Replication(..)
+            | Self::Projections(..)
+            | Self::Workloads(..)
+            | Self::Age(..)
+            | Self::Disk(..)
+            | Self::PeerCalls(..) => None,
         }
     }
 }
@@ -107,6 +113,7 @@ pub(super) struct Observer {
     cadence: watch::Sender<Cadence>,
     current_instance: watch::Sender<Option<InstanceId>>,
     leader: watch::Sender<Option<Leader>>,
+    peer_calls: watch::Sender<Option<PeerCallsPoll>>,
     poll_now: Arc<Notify>,
 }
 
@@ -122,6 +129,7 @@ impl Observer {
         let (cadence, current_cadence) = watch::channel(Cadence::IDLE);
         let (current_instance, instance) = watch::channel(None);
         let (leader, current_leader) = watch::channel(None);
+        let (peer_calls, wanted_peer_calls) = watch::channel(None);
         let poll_now = Arc::new(Notify::new());
 
         let mut tasks = JoinSet::new();
@@ -138,10 +146,11 @@ impl Observer {
             let poller = NodePoller { node, address, admin: handle.admin.clone(), out: out.clone() };
             tasks.spawn(poller.watch(clock.clone(), current_cadence.clone()));
         }
+        tasks.spawn(watch_peer_calls(wanted_peer_calls, handle.admin.clone(), clock.clone(), out.clone()));
         let ids = Ids { all: instances.into_iter().filter(InstanceId::is_known).collect(), current_instance: instance };
         tasks.spawn(watch_instances(ids, handle.fleet.clone(), clock.clone(), current_cadence, out, poll_now.clone()));
 
-        Self { _tasks: tasks, results, cadence, current_instance, leader, poll_now }
+        Self { _tasks: tasks, results, cadence, current_instance, leader, peer_calls, poll_now }
     }
 
     /// Sets the leader whose workloads are polled, by its own gossip entry.
@@ -149,6 +158,11 @@ impl Observer {
         let interval = if needs_fresh_workloads { FRESH_WORKLOADS_INTERVAL } else { WORKLOADS_INTERVAL };
         let leader = Leader { process: own.process, address: own.address.clone(), epoch: own.epoch, interval };
         publish(&self.leader, Some(leader));
+    }
+
+    /// Sets the nodes whose metrics are polled.
+    pub fn set_peer_calls(&self, poll: Option<&PeerCallsPoll>) {
+        publish(&self.peer_calls, poll.cloned());
     }
 
     /// Sets the polling intervals.
@@ -177,7 +191,7 @@ fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
 }
 
 /// Sleeps for `duration`, or until the watched value changes.
-async fn pause<T>(duration: Duration, watched: &mut watch::Receiver<T>) {
+pub(super) async fn pause<T>(duration: Duration, watched: &mut watch::Receiver<T>) {
     tokio::select! {
         () = tokio::time::sleep(duration) => {}
         changed = watched.changed() => {

@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use uuid::Uuid;
 
 use crate::backoff::PROBE_RETRY_DELAY;
-use crate::domain::ids::{Revision, StreamName};
+use crate::domain::ids::{Revision, StreamName, WorkerName};
 use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent, ReadError, StoredEvent};
@@ -151,6 +151,18 @@ struct Client {
     findings: Mutex<ProbeFindings>,
 }
 
+/// The prefix of the streams that probes write to.
+pub(crate) const WRITES_PREFIX: &str = "probeWrites-";
+
+pub(crate) fn writes_stream(probe: &str) -> StreamName {
+    StreamName(format!("{WRITES_PREFIX}{probe}"))
+}
+
+/// The name of a worker's own probe.
+pub(crate) fn name_of_worker(worker: &WorkerName) -> String {
+    format!("worker-{worker}")
+}
+
 impl Probe {
     /// Starts to write to a cluster. `name` must be unique among the cluster's probes, and `run_id` must be unique to
     /// this run.
@@ -158,7 +170,7 @@ impl Probe {
         let client = Arc::new(Client {
             log: cluster,
             clock,
-            stream: StreamName(format!("probeWrites-{name}")),
+            stream: writes_stream(name),
             run_id,
             is_rate_reduced: AtomicBool::default(),
             findings: Mutex::default(),

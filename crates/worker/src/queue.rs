@@ -45,8 +45,6 @@ pub struct FailuresReviewed {
     pub why: Option<String>,
 }
 
-// Frozen: programs construct it, so it cannot get a field. A new limit is a method of `Commands` with a default; see
-// "Add an option" in CONTRIBUTING.md.
 /// A worker's concurrency and failure limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {

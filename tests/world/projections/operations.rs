@@ -15,12 +15,13 @@ use esdb_rollout::update::event::{
 };
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms};
+use esdb_rollout_core::aggregate::OnRestartTimeout;
 use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use uuid::Uuid;
 
-pub const OPERATIONS: [&str; 11] = [
+pub const OPERATIONS: [&str; 12] = [
     "command-with-hooks",
     "scavenge-with-probe",
     "restart-with-capacity",
@@ -32,6 +33,7 @@ pub const OPERATIONS: [&str; 11] = [
     "restart-in-doubt",
     "restart-without-failover",
     "restart-without-replica",
+    "restart-denying-peers",
 ];
 
 /// Fake commands. `patch` schedules a reboot of the first node only, `undrain` fails on it, and `alarm` fails once.
@@ -45,6 +47,7 @@ struct Scripts {
 impl Commands for Scripts {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
         let terms = Terms::new(Duration::from_secs(60), false).with_restart_wait(Duration::from_secs(40));
+        let terms = terms.on_restart_timeout(OnRestartTimeout::Continue);
         Ok(if run.command == "patch" { terms.restarting_the_machine() } else { terms })
     }
 
@@ -108,6 +111,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
                 w.shutdown(follower);
             });
         }
+        "restart-denying-peers" => rig.world.with(|w| w.deny_peers_after_restart(3)),
         "restart-in-group" | "restart-in-lifted-group" => rig.world.with(|w| _ = w.add_to_group("esdb", 0..4)),
         _ => {}
     }
@@ -127,6 +131,10 @@ pub async fn generate(name: &str) -> Vec<Record> {
         "restart-without-replica" => lose_the_replica(&rig).await,
         "restart-with-outage" => freeze_two_voters_briefly(&rig).await,
         "restart-without-failover" => lose_the_leader_and_cancel(&rig, leader).await,
+        "restart-denying-peers" => {
+            rig.until("UpdateParked", 1).await;
+            rig.world.with(|w| w.accept_peers(3));
+        }
         "scavenge-with-probe" => pause_the_scavenge(&rig).await,
         _ => {}
     }

@@ -14,7 +14,7 @@ impl Entry {
             Some(Event::UpdateRequested(request)) if recorded.revision == Revision(0) => Some(request.strategy.into()),
             _ => None,
         };
-        Self { recorded, extension: None, spec, unused_fields: Vec::new(), workloads: None }
+        Self { recorded, extension: None, spec, unused_fields: Vec::new(), members: Vec::new(), workloads: None }
     }
 }
 

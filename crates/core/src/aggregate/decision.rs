@@ -206,6 +206,15 @@ pub struct Polls {
     /// Whether to read the leader's projections and subscriptions more often.
     #[doc(hidden)]
     pub fresh_workloads: bool,
+    /// Read from the nodes' metrics whether they have accepted a peer's call.
+    pub peer_calls: Option<PeerCallsPoll>,
+}
+
+/// The nodes whose metrics to poll.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerCallsPoll {
+    pub nodes: Vec<(NodeName, Address)>,
+    pub every: Duration,
 }
 
 /// The Auto Scaling groups to poll.

@@ -12,12 +12,13 @@ use super::features::capacity::events::*;
 use super::features::commands::events::*;
 use super::features::hooks::events::*;
 use super::features::outages::events::*;
+use super::features::peer_calls::events::*;
 use super::features::probe::events::*;
 use super::features::scavenge::events::*;
 use super::features::workloads::events::Workloads;
 use crate::domain::data_loss::{DataDoubt, DataLoss};
 use crate::domain::disk::Disk;
-use crate::domain::ids::{NodeName, Revision};
+use crate::domain::ids::{Address, NodeName, Revision};
 use crate::domain::stored::stored;
 pub use crate::domain::survey_details::ManagedNode;
 use crate::update::event::Event;
@@ -80,6 +81,8 @@ stored! {
         Credentials,
         /// Another voter's `ClusterSize` differs from the plan's. Cannot be overridden.
         ClusterSize,
+        /// A restarted node denies its peers' calls.
+        PeerCalls,
     }
 
     /// Added to `UpdateAccepted`.
@@ -168,11 +171,14 @@ stored! {
         low_priority_leader: LowPriorityLeader,
     }
 
-    /// Added to `InstanceStopRequested` if the node has reported its disk.
+    /// Added to `InstanceStopRequested`.
+    #[derive(Default)]
     #[non_exhaustive]
     struct StopFields {
         /// The disk that holds the node's database, to detect a volume that is missing afterwards.
-        disk: Disk,
+        disk?: Disk,
+        /// The instance's public IP address, if it is no Elastic IP. The stop releases it.
+        public_ip?: String,
     }
 
     /// Added to `TaskStarted`.
@@ -334,7 +340,7 @@ extensions! {
     fields {
         Accepted(AcceptedFields): "UpdateAccepted" if "spec",
         Planned(PlannedFields): "UpdatePlanned" if "hooks",
-        StopRequested(StopFields): "InstanceStopRequested" if "disk",
+        StopRequested(StopFields): "InstanceStopRequested" if "disk" or "publicIp",
         Refused(Refusal): "ForeignChangeSeen" if "code",
         TaskStarted(TaskFields): "TaskStarted" if "timeoutSeconds" or "disk",
         TaskEnded(TaskResult): "TaskEnded" if "outcome",
@@ -356,6 +362,7 @@ extensions! {
         ScavengeRequested ScavengeStarted ScavengeEnded TaskStopRequested CapacityReserved
         CanarySelected LeaderMeasured ElectionPriorityRequested ElectionPriorityRestored ElectionRequested
         ElectionEnded CanaryStarted CanaryPassed CanaryFailed CanaryReplaced FailoverFailed
+        PeerCallsDenied PeerCallsAccepted
     }
     groups {
         GroupObserved GroupSuspendRequested GroupSuspended GroupSuspensionLifted GroupResumeRequested
@@ -455,6 +462,8 @@ pub struct Entry {
     pub spec: Option<Spec>,
     /// The fields of that request that have no effect.
     pub(crate) unused_fields: Vec<crate::update::fields::UnusedField>,
+    /// The members in the metadata of that request.
+    pub(crate) members: Vec<Address>,
     /// The field `workloads`.
     #[doc(hidden)]
     pub workloads: Option<Workloads>,

@@ -24,6 +24,7 @@ mod guard;
 mod history;
 mod queries;
 mod recovery_start;
+mod requested_members;
 mod signals;
 mod unused_fields;
 
@@ -53,6 +54,8 @@ pub use features::hooks::events::*;
 pub use features::outages::events::*;
 #[doc(hidden)]
 pub use features::outages::{Outage, OutageWatch};
+pub use features::peer_calls::events::*;
+pub use features::peer_calls::{AcceptedCalls, PeerCallsWatch};
 pub use features::probe::events::*;
 pub use features::probe::{ProbeStatus, ProbeWatch};
 pub use features::scavenge::ScavengePoll;
@@ -69,7 +72,7 @@ pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
 pub use signals::{ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, Signals, WorkerSetup};
 
-use crate::domain::ids::UpdateId;
+use crate::domain::ids::{Address, UpdateId};
 #[doc(hidden)]
 pub use crate::update::canary::CanarySpec;
 use crate::update::event::Event;
@@ -83,6 +86,8 @@ use crate::update::state::{Body, State};
 pub struct Update {
     spec: Spec,
     unused_fields: Vec<UnusedField>,
+    /// The members that the requester saw. Empty if it recorded none.
+    requested_members: Vec<Address>,
     state: State,
     current: fold::CurrentNodeFacts,
     task: fold::TaskState,
@@ -92,6 +97,7 @@ pub struct Update {
     probe: features::probe::ProbeState,
     canary: features::canary::CanaryState,
     failovers: fold::Failovers,
+    peer_calls: features::peer_calls::PeerCallsState,
     overrides: fold::Overrides,
     license: fold::LicenseState,
     data_losses: fold::DataLosses,
@@ -113,7 +119,7 @@ pub struct Update {
 impl Update {
     /// Folds the next event. A duplicate is ignored.
     pub fn evolve(&mut self, entry: &Entry) {
-        let Entry { recorded, extension, spec, unused_fields, workloads } = entry;
+        let Entry { recorded, extension, spec, unused_fields, members, workloads } = entry;
         if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
             return;
         }
@@ -122,6 +128,7 @@ impl Update {
         if let Some(spec) = spec {
             self.spec = spec.clone();
             self.unused_fields = unused_fields.clone();
+            self.requested_members = members.clone();
         }
 
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
@@ -164,6 +171,7 @@ impl Update {
         self.versions.evolve(folded);
         self.down_members.evolve(folded, &self.state);
         self.failovers.evolve(folded, retried);
+        self.peer_calls.evolve(folded, &self.state, retried);
 
         if event.is_some_and(Event::ends_the_update) {
             self.note_end_warnings(changed_priority);

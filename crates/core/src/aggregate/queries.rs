@@ -277,6 +277,8 @@ impl Update {
         if let Some(Event::UpdatePlanned(plan)) = folded.event {
             let warnings = plan.checks.iter().filter_map(|check| warning_of_check(check, &self.spec.operation));
             self.warnings.extend(warnings.take(WARNINGS_MAX));
+        } else if let Some(Extension::PeerCallsAccepted(accepted)) = folded.extension {
+            self.warnings.retain(|warning| warning.code != reason::PEER_CALLS_DENIED || warning.node != accepted.node);
         } else if let Some(warning) = self.warning_of_event(folded)
             && self.warnings.len() < WARNINGS_MAX
         {
@@ -288,6 +290,9 @@ impl Update {
         let (code, node, message) = match (folded.event, folded.extension) {
             (_, Some(Extension::RestartNotSeen(e))) => {
                 (Code::RESTART_NOT_SEEN, &e.node, self.describe_missing_restart(e))
+            }
+            (_, Some(Extension::PeerCallsDenied(e))) => {
+                (Code::PEER_CALLS_DENIED, &e.node, self.describe_denial(&e.node, &e.peer))
             }
             (_, Some(Extension::GroupLeftSuspended(e))) => {
                 (Code::GROUP_NOT_RESUMED, &e.node, self.describe_group_left_suspended(e))

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{
-    AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, HealthWatch, Hook, OutageWatch, ProbeWatch,
-    RecoveryStart, ReservationWatch, ResolvedSpec, ScavengePoll, Update, WorkloadWatch,
+    AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, HealthWatch, Hook, OutageWatch, PeerCallsWatch,
+    ProbeWatch, RecoveryStart, ReservationWatch, ResolvedSpec, ScavengePoll, Update, WorkloadWatch,
 };
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
@@ -93,6 +93,7 @@ pub struct Signals {
     pub cluster_sizes: ClusterSizes,
     #[doc(hidden)]
     pub workloads: WorkloadWatch,
+    pub peer_calls: PeerCallsWatch,
     pub scavenge: Option<ScavengePoll>,
     pub recovery_start: RecoveryStart,
     /// When the next node last passed all gates that precede the capacity gate. If one of those gates blocks the node
@@ -112,6 +113,7 @@ impl Signals {
         self.canary = CanaryWatch::default();
         self.cluster_sizes = ClusterSizes::default();
         self.workloads.forget_lists();
+        self.peer_calls = PeerCallsWatch::default();
         self.scavenge = None;
         self.next_node_ready_at = None;
     }

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::members::read_members;
 use super::{EncodeError, ParsedRequest, Writer, decode, encode_chain, event_data};
 use crate::aggregate::{Entry, Extension, NewEntry, Spec, WorkloadFields};
 use crate::domain::ids::{Revision, UpdateId};
@@ -15,7 +16,14 @@ impl Entry {
     /// cannot be decoded.
     pub fn decode(stored: &StoredEvent, seen: Moment) -> Self {
         let recorded = decode(stored, seen);
-        let mut entry = Self { recorded, extension: None, spec: None, unused_fields: Vec::new(), workloads: None };
+        let mut entry = Self {
+            recorded,
+            extension: None,
+            spec: None,
+            unused_fields: Vec::new(),
+            members: Vec::new(),
+            workloads: None,
+        };
         if matches!(entry.recorded.body, Body::Unreadable { .. }) {
             return entry;
         }
@@ -37,6 +45,7 @@ impl Entry {
             if let Ok(parsed) = ParsedRequest::read(data.clone()) {
                 entry.spec = Some(parsed.spec);
                 entry.unused_fields = parsed.unused;
+                entry.members = read_members(&stored.metadata);
             }
         }
         entry
@@ -56,6 +65,7 @@ impl Entry {
             extension,
             spec: None,
             unused_fields: Vec::new(),
+            members: Vec::new(),
             workloads: None,
         }
     }

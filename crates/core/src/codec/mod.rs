@@ -4,6 +4,7 @@ mod compat;
 mod entry;
 mod lenient;
 mod limits;
+mod members;
 mod request;
 #[cfg(test)]
 mod schema;
@@ -26,6 +27,7 @@ pub use compat::task_of;
 pub use lenient::read_meant;
 #[doc(hidden)]
 pub use limits::{check_readable, parse_data, parse_metadata};
+pub use members::put_members;
 #[doc(hidden)]
 pub use request::ParsedRequest;
 

@@ -93,6 +93,10 @@ pub const FENCE_TAG: &str = "esdb-rollout:update";
 /// The key of the hold tag. An operator sets it to keep an instance stopped for a while after an update stops it.
 pub const HOLD_TAG: &str = "esdb-rollout:hold";
 
+/// The key of the tag with which an instance's owner waives a check for good. Its value is `infrastructureAsCode`. It has
+/// no colon, because infrastructure code is told to ignore the keys that begin with `esdb-rollout:`.
+pub const ACCEPTS_TAG: &str = "esdb-rollout-accepts";
+
 /// The parts of a fencing tag's value, `<update>@<revision> of <cluster>`. Older versions omit the cluster, and anybody
 /// can set the tag to any text.
 #[doc(hidden)]
@@ -157,6 +161,11 @@ impl Instance {
     /// Whether the instance has the hold tag.
     pub fn is_held(&self) -> bool {
         self.details.tags.contains_key(HOLD_TAG)
+    }
+
+    /// The public address that a stop would release, because it is no Elastic IP.
+    pub fn automatic_public_ip(&self) -> Option<IpAddr> {
+        if self.details.elastic_ip { None } else { self.details.public_ip }
     }
 
     /// Whether the instance has a fencing tag that does not belong to `update`.

@@ -204,6 +204,9 @@ reasons! {
     /// Wait and park code: this worker cannot continue, because it runs on the next node's instance.
     OWN_MACHINE = "ownMachine",
     PAUSED = "paused",
+    /// Park and warning code: a restarted node denies its peers' calls.
+    PEER_CALLS_DENIED = "peerCallsDenied",
+    PEER_CALL_AWAITED = "peerCallAwaited",
     PRIORITY_AWAITED = "priorityAwaited",
     PRIORITY_LOST = "priorityLost",
     /// Failure code: the leader's priority could not be lowered.
@@ -212,6 +215,8 @@ reasons! {
     PRIORITY_NOT_RESTORED = "priorityNotRestored",
     PROJECTIONS_MISSING = "projectionsMissing",
     PROJECTIONS_STOPPED = "projectionsStopped",
+    /// A preflight check and a warning: a stop releases an automatic public address.
+    PUBLIC_ADDRESS = "publicAddress",
     PUT_OFF = "putOff",
     QUORUM_LOST = "quorumLost",
     REBOOT_UNRESOLVED = "rebootUnresolved",
@@ -308,6 +313,7 @@ reasons! {
     CANCEL_RESERVATION_DENIED = "cancelReservationDenied",
     CAPACITY_RESERVATION = "capacityReservation",
     CLUSTER_BUSY = "clusterBusy",
+    CLUSTER_DIFFERS = "clusterDiffers",
     CLUSTER_MANAGER = "clusterManager",
     CLUSTER_NOT_OBSERVABLE = "clusterNotObservable",
     COMMAND_NOT_CHECKED = "commandNotChecked",
@@ -328,6 +334,7 @@ reasons! {
     EXPECTED_VERSION_DIFFERS = "expectedVersionDiffers",
     EXPOSURE = "exposure",
     FENCE = "fence",
+    FIRST_WRITE = "firstWrite",
     GOSSIP_OFF = "gossipOff",
     HIBERNATION = "hibernation",
     HOLD_TAG = "holdTag",
@@ -360,7 +367,6 @@ reasons! {
     PLAN_DIGEST_DIFFERS = "planDigestDiffers",
     PRESENT_TYPE_NOT_OFFERED = "presentTypeNotOffered",
     PRIORITY_LEFT_LOWERED = "priorityLeftLowered",
-    PUBLIC_ADDRESS = "publicAddress",
     QUORUM_MARGIN = "quorumMargin",
     REBOOT_DENIED = "rebootDenied",
     RECOVERY_STOP_UNSAFE = "recoveryStopUnsafe",
@@ -372,6 +378,7 @@ reasons! {
     SCAVENGE_REPLICA_DOWN = "scavengeReplicaDown",
     SCHEDULED_EVENT = "scheduledEvent",
     SECONDARY_INDEXES = "secondaryIndexes",
+    SERVER_CRASH_LOOP = "serverCrashLoop",
     SEVERAL_INSTANCES = "severalInstances",
     SHARED_MACHINE = "sharedMachine",
     SPOT_INSTANCE = "spotInstance",

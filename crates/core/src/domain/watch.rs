@@ -430,6 +430,11 @@ impl ClusterWatch {
         self.nodes.iter()
     }
 
+    /// The start of the latest period in which some node kept responding.
+    pub(crate) fn observed_since(&self) -> Option<Moment> {
+        self.responsive.map(|(since, _)| since)
+    }
+
     /// How long a node has been unresponsive while other nodes responded. Time in which no node responded does not
     /// count, because the observer may have been partitioned or suspended. In a single-node cluster all time counts.
     pub fn silent_for(&self, name: &NodeName, now: Moment) -> Duration {

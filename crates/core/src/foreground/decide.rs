@@ -102,6 +102,9 @@ impl SessionContext<'_> {
     }
 
     fn step(&self) -> Step {
+        if matches!(self.signals.worker.ended, Some((_, Some(WorkerFailure::OtherCluster)))) {
+            return Step { decision: Decision::Exit(Ending::WorkerFailed), wait: None };
+        }
         if let Some(result) = Ending::of(self.state) {
             // A recovery succeeds whatever the update's result is.
             return self.exit(if self.signals.goal == Goal::Finish { result } else { Ending::Completed });

@@ -80,6 +80,8 @@ pub struct OwnWorker {
 pub enum WorkerFailure {
     /// The event store refuses its writes, so another worker would fail too.
     Store,
+    /// The update belongs to another cluster, whose nodes are not this command's to guard.
+    OtherCluster,
     Other,
 }
 

@@ -7,11 +7,13 @@
 
 mod compat;
 mod incarnations;
+mod other_cluster;
 
 use std::time::Duration;
 
 pub use compat::StoreTime;
 pub use incarnations::Elders;
+pub use other_cluster::is_of_another_cluster;
 
 use crate::domain::ids::{Incarnation, Revision};
 use crate::domain::time::Moment;

@@ -141,6 +141,11 @@ pub trait ClusterAdmin: Send + Sync {
     async fn has_license(&self, _node: &Address) -> Result<bool, NodeError> {
         Ok(false)
     }
+    /// Whether the node's process has accepted a gossip call from a peer (`GET /metrics`), or `None` if it does not
+    /// show its metrics to this user. The default implementation returns `None`. Needs credentials on a secure cluster.
+    async fn has_accepted_a_peer(&self, _node: &Address) -> Result<Option<bool>, NodeError> {
+        Ok(None)
+    }
     /// Whether the node requires TLS, if that differs from the client's setting. The default implementation returns
     /// `None`.
     async fn tls_mismatch(&self, _node: &Address) -> Option<bool> {

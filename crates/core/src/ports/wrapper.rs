@@ -181,6 +181,7 @@ wrapper! {
     async fn disk(n: &Address) -> Node<Option<Disk>> = Node(&n.host);
     async fn usage(n: &Address) -> Node<Option<Usage>> = Node(&n.host);
     async fn has_license(n: &Address) -> Node<bool> = Node(&n.host);
+    async fn has_accepted_a_peer(n: &Address) -> Node<Option<bool>> = Node(&n.host);
     async fn tls_mismatch(n: &Address) -> Option<bool> = Node(&n.host);
     async fn set_priority(n: &Address, priority: i32) -> Node<()> = NodeChange(&n.host);
     async fn resign(n: &Address) -> Node<()> = NodeChange(&n.host);

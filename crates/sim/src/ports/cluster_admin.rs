@@ -173,6 +173,12 @@ impl ClusterAdmin for SimPorts {
         Ok(self.world.with(|w| w.reports_license(n)))
     }
 
+    async fn has_accepted_a_peer(&self, node: &Address) -> Result<Option<bool>, NodeError> {
+        let n = self.index(node, "GET /metrics")?;
+        self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
+        Ok(self.world.with(|w| w.accepted_peer_calls(n)).map(|calls| calls > 0))
+    }
+
     async fn usage(&self, node: &Address) -> Result<Option<Usage>, NodeError> {
         let n = self.index(node, "GET /stats")?;
         self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;

@@ -166,7 +166,8 @@ impl World {
         }
     }
 
-    fn described(&self, n: NodeIx) -> Instance {
+    /// Describes a node's instance, without any fault of EC2.
+    pub fn described(&self, n: NodeIx) -> Instance {
         let m = &self.nodes[n].machine;
         let mut described = m.describe(&self.facts.instances[n]);
         let of_type = self.facts.type_details(&m.instance_type, &m.architecture);

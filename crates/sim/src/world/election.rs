@@ -28,7 +28,7 @@ impl World {
     /// Returns the voters that can currently take part in an election.
     fn electors(&self) -> Vec<NodeIx> {
         (0..self.config.voters)
-            .filter(|&n| self.reachability(n) == Reachability::Answers)
+            .filter(|&n| self.reachability(n) == Reachability::Answers && !self.denies_peers(n))
             .filter(|&n| {
                 matches!(
                     self.own_state(n),

@@ -83,8 +83,8 @@ impl World {
         match self.node_behind(peer).map(|node| (node, self.reachability(node))) {
             // A placeholder can be an alias of the sender.
             Some((node, Reachability::Answers)) if node == n => {}
-            Some((node, Reachability::Answers)) => self.exchange(n, node),
-            Some((_, Reachability::Refused)) => {
+            Some((node, Reachability::Answers)) if !self.denies_peers(node) => self.exchange(n, node),
+            Some((_, Reachability::Answers | Reachability::Refused)) => {
                 let delay = self.random.gossip.millis(2, 20);
                 self.schedule(delay, failed);
             }
@@ -93,6 +93,9 @@ impl World {
     }
 
     fn exchange(&mut self, from: NodeIx, to: NodeIx) {
+        if let Some(receiver) = &mut self.nodes[to].process {
+            receiver.accepted_peer_calls += 1;
+        }
         self.merge(to, from);
         self.refresh(to);
         self.merge(from, to);
@@ -147,7 +150,7 @@ impl World {
 
     /// Completes [`Self::check_peer`]: merges the member's view if it responds, and otherwise marks it dead.
     pub(super) fn peer_lost(&mut self, n: NodeIx, peer: NodeIx, process: ProcessId) {
-        if self.reachability(peer) == Reachability::Answers {
+        if self.reachability(peer) == Reachability::Answers && !self.denies_peers(peer) {
             self.merge(n, peer);
             self.gossip_updated(n);
         } else if self.entry_in_view(n, peer).is_some_and(|entry| entry.process == process) {

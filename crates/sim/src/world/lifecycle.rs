@@ -28,6 +28,8 @@ impl World {
             live: false,
             view,
             gossip_rounds: 0,
+            denies_peers: self.nodes[n].will_deny_peers,
+            accepted_peer_calls: 0,
             leader: None,
             connection: None,
             attempt: 0,

@@ -20,6 +20,7 @@ mod license;
 mod lifecycle;
 mod log;
 mod node;
+mod peer_calls;
 mod random;
 mod replication;
 mod scavenge;
@@ -153,6 +154,7 @@ impl World {
                 volume: Volume::default(),
                 volume_hangs: false,
                 replication_is_closed: false,
+                will_deny_peers: false,
                 unwritten: Vec::new(),
                 index_rebuild: None,
                 deferred: Vec::new(),

@@ -33,6 +33,8 @@ pub(super) struct Node {
     pub replication: Address,
     /// Whether new connections to the replication port fail. Only a leader receives any.
     pub replication_is_closed: bool,
+    /// Whether the next process will deny its peers' calls.
+    pub will_deny_peers: bool,
     /// The server version that the next process will run.
     pub installed: String,
     /// The most vCPUs that the license key allows, or `None` if the node has no key.
@@ -76,6 +78,9 @@ pub(super) struct Process {
     /// The entries of the nodes, and under higher keys those that belong to no node.
     pub view: BTreeMap<NodeIx, Entry>,
     pub gossip_rounds: u32,
+    pub denies_peers: bool,
+    /// The number of gossip calls from peers that this process has accepted.
+    pub accepted_peer_calls: u64,
     /// The leader known to this process.
     pub leader: Option<LeaderId>,
     /// The connection of this process's subscription to the leader's log.

@@ -49,6 +49,8 @@ pub struct Shape {
     pub removed_replica: bool,
     /// `GossipIntervalMs`, if it is not the default.
     pub gossip_interval: Option<Duration>,
+    /// Whether `/metrics` is disabled.
+    pub has_no_metrics: bool,
     /// `NodePriority` of the first nodes. The others have 0.
     pub priorities: Vec<i32>,
     /// Whether `/info/options` responds with 404, as behind some proxies.

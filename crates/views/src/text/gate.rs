@@ -24,6 +24,7 @@ pub fn gate_name(gate: GateName) -> &'static str {
         GateName::Clock => "clock",
         GateName::Credentials => "AWS credentials",
         GateName::ClusterSize => "ClusterSize",
+        GateName::PeerCalls => "peer calls",
         _ => "unnamed",
     }
 }
@@ -76,6 +77,11 @@ impl Override {
             GateName::Credentials => (
                 "the check of the AWS credentials",
                 format!("{node} will be updated, and will stay down if they expire before it has started"),
+            ),
+            GateName::PeerCalls => (
+                "the wait for an accepted call",
+                "the update continues, although a cluster in which two voters deny their peers cannot elect a leader"
+                    .to_owned(),
             ),
             _ => return None,
         };

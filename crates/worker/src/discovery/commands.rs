@@ -15,10 +15,11 @@ use crate::domain::reason::Code;
 use crate::ports::Expected;
 use crate::store::{fold_aggregate, recent_admissions};
 use crate::supersede::{AdmissionDecision, decide_admission};
+use crate::survey::first_gossip;
 use crate::update::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
 use crate::update::lifecycle::{answer_command, cancelled_before_plan};
 use crate::update::state::State;
-use crate::{Commands, Worker, resolve_spec};
+use crate::{ClusterHandle, Commands, Worker, resolve_spec};
 
 /// How long a failing command may block the commands after it. All commands fail during a leader election. This limit
 /// outlasts an election, so that they stay in order. A longer failure may be specific to this command's stream.
@@ -135,7 +136,7 @@ impl PendingCommand {
         let state = folded.state();
         let cluster = &request.cluster;
 
-        if !worker.clusters.contains_key(cluster) {
+        let Some(handle) = worker.clusters.get(cluster) else {
             // A worker that is configured for the cluster may be starting. Do not move the checkpoint past the request
             // until a grace period has ended, so that such a worker still finds it.
             if self.grace_period.is_running(worker.clock.now()) {
@@ -143,9 +144,16 @@ impl PendingCommand {
             }
             tracing::warn!(%update, %cluster, "ignoring the request: its cluster is not configured on this worker; another worker may handle it");
             return Ok(CommandProgress::Settled);
-        }
+        };
         if let Some(rejected) = folded.rejection_for_mistakes() {
             return append(worker, update, state, rejected.into()).await;
+        }
+
+        // The plan checks this for every request. But one that supersedes would by then have cancelled an update.
+        if request.supersedes.is_some()
+            && let Some(reason) = wrong_cluster(handle, folded).await
+        {
+            return reject(worker, update, state, vec![reason]).await;
         }
 
         let spec = resolve_spec(folded.spec(), cluster, &*self.commands);
@@ -159,6 +167,17 @@ impl PendingCommand {
         tracing::error!(%update, %cluster, why = reason.found, "cannot admit the update: the event store refused a required read or write");
         reject(worker, update, state, vec![reason]).await
     }
+}
+
+/// The reason to reject a request for another cluster with the same name. `None` also if no seed responds.
+async fn wrong_cluster(cluster: &ClusterHandle, update: &Update) -> Option<Reason> {
+    if !update.names_its_members() {
+        return None;
+    }
+    let (_, gossip) = first_gossip(cluster).await.ok()?;
+    let members: Vec<_> =
+        gossip.view.members.iter().filter(|member| member.is_alive).map(|member| &member.address).collect();
+    update.requested_for_another_cluster(&members)
 }
 
 /// Responds to the commands of an update that has ended.

@@ -18,6 +18,7 @@ use crate::heartbeat::{beat_of, heartbeat_of};
 use crate::lease::{Silence, expires_early};
 use crate::ports::{ReadError, StoredEvent};
 use crate::queue::WhyQueued;
+use crate::scope::Scope;
 use crate::update::event::{AssignedBecause, NodeOutcome, WorkerAssigned};
 use crate::update::state::{Holder, State};
 use crate::{HeartbeatStatus, Stop};
@@ -150,6 +151,23 @@ impl Driver {
         self.record(assigned).await
     }
 
+    /// Takes the lease from another worker, unless the update belongs to another cluster.
+    async fn take_over(&mut self, reason: AssignedBecause) -> NextIteration {
+        if self.ownership.check(self.update, self.aggregate.state(), &self.handle, &*self.worker.clock).await {
+            // The holder may have resumed during the check, so read its heartbeat again.
+            self.lease.read_at = None;
+            return NextIteration::Again;
+        }
+        if let Some(error) = self.ownership.error() {
+            let is_standing = matches!(self.shared.scope, Scope::Clusters(_));
+            if is_standing && self.wait_log.is_new_code(reason::CLUSTER_DIFFERS) {
+                tracing::error!(%error, "not taking over the update");
+            }
+            return NextIteration::Sleep(READ_INTERVAL);
+        }
+        self.acquire_lease(reason).await
+    }
+
     /// Offers the update for handover while there is a `node` that requires another worker, or if all do.
     pub(super) fn offer_lease(&mut self, node: Option<NodeName>, all_nodes: bool) {
         self.shared.slots.offer(self.update, self.worker.writer.incarnation, all_nodes || node.is_some());
@@ -172,7 +190,7 @@ impl Driver {
         let HeartbeatStatus { beats, predecessors, first_written, .. } = self.shared.beats.borrow().clone();
         match self.worker.log.read_last(&holder.worker.stream()).await {
             Ok(last) if self.accepts_handover(&holder, last.as_ref()) => {
-                return self.acquire_lease(AssignedBecause::HandedOver).await;
+                return self.take_over(AssignedBecause::HandedOver).await;
             }
             Ok(last) => {
                 self.lease.silence.read(holder.incarnation, beat_of(last.as_ref()), beats, self.worker.clock.now());
@@ -182,7 +200,7 @@ impl Driver {
                 let as_predecessor = predecessors.silent_for(holder.incarnation);
                 let before_start = silence_before_start(last.as_ref(), first_written);
                 if is_first_attempt && expires_early(self.current_node_is_down(), as_predecessor, before_start) {
-                    return self.acquire_lease(AssignedBecause::Silent).await;
+                    return self.take_over(AssignedBecause::Silent).await;
                 }
             }
             // The leader refuses the stream permanently, so the holder can never write another heartbeat.
@@ -197,7 +215,7 @@ impl Driver {
         }
 
         if self.lease.silence.expired() {
-            return self.acquire_lease(AssignedBecause::Silent).await;
+            return self.take_over(AssignedBecause::Silent).await;
         }
         let detail = format!("lease held by {} ({})", holder.worker, holder.incarnation);
         self.wait_log.log_once(reason::HELD_BY_ANOTHER, &detail);

@@ -31,6 +31,7 @@ use crate::aggregate::{Decision, Inputs, Signals, Update};
 use crate::data_losses::load_data_losses;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
+use crate::ownership::Ownership;
 use crate::scope::Scope;
 use crate::sleep_watch::{ClockJump, SleepWatch};
 use crate::survey::{SurveyRequest, environment};
@@ -65,6 +66,7 @@ pub(super) struct Driver {
     observations: Observations,
     intent: intent::Intent,
     lease: lease::LeaseState,
+    ownership: Ownership,
     wait_log: logging::WaitLog,
     /// The tasks and hooks that this process is running, with the revisions of their intents.
     commands: Vec<(Revision, hooks_and_effects::RunningCommand)>,
@@ -113,6 +115,7 @@ impl Driver {
             observations: Observations::default(),
             intent: Default::default(),
             lease: Default::default(),
+            ownership: Default::default(),
             wait_log: Default::default(),
             commands: Vec::new(),
             health: Default::default(),
@@ -166,10 +169,13 @@ impl Driver {
 
     /// The error that ends a worker for this one update. A standing worker has others, and keeps retrying.
     fn failure(&self) -> Option<WorkerError> {
-        let cause = self.store_health.lasting_refusal(self.now())?;
         if !matches!(self.shared.scope, Scope::Update { .. }) {
             return None;
         }
+        if let Some(error) = self.ownership.error() {
+            return Some(error);
+        }
+        let cause = self.store_health.lasting_refusal(self.now())?;
         Some(WorkerError::Store(cause.to_owned()))
     }
 
@@ -198,6 +204,10 @@ impl Driver {
             self.signals.workloads.observe(&self.aggregate, kind, read);
             return;
         }
+        if let PollResult::PeerCalls(node, sent, calls) = result {
+            self.signals.peer_calls.observe_metrics(node, sent, calls);
+            return;
+        }
 
         let observed_at = result.observed_at();
         self.observations.absorb(result, &self.aggregate, &*self.handle.fleet);
@@ -205,6 +215,7 @@ impl Driver {
         let Observations { watch, instances, .. } = &self.observations;
         if let Some(at) = observed_at {
             self.signals.outages.observe(&self.aggregate, watch, instances, at);
+            self.signals.peer_calls.observe_gossip(&self.aggregate, watch, at);
         }
         if let Some(current) = &self.aggregate.state().in_hand
             && let Some(seen) = instances.get(&current.instance)
@@ -288,6 +299,7 @@ impl Driver {
         self.load_groups_to_adopt().await;
         self.load_known_restarts().await;
         load_data_losses(&mut self.signals.setup.spec, &self.cluster, &*self.worker.log).await;
+        self.check_probe_consent().await;
 
         let request = self.aggregate.state().request.as_ref();
         let survey_request =

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::aggregate::{ResolvedSpec, Update};
+use crate::aggregate::{PeerCallsPoll, ResolvedSpec, Update};
 use crate::auto_scaling::survey_groups;
 use crate::concurrent::read_each;
 use crate::domain::auto_scaling::{GroupInspection, GroupSurvey};
@@ -159,7 +159,7 @@ impl Observations {
             PollResult::Replication(at, subscriptions) => self.watch.absorb_replication(at, &subscriptions),
             PollResult::Projections(leader, status) => self.watch.absorb_projections(leader, status),
             // The driver keeps these in its signals.
-            PollResult::Workloads(..) => {}
+            PollResult::Workloads(..) | PollResult::PeerCalls(..) => {}
             PollResult::Disk(node, process, disk) => self.watch.absorb_disk(&node, process, disk),
             PollResult::Age(node, process, at, ran_for) => {
                 let is_ours = self.is_started_by_an_update(&node, process, update);
@@ -350,6 +350,12 @@ impl Observations {
             && let Some(leader) = self.leader()
         {
             observer.set_leader(leader, needs_fresh_workloads);
+        }
+    }
+
+    pub fn poll_peer_calls(&self, poll: Option<&PeerCallsPoll>) {
+        if let Some(observer) = &self.observer {
+            observer.set_peer_calls(poll);
         }
     }
 

@@ -112,6 +112,7 @@ impl Driver {
 
         self.observations.set_cadence(&self.aggregate);
         self.observations.follow_leader(polls.fresh_workloads);
+        self.observations.poll_peer_calls(polls.peer_calls.as_ref());
         if polls.next_node_is_ready {
             self.signals.next_node_ready_at = Some(now);
         }

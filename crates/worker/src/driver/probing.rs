@@ -11,7 +11,8 @@ use crate::aggregate::{ProbeInterval, ProbeRate, ProbeStatus, ProbeWatch};
 use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
 use crate::ports::EventLog;
-use crate::probe::Probe;
+use crate::probe::{Probe, name_of_worker};
+use crate::probe_consent::probe_needs_consent;
 use crate::probe_reports::ReportListener;
 use crate::update::event::{Event, WritesProbed};
 use crate::update::state::{Body, Recorded};
@@ -79,6 +80,21 @@ impl Driver {
         }
     }
 
+    /// Reads, for the plan, whether the probe lacks the consent to write to the cluster. An event store has our events
+    /// already, and nothing may hold up a rollback.
+    pub(super) async fn check_probe_consent(&mut self) {
+        let spec = self.aggregate.spec();
+        let commands = &self.shared.commands;
+        let is_known = matches!(self.signals.setup.spec.probe_needs_consent(), Some(Ok(_)));
+        if is_known || spec.probe.is_none() || spec.rolls_back.is_some() || commands.may_write_to(&self.cluster) {
+            return;
+        }
+        let Some(client) = commands.client(&self.cluster) else { return };
+
+        let needs_consent = probe_needs_consent(&*client, &self.cluster, &self.worker.writer.worker).await;
+        self.signals.setup.spec.set_probe_needs_consent(needs_consent.map_err(|error| error.to_string()));
+    }
+
     /// Runs the probe at this rate, or stops it.
     pub(super) fn run_probe(&mut self, rate: Option<ProbeRate>) {
         match (rate, &self.probes.running) {
@@ -130,7 +146,7 @@ impl Driver {
 
         let cluster: Arc<dyn EventLog> =
             self.shared.commands.client(&self.cluster).unwrap_or_else(|| worker.log.clone());
-        let name = format!("worker-{}", worker.writer.worker);
+        let name = name_of_worker(&worker.writer.worker);
         let run_id = Uuid::new_v5(&worker.writer.incarnation.0, format!("{}\n{now}", self.update).as_bytes());
         let probe = Probe::start(cluster, worker.clock.clone(), &name, run_id);
         // With a limit, a late first write must count, because it may have waited for the cluster.

@@ -21,6 +21,7 @@ use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
 use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
 use crate::domain::time::Moment;
 use crate::foreground::{BY_APPLY, Decision, Directive, Ending, Goal, Reason, Signals, Wait, WorkerFailure, decide};
+use crate::ownership::Ownership;
 use crate::ports::{Clock, EventLog, Expected, FleetError, ReadError, Wanted};
 use crate::sleep_watch::{ClockJump, SleepWatch};
 use crate::store::{fold_aggregate, read_entries};
@@ -88,6 +89,7 @@ pub struct Session<'a> {
     worker: Option<RunningWorker>,
     members: Option<MemberCheck<'a>>,
     read_error: Option<ReadError>,
+    ownership: Ownership,
     /// Why the worker ended, for [`Ending::WorkerFailed`].
     pub worker_error: Option<WorkerError>,
     /// Whether the next [`Session::run`] waits at a gate, while its caller asks about [`View::gate_to_ask`].
@@ -119,6 +121,7 @@ impl<'a> Session<'a> {
             sleep_watch: SleepWatch::start(clock),
             worker: None,
             read_error: None,
+            ownership: Ownership::default(),
             worker_error: None,
             asks_at_gates: false,
         }
@@ -219,6 +222,12 @@ impl<'a> Session<'a> {
             let superseded = self.superseded.as_ref().map(|(_, update)| update);
             let directive = decide(self.history.update(), superseded, &self.signals, now);
             self.publish(&directive);
+
+            // A command would steer the worker of another cluster too, so it needs the same check as a takeover.
+            let steers = matches!(directive.decision, Decision::Pause(_) | Decision::Resume);
+            if steers && !directive.holds_lease && self.check_ownership().await {
+                continue;
+            }
 
             match directive.decision {
                 Decision::Exit(ending) => return ending,
@@ -340,16 +349,34 @@ impl<'a> Session<'a> {
         let Some(worker) = &mut self.worker else { return };
         let Some(joined) = worker.task.try_join_next() else { return };
 
-        self.worker_error = match joined {
+        self.end_worker(match joined {
             Ok(result) => result.err(),
             Err(panic) => Some(WorkerError::Died(panic.to_string())),
-        };
+        });
+    }
+
+    fn end_worker(&mut self, error: Option<WorkerError>) {
+        self.worker_error = error;
         let failure = self.worker_error.as_ref().map(|error| match error {
             WorkerError::Store(_) | WorkerError::NoHeartbeat(_) => WorkerFailure::Store,
+            WorkerError::OtherCluster(_) => WorkerFailure::OtherCluster,
             _ => WorkerFailure::Other,
         });
         self.signals.worker.ended = Some((self.clock.now(), failure));
         self.worker = None;
+    }
+
+    /// Checks that the update belongs to this cluster. Returns whether to decide again.
+    async fn check_ownership(&mut self) -> bool {
+        let Some(runner) = &self.runner else { return false };
+        let has_checked = self.ownership.check(self.update, self.history.state(), runner.handle, self.clock).await;
+        match self.ownership.error() {
+            Some(error) => {
+                self.end_worker(Some(error));
+                true
+            }
+            None => has_checked,
+        }
     }
 
     fn why(&self) -> Option<String> {

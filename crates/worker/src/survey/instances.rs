@@ -139,6 +139,11 @@ async fn match_each<'a>(
                     && let Some(reason) = address_mismatch(instance, address, resolved)
                 {
                     survey.reasons.push(reason);
+                } else if mapping.is_some()
+                    && let Some(member) = membership.member(address)
+                    && let Some(reason) = swapped_instance(cluster, member, instance, candidates).await
+                {
+                    survey.reasons.push(reason);
                 } else {
                     matches.matched.push((address, instance.clone()));
                 }
@@ -310,6 +315,34 @@ fn address_mismatch(instance: &Instance, address: &Address, resolved: &[IpAddr])
         list(instance_ips.iter())
     );
     Some(failed_check(Code::INSTANCE_ADDRESS_DIFFERS, found))
+}
+
+/// The rejection reason if a member's peers reach it at an address of another configured instance. That shows swapped
+/// IDs even behind NAT, where the address for clients proves nothing.
+async fn swapped_instance(
+    cluster: &ClusterHandle,
+    member: &MemberEntry,
+    instance: &Instance,
+    candidates: &BTreeMap<InstanceId, Instance>,
+) -> Option<Reason> {
+    let ips = resolve(cluster, &member.replication).await;
+    let has_peer_address = |instance: &Instance| ips.iter().any(|ip| instance.has_address(*ip));
+    if has_peer_address(instance) {
+        return None;
+    }
+
+    let mut configured = cluster.nodes.values().filter_map(|node| candidates.get(&node.instance));
+    let other = configured.find(|other| has_peer_address(other))?;
+    let address = &member.address;
+    let found = format!(
+        "{address} is mapped to {}, but its peers reach it at {}, which {} has",
+        instance.id, member.replication.host, other.id
+    );
+    let remedy = format!(
+        "set instance_id = \"{}\" for the node with address = \"{address}\" in the worker's configuration",
+        other.id
+    );
+    Some(Reason { remedy, ..failed_check(Code::INSTANCE_ADDRESS_DIFFERS, found) })
 }
 
 fn wrong_region_or_account(cluster: &ClusterHandle, nodes: usize) -> Reason {

@@ -33,6 +33,7 @@ use crate::update::plan::failed_check;
 
 pub(crate) use self::environment::environment;
 pub use self::missing::instance_at;
+pub(crate) use self::nodes::first_gossip;
 pub use self::nodes::read_membership;
 
 /// Surveys a cluster, and checks for instances shared with the other clusters in `neighbours`. In the result, `missing`

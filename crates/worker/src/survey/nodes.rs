@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+
 use super::{is_former, is_viable, list};
 use crate::ClusterHandle;
 use crate::concurrent::read_each;
 use crate::domain::ids::Address;
-use crate::domain::membership::{Membership, StaleEntry, WithoutDeadVoters, unreachable_clients_address};
+use crate::domain::membership::{Gossip, Membership, StaleEntry, WithoutDeadVoters, unreachable_clients_address};
 use crate::domain::quorum::Voters;
 use crate::domain::reason::Code;
 use crate::ports::{ClusterAdmin, NodeError};
@@ -43,6 +46,24 @@ pub async fn read_membership(admin: &dyn ClusterAdmin, seeds: &[Address]) -> (Me
         }
     }
     (membership, unresponsive)
+}
+
+/// The first seed that responds, and its gossip.
+pub(crate) async fn first_gossip(cluster: &ClusterHandle) -> Result<(&Address, Gossip), String> {
+    let mut reads: FuturesUnordered<_> = cluster
+        .seeds
+        .iter()
+        .map(|seed| cluster.admin.gossip_with_placeholders(seed).map(move |response| (seed, response)))
+        .collect();
+
+    let mut errors = Vec::new();
+    while let Some((seed, response)) = reads.next().await {
+        match response {
+            Ok(gossip) => return Ok((seed, gossip)),
+            Err(error) => errors.push(error),
+        }
+    }
+    Err(format!("no seed responded: {}", list(errors.iter())))
 }
 
 /// What the nodes report about the cluster's members.

@@ -477,9 +477,14 @@ fn enumerated_values_are_frozen() {
         ("clock", GateName::Clock),
         ("credentials", GateName::Credentials),
         ("clusterSize", GateName::ClusterSize),
+        ("peerCalls", GateName::PeerCalls),
     ]);
     check(&[("process", RestartKind::Process), ("machine", RestartKind::Machine)]);
-    check(&[("continue", OnRestartTimeout::Continue), ("park", OnRestartTimeout::Park)]);
+    check(&[
+        ("continue", OnRestartTimeout::Continue),
+        ("park", OnRestartTimeout::Park),
+        ("parkIfNoRestart", OnRestartTimeout::ParkIfNoRestart),
+    ]);
     check(&[("suspended", StopReason::Suspended), ("timeLimit", StopReason::TimeLimit)]);
     check(&[("call", RestoredBy::Call), ("restart", RestoredBy::Restart)]);
 

@@ -25,6 +25,7 @@ mod node_calls;
 mod node_discovery;
 mod operation_plans;
 mod operations;
+mod other_cluster;
 mod pace;
 mod plan;
 mod recovery_start;

@@ -13,6 +13,7 @@ use esdb_rollout_core::ports::wrapper::{AdminWrapper, Call, FleetWrapper, Kind, 
 use esdb_rollout_core::ports::{CallClass, ClusterAdmin, Fleet, FleetError, NodeError, Wanted};
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::WorldConfig;
+use esdb_rollout_sim::world::{Shape, Spelling};
 use esdb_rollout_worker::{ClusterHandle, NodeMapping, neighbours, preview, preview_among, survey};
 
 use esdb_rollout_rig::{Rig, quick_world, request};
@@ -295,21 +296,27 @@ async fn an_inconsistent_configuration_rejects_the_update() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_configured_instance_is_trusted_unless_an_address_contradicts_it() {
-    // Each row gives the nodes' network, whether addresses are translated, and the findings for two swapped instances.
-    let table: [(&str, bool, &[&str]); 3] = [
-        ("10.0.1.", false, &["10.0.1.1:2113 resolves to 10.0.1.1", "10.0.1.2:2113 resolves to 10.0.1.2"]),
-        ("10.0.1.", true, &[]),
-        ("127.0.0.", false, &[]),
+    // Each row gives the addresses for peers, those for clients, and the findings for two swapped instances. Behind NAT,
+    // only the addresses for peers can contradict the configuration.
+    let table: [(Spelling, Option<Spelling>, &[&str]); 3] = [
+        (Spelling::Private, None, &["10.0.1.1:2113 resolves to 10.0.1.1", "10.0.1.2:2113 resolves to 10.0.1.2"]),
+        (Spelling::Private, Some(Spelling::Translated), &["peers reach it at 10.0.1.1", "peers reach it at 10.0.1.2"]),
+        (Spelling::Translated, Some(Spelling::Translated), &[]),
     ];
 
-    for (net, address_translated, findings) in table {
-        let addresses = (1..=4).map(|n| Address::new(format!("{net}{n}"), 2113)).collect();
-        let rig = Rig::new(WorldConfig { addresses, ..quick_world(34) });
+    for (peers, clients, findings) in table {
+        let rig = Rig::shaped(quick_world(34), Shape::addressed(peers, peers, clients));
+        let address_translated = clients.is_some();
         let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
         let node =
             |n: usize, instance_of: usize| NodeMapping { address_translated, ..mapping(&handle, n, instance_of) };
-        handle.nodes = [("a".into(), node(0, 1)), ("b".into(), node(1, 0))].into();
+        let correct = [("a", node(0, 0)), ("b", node(1, 1)), ("c", node(2, 2)), ("d", node(3, 3))];
+        let swapped = [("a".into(), node(0, 1)), ("b".into(), node(1, 0))];
 
+        handle.nodes = correct.map(|(name, node)| (name.into(), node)).into();
+        assert_eq!(survey(&handle, None).await.reasons, []);
+
+        handle.nodes.extend(swapped);
         let surveyed = survey(&handle, None).await;
         assert_eq!(surveyed.reasons.len(), findings.len(), "{:?}", surveyed.reasons);
         for (reason, finding) in surveyed.reasons.iter().zip(findings) {

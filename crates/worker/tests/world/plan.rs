@@ -359,7 +359,7 @@ impl FleetWrapper for ScriptedEc2 {
 }
 
 /// Returns the error of an EC2 call that failed with this code.
-fn failed(call: &str, code: &str) -> FleetError {
+pub fn failed(call: &str, code: &str) -> FleetError {
     let code = code.to_owned();
     FleetError { call: call.to_owned(), class: classify(&code), code, message: String::new(), request_id: None }
 }

@@ -125,7 +125,7 @@ async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn plan_warns_if_the_version_to_install_is_not_the_expected_one() {
+async fn plan_refuses_if_the_version_to_install_is_not_the_expected_one() {
     for (argument, expected, differs) in [
         ("24.10.14", "24.10.13", true),
         ("26.0.3", "24.10", true),
@@ -139,7 +139,7 @@ async fn plan_warns_if_the_version_to_install_is_not_the_expected_one() {
         run.expect_version = Some(expected.into());
 
         let assessment = assess(&cluster("24.10.1", None), Operation::Run(run), &restart()).await;
-        assert_eq!(assessment.warnings().any(|c| c.code == "expectedVersionDiffers"), differs, "{argument}");
+        assert_eq!(assessment.reasons.iter().any(|r| r.code == "expectedVersionDiffers"), differs, "{argument}");
     }
 }
 

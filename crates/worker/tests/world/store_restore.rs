@@ -116,7 +116,7 @@ async fn a_worker_exits_within_a_minute_of_a_restore_and_the_next_worker_sees_ne
 }
 
 /// Copies the first events of a stream, as a backup would.
-async fn back_up(from: &Rig, to: &Rig, stream: &StreamName, events: usize) {
+pub async fn back_up(from: &Rig, to: &Rig, stream: &StreamName, events: usize) {
     for (n, e) in from.log.read(stream, Revision(0), events).await.unwrap().into_iter().enumerate() {
         let event = NewEvent { id: e.id, event_type: e.event_type, data: e.data, metadata: e.metadata };
         let expected = Expected::after(n.checked_sub(1).map(|n| Revision(n as u64)));

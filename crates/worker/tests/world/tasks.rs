@@ -51,7 +51,11 @@ impl Commands for FakeCommands {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
         let known = ["upgrade", "patch", "fails"];
         let is_known = known.contains(&run.command.as_str());
-        if is_known { Ok(Terms::new(Duration::from_secs(600), true)) } else { Err(unknown_command(run, &known)) }
+        if is_known {
+            Ok(Terms::new(Duration::from_secs(600), run.command != "patch"))
+        } else {
+            Err(unknown_command(run, &known))
+        }
     }
 
     fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {

@@ -2,7 +2,7 @@
 //! them.
 
 #[path = "upgrade/replay.rs"]
-mod replay;
+pub mod replay;
 #[path = "upgrade/wording.rs"]
 mod wording;
 
@@ -393,6 +393,15 @@ fn assert_readable(now: &Value, then: &Value, path: &str) {
             let mut as_note = then.clone();
             as_note["severity"] = "info".into();
             assert_readable(now, &as_note, path);
+        }
+        // These checks can now refuse. The releases write that severity for other checks.
+        (Value::Object(_), Value::Object(_))
+            if (then["code"] == "missingMember" || then["code"] == "infrastructureAsCode")
+                && then["severity"] == "warn" =>
+        {
+            let mut as_refusal = then.clone();
+            as_refusal["severity"] = "refuse".into();
+            assert_readable(now, &as_refusal, path);
         }
         (Value::Object(_), Value::Object(fields)) => {
             fields.iter().for_each(|(name, then)| assert_readable(&now[name], then, &format!("{path}.{name}")));

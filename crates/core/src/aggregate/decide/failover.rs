@@ -30,7 +30,10 @@ impl Update {
             failed.len()
         );
         let voters = Vec::from_iter(voters).join(" and ");
-        Some((found, format!("check that the other voters can reach the replication address of {voters}")))
+        let check = format!(
+            "do not stop the leader; check that the other voters can reach the replication address of {voters}"
+        );
+        Some((found, check))
     }
 }
 

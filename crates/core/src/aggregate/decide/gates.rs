@@ -48,6 +48,7 @@ const GATES: &[(GateName, &[Gated], GateCheck)] = &[
     (GateName::Checks, &[Selection, Continuation], |d, node| d.starting_voter(node).or_else(|| d.checks())),
     (GateName::DataLoss, &[Selection], |d, node| d.data_loss(node)),
     (GateName::DataLoss, &[Baseline], |d, canary| d.data_loss_before_canary(canary)),
+    (GateName::PeerCalls, &[Selection, Baseline], |d, node| d.peer_calls_gate(node)),
     (GateName::Canary, &[Baseline], |d, canary| d.election_gate(canary)),
     (GateName::ClusterSize, &[Selection, Stop, Election], |d, node| d.cluster_size(node)),
     (GateName::HooksMissing, &[Selection, Continuation], |d, node| d.blocked_by_missing_command(node)),

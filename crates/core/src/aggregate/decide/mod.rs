@@ -109,6 +109,7 @@ impl Update {
             groups: context.group_poll(&gates),
             next_node_is_ready: gates.reached(GateName::Capacity),
             fresh_workloads: context.needs_fresh_workloads(),
+            peer_calls: context.peer_calls_poll(),
         };
         let needs_another_worker = context.node_left_drained(&gates).cloned();
 
@@ -151,6 +152,7 @@ impl DecisionContext<'_> {
             .or_else(|| self.failover_failure())
             .or_else(|| self.write_gap_violation())
             .or_else(|| self.health_change())
+            .or_else(|| self.peer_calls_change())
     }
 
     pub(super) fn lifecycle(&self) -> Option<UpdateContext<'_>> {

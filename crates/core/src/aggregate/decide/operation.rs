@@ -15,8 +15,8 @@ use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::reason::{self, REPLICA_LEFT_OUT};
 use crate::domain::words::without_code;
 use crate::update::event::{
-    Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled, UpdatePlanned,
-    UpdateSuperseded,
+    Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, Reason, TaskStarted, UpdateCancelled,
+    UpdatePlanned, UpdateRejected, UpdateSuperseded,
 };
 use crate::update::lifecycle::{Proposal, ec2_message, unwanted_end};
 use crate::update::plan::{exposure, managed_nodes, seconds_per_node};
@@ -44,6 +44,9 @@ impl DecisionContext<'_> {
         if let Some(rejected) = self.update.rejection_for_mistakes() {
             return Decision::record_event(rejected);
         }
+        if let Some(reason) = self.wrong_cluster() {
+            return Decision::record_event(UpdateRejected { reasons: vec![reason] });
+        }
         if !self.proposed().iter().any(|event| matches!(event, Event::UpdatePlanned(_))) {
             return self.proposal.clone().into();
         }
@@ -67,6 +70,18 @@ impl DecisionContext<'_> {
         };
         let entries = self.proposed().iter().map(|event| NewEntry::Released(Box::new(event.clone()), extension(event)));
         Decision::Record(entries.chain(observed_groups).collect())
+    }
+
+    /// The reason to reject a request for another cluster, in place of whatever the checks have found in this one.
+    fn wrong_cluster(&self) -> Option<Reason> {
+        let decides_on_the_request =
+            self.proposed().iter().any(|event| matches!(event, Event::UpdateAccepted(_) | Event::UpdateRejected(_)));
+        if !decides_on_the_request {
+            return None;
+        }
+
+        let members: Vec<_> = self.observed.survey?.members.values().map(|member| &member.address).collect();
+        self.update.requested_for_another_cluster(&members)
     }
 
     fn planned_fields(
@@ -175,10 +190,9 @@ impl DecisionContext<'_> {
                 self.task_started(task, current, stop)
             }
             (Event::InstanceStopRequested(stop), None) if current.started_type.is_none() => {
-                let fields = self.disk(&current.node).map(|disk| Extension::StopRequested(StopFields { disk }));
-                let stop = self.with_capacity(stop)?;
-                NewEntry::Released(Box::new(stop.into()), fields)
+                self.stop_requested(self.with_capacity(stop)?, self.disk(&current.node))
             }
+            (Event::InstanceStopRequested(stop), _) => self.stop_requested(stop, None),
             (Event::InstanceStartFailed(failed), _) => {
                 let explanation = self.ec2_explanation(&failed.instance, &failed.code);
                 NewEntry::Released(Box::new(failed.into()), explanation.map(Extension::StartFailed))
@@ -205,6 +219,13 @@ impl DecisionContext<'_> {
 
     fn disk(&self, node: &NodeName) -> Option<Disk> {
         self.observed.watch.node(node)?.disk().cloned()
+    }
+
+    fn stop_requested(&self, stop: InstanceStopRequested, disk: Option<Disk>) -> NewEntry {
+        let released = self.observed.instances.get(&stop.instance).and_then(|seen| seen.instance.automatic_public_ip());
+        let fields = StopFields { disk, public_ip: released.map(|ip| ip.to_string()) };
+        let fields = (fields != StopFields::default()).then_some(fields);
+        NewEntry::Released(Box::new(stop.into()), fields.map(Extension::StopRequested))
     }
 
     fn task_started(&self, task: &str, current: &InHand, stop: InstanceStopRequested) -> NewEntry {

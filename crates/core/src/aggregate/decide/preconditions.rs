@@ -49,7 +49,7 @@ impl DecisionContext<'_> {
     }
 
     /// Whether the node's instance is stopped already, so that its update only starts it.
-    fn is_only_started(&self, node: &NodeName) -> bool {
+    pub(in crate::aggregate) fn is_only_started(&self, node: &NodeName) -> bool {
         let seen = self.state.member(node).and_then(|member| self.observed.instances.get(&member.instance));
         seen.is_some_and(|seen| seen.instance.state == InstanceState::Stopped) && self.own_entry(node).is_none()
     }
@@ -70,7 +70,7 @@ impl DecisionContext<'_> {
         let found = format!("the worker's clock is {offset}, so it cannot keep to the requested times");
         let remedy = format!(
             "{SET_THE_CLOCK}, and the update continues automatically; or cancel it: `esdb-rollout cancel {}`, and \
-             start a new one with --waive {}",
+             start a new one with --waive {} --why REASON",
             self.observed.update,
             reason::CLOCK_DIFFERS
         );

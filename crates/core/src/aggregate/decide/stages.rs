@@ -28,7 +28,7 @@ const STAGES: &[Stage] = &[
     |d, _| d.group_step(),
     // Record the proposed events of a node that is out of service.
     |d, _| d.node_recovery(),
-    // Record the result of a hook, reservation, failover, write probe or health check.
+    // Record the result of a hook, reservation, failover, write probe, health check or check of peer calls.
     |d, _| d.unrecorded_outcome().map(Decision::record),
     // Wait for a command that may still run, and for the restart that it declares.
     |d, _| d.restart_step(),
@@ -56,6 +56,8 @@ const STAGES: &[Stage] = &[
     |d, _| d.task_step(),
     // Before a completion, wait up to 60 s for the projections and subscription groups that a resignation interrupted.
     |d, _| d.await_workloads(),
+    // Before a completion, wait up to 30 s for the last node to accept a peer's call.
+    |d, _| d.await_peer_calls(),
 ];
 
 impl DecisionContext<'_> {

@@ -18,6 +18,7 @@ pub(super) mod capacity;
 pub(super) mod commands;
 pub(super) mod hooks;
 pub(super) mod outages;
+pub(super) mod peer_calls;
 pub(super) mod probe;
 pub(super) mod scavenge;
 pub(super) mod workloads;

@@ -53,7 +53,7 @@ impl CurrentNodeFacts {
             ) if self.disk_before.is_none() => {
                 let disk = match extension {
                     Some(
-                        Extension::StopRequested(StopFields { disk })
+                        Extension::StopRequested(StopFields { disk: Some(disk), .. })
                         | Extension::TaskStarted(TaskFields { disk: Some(disk), .. }),
                     ) => Some(disk.clone()),
                     _ => disk_by_text(node, observed),

@@ -80,6 +80,8 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         define::<CanaryFailed>(g),
         define::<CanaryReplaced>(g),
         define::<FailoverFailed>(g),
+        define::<PeerCallsDenied>(g),
+        define::<PeerCallsAccepted>(g),
         define::<GroupObserved>(g),
         define::<GroupSuspendRequested>(g),
         define::<GroupSuspended>(g),

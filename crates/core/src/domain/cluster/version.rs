@@ -31,6 +31,21 @@ impl ServerVersion {
         self.line == (24, 10) && matches!(self.patch, Some(0 | 1))
     }
 
+    /// Whether a restarted follower or replica can crash in a loop. That is also true of a release line without a patch
+    /// number, if any of its releases has the bug.
+    pub fn has_crash_loop(self) -> bool {
+        match self.line {
+            (25, 1) => self.patch.is_none_or(|patch| patch < 3),
+            (26, 0) => self.patch.is_none_or(|patch| patch < 1),
+            _ => false,
+        }
+    }
+
+    /// Whether this is one release, rather than a release line.
+    pub(crate) fn is_a_release(self) -> bool {
+        self.patch.is_some()
+    }
+
     /// Whether the server can have a license key.
     pub(crate) fn supports_licenses(self) -> bool {
         self.line >= (24, 10)

@@ -123,8 +123,8 @@ impl NodeContext<'_> {
         }
         if self.current.resignations >= RESIGNATIONS_MAX {
             let remedy = format!(
-                "the node is still the leader after {RESIGNATIONS_MAX} resignations; check its log and that all voters \
-                 can reach each other, then {again}"
+                "the node is still the leader after {RESIGNATIONS_MAX} resignations; the cluster may be unable to fail \
+                 over, so do not stop the leader; check its log and that all voters can call each other, then {again}"
             );
             return Some(Failure { code: Code::LEADER_DOES_NOT_RESIGN, remedy });
         }

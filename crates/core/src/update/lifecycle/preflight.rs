@@ -99,7 +99,7 @@ fn blocked_by_failed_check(
     }
 
     let or_waive = if check.waivable {
-        format!(", and start a new update for the remaining nodes with --waive {}", check.code)
+        format!(", and start a new update for the remaining nodes with --waive {} --why REASON", check.code)
     } else {
         String::new()
     };

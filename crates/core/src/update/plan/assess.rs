@@ -12,7 +12,7 @@ use super::waiver::Waiver;
 use super::{order, remedy, replicas};
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::{InstanceType, NodeName};
-use crate::domain::instance::InstanceState;
+use crate::domain::instance::{ACCEPTS_TAG, InstanceState};
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 use crate::domain::verdict::MemberVerdict;
@@ -476,7 +476,7 @@ fn run_check(check: &Check, input: &CheckInput<'_>, results: &mut CheckResults, 
     let at_most_a_warning = check.severity.max(Severity::Warn);
 
     let mut passed: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
-    for (node, Finding { verdict, digest_text, advice }) in evaluate(check, input) {
+    for (node, Finding { verdict, digest_text, advice, accepted_by_tag }) in evaluate(check, input) {
         let (outcome, severity, text) = match verdict {
             CheckVerdict::NotApplicable => continue,
             CheckVerdict::Pending(what) => {
@@ -515,6 +515,8 @@ fn run_check(check: &Check, input: &CheckInput<'_>, results: &mut CheckResults, 
             node: node.cloned(),
             wanted: Some(wanted.into()),
             remedy: Some(remedy::in_region(input, &remedy)),
+            waived_by: accepted_by_tag.map(|_| format!("the tag {ACCEPTS_TAG}")),
+            why: accepted_by_tag.map(str::to_owned),
             ..PlannedCheck::default()
         });
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::check::CheckInput;
 use super::finding::Finding;
-use crate::domain::instance::Instance;
+use crate::domain::instance::{ACCEPTS_TAG, Instance};
+use crate::domain::reason;
 use crate::domain::survey_details::{CDK, CLOUDFORMATION, ManagedNode, STACK_ADVICE, SurveyDetails, uses_stacks};
 use crate::update::event::PlannedMember;
 use crate::update::observed::Survey;
@@ -47,7 +48,7 @@ fn provisioner(key: &str, value: &str) -> Option<String> {
 }
 
 /// The infrastructure-as-code tool that manages an instance, according to its tags or else its client token.
-fn managing_tool(instance: &Instance, details: &SurveyDetails) -> Option<&'static str> {
+fn managing_tool(instance: &Instance, client_token: Option<&str>) -> Option<&'static str> {
     // Another tool may deploy the stack, but it is the stack that changes the instance.
     if instance.details.tags.keys().any(|key| key.starts_with(STACK_TAG_PREFIX)) {
         return Some(CLOUDFORMATION);
@@ -57,15 +58,33 @@ fn managing_tool(instance: &Instance, details: &SurveyDetails) -> Option<&'stati
         return PROVISIONERS.into_iter().find(|tool| tool.eq_ignore_ascii_case(&named));
     }
 
-    let client_token = details.client_tokens.get(&instance.id)?;
-    client_token.starts_with(TERRAFORM_TOKEN_PREFIX).then_some(TERRAFORM)
+    client_token?.starts_with(TERRAFORM_TOKEN_PREFIX).then_some(TERRAFORM)
+}
+
+fn client_token<'a>(instance: &Instance, details: &'a SurveyDetails) -> Option<&'a str> {
+    details.client_tokens.get(&instance.id).map(String::as_str)
+}
+
+/// Whether the instance's owner has declared that its infrastructure code leaves the type alone.
+fn has_accepts_tag(instance: &Instance) -> bool {
+    let value = instance.details.tags.get(ACCEPTS_TAG);
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case(reason::INFRASTRUCTURE_AS_CODE))
+}
+
+/// The tool because of which a resize of this instance is refused: its next apply would stop all resized instances at
+/// once. That is not so for the members of a group or a stack, and a new tag could even replace those of a stack.
+pub fn refusing_tool(instance: &Instance, client_token: Option<&str>) -> Option<&'static str> {
+    if has_accepts_tag(instance) || instance.auto_scaling_group.is_some() {
+        return None;
+    }
+    managing_tool(instance, client_token).filter(|tool| !uses_stacks(tool))
 }
 
 /// The members whose instance type is also defined by infrastructure code or by a launch template.
 pub(crate) fn managed_nodes(survey: &Survey, details: &SurveyDetails) -> Vec<ManagedNode> {
     let nodes = survey.members.iter().map(|(node, member)| ManagedNode {
         node: node.clone(),
-        tool: managing_tool(&member.instance, details).map(str::to_owned),
+        tool: managing_tool(&member.instance, client_token(&member.instance, details)).map(str::to_owned),
         auto_scaling_group: member.instance.auto_scaling_group.clone(),
     });
     nodes.filter(|node| node.tool.is_some() || node.auto_scaling_group.is_some()).collect()
@@ -75,13 +94,27 @@ pub(crate) fn managed_nodes(survey: &Survey, details: &SurveyDetails) -> Vec<Man
 fn members_with_a_tool<'a>(input: &'a CheckInput<'_>) -> impl Iterator<Item = (&'a PlannedMember, &'static str)> {
     input.members.iter().filter_map(|member| {
         let instance = &input.survey.members.get(&member.node)?.instance;
-        let tool = managing_tool(instance, input.observed.watch.survey_details())?;
+        let tool = managing_tool(instance, client_token(instance, input.observed.watch.survey_details()))?;
         Some((member, tool))
     })
 }
 
 fn resizes_a_managed_member(input: &CheckInput<'_>) -> bool {
     members_with_a_tool(input).any(|(member, _)| input.is_resized(member))
+}
+
+/// Whether the request is refused because of infrastructure code. A rollback restores the types that the code has.
+fn is_refused(input: &CheckInput<'_>) -> bool {
+    let details = input.observed.watch.survey_details();
+    let resized = input.members.iter().filter(|member| input.is_resized(member));
+    let mut instances = resized.filter_map(|member| Some(&input.survey.members.get(&member.node)?.instance));
+    !input.is_rollback() && instances.any(|instance| refusing_tool(instance, client_token(instance, details)).is_some())
+}
+
+fn is_accepted_by_tags(input: &CheckInput<'_>) -> bool {
+    members_with_a_tool(input).all(|(member, _)| {
+        input.survey.members.get(&member.node).is_some_and(|surveyed| has_accepts_tag(&surveyed.instance))
+    })
 }
 
 /// Lists the members with a tag for which `describe` returns a text, grouped by that text. `None` if there are none.
@@ -112,7 +145,12 @@ pub(super) fn infrastructure_as_code(input: &CheckInput<'_>) -> Finding {
     }
 
     let clauses = nodes_by_tool.iter().map(|(tool, nodes)| format!("{} managed by {tool}", nodes.join(", ")));
-    Finding::failed(clauses.collect::<Vec<_>>().join("; ")).digested_as(by_tags.unwrap_or_default())
+    let found = clauses.collect::<Vec<_>>().join("; ");
+    let mut finding = if is_refused(input) { Finding::failed(found) } else { Finding::warned(found) };
+    if is_accepted_by_tags(input) {
+        finding.accepted_by_tag = Some("the code ignores the instance type");
+    }
+    finding.digested_as(by_tags.unwrap_or_default())
 }
 
 /// The remedy in place of any advice to edit a type, if a member belongs to a CloudFormation stack.
@@ -148,7 +186,14 @@ fn advice_on_types(input: &CheckInput<'_>) -> String {
     let for_stacks = stack_advice(input);
 
     let mut advice = Vec::new();
-    if without_a_stack.iter().any(|member| !is_in_group(member)) {
+    if is_refused(input) {
+        advice.push(
+            "add `--waive infrastructureAsCode --why REASON`, and set the types in your infrastructure code before its \
+             next apply, which would otherwise stop several nodes at once. To pass without a waiver, make that code \
+             ignore the instance type, and give each instance the tag esdb-rollout-accepts = \"infrastructureAsCode\" \
+             (docs/how-to/terraform.md)",
+        );
+    } else if without_a_stack.iter().any(|member| !is_in_group(member)) {
         advice.push(
             "make your infrastructure code ignore the instance type, or set the types in it after the update and before \
              the next apply, which would otherwise stop several nodes at once",

@@ -88,15 +88,26 @@ pub const CATALOGUE: &[Check] = &[
         "start time is in the future",
         "a start time in the future",
         "correct the date of --not-before, or omit it"]),
+    check(Theme::Request, Code::CLUSTER_DIFFERS, Refuse, 0, External, [
+        "request is for this cluster",
+        "a member that both the requester and the worker see",
+        "give each cluster that uses this event store a name of its own, in the [clusters.<name>] of its workers and \
+         its operators, and request the update again"]),
+    check(Theme::Request, Code::FIRST_WRITE, Refuse, 0, Cluster(request::first_write), [
+        "probe may write to the cluster",
+        "consent before the first write to a cluster, because applications that read $all receive its events for good",
+        "prepare the applications (docs/how-to/prepare-applications.md), and set `allow_writes = true` for the \
+         cluster in the worker's configuration; or omit --canary and --probe"]),
     check(Theme::Request, Code::COMMAND_NOT_CHECKED, Warn, W, Cluster(request::command_not_checked), [
         "command and arguments are valid",
         "the worker's [commands] section in the configuration that `plan` uses",
         "run `plan` with the worker's configuration; the worker always validates the command and its arguments"]),
-    check(Theme::Request, Code::EXPECTED_VERSION_DIFFERS, Warn, W, Cluster(server::expected_version_differs), [
+    check(Theme::Request, Code::EXPECTED_VERSION_DIFFERS, Refuse, W, Cluster(server::expected_version_differs), [
         "the version to install is the expected one",
         "the same version in the argument `version` and in --expect-version; otherwise an upgrade fails after its \
          first node",
-        "correct one of them"]).only(Tasks),
+        "correct one of them; if the argument is not the server's version, add \
+         `--waive expectedVersionDiffers --why REASON`"]).only(Tasks),
     check(Theme::Request, Code::CLOCK_DIFFERS, Refuse, W, Cluster(environment::clock), [
         "clock is accurate",
         "a clock within a minute of AWS's; without a window or start time, it only warns",
@@ -141,7 +152,7 @@ pub const CATALOGUE: &[Check] = &[
         "no live members other than the discovered ones",
         "identify the process at that address before you restart any node, because it may be a voter; if it belongs \
          to the cluster, try again"]),
-    check(Theme::Cluster, Code::MISSING_MEMBER, Warn, W, Several(missing::missing_members), [
+    check(Theme::Cluster, Code::MISSING_MEMBER, Refuse, W, Several(missing::missing_members), [
         "no missing members",
         "every configured seed and node in the member list",
         "start the node and try again, or remove it from the worker's configuration if it was decommissioned; \
@@ -194,6 +205,11 @@ pub const CATALOGUE: &[Check] = &[
         "same server version",
         "the same server version on every node",
         "finish the server upgrade first, unless this update is part of it"]),
+    check(Theme::Cluster, Code::SERVER_CRASH_LOOP, Refuse, W | G, Node(server::crash_loop), [
+        "server version restarts safely",
+        "a version other than 25.1.0 to 25.1.2 and 26.0.0, on which a restarted follower can keep crashing",
+        "upgrade first, with an --expect-version that names a fixed release, such as 25.1.3 or 26.0.1 \
+         (docs/how-to/upgrade-the-server.md); or add `--waive serverCrashLoop --why REASON`"]).only(Restarts),
     check(Theme::Cluster, Code::SECONDARY_INDEXES, Warn, W | G, Node(server::secondary_indexes), [
         "no secondary indexes are rebuilt",
         "no rebuild of secondary indexes; queries that use them get incomplete results meanwhile, and the update \
@@ -540,7 +556,7 @@ pub const CATALOGUE: &[Check] = &[
         "enough vCPU quota in the account for the target types",
         "check the quota for running On-Demand Instances in Service Quotas"]).only(Stops),
     // Risks during and after the update.
-    check(Theme::Outlook, Code::INFRASTRUCTURE_AS_CODE, Warn, W | D, Cluster(automation::infrastructure_as_code), [
+    check(Theme::Outlook, Code::INFRASTRUCTURE_AS_CODE, Refuse, W | D, Cluster(automation::infrastructure_as_code), [
         "no infrastructure as code recognised",
         "instances whose type no other tool reverts",
         "set the target type in your infrastructure code before the next apply, which would otherwise stop several \

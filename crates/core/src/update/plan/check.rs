@@ -205,6 +205,11 @@ impl CheckInput<'_> {
         self.order.contains(&member.node) && member.new_type != member.old_type
     }
 
+    /// Whether the request is the rollback of a finished resize.
+    pub fn is_rollback(&self) -> bool {
+        self.spec.spec().rolls_back.is_some()
+    }
+
     /// Whether the node's own gossip entry is recent.
     pub fn responds(&self, node: &NodeName) -> bool {
         self.observed.watch.node(node).is_some_and(|track| track.own(self.now).is_some())

@@ -25,7 +25,7 @@ pub(super) fn clock(input: &CheckInput<'_>) -> Finding {
     };
 
     let found = format!("this machine's clock is {offset}");
-    let depends_on_clock = is_scheduled(input.request) && input.spec.spec().rolls_back.is_none();
+    let depends_on_clock = is_scheduled(input.request) && !input.is_rollback();
     if depends_on_clock {
         Finding::failed_if(offset.is_excessive(), found)
     } else if offset.is_excessive() {

@@ -25,6 +25,8 @@ pub(super) struct Finding {
     pub digest_text: Option<String>,
     /// The requirement and the remedy, if those of the check do not fit this finding.
     pub advice: Option<Advice>,
+    /// Why the instances' owner accepts the finding, if they are tagged accordingly. That counts as a waiver.
+    pub accepted_by_tag: Option<&'static str>,
 }
 
 /// A requirement and its remedy.
@@ -38,7 +40,7 @@ impl Finding {
     pub const NOT_APPLICABLE: Self = Self::new(CheckVerdict::NotApplicable);
 
     const fn new(verdict: CheckVerdict) -> Self {
-        Self { verdict, digest_text: None, advice: None }
+        Self { verdict, digest_text: None, advice: None, accepted_by_tag: None }
     }
 
     pub fn passed(text: String) -> Self {

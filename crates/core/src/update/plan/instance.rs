@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
 
-use super::check::{CheckInput, NodeInput};
+use super::check::{CheckInput, NodeInput, TypeResponse};
 use super::finding::{Finding, not_reported};
 use super::replicas;
-use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent};
+use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent, Unanswered};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use crate::domain::words::count;
 use crate::update::spec::Operation;
@@ -41,6 +41,13 @@ pub(super) fn instance_store_root(_: &CheckInput<'_>, node: &NodeInput<'_>) -> F
 
 pub(super) fn instance_store_data(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let present = &node.instance.instance_type;
+
+    // A stopped instance has nothing left to lose, and a rollback must not wait.
+    let needs_an_answer = !node.instance.state.is_off() && !input.is_rollback();
+    if needs_an_answer && let TypeResponse::Failed(error) = input.current_type_response(node.instance) {
+        return undescribed_type(node, error);
+    }
+
     match input.current_type(node.instance).and_then(|t| t.details.instance_storage) {
         None => not_reported(format!("whether {present} has instance store volumes")),
         Some(false) => Finding::passed("none".into()),
@@ -50,6 +57,21 @@ pub(super) fn instance_store_data(input: &CheckInput<'_>, node: &NodeInput<'_>) 
         ))
         .digested_as(format!("{present} of {} has disks of its own, which are empty after a stop", node.name)),
     }
+}
+
+/// The finding if EC2 did not describe the instance's type. It depends on the observer, so it is not digested.
+fn undescribed_type(node: &NodeInput<'_>, error: &Unanswered) -> Finding {
+    if error.may_pass() {
+        return Finding::pending(error.why.clone());
+    }
+
+    let present = &node.instance.instance_type;
+    let found = format!("{present} of {} may have instance store volumes: {}", node.name, error.why);
+    Finding::failed(found).digested_as(String::new()).advising(
+        "EC2's description of the type, because instance store volumes are empty after a stop",
+        "allow ec2:DescribeInstanceTypes in the IAM policy of the worker's role; or, if the type has no instance \
+         store, add `--waive instanceStoreData --why REASON`",
+    )
 }
 
 fn attribute<T>(

@@ -5,7 +5,7 @@
 
 use super::check::{CheckInput, NodeFindings, NodeInput};
 use super::finding::Finding;
-use super::replicas::data_stays;
+use super::replicas::{data_stays, or_leave_them_out};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::NodeName;
 use crate::domain::membership::MissingNode;
@@ -13,6 +13,7 @@ use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
 use crate::update::event::{NodeResult, PlannedMember, Role, UpdatePlanned};
+use crate::update::spec::Operation;
 use crate::update::state::State;
 
 /// Stands in `notRunning` for a missing voter that neither gossip nor the configuration names.
@@ -28,13 +29,28 @@ pub(super) fn missing_members<'a>(input: &'a CheckInput<'_>) -> NodeFindings<'a>
 
     let missing = &input.observed.watch.survey_details().absences.missing;
     let findings = input.survey.absent.iter().map(|description| {
-        let name = missing.iter().find(|node| node.found == *description).map(|node| &node.name);
-        (name, Finding::failed(description.clone()))
+        let node = missing.iter().find(|node| node.found == *description);
+        let finding = if node.is_some_and(|node| keeps_erased_data(input, node)) {
+            Finding::failed(description.clone())
+        } else {
+            Finding::warned(description.clone())
+        };
+        (node.map(|node| &node.name), finding)
     });
     findings.collect()
 }
 
-pub(super) fn missing_member_remedy(input: &CheckInput<'_>, remedy: &str) -> String {
+/// Whether a scavenge of the whole cluster would report success, while this node's disk keeps the deleted data.
+fn keeps_erased_data(input: &CheckInput<'_>, node: &MissingNode) -> bool {
+    let scavenges_all = matches!(input.spec.operation(), Operation::Scavenge(_)) && input.request.nodes.is_none();
+    scavenges_all && node.instance.as_ref().is_some_and(|instance| !instance.state.is_gone())
+}
+
+pub(super) fn missing_member_remedy(input: &CheckInput<'_>, name: Option<&NodeName>, remedy: &str) -> String {
+    let missing = &input.observed.watch.survey_details().absences.missing;
+    if missing.iter().any(|node| Some(&node.name) == name && keeps_erased_data(input, node)) {
+        return format!("start the node, and try again once it has caught up{}", or_leave_them_out(input));
+    }
     format!("{remedy}{}", data_stays(input.spec.operation()))
 }
 

@@ -38,6 +38,7 @@ pub(crate) use assess::{check_again_for, plan_for};
 pub(crate) use auto_scaling::LEAVING_REMEDY;
 pub use auto_scaling::{GROUP_CHECK, LEAVING_CHECK, VOLUME_CHECK};
 pub(crate) use automation::managed_nodes;
+pub use automation::refusing_tool;
 #[doc(hidden)]
 pub use catalogue::failed_check;
 pub use catalogue::{CATALOGUE, find, reason};

@@ -29,7 +29,7 @@ pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>)
         reason::AUTO_SCALING_LAUNCH_TYPE => stack_advice(input),
         reason::AUTO_SCALING_NOT_SUSPENDED => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
         reason::VOTERS_DIFFER => too_many_voters(input).or_else(|| one_voter_missing(input)),
-        reason::MISSING_MEMBER => Some(missing_member_remedy(input, check.remedy)),
+        reason::MISSING_MEMBER => Some(missing_member_remedy(input, node, check.remedy)),
         _ => node.and_then(|node| for_node(check, input, node)),
     };
     specific.unwrap_or_else(|| check.remedy.to_owned())

@@ -93,6 +93,17 @@ pub(super) fn command_not_checked(input: &CheckInput<'_>) -> Finding {
     }
 }
 
+/// Refuses a probe that would write the first of our events to a cluster, whose owner has not agreed to that.
+pub(super) fn first_write(input: &CheckInput<'_>) -> Finding {
+    match input.spec.probe_needs_consent() {
+        None | Some(Ok(false)) => Finding::NOT_APPLICABLE,
+        Some(Ok(true)) => {
+            Finding::failed(format!("the write probe would be the first to write to cluster {}", input.request.cluster))
+        }
+        Some(Err(error)) => Finding::pending(format!("cannot look for the probe's streams in the cluster: {error}")),
+    }
+}
+
 /// Whether `text` matches a pattern in which `*` matches any sequence of characters.
 pub fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some((prefix, rest_of_pattern)) = pattern.split_once('*') else { return pattern == text };

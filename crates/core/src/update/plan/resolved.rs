@@ -37,6 +37,8 @@ pub struct ResolvedSpec {
     /// The unreviewed data losses and doubts of the cluster's earlier updates, once the read has been attempted.
     data_losses: Option<Asked<Unreviewed>>,
     environment: Option<Environment>,
+    /// Whether the probe would make the first write to the cluster, without consent. `None` if that was not read.
+    probe_needs_consent: Option<Asked<bool>>,
 }
 
 impl From<Spec> for ResolvedSpec {
@@ -93,6 +95,14 @@ impl ResolvedSpec {
 
     pub(crate) fn environment(&self) -> Option<&Environment> {
         self.environment.as_ref()
+    }
+
+    pub fn set_probe_needs_consent(&mut self, needs_consent: Asked<bool>) {
+        self.probe_needs_consent = Some(needs_consent);
+    }
+
+    pub fn probe_needs_consent(&self) -> Option<&Asked<bool>> {
+        self.probe_needs_consent.as_ref()
     }
 
     pub fn spec(&self) -> &Spec {

@@ -1,4 +1,5 @@
-//! Preflight checks that depend on the server's version: its license, its secondary indexes and the Kontrol Plane.
+//! Preflight checks that depend on the server's version: its license, its secondary indexes, a crash loop and the Kontrol
+//! Plane.
 
 use std::fmt;
 
@@ -70,7 +71,8 @@ pub(super) fn secondary_indexes(input: &CheckInput<'_>, node: &NodeInput<'_>) ->
     }
 }
 
-/// Compares as many numbers as both versions have. It only warns, because the argument may name another product's version.
+/// Compares as many numbers as both versions have. It can be waived, because the argument may name another product's
+/// version.
 pub(super) fn expected_version_differs(input: &CheckInput<'_>) -> Finding {
     fn numbers(version: &str) -> impl Iterator<Item = u32> {
         let release = version.trim_start_matches(['v', 'V']).split(['-', '+']).next().unwrap_or_default();
@@ -83,6 +85,29 @@ pub(super) fn expected_version_differs(input: &CheckInput<'_>) -> Finding {
         }
         Some(_) | None => Finding::NOT_APPLICABLE,
     }
+}
+
+/// Judges the version that a node will start with: the one that an upgrade expects, or else its present one.
+pub(super) fn crash_loop(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    // A node that is down cannot be harmed, and a single node never follows.
+    if !input.responds(node.name) || input.voters.is_some_and(|voters| voters.0 == 1) {
+        return Finding::NOT_APPLICABLE;
+    }
+
+    let expected = match input.spec.operation() {
+        Operation::Run(run) => run.expect_version.as_deref(),
+        Operation::Resize | Operation::Restart | Operation::Reboot | Operation::Scavenge(_) => None,
+    };
+    // A release line such as 26.0 does not say whether the new release has the bug.
+    let target = expected.and_then(|text| Some((ServerVersion::parse(text)?, text)));
+    let target = target.filter(|(version, _)| version.is_a_release() || !version.has_crash_loop());
+    let Some((version, text)) = target.or_else(|| version(input, node)) else { return Finding::NOT_APPLICABLE };
+    if !version.has_crash_loop() {
+        return Finding::NOT_APPLICABLE;
+    }
+
+    let found = format!("server {text} can crash in a loop after a restart");
+    if input.is_rollback() { Finding::warned(found) } else { Finding::failed(found) }
 }
 
 pub(super) fn kontrol_plane(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {

@@ -83,6 +83,7 @@ impl State {
             "CanarySelected" | "LeaderMeasured" | "CanaryStarted" | "CanaryPassed" | "CanaryReplaced" => true,
             "ElectionRequested" | "ElectionPriorityRestored" => true,
             "ScavengeRequested" => self.parked.as_ref().is_some_and(|parked| parked.code == reason::CATCH_UP_STALLED),
+            "PeerCallsAccepted" => self.parked.as_ref().is_some_and(|parked| parked.code == reason::PEER_CALLS_DENIED),
             _ => false,
         };
 

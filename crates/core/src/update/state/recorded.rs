@@ -31,6 +31,8 @@ pub(crate) const ADDED_TYPES: &[&str] = &[
     "CanaryFailed",
     "CanaryReplaced",
     "FailoverFailed",
+    "PeerCallsDenied",
+    "PeerCallsAccepted",
     "GroupObserved",
     "GroupSuspendRequested",
     "GroupSuspended",

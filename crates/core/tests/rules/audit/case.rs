@@ -1,7 +1,7 @@
 //! A fixture for tests of `Update::decide`: events and observations in, the next decision out.
 
 use esdb_rollout_core::aggregate::{
-    CommandReport, Decision, Entry, Extension, Hook, Inputs, NewEntry, ResolvedSpec, Signals, Update,
+    AcceptedCalls, CommandReport, Decision, Entry, Extension, Hook, Inputs, NewEntry, ResolvedSpec, Signals, Update,
 };
 use esdb_rollout_core::domain::auto_scaling::{Group, GroupAccess, REPLACING_PROCESSES};
 use esdb_rollout_core::domain::environment::Environment;
@@ -52,6 +52,7 @@ impl Case {
 
         let mut signals = Signals::default();
         signals.freeze = Some(Ok(None));
+        (0..3).for_each(|n| signals.peer_calls.observe_metrics(name(n), NOW, AcceptedCalls::AtLeastOne));
 
         let mut case =
             Self { scenario, signals, survey, environment: Environment::default(), is_in_group: false, seen: vec![] };

@@ -10,7 +10,7 @@ use self::facts::{LiveFacts, ShortFacts};
 use crate::advice::cluster::Status;
 use crate::advice::failure::FailureSummary;
 use crate::advice::notices::notice::{Notice, Severity};
-use crate::advice::notices::{changed_types, problem, update_notices, workloads};
+use crate::advice::notices::{changed_types, problem, released_addresses, update_notices, workloads};
 use crate::advice::steps::{self, Situation};
 use crate::advice::trouble::Trouble;
 use crate::aggregate::{Activity, CurrentNode, History};
@@ -262,6 +262,7 @@ fn overview(progress: Progress, situation: Situation<'_>, now: Timestamp) -> Ove
     let mut overview = Overview::in_history(progress, state, history);
     overview.warnings.extend(workloads::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
     overview.warnings.extend(changed_types::warnings(update, history.update()));
+    overview.warnings.extend(released_addresses::warnings(history));
 
     if heard.is_overdue {
         overview.seconds_left = None;

@@ -9,6 +9,7 @@ pub(crate) mod changed_types;
 #[doc(hidden)]
 pub mod notice;
 pub(crate) mod problem;
+pub(crate) mod released_addresses;
 pub(crate) mod request_notices;
 #[doc(hidden)]
 pub mod update_notices;

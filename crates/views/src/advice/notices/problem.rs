@@ -485,6 +485,7 @@ fn title_without_outage(history: &History, heard: &Heard, node: Option<&NodeName
         LEAVING_CHECK => "a voter is leaving its Auto Scaling group".to_owned(),
         GROUP_NOT_RESUMED => "the Auto Scaling group cannot be resumed".to_owned(),
         GROUP_SUSPENSION_LIFTED => "the Auto Scaling group was resumed during the update".to_owned(),
+        reason::PEER_CALLS_DENIED => "a restarted node denies its peers' calls".to_owned(),
         REPLICA_FAILED => "a read-only replica has failed".to_owned(),
         TLS_FAILED => format!("TLS error with {node}"),
         HOOKS_MISSING => "a required hook is not configured on the worker".to_owned(),

@@ -71,6 +71,10 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::FailoverFailed(e) => {
             format!("WARNING: restarted, and {} leads again; replication address {}", e.leader, e.replication)
         }
+        Extension::PeerCallsDenied(e) => {
+            format!("WARNING: denies its peers' calls; {} keeps listing it as dead", e.peer)
+        }
+        Extension::PeerCallsAccepted(_) => "accepts its peers' calls".to_owned(),
         Extension::GroupObserved(e) if e.suspended.is_empty() => group(&e.group, "nothing is suspended", &[]),
         Extension::GroupObserved(e) => group(&e.group, "already suspended:", &e.suspended),
         Extension::GroupSuspendRequested(e) => group(&e.group, "suspend", &e.processes),

@@ -61,8 +61,14 @@ fn spawn(rig: &Rig, handle: &ClusterHandle) -> Process {
     Process { task, stop }
 }
 
-fn resize() -> Spec {
+pub(super) fn resize() -> Spec {
     Spec::new(Operation::Resize)
+}
+
+pub(super) fn rollback_of(update: UpdateId) -> Spec {
+    let mut spec = resize();
+    spec.rolls_back = Some(update);
+    spec
 }
 
 fn scavenge() -> Spec {
@@ -70,7 +76,7 @@ fn scavenge() -> Spec {
 }
 
 /// A request with these fields.
-fn document(spec: &Spec, mut fields: Value) -> Value {
+pub(super) fn document(spec: &Spec, mut fields: Value) -> Value {
     fields["cluster"] = json!("prod");
     if spec.operation == Operation::Resize && fields.get("targetInstanceType").is_none() {
         fields["targetInstanceType"] = json!("m6i.xlarge");
@@ -84,7 +90,7 @@ async fn plan(rig: &Rig, handle: &ClusterHandle, spec: Spec, fields: Value) -> A
 }
 
 /// Requests another update, and returns a rig for it.
-async fn submit(rig: &Rig, spec: Spec, fields: Value) -> Rig {
+pub(super) async fn submit(rig: &Rig, spec: Spec, fields: Value) -> Rig {
     let next = Rig { update: UpdateId(Uuid::from_u128(rig.update.0.as_u128() + 1)), ..rig.share() };
     let mut data = document(&spec, fields);
     spec.put(&mut data);
@@ -109,11 +115,11 @@ fn order(assessment: &Assessment) -> Vec<&str> {
     assessment.plan.as_ref().unwrap().order.iter().map(NodeName::as_str).collect()
 }
 
-fn refusals(assessment: &Assessment) -> String {
+pub(super) fn refusals(assessment: &Assessment) -> String {
     assessment.reasons.iter().map(|r| format!("{}: {}; {}\n", r.code, r.found, r.remedy)).collect()
 }
 
-fn warnings(assessment: &Assessment) -> String {
+pub(super) fn warnings(assessment: &Assessment) -> String {
     assessment.warnings().map(|c| format!("{}: {}; {:?}\n", c.code, c.found, c.remedy)).collect()
 }
 
@@ -184,8 +190,7 @@ async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restor
         let assessment = plan(&rig, &handle, Spec::new(Operation::Restart), retry).await;
         assert_eq!(order(&assessment).len(), 3);
 
-        let mut spec = resize();
-        spec.rolls_back = Some(rig.update);
+        let spec = rollback_of(rig.update);
         let nodes = ["esdb-1", "esdb-2", "esdb-3", "esdb-4"];
         let back = submit(&rig, spec, json!({ "targetInstanceType": "m6i.large", "nodes": nodes })).await;
 
@@ -289,9 +294,28 @@ async fn a_wrong_guess_at_the_dropped_voter_stops_no_voter() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_scavenge_is_refused_while_the_instance_of_a_dropped_seed_exists() {
+    for failure in [World::shutdown, stop] {
+        let (rig, handle) = cluster();
+        fail(&rig, failure, &[REPLICA], DROPPED).await;
+
+        let assessment = plan(&rig, &handle, scavenge(), json!({})).await;
+        assert_contains(
+            refusals(&assessment),
+            &["missingMember", "deleted data stays", "`--nodes esdb-1,esdb-2,esdb-3`"],
+        );
+
+        // The advice works, and other operations only warn.
+        assert_eq!(order(&plan(&rig, &handle, scavenge(), json!({ "nodes": VOTERS })).await), VOTERS);
+        assert_eq!(order(&plan(&rig, &handle, resize(), json!({})).await), VOTERS);
+        rig.world.stop();
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_claims_no_erasure_on_a_seed_that_gossip_has_dropped() {
     let (rig, handle) = cluster();
-    fail(&rig, World::shutdown, &[REPLICA], DROPPED).await;
+    fail(&rig, terminate, &[REPLICA], DROPPED).await;
     let _worker = spawn(&rig, &handle);
     start(&rig, &scavenge()).await;
 

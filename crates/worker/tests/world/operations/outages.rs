@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_core::domain::instance::{ACCEPTS_TAG, InstanceState};
 use esdb_rollout_core::update::event::{CancelRequested, Gate, UpdateRequested};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request, world};
 use serde_json::{Value, json};
@@ -14,7 +14,12 @@ use super::{LIMIT, Process, Shell, seconds};
 async fn at_a_gate(seed: u64) -> (Rig, Process, usize) {
     let rig = Rig::new(quick_world(seed));
     // Terraform launched the instances, so the result lists the resized ones as drift.
-    rig.world.with(|w| (0..4).for_each(|n| w.set_client_token(n, "terraform-1")));
+    rig.world.with(|w| {
+        for n in 0..4 {
+            w.set_client_token(n, "terraform-1");
+            w.facts_mut().instances[n].details.tags.insert(ACCEPTS_TAG.into(), "infrastructureAsCode".into());
+        }
+    });
 
     rig.append(UpdateRequested { gates: Some(vec![Gate::AfterFirst]), ..request("m6i.xlarge") }.into(), 1).await;
     let worker = Shell::new(&rig).worker(&rig, 0, &[]);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use esdb_rollout_core::aggregate::{GateName, Outcome};
+use esdb_rollout_core::aggregate::{GateName, OnRestartTimeout, Outcome};
 use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRequested};
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::Reachability;
@@ -100,13 +100,23 @@ async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
-async fn a_missing_restart_is_a_warning_unless_the_command_reports_none_pending() {
-    // Without that report, the update waits two minutes for each of the four nodes.
-    for (reports_none_pending, warnings, total_seconds) in [(false, 4, 480..780), (true, 0, 0..300)] {
+async fn an_update_continues_without_its_reboot_if_told_to_or_after_a_restart_of_the_service() {
+    let by_default = with_reboot().with_restart_wait(seconds(120));
+    let continuing = by_default.on_restart_timeout(OnRestartTimeout::Continue);
+
+    // Unless the command reports that no restart is pending, the update waits two minutes for each of the four nodes.
+    for (terms, restarts_the_service, result, warnings, total_seconds) in [
+        (continuing, false, RunResult::default(), 4, 480..780),
+        (by_default, true, RunResult::default(), 4, 480..780),
+        (by_default, false, RunResult::default().without_pending_restart(), 0, 0..300),
+    ] {
         let rig = Rig::new(quick_world(503));
-        let result =
-            if reports_none_pending { RunResult::default().without_pending_restart() } else { RunResult::default() };
-        let shell = Shell::with(&rig, with_reboot().with_restart_wait(seconds(120)), move |_, _| result.clone());
+        let shell = Shell::with(&rig, terms, move |world, n| {
+            if restarts_the_service {
+                world.with(|w| w.restart_from_inside(n, seconds(3)));
+            }
+            result.clone()
+        });
         start(&rig, &patch()).await;
         let _worker = shell.worker(&rig, 0, &[]);
 
@@ -119,7 +129,7 @@ async fn a_missing_restart_is_a_warning_unless_the_command_reports_none_pending(
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_restart() {
     let rig = Rig::new(quick_world(504));
-    let terms = with_reboot().with_restart_wait(seconds(30)).parking_on_restart_timeout();
+    let terms = with_reboot().with_restart_wait(seconds(30));
     let shell = Shell::with(&rig, terms, |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
@@ -155,7 +165,7 @@ async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_resta
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_park_for_an_earlier_node_does_not_count_when_the_current_node_is_stopped_again() {
     let rig = Rig::new(quick_world(504));
-    let terms = with_reboot().with_restart_wait(seconds(60)).parking_on_restart_timeout();
+    let terms = with_reboot().with_restart_wait(seconds(60)).on_restart_timeout(OnRestartTimeout::Park);
     let shell = Shell::with(&rig, terms, |_, _| RunResult::default());
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
@@ -297,7 +307,8 @@ async fn a_failure_without_effect_skips_the_wait_only_in_the_first_attempt() {
 async fn a_restart_that_began_before_the_command_exited_is_reported_but_does_not_end_the_wait() {
     for restarts in [true, false] {
         let rig = Rig::new(quick_world(510));
-        let shell = Shell::with(&rig, with_reboot().with_restart_wait(seconds(90)), move |world, n| {
+        let terms = with_reboot().with_restart_wait(seconds(90)).on_restart_timeout(OnRestartTimeout::Continue);
+        let shell = Shell::with(&rig, terms, move |world, n| {
             if restarts {
                 world.with(|w| w.restart_from_inside(n, seconds(11)));
             }

@@ -353,6 +353,9 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("typeNotAllowed", "crates/worker/tests/world/node_discovery.rs"),
     ("clusterNotObservable", "crates/worker/tests/world/node_discovery.rs"),
     ("notBeforePassed", "tests/world/as_typed.rs"),
+    ("clusterDiffers", "crates/worker/tests/world/other_cluster.rs"),
+    ("firstWrite", "crates/worker/tests/world/operations/refusals.rs"),
+    ("serverCrashLoop", "crates/worker/tests/world/operations/refusals.rs"),
     ("commandNotChecked", "crates/worker/tests/world/operation_plans.rs"),
     ("scavengeApiDisabled", "crates/worker/tests/world/operation_plans.rs"),
     ("scavengeDiskSpace", "crates/worker/tests/world/operation_plans.rs"),
@@ -583,6 +586,19 @@ async fn the_remedy_for_a_retirement_names_the_node() {
     let remedy = scenario.assess().await.reasons.remove(0).remedy;
     let command = "`esdb-rollout apply --cluster prod --strategy Ec2InstanceRestart --nodes esdb-4`";
     assert!(remedy.contains(command), "{remedy}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_throttled_lookup_of_the_current_type_leaves_the_plan_incomplete() {
+    let mut scenario = Scenario::healthy();
+    scenario.handle = |h| {
+        let of_present = |_| Some(Err(failed("DescribeInstanceTypes", "RequestLimitExceeded")));
+        h.fleet = Arc::new(ScriptedEc2 { of_present, ..ScriptedEc2::new(h.fleet.clone(), Arc::default()) });
+    };
+
+    let assessment = scenario.assess().await;
+    let outstanding = format!("{:?} {:?}", assessment.missing, assessment.reasons);
+    assert!(outstanding.contains("RequestLimitExceeded"), "{outstanding}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

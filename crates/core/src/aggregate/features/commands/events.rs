@@ -20,6 +20,8 @@ stored! {
         Continue,
         /// The update parks.
         Park,
+        /// The update parks if the command succeeded and the node still runs the same process. Otherwise it continues.
+        ParkIfNoRestart,
     }
 
     /// The restart that a command declares.

@@ -180,11 +180,21 @@ impl DecisionContext<'_> {
         // A cancellation counts as an override, because a cancelled update refuses `retry` and will not touch another
         // node.
         let is_overridden = self.is_overridden(GateName::Restart) || self.state.cancelled.is_some();
-        if pending.declared.on_timeout == OnRestartTimeout::Continue || is_overridden {
-            RestartStatus::GivenUp
-        } else {
-            RestartStatus::Overdue
-        }
+        let parks = match pending.declared.on_timeout {
+            OnRestartTimeout::Continue => false,
+            OnRestartTimeout::Park => true,
+            OnRestartTimeout::ParkIfNoRestart => self.succeeded_without_a_restart(current) && !self.state.goes_back(),
+        };
+        if parks && !is_overridden { RestartStatus::Overdue } else { RestartStatus::GivenUp }
+    }
+
+    /// Whether the command has succeeded and the node still runs its earlier process, so that the restart is probably
+    /// still scheduled.
+    fn succeeded_without_a_restart(&self, current: &InHand) -> bool {
+        let has_succeeded = self.update.task.run.as_ref().is_some_and(|run| run.ended == Some(Outcome::Succeeded));
+        let has_same_process =
+            self.own_entry(&current.node).is_some_and(|own| Some(own.process) == current.process_before);
+        has_succeeded && has_same_process
     }
 
     fn step_for_restart(
@@ -225,7 +235,7 @@ impl DecisionContext<'_> {
         };
         let found = format!("{found} within {} after {task}", lasting(limit));
         let remedy = format!(
-            "the update continues automatically once it restarts; if no restart is scheduled on it, continue without one: `esdb-rollout retry {}`",
+            "the update continues automatically once it restarts; if no restart is scheduled on it, continue without one: `esdb-rollout retry {}`; a command that restarts nothing should create the file $ESDB_ROLLOUT_NO_RESTART_FILE",
             self.observed.update
         );
         self.park(Some(GateName::Restart), Code::RESTART_NOT_SEEN, found, remedy)

@@ -1,0 +1,22 @@
+//! The records of a node that denies its peers' calls. **A storage contract**, like `aggregate::events`.
+
+use crate::domain::ids::NodeName;
+use crate::domain::stored::stored;
+
+stored! {
+    /// A node that the update has restarted responds to the worker, but denies its peers' calls.
+    #[non_exhaustive]
+    struct PeerCallsDenied {
+        /// The node.
+        node: NodeName,
+        /// The peer that listed it as dead, alive and dead again.
+        peer: NodeName,
+    }
+
+    /// A node that denied its peers' calls has accepted one.
+    #[non_exhaustive]
+    struct PeerCallsAccepted {
+        /// The node.
+        node: NodeName,
+    }
+}
