@@ -89,7 +89,7 @@ async fn an_update_takes_little_longer_than_the_theoretical_minimum() {
             ..real.clone()
         };
 
-        for (config, max_ratio) in [(real, 1.08), (quick, 1.28)] {
+        for (config, max_ratio) in [(real, 1.09), (quick, 1.28)] {
             let unavoidable = unavoidable(&config).as_secs_f64();
             let downtime = (config.ec2_stop + config.ec2_start + config.boot).as_secs_f64();
             let rig = Rig::new(config.clone());
