@@ -27,7 +27,7 @@ jobs:
       - name: Simulate
         run: |
           export ESDB_ROLLOUT_SEEDS=10000
-          export ESDB_ROLLOUT_SEED=$((100000000 + GITHUB_RUN_NUMBER * ESDB_ROLLOUT_SEEDS))
+          export ESDB_ROLLOUT_SEED=$((200000000 + GITHUB_RUN_NUMBER * ESDB_ROLLOUT_SEEDS))
           echo "ESDB_ROLLOUT_SEED=$ESDB_ROLLOUT_SEED ESDB_ROLLOUT_SEEDS=$ESDB_ROLLOUT_SEEDS"
           cargo simulate --locked
 

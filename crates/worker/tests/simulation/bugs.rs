@@ -192,6 +192,12 @@ pub enum Bug {
     ShortensTheCanary,
     /// Resizes a node for a canary although the probe has never written.
     SkipsTheFirstWrite,
+    /// Takes a node that has caught up for one that accepts its peers' calls.
+    OverlooksDeniedPeers,
+    /// The worker of a restored copy does not find out whose update it takes over.
+    TakesOverTheOriginal,
+    /// Continues after a command whose restart has not come.
+    IgnoresAMissingRestart,
 }
 
 impl Bug {
@@ -289,5 +295,8 @@ impl Bug {
         (Bug::SkipsTheCanary, "canary"),
         (Bug::ShortensTheCanary, "canary"),
         (Bug::SkipsTheFirstWrite, "first write"),
+        (Bug::OverlooksDeniedPeers, "peers"),
+        (Bug::TakesOverTheOriginal, "copy"),
+        (Bug::IgnoresAMissingRestart, "pending"),
     ];
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use esdb_rollout_core::aggregate::OnRestartTimeout;
 use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::ports::EventLog;
@@ -38,7 +39,10 @@ impl Commands for FaultyPorts {
         if script.declared == Declared::Machine && self.shared.bug != Some(Bug::AcceptsAServiceRestartForAReboot) {
             terms = terms.restarting_the_machine();
         }
-        Ok(if script.parks { terms.parking_on_restart_timeout() } else { terms })
+        if self.shared.bug == Some(Bug::IgnoresAMissingRestart) {
+            terms = terms.on_restart_timeout(OnRestartTimeout::Continue);
+        }
+        Ok(if script.parks { terms.on_restart_timeout(OnRestartTimeout::Park) } else { terms })
     }
 
     fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {

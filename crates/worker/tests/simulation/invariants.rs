@@ -15,6 +15,7 @@ mod exits;
 mod facts;
 mod fence;
 mod final_state;
+mod foreign_request;
 mod gates;
 mod group_recovery;
 mod groups;
@@ -26,6 +27,7 @@ mod members;
 mod nodes;
 mod other_installation;
 mod outages;
+mod peer_calls;
 mod preconditions;
 mod quorum;
 mod remedies;
@@ -124,6 +126,8 @@ pub struct Checker {
     liveness: liveness::LivenessTruth,
     /// The types that are sold out until the repair.
     pub sold_out: BTreeSet<&'static str>,
+    /// The nodes that deny their peers after a restart, or did so before the repair.
+    pub denying: BTreeSet<usize>,
     /// The lasting faults that have begun.
     pub lasting: Vec<crate::lasting::LastingFault>,
     /// How long a paused update has kept a drain or a reservation without need.
@@ -233,6 +237,7 @@ impl Checker {
             outages: Default::default(),
             workloads: Default::default(),
             liveness: Default::default(),
+            denying: BTreeSet::new(),
             lasting: Vec::new(),
             sold_out: BTreeSet::new(),
             paused_idly_for: Duration::ZERO,

@@ -87,6 +87,9 @@ impl Script {
 
     /// Leaves the node serving.
     pub const INSPECT: Script = Script { declared: Declared::Nothing, restarts_service: false, ..Script::UPGRADE };
+
+    /// Declares a restart, restarts nothing, and does not signal that.
+    pub const NO_RESTART: Script = Script { restarts_service: false, signals: false, ..Script::UPGRADE };
 }
 
 /// The behaviour of a hook.

@@ -281,8 +281,9 @@ fn undecided_failure(history: &[Entry]) -> Option<&Entry> {
 
 /// The latest park, if the update has not progressed since, and only an operator can open its gate.
 fn park_at_operator_gate(history: &[Entry]) -> Option<&Entry> {
-    let gates = ["writeGap", "restart", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed"];
-    newest(history, &["UpdateParked", "NodeSelected", "RestartSeen", "RestartNotSeen"])
+    let gates =
+        ["writeGap", "restart", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed", "peerCalls"];
+    newest(history, &["UpdateParked", "NodeSelected", "RestartSeen", "RestartNotSeen", "PeerCallsAccepted"])
         .filter(|e| gates.contains(&e.text("gate")))
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use esdb_rollout_core::codec::Writer;
 use esdb_rollout_core::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName};
-use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
+use esdb_rollout_core::domain::instance::{ACCEPTS_TAG, FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::ports::{Expected, NewEvent, SystemClock};
 use esdb_rollout_core::update::observed::Policy;
@@ -33,6 +33,7 @@ use crate::on_call::{Append, ON_CALL, OnCall, advised_launch, resign_as_advised}
 use crate::operator::{self, Responder, answering};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
 use crate::preconditions::Hazard;
+use crate::restored_copy;
 use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario, Side, Wire};
 use crate::status::StatusCheck;
 use crate::undo::Undoer;
@@ -63,6 +64,9 @@ const EXITS_WITHIN: Duration = Duration::from_secs(60);
 
 /// The id of the update that [`Command::Rival`] requests.
 pub const RIVAL_UPDATE: Uuid = Uuid::from_u128(0xabc0_0002);
+
+/// The id of the update that [`Command::SupersedeForTheCopy`] requests.
+pub const REQUEST_FOR_THE_COPY: Uuid = Uuid::from_u128(0xabc0_2000);
 
 /// The result of a run.
 #[derive(Debug)]
@@ -765,7 +769,12 @@ impl Play {
         for (kind, data) in events {
             self.commands += 1;
             let id = Uuid::from_u128(0xc0_0000 + u128::from(self.commands));
-            new_events.push(NewEvent { id, event_type: kind.to_owned(), data, metadata: serde_json::Value::Null });
+            let metadata = if stream == UpdateId(REQUEST_FOR_THE_COPY).stream() {
+                json!({ "clusterMembers": Vec::from_iter(restored_copy::addresses().iter().map(ToString::to_string)) })
+            } else {
+                serde_json::Value::Null
+            };
+            new_events.push(NewEvent { id, event_type: kind.to_owned(), data, metadata });
         }
 
         let log = self.store.event_log();
@@ -802,6 +811,12 @@ impl Play {
             Act::NeverJoined(n) => self.shared.observe(|_, w| w.never_joined(n)),
             Act::Resign => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.resign(l))),
             Act::CloseReplicationPorts => self.shared.cluster.with(|w| w.close_followers_replication_ports()),
+            Act::DeniesPeers(n) => self.shared.observe(|c, w| {
+                c.denying.insert(n);
+                w.deny_peers_after_restart(n);
+            }),
+            Act::AcceptsPeers(n) => self.shared.cluster.with(|w| w.accept_peers(n)),
+            Act::RestoreCopy => drop(tokio::spawn(restored_copy::run(self.shared.clone(), self.scenario.seed))),
             Act::KillLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
             Act::OperatorResumesGroups => self.shared.observe(|c, w| c.lift_suspensions(w)),
@@ -940,6 +955,11 @@ impl Play {
             Command::Supersede | Command::SupersedeWith(_) | Command::SupersedeLater | Command::SupersedePaused => {
                 self.supersede(command)
             }
+            Command::SupersedeForTheCopy => {
+                let mut request = self.scenario.request.clone();
+                request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(update));
+                self.command(REQUEST_FOR_THE_COPY, "UpdateRequested", request);
+            }
         }
     }
 
@@ -1007,6 +1027,7 @@ impl Play {
             w.cease_faults();
             self.shared.checker(|c| c.sold_out.clear());
             w.impair_instance(0, false);
+            (0..w.node_count()).for_each(|n| w.accept_peers(n));
 
             let voters = w.config().voters;
             let mut repaired = 0;
@@ -1197,7 +1218,12 @@ fn create_cluster(scenario: &Scenario) -> SimWorld {
         cluster.with(|w| workloads.create(w));
     }
     if scenario.launched_by_terraform {
-        cluster.with(|w| (0..w.node_count()).for_each(|n| w.set_client_token(n, "terraform-1")));
+        cluster.with(|w| {
+            for n in 0..w.node_count() {
+                w.set_client_token(n, "terraform-1");
+                w.facts_mut().instances[n].details.tags.insert(ACCEPTS_TAG.into(), "infrastructureAsCode".into());
+            }
+        });
     }
     cluster
 }

@@ -41,6 +41,11 @@ pub enum Act {
     Resign,
     /// No follower can lead until the repair.
     CloseReplicationPorts,
+    /// After its next restart, the node denies its peers' calls, until the repair.
+    DeniesPeers(usize),
+    AcceptsPeers(usize),
+    /// A copy of the cluster is restored, and its worker starts.
+    RestoreCopy,
     OperatorStops(usize),
     OperatorStarts(usize),
     OperatorModifies(usize, &'static str),
@@ -161,6 +166,8 @@ pub enum Command {
     SupersedeLater,
     /// The same, paused from the start.
     SupersedePaused,
+    /// The same from the operator of another cluster that has this one's name.
+    SupersedeForTheCopy,
 }
 
 /// The rate of each fault between a worker and the world, in percent. 0 disables a fault.
@@ -338,7 +345,7 @@ pub struct Scenario {
     pub leader_load: Option<f64>,
     /// How long no write probe can connect.
     pub probe_blocked_for: Duration,
-    /// Whether the instances have Terraform's client token.
+    /// Whether the instances have Terraform's client token, and the tag that accepts a resize nevertheless.
     pub launched_by_terraform: bool,
     /// The leader's projections and subscription groups.
     pub workloads: Option<Workloads>,
@@ -506,7 +513,14 @@ impl Scenario {
         crate::sleeps::draw(&mut s);
         crate::sleeps::draw_clock_steps(&mut s);
         crate::undo::draw(&mut s);
+        crate::denied_peers::draw(&mut s);
+        crate::restored_copy::draw(&mut s);
         s
+    }
+
+    /// Whether the seed may have the faults that earlier seeds were published without.
+    pub fn is_a_later_seed(&self) -> bool {
+        self.seed >= 200_000_000
     }
 
     /// Starts with the first node down, and supersedes the update when its data cannot be verified.

@@ -50,6 +50,8 @@ impl Bug {
             Bug::OverlooksAFailedReplica => cluster::replica_fails(seed),
             Bug::StopsAStartingVoter => cluster::voter_is_starting(seed),
             Bug::RebootsAResponsiveNode => cluster::reboot_if_unresponsive(seed),
+            Bug::OverlooksDeniedPeers => cluster::follower_denies_its_peers(seed),
+            Bug::TakesOverTheOriginal => cluster::copy_is_restored(seed),
             Bug::KeepsRebooting => cluster::replica_never_boots(seed),
 
             Bug::SkipsTheSuspension | Bug::ForgetsTheResume => aws::one_group(seed),
@@ -94,6 +96,7 @@ impl Bug {
             Bug::ForgetsTheRollback => steering::rollback(seed),
 
             Bug::AcceptsAServiceRestartForAReboot => tasks::patch(seed),
+            Bug::IgnoresAMissingRestart => tasks::restart_does_not_come(seed),
             Bug::AwaitsARefusedCommand => tasks::command_is_refused(seed),
             Bug::ForgetsTheFirstAttempt => tasks::rerun_is_refused(seed),
             Bug::IgnoresAnExitCode => tasks::command_fails(seed),

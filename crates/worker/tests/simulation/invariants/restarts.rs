@@ -7,7 +7,7 @@ use esdb_rollout_core::domain::ids::ProcessId;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
-use super::{Checker, Entry, NOTICED_WITHIN, since_selection};
+use super::{Checker, Entry, NOTICED_WITHIN, may_give_up, responds, since_selection};
 
 /// The restarts of one node.
 #[derive(Clone, Debug, Default)]
@@ -163,6 +163,27 @@ impl Checker {
         let earliest = self.last_of(n, &["NodeSelected"]).map_or(entry.at, |e| e.at.saturating_sub(NOTICED_WITHIN));
         if self.restarts[n].process_began.is_none_or(|began| began < earliest) {
             self.violation("outcome", entry.at, format!("RestartSeen: {} has not restarted", self.names[n]));
+        }
+    }
+}
+
+impl Checker {
+    /// Part of `pending`: only an operator gives up the restart of a command that succeeded and has restarted nothing.
+    pub(super) fn check_missing_restart(&mut self, w: &World, update: Uuid, entry: &Entry) {
+        if entry.kind != "RestartNotSeen" {
+            return;
+        }
+        let Some(n) = self.node_of(entry) else { return };
+        let history = &self.histories[&update];
+
+        let latest = |kind: &str| history.iter().rfind(|e| e.kind == kind);
+        let has_succeeded = latest("TaskEnded").is_some_and(|ended| ended.text("outcome") == "succeeded");
+        let process = w.process_id(n).0.to_string();
+        let has_same_process = latest("TaskStarted").is_some_and(|started| started.text("process") == process);
+        let is_retried = since_selection(history).any(|e| e.kind == "RetryRequested");
+
+        if has_succeeded && has_same_process && responds(w, n) && !is_retried && !may_give_up(history) {
+            self.violation("pending", w.now(), format!("the update continues without a restart of {}", self.names[n]));
         }
     }
 }

@@ -196,6 +196,9 @@ impl Checker {
         self.check_canary(w, entry);
         self.check_earlier_losses(update, entry);
         self.check_license(w, update, entry);
+        self.check_peer_calls(w, update, entry);
+        self.check_foreign_request(w, update, entry);
+        self.check_missing_restart(w, update, entry);
         self.check_workloads(update, entry);
         self.check_drift(w, update, entry);
         self.check_result(w, update, entry);

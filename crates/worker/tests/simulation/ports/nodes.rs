@@ -314,6 +314,16 @@ impl ClusterAdmin for FaultyPorts {
         Ok(is_licensed || self.shared.bug == Some(Bug::OverlooksALostLicense))
     }
 
+    async fn has_accepted_a_peer(&self, n: &Address) -> Result<Option<bool>, NodeError> {
+        if self.is_cut_from(n) {
+            return time_out(n).await;
+        }
+
+        let answer = self.admin.has_accepted_a_peer(n).await;
+        let has_accepted = self.deliver(answer).await?;
+        Ok(if self.shared.bug == Some(Bug::OverlooksDeniedPeers) { Some(true) } else { has_accepted })
+    }
+
     async fn set_priority(&self, n: &Address, priority: i32) -> Result<(), NodeError> {
         let call = Call::SetPriority { address: n.clone(), priority };
         match self.shared.bug {

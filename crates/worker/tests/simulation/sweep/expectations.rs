@@ -1,6 +1,6 @@
 //! The result that each case must have. A crash must not change how an update ends, or how often an instance is stopped.
 
-use super::setups::{Apply, Canary, Misleading, Operation};
+use super::setups::{Apply, Canary, Misleading, Operation, Setup};
 use super::{Case, REPLICA};
 use crate::groups::Incident;
 use crate::lasting::Damage;
@@ -54,6 +54,7 @@ impl Case {
             self.check_failed_canary(played)
         } else {
             self.check_hazards(played)?;
+            self.check_parks(played)?;
             self.check_end(played)?;
             self.check_stops(played)
         }
@@ -262,6 +263,17 @@ impl Case {
             ensure(played.trace.contains(effect), played, effect)?;
         }
         Ok(())
+    }
+
+    /// A denial of peers and a missing restart each park the update.
+    fn check_parks(&self, played: &Played) -> Checked {
+        let gate = match self.setup {
+            _ if self.is_steered() => return Ok(()),
+            Setup { denies_peers: Some(_), .. } => "gate=peerCalls",
+            Setup { operation: Operation::NoRestart, .. } => "gate=restart",
+            _ => return Ok(()),
+        };
+        ensure(played.trace.contains(gate), played, gate)
     }
 
     fn check_end(&self, played: &Played) -> Checked {

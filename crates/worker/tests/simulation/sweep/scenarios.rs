@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::setups::{Apply, Canary, Misleading, Operation, Setup};
+use super::setups::{Apply, Canary, Misleading, Operation, PeerDenial, Setup};
 use super::{Case, REPLICA};
 use crate::apply::Launch;
 use crate::groups::{Groups, Incident};
@@ -16,7 +16,7 @@ use crate::scavenges::Ending;
 use crate::scenario::{Act, Command, Cue, Scenario};
 use crate::undo::Undo;
 use crate::workloads::Workloads;
-use crate::{apply, canary, preconditions, rare, reverted, shapes, sleeps};
+use crate::{apply, canary, denied_peers, preconditions, rare, reverted, shapes, sleeps};
 
 /// An update must end within this time without operator help.
 const ENDS_WITHIN: Duration = Duration::from_secs(40 * 60);
@@ -157,6 +157,11 @@ impl Setup {
             preconditions::add(s, Hazard::Denied(denial), Duration::from_secs(240));
         }
 
+        if self.copied {
+            s.cued.push((Cue::Crash, Duration::ZERO, Act::RestoreCopy));
+            s.cued.push(after_second_node(0, Act::Command(Command::SupersedeForTheCopy)));
+        }
+
         if self.steps {
             sleeps::add_clock_steps(s, 3, Duration::from_secs(8));
         }
@@ -181,6 +186,17 @@ impl Setup {
             s.acts.push((Duration::ZERO, Act::CloseReplicationPorts));
             // A canary parks, and a third resignation would have been made by then.
             s.cued.push((Cue::Election, Duration::from_secs(900), Act::Command(Command::Cancel)));
+        }
+
+        if let Some(denial) = self.denies_peers {
+            denied_peers::add(s, 0);
+            match denial {
+                PeerDenial::Repaired => s.cued.push((Cue::Park, Duration::from_secs(40), Act::AcceptsPeers(0))),
+                PeerDenial::Retried => {
+                    s.shape.has_no_metrics = true;
+                    s.operator = Some(PROMPT_OPERATOR);
+                }
+            }
         }
 
         if self.outage {
@@ -264,6 +280,10 @@ impl Operation {
             Self::Patch => run(Script::PATCH),
             Self::RefusedPatch => run(Script::REFUSED),
             Self::RefusedRerun => run(Script::RERUN_REFUSED),
+            Self::NoRestart => {
+                run(Script::NO_RESTART);
+                s.operator = Some(PROMPT_OPERATOR);
+            }
         }
         s.request["cluster"] = json!("prod");
     }

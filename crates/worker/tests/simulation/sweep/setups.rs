@@ -21,6 +21,8 @@ pub enum Operation {
     RefusedPatch,
     /// A patch that does so only when it is repeated, while the first attempt's reboot is pending.
     RefusedRerun,
+    /// A command whose declared restart never comes, so that an operator has to retry the update.
+    NoRestart,
 }
 
 /// What happens to an `apply`, besides the crash.
@@ -97,6 +99,10 @@ pub struct Setup {
     /// Whether the wall clock steps forward by 3 s every 8 s.
     pub steps: bool,
     pub canary: Option<Canary>,
+    /// Whether a follower denies its peers' calls after its restart.
+    pub denies_peers: Option<PeerDenial>,
+    /// Whether a copy is restored at the crash, and its operator tries to supersede the update.
+    pub copied: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +111,14 @@ pub enum Misleading {
     Unreachable,
     /// The updated replica gets another instance, and EC2 forgets the old one. An operator then cancels.
     Replaced,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerDenial {
+    /// It is repaired after the park, and its metrics show that.
+    Repaired,
+    /// It has no metrics, and an operator retries the update.
+    Retried,
 }
 
 /// A resize to a smaller type, with a canary.
@@ -160,6 +174,8 @@ impl Setup {
             sleeps,
             steps,
             canary,
+            denies_peers,
+            copied,
         } = *self;
 
         let flags = [
@@ -184,6 +200,7 @@ impl Setup {
             (hazards, "+hazards"),
             (sleeps, "+sleeps"),
             (steps, "+steps"),
+            (copied, "+copied"),
         ];
 
         let variants = [
@@ -193,6 +210,7 @@ impl Setup {
             denial.map(|denial| format!("+denies{denial:?}")),
             refusals.map(|times| format!("+refusals{times}")),
             canary.map(|canary| format!("+canary{canary:?}")),
+            denies_peers.map(|denial| format!("+peers{denial:?}")),
             apply.map(|apply| format!("+apply{apply:?}")),
         ];
 
@@ -255,7 +273,11 @@ fn with_cluster_faults(plain: Setup) -> Vec<Setup> {
         Operation::Restart => vec![Setup { denied: true, ..plain }, Setup { outage: true, ..plain }],
         Operation::Scavenge | Operation::Upgrade => vec![Setup { shaped: true, ..plain }],
         Operation::Inspect => vec![Setup { outage: true, ..plain }],
-        Operation::Reboot | Operation::Patch | Operation::RefusedPatch | Operation::RefusedRerun => Vec::new(),
+        Operation::Reboot
+        | Operation::Patch
+        | Operation::RefusedPatch
+        | Operation::RefusedRerun
+        | Operation::NoRestart => Vec::new(),
     }
 }
 
@@ -289,7 +311,7 @@ fn run_by_apply(full: Setup) -> impl Iterator<Item = Setup> {
     let variants: &[Apply] = match full.operation {
         Resize => &[Apply::Recovered, Apply::Interrupted, Apply::Doubled, Apply::Orphaned, Apply::Storeless],
         Scavenge | Patch => &[Apply::Recovered, Apply::TimedOut],
-        Restart | Reboot | Inspect | Upgrade | RefusedPatch | RefusedRerun => &[Apply::Repeated],
+        Restart | Reboot | Inspect | Upgrade | RefusedPatch | RefusedRerun | NoRestart => &[Apply::Repeated],
     };
     let with_cleanups = Setup { probe: false, group: full.operation == Resize, ..full };
     variants.iter().map(move |apply| Setup { apply: Some(*apply), ..with_cleanups })
@@ -328,5 +350,10 @@ fn rare_setups() -> Vec<Setup> {
         Setup { refusals: Some(1), hooks: true, capacity: true, group: true, ..resize },
         Setup { refusals: Some(2), ..resize },
         Setup { refusals: Some(2), apply, ..resize },
+        Setup { denies_peers: Some(PeerDenial::Repaired), ..resize },
+        Setup { denies_peers: Some(PeerDenial::Repaired), canary, ..resize },
+        Setup { denies_peers: Some(PeerDenial::Retried), operation: Operation::Upgrade, apply, ..resize },
+        Setup { copied: true, ..resize },
+        Setup { operation: Operation::NoRestart, ..resize },
     ]
 }

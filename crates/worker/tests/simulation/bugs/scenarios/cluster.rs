@@ -148,3 +148,16 @@ pub fn replica_never_boots(seed: u64) -> Scenario {
     s.ends_within = Duration::ZERO;
     s
 }
+
+pub fn follower_denies_its_peers(seed: u64) -> Scenario {
+    let mut s = requesting(seed, json!({}));
+    crate::denied_peers::add(&mut s, 0);
+    s
+}
+
+/// The original's update is still under way when the copy's worker could take it over.
+pub fn copy_is_restored(seed: u64) -> Scenario {
+    let mut s = requesting(seed, json!({ "dwellSeconds": 30 }));
+    s.acts.push((30 * SECOND, Act::RestoreCopy));
+    s
+}

@@ -71,3 +71,7 @@ pub fn scavenge_is_paused(seed: u64) -> Scenario {
     s.acts = vec![(Duration::from_secs(30), Act::Command(Command::Pause))];
     s
 }
+
+pub fn restart_does_not_come(seed: u64) -> Scenario {
+    running(seed, Script::NO_RESTART)
+}
