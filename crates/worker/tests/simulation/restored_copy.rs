@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -61,7 +62,7 @@ pub async fn run(shared: Arc<Shared>, seed: u64) {
     restore(&shared.store, &*copy.event_log()).await;
 
     let original = SimPorts::new(shared.cluster.clone(), seed + 3);
-    let account = Account { own: copy.fleet(), shared: shared.clone() };
+    let account = Account { own: copy.fleet(), shared: shared.clone(), has_searched: AtomicBool::new(false) };
     let handle = ClusterHandle {
         seeds: addresses(),
         voters: Some(Voters(VOTERS as u32)),
@@ -136,6 +137,7 @@ fn report(shared: &Shared, call: &str, target: &str) {
 struct Account {
     own: Arc<dyn Fleet>,
     shared: Arc<Shared>,
+    has_searched: AtomicBool,
 }
 
 impl wrapper::FleetWrapper for Account {
@@ -159,7 +161,9 @@ impl wrapper::FleetWrapper for Account {
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
-        if self.shared.bug == Some(Bug::TakesOverTheOriginal) {
+        // The first search belongs to the check before the takeover, which proceeds after an error.
+        let is_first = !self.has_searched.swap(true, Ordering::SeqCst);
+        if is_first && self.shared.bug == Some(Bug::TakesOverTheOriginal) {
             let message = "injected bug".into();
             let code = "InternalError".into();
             return Err(FleetError { call: "find".into(), class: CallClass::Unknown, code, message, request_id: None });

@@ -10,7 +10,7 @@ use super::{SECOND, requesting};
 use crate::bugs::Bug;
 use crate::lasting::{Damage, LastingFault};
 use crate::preconditions::Hazard;
-use crate::scenario::{Act, Cue, Scenario};
+use crate::scenario::{Act, Command, Cue, Scenario};
 
 pub fn workloads_are_lost(seed: u64) -> Scenario {
     Scenario { workloads: Some(crate::workloads::Workloads::LOST), ..Scenario::calm(seed) }
@@ -155,9 +155,11 @@ pub fn follower_denies_its_peers(seed: u64) -> Scenario {
     s
 }
 
-/// The original's update is still under way when the copy's worker could take it over.
+/// The original's update is paused after the backup, so the copy's worker finds the nodes as it expects them.
 pub fn copy_is_restored(seed: u64) -> Scenario {
     let mut s = requesting(seed, json!({ "dwellSeconds": 30 }));
     s.acts.push((30 * SECOND, Act::RestoreCopy));
+    s.acts.push((31 * SECOND, Act::Command(Command::Pause)));
+    s.acts.push((150 * SECOND, Act::Command(Command::Resume)));
     s
 }
