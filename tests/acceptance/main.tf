@@ -99,7 +99,11 @@ resource "aws_instance" "node" {
   ami           = data.aws_ami.linux.id
   instance_type = "t3.micro"
   subnet_id     = aws_subnet.test.id
-  tags          = { Name = "esdb-rollout-acceptance-${count.index + 1}" }
+
+  tags = {
+    Name                 = "esdb-rollout-acceptance-${count.index + 1}"
+    esdb-rollout-accepts = "infrastructureAsCode"
+  }
 
   # Limits the cost if nobody destroys the instance. `plan` refuses one that would terminate instead.
   instance_initiated_shutdown_behavior = "stop"
@@ -119,6 +123,10 @@ resource "aws_instance" "node" {
     volume_size           = 8
     encrypted             = true
     delete_on_termination = true
+  }
+
+  lifecycle {
+    ignore_changes = [instance_type]
   }
 }
 

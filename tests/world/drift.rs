@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use esdb_rollout::config::notify::Occasion;
 use esdb_rollout::domain::ids::{NodeName, Revision};
+use esdb_rollout::domain::instance::ACCEPTS_TAG;
 use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
 use esdb_rollout::report::html_of;
 use esdb_rollout::sim::model::Fault;
@@ -71,6 +72,10 @@ fn spawn_notifier(rig: &Rig, ending: watch::Receiver<bool>) -> mpsc::UnboundedRe
 /// Runs a resize, and appends `command` after the first node. Checks every output against the simulated instances, and
 /// returns their sorted types.
 async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> Vec<String> {
+    // The tag allows the resize, and must not hide its drift.
+    let accepts = [(ACCEPTS_TAG.to_owned(), "infrastructureAsCode".to_owned())];
+    rig.world.with(|w| w.facts_mut().instances.iter_mut().for_each(|i| i.details.tags.extend(accepts.clone())));
+
     let (_end, ending) = watch::channel(false);
     let mut messages = spawn_notifier(rig, ending);
     let _worker = rig.spawn(0);

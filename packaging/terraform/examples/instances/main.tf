@@ -45,6 +45,9 @@ resource "aws_instance" "node" {
   tags = {
     Name    = each.key
     Cluster = local.cluster_tag
+
+    # Tells esdb-rollout that `ignore_changes` has the instance type. Without this tag, it refuses a resize.
+    esdb-rollout-accepts = "infrastructureAsCode"
   }
 
   lifecycle {
