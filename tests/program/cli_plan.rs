@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use esdb_rollout::domain::inspection::ScheduledEvent;
 use serde_json::Value;
 
+use crate::fixture::process::assert_outcome;
 use crate::fixture::{FILE, Fixture, exit};
 use crate::support::{VERSION, config};
 
@@ -458,4 +459,37 @@ fn apply_says_once_what_ctrl_c_does_beside_a_standing_worker() {
 fn the_short_help_of_apply_shows_gates_and_windows() {
     let help = Fixture::new().run_ok(&["apply", "-h"]);
     assert!(help.contains("--gates") && help.contains("--window"), "{help}");
+}
+
+/// Runs `plan` with the waivers that its own refusal prints.
+fn plan_with_printed_waivers(fixture: &Fixture, code: &str) -> (i32, String) {
+    let (exit_code, refusal) = fixture.outcome(&["plan", "--target-type", "m6i.2xlarge"]);
+    assert_eq!(exit_code, exit::REFUSED, "{refusal}");
+    let start = refusal.find(&format!("--waive {code}")).unwrap_or_else(|| panic!("{refusal}"));
+    let options = refusal[start..].split(['`', '\n']).next().unwrap();
+    fixture.program("sh", &["-c", &format!("esdb-rollout plan --target-type m6i.2xlarge {options}")]).outcome()
+}
+
+#[test]
+fn doctor_and_plan_name_the_way_out_for_instances_of_terraform() {
+    let fixture = with_worker();
+    let tag = "esdb-rollout-accepts";
+    assert!(!fixture.output_of(&["doctor"]).contains(tag));
+
+    fixture.world().with(|w| (0..4).for_each(|n| w.set_client_token(n, "terraform-1")));
+    assert_outcome(fixture.outcome(&["doctor"]), 0, &["resizes are refused, because Terraform manages", tag]);
+    assert_outcome(plan_with_printed_waivers(&fixture, "infrastructureAsCode"), 0, &["WAIVED"]);
+
+    let instances = fixture.world().with(|w| [0, 1, 2, 3].map(|n| w.instance_of(n).clone()));
+    fixture.world().with(|w| w.create_tags(&instances, &[(tag.into(), "infrastructureAsCode".into())])).unwrap();
+    assert!(!fixture.output_of(&["doctor"]).contains(tag));
+    fixture.run_ok(&["plan", "--target-type", "m6i.2xlarge", "--strict"]);
+}
+
+#[test]
+fn doctor_warns_of_a_server_version_that_can_crash_in_a_loop() {
+    for (version, warns) in [("26.0.0.1", true), (VERSION, false)] {
+        let fixture = Fixture::with_cluster(config(version));
+        assert_eq!(fixture.output_of(&["doctor"]).contains("--waive serverCrashLoop --why"), warns, "{version}");
+    }
 }

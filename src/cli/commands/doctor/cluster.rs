@@ -13,6 +13,7 @@ use super::machine::{Reported, load_credentials};
 use super::subject::Subject;
 use crate::cli::queries::membership::{Members, NodeAccess, access};
 use crate::config::{Cluster, Settings};
+use crate::domain::cluster::ServerVersion;
 use crate::domain::environment::{ClockOffset, SET_THE_CLOCK};
 use crate::domain::ids::{Address, ClusterName};
 use crate::esdb::{AdminConfig, HttpAdmin};
@@ -100,11 +101,26 @@ async fn check_database(
         Some((problem, fix)) => findings.warn("versions", problem, fix),
         None => findings.ok("versions", list(members.versions())),
     }
+    check_crash_loop(&members, findings);
 
     allowed?;
     let voters = members.all().filter(|member| !member.is_read_only_replica);
     let voters = voters.map(|member| member.address.clone()).collect();
     Ok((Nodes { responsive, voters }, admin))
+}
+
+/// Warns of the versions whose restart a plan refuses, because the page and alarms cannot waive that.
+fn check_crash_loop(members: &Members, findings: &mut Findings) {
+    let mut affected = members.versions();
+    affected.retain(|version| ServerVersion::parse(version).is_some_and(ServerVersion::has_crash_loop));
+    // A single voter never follows, so a plan accepts it.
+    if !affected.is_empty() && members.voters() > 1 {
+        findings.warn(
+            "versions",
+            format!("updates that restart a node are refused, because {} can then crash in a loop", list(affected)),
+            "upgrade the server (docs/reference/servers.md), or add `--waive serverCrashLoop --why REASON` to an update",
+        );
+    }
 }
 
 /// Reads the members from the first seed that responds.

@@ -9,14 +9,15 @@ use crate::cli::wire::{fleet, handle, load_credentials, neighbours};
 use crate::config::{Cluster, Settings};
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::environment::{AwsAccount, UNTRUSTED_CERTIFICATE};
-use crate::domain::ids::{Address, ClusterName};
+use crate::domain::ids::{Address, ClusterName, InstanceId};
 use crate::domain::inspection::{IamAction, Inspection, Right, UPGRADE_THE_PLAN, Unanswered, is_free_plan_restriction};
-use crate::domain::instance::Instance;
+use crate::domain::instance::{ACCEPTS_TAG, Instance};
 use crate::domain::membership::StaleEntry;
 use crate::domain::words::count;
 use crate::ec2::Ec2Fleet;
 use crate::ports::{CallClass, Fleet};
 use crate::update::observed::{Survey, SurveyedMember};
+use crate::update::plan::refusing_tool;
 use crate::worker::{ClusterHandle, instance_at, survey_with_stale_entries};
 
 const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints, with any options that you used before";
@@ -103,6 +104,7 @@ pub(super) async fn check(
 
     check_zones(&voters, &survey, findings);
     check_groups(&instances, settings.group_access.get(name), findings);
+    check_infrastructure_code(&*handle.fleet, &instances, findings).await;
     check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;
 }
 
@@ -148,6 +150,39 @@ fn check_groups(instances: &[&Instance], access: Option<&GroupAccess>, findings:
             "instances",
             format!("updates are refused for members of Auto Scaling group {}", list(groups)),
             format!("set auto_scaling_groups = \"suspend\" (docs/how-to/auto-scaling.md), then {APPLY_POLICY}"),
+        );
+    }
+}
+
+/// Warns of the instances whose resize a plan refuses, because the page and alarms cannot waive that.
+async fn check_infrastructure_code(fleet: &dyn Fleet, instances: &[&Instance], findings: &mut Findings) {
+    let ids: Vec<InstanceId> = instances.iter().map(|instance| instance.id.clone()).collect();
+    let tokens = fleet.client_tokens(&ids).await.unwrap_or_else(|error| {
+        findings.warn(
+            "instances",
+            format!("cannot check whether Terraform launched them: {error}"),
+            "run `doctor` again",
+        );
+        BTreeMap::new()
+    });
+
+    let mut ids_by_tool: BTreeMap<&str, Vec<&InstanceId>> = BTreeMap::new();
+    for instance in instances {
+        if let Some(tool) = refusing_tool(instance, tokens.get(&instance.id).map(String::as_str)) {
+            ids_by_tool.entry(tool).or_default().push(&instance.id);
+        }
+    }
+    for (tool, ids) in ids_by_tool {
+        findings.warn(
+            "instances",
+            format!(
+                "resizes are refused, because {tool} manages {}, and would undo them on all nodes at once",
+                list(ids)
+            ),
+            format!(
+                "make {tool} ignore the instance type, and add the tag {ACCEPTS_TAG} = \"infrastructureAsCode\" \
+                 (docs/how-to/terraform.md)"
+            ),
         );
     }
 }
