@@ -138,6 +138,17 @@ pub fn without_password(connection: &str) -> String {
     }
 }
 
+/// Makes a path below the working directory relative.
+pub(crate) fn relative_if_below(file: &Path) -> PathBuf {
+    if let Ok(directory) = std::env::current_dir()
+        && let Ok(relative) = file.strip_prefix(directory)
+        && relative.file_name().is_some()
+    {
+        return relative.to_owned();
+    }
+    file.to_owned()
+}
+
 /// How to call EC2. Unset values come from the AWS SDK's default provider chain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Aws {
@@ -183,6 +194,8 @@ pub struct Cluster {
     pub first_answer_timeout: Option<Duration>,
     /// Whether the current node's instance gets a fencing tag.
     pub fence: bool,
+    /// Whether this program may write its first events to the cluster, as its event store or with the write probe.
+    pub allow_writes: bool,
     /// How to call EC2 for this cluster.
     pub aws: Aws,
     /// The nodes that are mapped to instances explicitly.
@@ -430,6 +443,7 @@ fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
         seconds(v).filter(|s| (10.0..=86_400.0).contains(s)).map(Duration::from_secs_f64)
     });
     let fence = section.boolean(reader, "fence").unwrap_or(true);
+    let allow_writes = section.boolean(reader, "allow_writes").unwrap_or(false);
 
     let aws = aws(reader, &mut section);
     let mut nodes = BTreeMap::new();
@@ -450,6 +464,7 @@ fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
         max_replication_delay: delay.unwrap_or(DEFAULT_MAX_REPLICATION_DELAY),
         first_answer_timeout,
         fence,
+        allow_writes,
         aws,
         nodes,
     }

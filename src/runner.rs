@@ -8,8 +8,8 @@ mod process;
 mod programs;
 mod ssm;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use regex_lite::Regex;
@@ -21,6 +21,7 @@ pub(crate) use self::programs::{Launcher, is_executable};
 pub(crate) use self::ssm::WithheldSecret;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(crate) use self::ssm::is_used_by as uses_ssm;
+use crate::aggregate::OnRestartTimeout;
 use crate::config::Settings;
 use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
 use crate::domain::auto_scaling::GroupAccess;
@@ -48,6 +49,8 @@ pub struct Configured {
     pub clients: BTreeMap<ClusterName, Arc<dyn EventLog>>,
     /// The AWS region, profile and role that each cluster's commands get.
     pub aws: BTreeMap<ClusterName, AwsEnvironment>,
+    /// The clusters that have `allow_writes`, or whose user has consented at the keyboard.
+    pub writable: Mutex<BTreeSet<ClusterName>>,
 }
 
 fn refused(found: String, wanted: String, remedy: &str) -> Reason {
@@ -61,7 +64,22 @@ impl Configured {
         let worker_variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let clusters = settings.config.clusters.iter();
         let aws = clusters.map(|(name, cluster)| (name.clone(), AwsEnvironment::new(&cluster.aws, worker_variable)));
-        Self { commands, hooks, places, group_access, clients: BTreeMap::new(), aws: aws.collect() }
+        let writable = settings.config.clusters.iter().filter(|(_, cluster)| cluster.allow_writes);
+        Self {
+            commands,
+            hooks,
+            places,
+            group_access,
+            clients: BTreeMap::new(),
+            aws: aws.collect(),
+            writable: Mutex::new(writable.map(|(name, _)| name.clone()).collect()),
+        }
+    }
+
+    /// Records the user's consent to the first write to a cluster.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub(crate) fn allow_writes_to(&self, cluster: &ClusterName) {
+        self.writable.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.clone());
     }
 
     /// The secret that a command lacks, if it uses `ssm.sh` and this process has no other AWS credentials.
@@ -148,6 +166,10 @@ impl Commands for Configured {
         self.clients.get(cluster).cloned()
     }
 
+    fn may_write_to(&self, cluster: &ClusterName) -> bool {
+        self.writable.lock().unwrap_or_else(PoisonError::into_inner).contains(cluster)
+    }
+
     fn machine(&self) -> Option<String> {
         crate::config::host_name()
     }
@@ -177,10 +199,11 @@ fn terms(command: &ConfiguredCommand) -> Terms {
     if of_machine {
         terms = terms.restarting_the_machine();
     }
-    if parks {
-        terms = terms.parking_on_restart_timeout();
+    match parks {
+        Some(true) => terms.on_restart_timeout(OnRestartTimeout::Park),
+        Some(false) => terms.on_restart_timeout(OnRestartTimeout::Continue),
+        None => terms,
     }
-    terms
 }
 
 #[cfg(test)]
@@ -368,13 +391,17 @@ arguments = { version = '.*' }
         let restarting =
             |restarts| Terms::new(Duration::from_secs(1800), restarts).with_restart_wait(Duration::from_secs(600));
         assert_eq!(of("restarts = 'nothing'"), restarting(false));
-        assert_eq!(of("restarts = 'process'\non_restart_timeout = 'continue'"), restarting(true));
+        assert_eq!(of("restarts = 'process'"), restarting(true).on_restart_timeout(OnRestartTimeout::ParkIfNoRestart));
+        assert_eq!(
+            of("restarts = 'process'\non_restart_timeout = 'continue'"),
+            restarting(true).on_restart_timeout(OnRestartTimeout::Continue)
+        );
         assert_eq!(
             of("restarts = 'Machine'\nrestart_wait_seconds = 90\non_restart_timeout = 'park'"),
             restarting(true)
                 .restarting_the_machine()
                 .with_restart_wait(Duration::from_secs(90))
-                .parking_on_restart_timeout()
+                .on_restart_timeout(OnRestartTimeout::Park)
         );
     }
 

@@ -26,6 +26,10 @@ pub(crate) enum Outlook {
     NotYet(Vec<Reason>),
 }
 
+/// The checks whose remedy offers `--waive`.
+const ADVISES_A_WAIVER: [&str; 3] =
+    [reason::INFRASTRUCTURE_AS_CODE, reason::SERVER_CRASH_LOOP, reason::EXPECTED_VERSION_DIFFERS];
+
 /// A follow-up that has been planned on this machine.
 pub(crate) struct PlannedFollowUp<'a> {
     pub follow_up: &'a FollowUp,
@@ -38,7 +42,7 @@ pub(crate) struct PlannedFollowUp<'a> {
 pub(crate) struct Alternative {
     /// The options of its `apply` that belong to this run. They include no waiver.
     pub options: String,
-    /// Whether it is refused too, unless the operator repeats a waiver of the original update.
+    /// Whether it is refused too, unless the operator adds a waiver.
     pub needs_a_waiver: bool,
 }
 
@@ -90,11 +94,14 @@ impl PlannedFollowUp<'_> {
     }
 
     /// The alternative, if each of the `refusals` is a busy cluster or a check that the `original` update waived.
+    /// For a retry, [`ADVISES_A_WAIVER`] counts too, because only `apply` has `--waive`.
     pub fn alternative(&self, refusals: &[Reason], original: &Tracked) -> Option<Alternative> {
         let request = &self.follow_up.request;
         let mut supersedes = request.supersedes;
         let mut needs_a_waiver = false;
+        let is_retry = self.follow_up.spec.rolls_back.is_none();
         for refusal in refusals {
+            let advises_a_waiver = ADVISES_A_WAIVER.contains(&refusal.code.as_str());
             if refusal.code == reason::CLUSTER_BUSY {
                 let unfinished = self.unfinished?;
                 // A request that waits to supersede an update cannot be superseded itself.
@@ -103,7 +110,9 @@ impl PlannedFollowUp<'_> {
                     return None;
                 }
                 supersedes = Some(unfinished.update);
-            } else if original.state().waivers.iter().any(|waiver| waiver.check == refusal.code) {
+            } else if (is_retry && advises_a_waiver)
+                || original.state().waivers.iter().any(|waiver| waiver.check == refusal.code)
+            {
                 needs_a_waiver = true;
             } else {
                 return None;

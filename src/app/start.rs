@@ -9,16 +9,36 @@ use crate::aggregate::Spec;
 use crate::app::append::append_request;
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
+use crate::app::poll::first_gossip;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
-use crate::codec::{command_metadata, encode_command, event_data};
-use crate::domain::ids::UpdateId;
-use crate::ports::{Clock, EventLog, NewEvent, ReadError};
+use crate::codec::{command_metadata, encode_command, event_data, put_members};
+use crate::domain::ids::{Address, UpdateId};
+use crate::ports::{Clock, ClusterAdmin, EventLog, NewEvent, ReadError};
 use crate::update::event::{Event, Reason};
 use crate::update::state::{End, State};
 
 /// Interval between polls for the worker's response.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a request waits for its cluster's seeds. A requester may have a route only to the event store.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The addresses of the members that a requester's seeds report. Empty if no seed responds.
+pub(crate) async fn gossiped_members(admin: &dyn ClusterAdmin, seeds: &[Address]) -> Vec<Address> {
+    match tokio::time::timeout(MEMBERS_TIMEOUT, first_gossip(admin, seeds)).await {
+        Ok(Some(view)) => view.members.into_iter().map(|member| member.address).collect(),
+        Ok(None) | Err(_) => Vec::new(),
+    }
+}
+
+/// Records which cluster the requester means, so that the worker of another one with that name rejects the request.
+/// The event's id does not depend on it, so a repeated request is recognised even if the members have changed.
+pub(crate) fn record_members(events: &mut [NewEvent], members: &[Address]) {
+    if let Some(request) = events.first_mut() {
+        put_members(&mut request.metadata, members);
+    }
+}
 
 /// Encodes a request and its waivers as the first events of `update`.
 ///
@@ -52,11 +72,13 @@ pub(crate) fn encode_request(
 pub(crate) async fn submit(
     submission: &Submission,
     spec: &Spec,
+    members: &[Address],
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<UpdateId, Failure> {
     let update = UpdateId(fresh_id());
-    let events = encode_request(update, submission, spec, clock)?;
+    let mut events = encode_request(update, submission, spec, clock)?;
+    record_members(&mut events, members);
     append_request(log, update, &events).await?;
     Ok(update)
 }

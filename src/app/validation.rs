@@ -37,8 +37,15 @@ impl Default for KnownCommands {
 impl KnownCommands {
     /// Uses a worker's own configuration, which is authoritative.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
-    pub fn of_worker(settings: &Settings) -> Self {
-        Self { clusters: settings.config.clusters.keys().cloned().collect(), ..Self::of_client(settings) }
+    pub fn of_worker(settings: &Settings, commands: Arc<Configured>) -> Self {
+        let clusters = settings.config.clusters.keys().cloned().collect();
+        Self { commands, clusters, expects_a_worker: settings.standing_worker }
+    }
+
+    /// The configuration that a worker would use.
+    #[cfg(feature = "store")]
+    pub fn configured(&self) -> &dyn Commands {
+        &*self.commands
     }
 
     /// Uses a client's configuration. If that configuration has no `[commands]` section, the worker's commands count as

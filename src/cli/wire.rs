@@ -1,6 +1,7 @@
 //! The composition root: builds the adapters and the worker from the configuration.
 
 mod no_access;
+pub(super) mod write_guard;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

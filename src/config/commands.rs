@@ -57,8 +57,8 @@ pub(crate) struct RestartPolicy {
     pub of_machine: bool,
     /// `restart_wait_seconds`, if it is set.
     pub wait: Option<Duration>,
-    /// Whether `on_restart_timeout` is `"park"` rather than `"continue"`.
-    pub parks: bool,
+    /// Whether `on_restart_timeout` is `"park"` rather than `"continue"`, if it is set.
+    pub parks: Option<bool>,
 }
 
 pub(super) fn string_table(value: &Value) -> Option<BTreeMap<String, String>> {
@@ -194,7 +194,7 @@ fn restarts(reader: &mut ConfigReader, section: &mut Section) -> Option<Declared
         }
     }
 
-    let policy = RestartPolicy { of_machine: kind == "machine", wait, parks: on_timeout == Some("park") };
+    let policy = RestartPolicy { of_machine: kind == "machine", wait, parks: on_timeout.map(|word| word == "park") };
     Some(DeclaredRestart { restarts, policy })
 }
 

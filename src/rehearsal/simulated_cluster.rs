@@ -465,7 +465,7 @@ impl Stage {
 
         format!(
             "[store]\nconnection = \"{}\"\n{files}\n[clusters.{CLUSTER}]\nseeds = [{}]\nvoters = {voters}\ntls = {tls}\n{files}\
-             {group}aws = {{ region = \"{}\"{endpoint} }}\n{nodes}",
+             allow_writes = true\n{group}aws = {{ region = \"{}\"{endpoint} }}\n{nodes}",
             self.connection(),
             seeds.join(", "),
             self.region,

@@ -9,10 +9,15 @@ use super::ServerState;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
 use super::start::{StartBody, parse_body, require_configured};
+use crate::aggregate::Spec;
+use crate::app::first_write::of_probe;
 use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::queue::updates_ahead;
 use crate::app::sizes::Size;
+use crate::domain::ids::ClusterName;
+use crate::domain::reason::Code;
 use crate::update::event::{Reason, UpdateRequested, Window};
+use crate::update::plan::failed_check;
 use crate::update::window::{date, next_opening};
 use crate::views::notice::Notice;
 use crate::views::plan::{OperationPlan, not_yet, with_nearest_size};
@@ -59,6 +64,16 @@ fn openings(window: &Window, now: jiff::Timestamp) -> Vec<String> {
     openings
 }
 
+/// Refuses a write probe that this worker would not start, because its first write has no consent.
+async fn probe_refusal(server: &ServerState, spec: &Spec, cluster: &ClusterName) -> Option<Reason> {
+    spec.probe?;
+    let found = match of_probe(cluster, &server.me, server.commands.configured()).await {
+        Ok(write) => write?.consequences(),
+        Err(error) => format!("cannot check whether the cluster has a probe's events: {error}"),
+    };
+    Some(failed_check(Code::FIRST_WRITE, found))
+}
+
 /// Runs the same preflight checks against the cluster and EC2 as a worker does.
 pub(super) async fn preview(
     server: &ServerState,
@@ -84,8 +99,9 @@ pub(super) async fn preview(
     let others = neighbours(&server.handles, cluster);
     let target = PlanTarget { cluster: handle, neighbours: &others };
     // This server is part of a running worker, so the check for a missing worker is unnecessary.
+    let refusal = probe_refusal(server, &spec, cluster);
     let (view, sizes) =
-        make_plan(&submission, &spec, &server.commands, target, &*server.log, &server.clock, async { None }).await;
+        make_plan(&submission, &spec, &server.commands, target, &*server.log, &server.clock, refusal).await;
     Ok(Json(Plan {
         sizes,
         queued: updates_ahead(&*server.log, &*server.clock, &server.config, cluster).await,

@@ -23,7 +23,7 @@ use crate::app::failure::Failure;
 use crate::app::follow_up::prepare;
 use crate::app::names::fresh_id;
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
-use crate::app::start::{await_response, encode_request, rejection};
+use crate::app::start::{await_response, encode_request, gossiped_members, record_members, rejection};
 use crate::app::supersede::{is_planned_later, lasting_refusals};
 use crate::app::validation::validate;
 use crate::config::Config;
@@ -140,7 +140,7 @@ pub(super) async fn start(
         return Err(reasons.into());
     }
 
-    append(server, update, events).await
+    append(server, update, cluster, events).await
 }
 
 /// Starts the update that retries or rolls back an ended one.
@@ -148,10 +148,19 @@ pub(super) async fn start_follow_up(server: &ServerState, follow_up: &FollowUp) 
     let submission = prepare(follow_up, &*server.log, &*server.clock).await?;
     let update = UpdateId(fresh_id());
     let events = encode_request(update, &submission, &follow_up.spec, &*server.clock)?;
-    append(server, update, events).await
+    append(server, update, &submission.request.cluster, events).await
 }
 
-async fn append(server: &ServerState, update: UpdateId, events: Vec<NewEvent>) -> Result<Response, ApiProblem> {
+async fn append(
+    server: &ServerState,
+    update: UpdateId,
+    cluster: &ClusterName,
+    mut events: Vec<NewEvent>,
+) -> Result<Response, ApiProblem> {
+    if let Some(handle) = server.handles.get(cluster) {
+        record_members(&mut events, &gossiped_members(&*handle.admin, &handle.seeds).await);
+    }
+
     match server.log.append(&update.stream(), Expected::NoStream, events).await {
         Ok(_) => respond(server, update, RESPONSE_TIMEOUT).await,
         Err(AppendError::Conflict { .. }) => Err(id_in_use(update)),

@@ -60,6 +60,7 @@ connection = "esdb://172.30.240.11:2113,172.30.240.12:2113,172.30.240.13:2113?tl
 seeds = ["172.30.240.11:2113", "172.30.240.12:2113", "172.30.240.13:2113", "172.30.240.14:2113"]
 voters = 3
 tls = false
+allow_writes = true
 aws = { region = "$AWS_REGION", endpoint = "$AWS_ENDPOINT_URL" }
 TOML
 run_scenario compose m6i.xlarge "the vendor's image of $version, and moto"

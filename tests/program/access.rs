@@ -120,7 +120,9 @@ fn setup(fixture: &Fixture, user: &str, options: &str) -> String {
     log_in(fixture, &format!("{user}:secret"));
     let line =
         format!("esdb-rollout setup {} --ca-file ca.pem --credentials-file user.cred {options}", fixture.node(1));
-    shell(fixture, &line, 0, &[])
+    let output = shell(fixture, &line, 0, &[]);
+    fixture.allow_writes(if fixture.exists(FILE) { FILE } else { "my file.toml" });
+    output
 }
 
 /// Checks that `plan` is ready, and that neither it nor `doctor` reports a permission.

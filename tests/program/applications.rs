@@ -1,4 +1,4 @@
-//! What a cluster's applications see of this program, and what the user is told before that.
+//! What a cluster's applications see of this program, and the consent that precedes that.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +12,7 @@ use crate::support::{VERSION, config};
 
 const MANUAL: &str = include_str!("../../docs/how-to/prepare-applications.md");
 const NOTE: &str = "applications that read $all will receive";
+const KEY: &str = "`allow_writes = true` under [clusters.prod]";
 const RESIZE: [&str; 3] = ["apply", "--target-type", "m6i.xlarge"];
 /// A notification channel, so that the program also writes the streams of its notifications.
 const CHANNEL: &str = "\n[[notify]]\nname = 'log'\ncommand = ['true']\n";
@@ -25,7 +26,7 @@ fn unconfigured(options: &str) -> Fixture {
 }
 
 fn setup(fixture: &Fixture, options: &[&str]) -> (i32, String) {
-    fixture.setup(&[&[&fixture.node(1), "--cluster", "prod"], options].concat())
+    fixture.outcome(&[&["setup", &fixture.node(1), "--cluster", "prod"], options].concat())
 }
 
 /// The cluster's streams, except those of the simulator's own load.
@@ -44,17 +45,17 @@ fn streams(fixture: &Fixture) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_shared_store_is_announced_and_the_manuals_filter_hides_it() {
+fn a_shared_store_needs_consent_once_and_the_manuals_filter_hides_it() {
     let fixture = unconfigured("");
 
     // Before the first write, the note is part of `setup` and `doctor`.
-    assert_outcome(setup(&fixture, &[]), 0, &[NOTE, "cannot be undone", "a second database", "--store"]);
-    assert_outcome(fixture.outcome(&["doctor"]), 0, &[NOTE, "0 warnings"]);
+    assert_outcome(setup(&fixture, &[]), 0, &[NOTE, "cannot be undone", "a separate event store", KEY]);
+    assert_outcome(fixture.outcome(&["doctor"]), 0, &[NOTE, KEY, "0 warnings"]);
 
-    // A refused plan has only its fix.
+    // A refused plan lists it too.
     let (code, typo) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg"]);
     assert_eq!(code, exit::REFUSED, "{typo}");
-    assert!(!typo.contains(NOTE), "{typo}");
+    assert!(typo.contains(KEY), "{typo}");
     assert!(typo.contains("fix: did you mean m6i.xlarge?"), "{typo}");
     let (_, json) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg", "--output", "json"]);
     assert!(json.contains("unknownInstanceType"), "{json}");
@@ -64,18 +65,15 @@ fn a_shared_store_is_announced_and_the_manuals_filter_hides_it() {
     let strict = [&PLAN[..], &["--strict"]].concat();
     let (code, plan, notes) = fixture.run(&strict);
     assert_eq!(code, 0, "{plan}{notes}");
-    assert!(notes.contains(NOTE), "{plan}{notes}");
+    assert!(notes.contains(KEY), "{plan}{notes}");
     assert!(plan.contains("must resubscribe"), "{plan}{notes}");
     assert!(!plan.contains("writes to the cluster"), "{plan}");
     assert_outcome(fixture.command(&PLAN).args(&["--canary=1m"]).outcome(), 0, &["The canary writes to the cluster"]);
 
-    // `apply` prints it directly above its question.
-    let (_, _, asked) = fixture.command(&RESIZE).input("no\n").run();
-    let above = asked.split_once("Apply this plan?").unwrap().0.trim_end().lines().last().unwrap();
-    assert!(above.contains(NOTE), "{asked}");
-
-    // A freeze is the first write, and no command prints the note after it.
-    assert_outcome(fixture.outcome(&["freeze", "--until", "1h"]), 0, &[NOTE]);
+    // A freeze is the first write, and no command needs the key after it.
+    fixture.allow_writes(FILE);
+    fixture.run_ok(&["freeze", "--until", "1h"]);
+    fixture.withhold_consent();
     fixture.run_ok(&["thaw"]);
     assert_eq!(fixture.run(&strict), (0, plan, String::new()), "the same digest, without the note");
     for (code, output) in [setup(&fixture, &["--config", "second.toml"]), fixture.outcome(&["doctor"])] {
@@ -110,21 +108,53 @@ fn a_shared_store_is_announced_and_the_manuals_filter_hides_it() {
 }
 
 #[test]
-fn every_command_that_can_write_the_first_event_says_so() {
-    for line in [
-        "init",
-        "start --target-type m6i.xlarge",
-        "resume --after-failures",
-        "probe --for 1",
-        "notify test",
-        "worker --from-beginning",
-    ] {
+fn no_script_writes_the_first_event_without_the_key() {
+    let unconsenting = || {
         let fixture = Fixture::with_cluster(WorldConfig { load_bytes_per_second: 0, ..config(VERSION) });
         fixture.extend_config(CHANNEL);
-        let command = fixture.command(&Vec::from_iter(line.split(' '))).spawn("command");
+        fixture.withhold_consent();
+        fixture
+    };
+    let end_of_log = |fixture: &Fixture| {
+        let config = StoreConfig { connection: fixture.cluster().voters(), ..StoreConfig::default() };
+        fixture.runtime.block_on(async { EventStoreLog::new(config).unwrap().end_of_log().await.unwrap() })
+    };
+    let words = |line: &'static str| Vec::from_iter(line.split(' '));
+    let writers = [
+        ("init", exit::REFUSED),
+        ("apply --target-type m6i.xlarge --yes", exit::REFUSED),
+        ("start --target-type m6i.xlarge", exit::REFUSED),
+        ("freeze --until 1h", exit::REFUSED),
+        ("resume --after-failures", exit::REFUSED),
+        ("probe --for 1", exit::REFUSED),
+        ("worker --from-beginning", exit::USAGE),
+    ];
 
-        command.wait_for_log(NOTE, 30);
-        wait_until(line, 30, || !fixture.output_of(&["init", "--dry-run"]).contains(NOTE));
+    let fixture = unconsenting();
+    let before = end_of_log(&fixture);
+    for (line, code) in writers.into_iter().chain([("grant ada", exit::REFUSED), ("projections deploy", exit::REFUSED)])
+    {
+        assert_outcome(fixture.outcome(&words(line)), code, &["nothing was written", NOTE, KEY]);
+    }
+    assert_outcome(fixture.outcome(&["worker"]), exit::USAGE, &["esdb-rollout init"]);
+    assert_outcome(fixture.outcome(&["notify", "test"]), 0, &["No worker responded"]);
+    assert_outcome(fixture.outcome(&["init", "--dry-run"]), 0, &[KEY]);
+
+    // Without a configuration, the event store may be any cluster. A failed read is its error, and no refusal.
+    let init = |store: &str| Fixture::new().outcome(&["init", "--store", store]);
+    assert_outcome(init(&fixture.cluster().voters()), exit::REFUSED, &[NOTE, "--config FILE"]);
+    let (code, output) = init(&format!("esdb://{}?tls=false", fixture.node(9)));
+    assert_eq!(code, exit::UNREACHABLE, "{output}");
+    assert!(!output.contains("allow_writes"), "{output}");
+    assert_eq!(end_of_log(&fixture), before);
+
+    // With the key, each of them writes.
+    for (line, _) in writers {
+        let fixture = unconsenting();
+        let before = end_of_log(&fixture);
+        fixture.allow_writes(FILE);
+        let _command = fixture.command(&words(line)).spawn("command");
+        wait_until(line, 60, || end_of_log(&fixture) != before);
     }
 }
 
@@ -141,20 +171,34 @@ fn a_single_voter_needs_a_separate_store_and_then_gets_no_event() {
         assert_outcome(fixture.outcome(line), exit::REFUSED, &["tooFewVoters", "`--store esdb://"]);
     }
 
-    // With a separate store, no command prints the note.
+    // With a separate store, only a probe needs consent.
     std::fs::remove_file(fixture.path(FILE)).unwrap();
     let set_up = setup(&fixture, &["--store", &format!("esdb://{}?tls=false", store.node(1))]);
     fixture.extend_config(CHANNEL);
     let probed = fixture.command(&PLAN).args(&["--accept-downtime", "--probe"]).outcome();
-    assert_outcome(probed, 0, &["The probe writes to the cluster"]);
+    assert_outcome(probed, 0, &["The probe writes to the cluster", KEY]);
+    for line in [&[&resize[..], &["--probe"]].concat()[..], &["probe", "--for", "1"]] {
+        assert_outcome(fixture.outcome(line), exit::REFUSED, &["the probe's first write", KEY]);
+    }
     let lines: [&[&str]; 3] = [&["doctor"], &resize, &["freeze", "--until", "1h"]];
     for (code, output) in lines.map(|line| fixture.outcome(line)).into_iter().chain([set_up]) {
         assert_eq!(code, 0, "{output}");
         assert!(!output.contains(NOTE), "{output}");
     }
 
+    let worker = fixture.worker();
+    let request = ["start", "--strategy", "restart", "--accept-downtime", "--probe", "--wait"];
+    assert_outcome(fixture.outcome(&request), exit::REFUSED, &["firstWrite", "allow_writes = true"]);
+    drop(worker);
+
     // The voter was resized, and only the store has new streams.
     assert!(fixture.call_ec2("DescribeInstances").contains("m6i.xlarge"));
     assert_eq!(streams(&fixture), before);
     assert!(streams(&store).contains("updatedCluster-prod"));
+
+    // The key allows the first probe, and the second needs none.
+    fixture.allow_writes(FILE);
+    fixture.run_ok(&["probe", "--for", "1"]);
+    fixture.withhold_consent();
+    fixture.run_ok(&["probe", "--for", "1"]);
 }

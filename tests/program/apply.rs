@@ -128,6 +128,7 @@ fn follow_the_readme(is_secure: bool) {
     assert_eq!(code, if is_secure { exit::REFUSED } else { 0 }, "{output}");
     assert_eq!(output.contains(grant), is_secure, "{output}");
     assert_eq!(output.starts_with("READY"), !is_secure, "{output}");
+    assert!(output.contains("`allow_writes = true`"), "{output}");
     assert_eq!(events(&fixture), events_before, "setup and plan write nothing");
     assert_eq!(instances(&fixture), instances_before, "setup and plan change no instance");
 
@@ -138,7 +139,16 @@ fn follow_the_readme(is_secure: bool) {
         assert!(output.contains("$all"), "{output}");
         assert!(!output.contains("READY") && !output.contains("password is wrong"), "{output}");
         assert_eq!(events(&fixture), events_before, "apply changes no ACL");
-        assert_eq!(fixture.outcome(&["init", "--worker-user", "worker", "--credentials-file", &admin]).0, 0);
+    }
+
+    // Without a keyboard, the first write needs the key.
+    let init = ["init", "--worker-user", "worker", "--credentials-file", &admin];
+    let first_write: &[&str] = if is_secure { &init } else { &apply };
+    assert_eq!(fixture.command(first_write).input("yes\nyes\n").outcome().0, exit::REFUSED);
+    assert_eq!(events(&fixture), events_before);
+    fixture.allow_writes(FILE);
+    if is_secure {
+        fixture.run_ok(&init);
     }
 
     // The plan is ready now, and `apply` carries it out.
@@ -265,6 +275,7 @@ fn a_pause_beside_a_standing_worker_does_not_say_that_nothing_watches() {
 fn a_terminal_gets_text_that_fits_and_no_noise() {
     let fixture = unconfigured("");
     assert_eq!(fixture.outcome(&["setup", &fixture.node(1), "--cluster", "prod"]).0, 0);
+    fixture.allow_writes(FILE);
     let on_terminal = |no_color: &str, line: &str| {
         let line = format!("stty cols 80 rows 40; '{PROGRAM}' {line}");
         let script = fixture.program("script", &["-qec", &line, "/dev/null"]);

@@ -186,7 +186,8 @@ fn a_worker_that_the_library_assembles_uses_the_name() {
     let ec2 = fixture.ec2();
     let text = format!(
         "[store]\nconnection = 'esdb://{node}?tlsVerifyCert=false'\n[clusters.prod]\nseeds = ['{node}']\n\
-         cluster_dns = '{NAME}'\nca_file = 'ca.pem'\naws = {{ region = 'eu-west-1', endpoint = '{ec2}' }}\n"
+         cluster_dns = '{NAME}'\nca_file = 'ca.pem'\nallow_writes = true\n\
+         aws = {{ region = 'eu-west-1', endpoint = '{ec2}' }}\n"
     );
 
     fixture.write(FILE, text);

@@ -202,7 +202,8 @@ fn apply_needs_only_the_credentials_of_its_own_cluster() {
         assert_outcome(recover("staging"), 0, &["nothing to recover"]);
         assert_outcome(recover("prod"), code, &["cluster prod", cause]);
     }
-    assert_outcome(prod.command(&resize).input("no\n").outcome(), exit::REFUSED, &["read $all"]);
+    let without_key = prod.outcome_with("allow_writes = true", "", &resize);
+    assert_outcome(without_key, exit::REFUSED, &["the first write to cluster prod"]);
 
     // The limit on concurrent updates still counts the other cluster's update.
     prod.write("only-prod.toml", prod.configuration());
@@ -319,4 +320,31 @@ fn nodes_of_twelve_clusters() {
     let one = median(&["nodes", "--cluster", "c1"], 1);
     let twelve = median(&["nodes"], 12);
     println!("nodes: {one:.2} s for one cluster, {twelve:.2} s for twelve, ratio {:.2}", twelve / one);
+}
+
+#[test]
+fn a_worker_rejects_a_request_for_another_cluster_with_the_same_name() {
+    let first = Fixture::with_cluster(support::config(VERSION));
+    let second = Fixture::with_cluster(WorldConfig { seed: 8, ..support::config(VERSION) });
+    second.write(FILE, second.read(FILE).replace(&second.cluster().voters(), &first.cluster().voters()));
+    first.run_retrying(&["init"]);
+    let _worker = first.worker();
+    let resize = ["--target-type", "m6i.xlarge", "--nodes", "esdb-4"];
+    let start = [&["start", "--wait"], &resize[..]].concat();
+    let replica_type = || first.world().with(|world| world.instance_type(3).to_owned());
+
+    assert_outcome(second.outcome(&start), exit::REFUSED, &["clusterDiffers"]);
+    assert_outcome(second.outcome(&[&["apply", "--yes"], &resize[..]].concat()), exit::REFUSED, &["clusterDiffers"]);
+    assert_eq!(replica_type(), "m6i.large");
+
+    // The worker's own cluster passes, and only its user can roll that back.
+    let update = first.run_ok(&start).lines().next().unwrap().to_owned();
+    assert_outcome(second.outcome(&["rollback", &update]), exit::REFUSED, &["clusterDiffers"]);
+    assert_eq!(replica_type(), "m6i.xlarge");
+
+    // A requester whose seeds do not respond names no members, and passes.
+    let store = first.cluster().voters();
+    second.write(FILE, format!("[store]\nconnection = '{store}'\n[clusters.prod]\nseeds = ['{}']\n", second.node(9)));
+    second.run_ok(&["start", "--target-type", "m6i.large", "--nodes", "esdb-4", "--wait"]);
+    assert_eq!(replica_type(), "m6i.large");
 }

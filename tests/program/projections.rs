@@ -39,6 +39,7 @@ fn configured(cluster: &Cluster) -> Fixture {
     let seeds = Vec::from_iter(cluster.addresses.iter().map(ToString::to_string));
     let text =
         format!("[store]\nconnection = '{store}'\n[clusters.prod]\nseeds = {seeds:?}\nvoters = 3\ntls = false\n");
+    let text = text + "allow_writes = true\n";
     fixture.write(FILE, text);
     fixture
 }

@@ -1,5 +1,6 @@
 //! Scheduled updates, with a standing worker. The recipes of the manual run as written.
 
+use esdb_rollout::ports::{Clock, SystemClock};
 use esdb_rollout::sim::model::Write;
 
 use crate::fixture::process::{Process, assert_outcome};
@@ -60,7 +61,7 @@ fn types(fixture: &Fixture) -> [String; 4] {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_cluster_is_scaled_down_on_monday_only_if_it_was_scaled_up_on_friday() {
     let fixture = with_a_worker(|_| String::new());
-    let past = "2020-01-03 06:00 UTC";
+    let past = &SystemClock::start().wall().strftime("%Y-%m-%d %H:%M UTC").to_string();
 
     // The first resize fails for lack of capacity, so nothing is scheduled.
     fixture.world().with(|world| world.sell_out("m6i.2xlarge", true));
@@ -121,6 +122,11 @@ fn a_command_that_meets_a_scheduled_update_gives_its_time_and_a_way_past_it() {
         let refusal = fixture.outcome(&[command, "--strategy", "reboot"]);
         assert_outcome(refusal, exit::REFUSED, &[LATER_IN_WORDS, &format!("--supersede {other}")]);
     }
+
+    // A script's `rollback` without an ID does not cancel it.
+    let advice = [&format!("esdb-rollout cancel {other}")[..], &format!("esdb-rollout rollback {resize}")];
+    assert_outcome(fixture.outcome(&["rollback", "--yes"]), exit::NOT_RECORDED, &advice);
+    assert_eq!(scheduled(&fixture).as_ref(), Some(&other));
 
     // `rollback` has no `--supersede`, so it suggests a cancellation, after which it works.
     let refusal = fixture.outcome(&["rollback", &resize]);

@@ -74,7 +74,7 @@ fn a_configuration_with_every_gossip_entry_as_a_seed_still_works() {
 
     let text = format!(
         "standing_worker = false\n[store]\nconnection = 'esdb://{}?tls=false'\n[clusters.node]\nseeds = {entries:?}\n\
-         voters = 3\ntls = false\naws = {{ region = 'eu-west-1' }}\n",
+         voters = 3\ntls = false\nallow_writes = true\naws = {{ region = 'eu-west-1' }}\n",
         entries.join(",")
     );
 

@@ -36,6 +36,8 @@ type Calls = Arc<Mutex<Vec<Change>>>;
 fn start() -> (Fixture, Calls) {
     let fixture = Fixture::with_sim("--seed 5 --speed 10 --replicas 0");
     fixture.run_retrying(&["init"]);
+    // A worker without the key checks for the first write, which must not delay the start of a node.
+    fixture.withhold_consent();
     let recorded = Calls::default();
     let calls = recorded.clone();
     let http = fixture.http.clone();

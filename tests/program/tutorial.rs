@@ -17,7 +17,9 @@ fn exit_code(fixture: &Fixture, commands: &str) -> Option<i32> {
     let install = INSTALL.split("```sh\n").find(|block| block.starts_with("cargo install")).unwrap();
     let (install, _) = install.split_once("```").unwrap();
 
-    fixture.write("commands", format!("set -eux\nesdb-rollout setup {} --cluster prod\n{commands}\n", fixture.node(1)));
+    let setup = format!("esdb-rollout setup {} --cluster prod", fixture.node(1));
+    let allow_writes = "sed -i 's/^#allow_writes/allow_writes/' esdb-rollout.toml";
+    fixture.write("commands", format!("set -eux\n{setup}\n{allow_writes}\n{commands}\n"));
     // The function `cargo` replaces the build with a link to the tested program.
     let script = format!(
         "cargo() {{ [ \"$*\" = 'install --locked --path .' ] && mkdir -p .cargo/bin && ln -s '{PROGRAM}' .cargo/bin; }}

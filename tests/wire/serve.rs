@@ -607,6 +607,9 @@ async fn a_repeated_request_starts_one_update() {
     served.get("/").await;
     assert_eq!(served.start_once(rig.update, &request).await, first, "the response is the same after a restart");
 
+    let stored = rig.log.read(&rig.update.stream(), esdb_rollout::domain::ids::Revision(0), 1).await.unwrap();
+    assert_eq!(stored[0].metadata["clusterMembers"].as_array().map(Vec::len), Some(4), "{stored:?}");
+
     // The request was written once, in the name of the token's owner and not of its `by`.
     let history = served.json(&format!("/api/updates/{}/history", rig.update)).await;
     let authors: Vec<(&Value, &Value)> =

@@ -5,6 +5,7 @@
 mod countdowns;
 mod exits;
 mod members_down;
+mod restored_copy;
 #[cfg(feature = "esdb")]
 mod steps;
 mod unfinished;

@@ -62,10 +62,14 @@ async fn roll_back_when(rig: &Rig, in_window: bool) -> Result<Exit, Failure> {
     rollback_when(AgainArgs { id: rig.update, asked: ByAndWhy::default() }, when, &*rig.log, &*rig.clock).await
 }
 
-/// The error of a script's `rollback` without an id.
-async fn bare_refusal(rig: &Rig) -> String {
+/// A script's `rollback` without an id.
+async fn bare_rollback(rig: &Rig) -> Result<Exit, Failure> {
     let instruction = Instruction { verb: Verb::Rollback { of: None, in_window: false }, by: None, why: None };
-    let failure = run_instruction(&instruction, &["prod".into()], &*rig.log, &*rig.clock).await.unwrap_err();
+    run_instruction(&instruction, &["prod".into()], &*rig.log, &*rig.clock).await
+}
+
+async fn bare_refusal(rig: &Rig) -> String {
+    let failure = bare_rollback(rig).await.unwrap_err();
     assert_eq!(failure.exit(), Exit::Usage, "{failure}");
     failure.to_string()
 }
@@ -167,6 +171,23 @@ async fn a_rollback_cancels_a_request_without_a_plan() {
 
     assert!(matches!(ended(&rig).await, End::Cancelled(_)));
     assert_eq!(types(&rig), [OLD; 4]);
+
+    // Without an id, it leaves a scheduled update alone.
+    let scheduled = Rig { update: UpdateId(Uuid::from_u128(1)), ..rig.share() };
+    request(&scheduled, json!({ "notBefore": rig.clock.wall() + LIMIT })).await;
+    scheduled.until("WorkerAssigned", 1).await;
+    let refusal = bare_refusal(&rig).await;
+    assert!(refusal.contains(&format!("esdb-rollout cancel {}", scheduled.update)), "{refusal}");
+    assert_eq!(scheduled.read().await.count("CancelRequested"), 0);
+    roll_back(&scheduled).await.unwrap();
+    ended(&scheduled).await;
+
+    // Without an id, it does stop an update that has selected a node, even if that cannot be undone.
+    let reboot = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
+    request(&reboot, json!({ "strategy": "Ec2InstanceReboot", "targetInstanceType": null })).await;
+    reboot.until("NodeSelected", 1).await;
+    bare_rollback(&rig).await.unwrap();
+    assert!(matches!(ended(&reboot).await, End::Cancelled(_)));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

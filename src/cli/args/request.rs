@@ -46,8 +46,6 @@ const SCHEDULING: &str = "Scheduling";
 const FAILURES: &str = "Failure handling";
 const CHECKS: &str = "Preflight checks";
 
-// Frozen: programs construct it, so it cannot get a field. A new option of a request goes into `TaskArgs`; see
-// "Add an option" in CONTRIBUTING.md.
 /// The options that define an update request.
 #[derive(Args, Debug, Default)]
 pub struct RequestArgs {

@@ -12,8 +12,6 @@ use crate::worker::Limits;
 /// The value of an omitted `--max-concurrent-updates`. The released field cannot become an `Option`.
 const NO_OWN_LIMIT: usize = usize::MAX;
 
-// Frozen: programs construct it, so it cannot get a field. See "Add an option" in CONTRIBUTING.md for the struct that
-// a new option of `worker` goes into.
 /// Options of `worker`.
 #[derive(Args, Debug)]
 #[command(after_help = "\

@@ -6,12 +6,15 @@ use clap::Args;
 
 use crate::app::access::Grantee;
 use crate::app::failure::Failure;
+use crate::app::first_write::{candidates, to_store};
 use crate::cli::commands::grant::Grant;
 use crate::cli::commands::init::{self, InitArgs};
+use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::note;
+use crate::cli::queries::first_write::require_consent;
 use crate::cli::queries::read_all::{self, Access, WRONG_CREDENTIALS};
 use crate::cli::wire;
-use crate::config::{Config, LoginSource};
+use crate::config::{Config, LoginSource, Settings};
 use crate::domain::ids::ClusterName;
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::exit::Exit;
@@ -49,21 +52,34 @@ pub(crate) struct GrantArgs {
 }
 
 /// Runs `grant`.
-pub(crate) async fn grant(args: &GrantArgs, config: &Config) -> Result<Exit, Failure> {
+pub(crate) async fn grant(args: &GrantArgs, settings: &Settings, keyboard: Option<&Keyboard>) -> Result<Exit, Failure> {
+    let config = &settings.config;
     let admin = connect(config, args.credentials_file.as_deref())?;
+    check_first_write(args.dry_run, &admin, settings, keyboard).await?;
     grant_to(&args.user, Scope { default_acl: true, dry_run: args.dry_run }, &admin, config).await?;
     Ok(Exit::Completed)
 }
 
 /// Runs `init`.
-pub(crate) async fn init(args: &InitArgs, config: &Config, clock: &dyn Clock) -> Result<Exit, Failure> {
+pub(crate) async fn init(
+    args: &InitArgs,
+    settings: &Settings,
+    keyboard: Option<&Keyboard>,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let config = &settings.config;
     let log = connect(config, args.credentials_file.as_deref())?;
     if let Some(user) = &args.worker_user {
+        check_first_write(args.dry_run, &log, settings, keyboard).await?;
         grant_to(user, Scope { default_acl: false, dry_run: args.dry_run }, &log, config).await?;
         return init::execute(args, &log, clock).await;
     }
 
-    let result = init::execute(args, &log, clock).await;
+    let result = async {
+        check_first_write(args.dry_run, &log, settings, keyboard).await?;
+        init::execute(args, &log, clock).await
+    };
+    let result = result.await;
     if args.credentials_file.is_some() {
         return result;
     }
@@ -84,6 +100,23 @@ pub(crate) async fn init(args: &InitArgs, config: &Config, clock: &dyn Clock) ->
         }
         Err(failure) => Err(failure),
     }
+}
+
+/// Requires consent to the first write. A dry run only reports that it is needed.
+async fn check_first_write(
+    dry_run: bool,
+    log: &EventStoreLog,
+    settings: &Settings,
+    keyboard: Option<&Keyboard>,
+) -> Result<(), Failure> {
+    let config = &settings.config;
+    if !dry_run {
+        return require_consent(log, config, settings, keyboard).await;
+    }
+    if let Some(write) = to_store(log, &candidates(config, settings)).await? {
+        note(&format!("warning: {}", write.notice(config)));
+    }
+    Ok(())
 }
 
 /// Creates a client with the credentials in `file`, or else with the configured ones.

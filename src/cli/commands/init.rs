@@ -32,6 +32,9 @@ const DEFAULT_LOOK_BACK: usize = 50_000;
 Workers process only the requests that are made after `init`. Earlier requests are ignored and listed, so that you can
 `start` again the ones that you still want. Running `init` again is safe.
 
+If this is the first write to a cluster, the command asks. A script needs `allow_writes = true` in the cluster's
+configuration.
+
 If the event store requires authentication, the worker's user needs permission to read $all, which by default only
 $admins have. --worker-user grants it, and extends the stream policies if the server uses them. That requires admin
 credentials (--credentials-file) for this command only; the configuration does not need them.

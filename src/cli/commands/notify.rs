@@ -10,7 +10,7 @@ pub use crate::cli::compat::entry_points::run_notify as run;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, print, print_screen};
-use crate::config::{Config, Settings};
+use crate::config::Settings;
 use crate::domain::ids::{ClusterName, WorkerName};
 use crate::exit::Exit;
 use crate::notify::{HEARTBEAT, TrialOutcome, addressees, try_out};
@@ -69,7 +69,7 @@ pub(crate) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn 
     }
     let wanted = selected_channels(&names, &args.receivers)?;
 
-    let responses = send_from_workers(config, clock, &wanted).await;
+    let responses = send_from_workers(settings, clock, &wanted).await;
     let mut outcomes = responses.as_ref().map(|(_, outcomes)| outcomes.clone()).unwrap_or_default();
     let is_untested = |name: &str| wanted.contains(&name) && outcomes.iter().all(|outcome| outcome.receiver != name);
     let untested: Vec<_> = channels.iter().filter(|channel| is_untested(&channel.name)).collect();
@@ -121,11 +121,19 @@ type WorkerResponses = (BTreeSet<WorkerName>, Vec<TrialOutcome>);
 
 /// Requests that the running workers send the test message.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-async fn send_from_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) -> Result<WorkerResponses, String> {
+async fn send_from_workers(settings: &Settings, clock: &dyn Clock, wanted: &[&str]) -> Result<WorkerResponses, String> {
+    use crate::app::first_write::{candidates, to_store};
     use crate::codec::Writer;
     use crate::domain::ids::Incarnation;
 
+    let config = &settings.config;
     let log = crate::cli::wire::store(config, "esdb-rollout").map_err(|error| error.to_string())?;
+    // An event store without any of our events has no worker, so a test is not worth the first write.
+    let first_write = to_store(&log, &candidates(config, settings)).await.map_err(|error| error.to_string())?;
+    if first_write.is_some() {
+        return Ok(WorkerResponses::default());
+    }
+
     let writer = Writer {
         worker: crate::config::default_worker_name(),
         incarnation: Incarnation(crate::app::names::fresh_id()),
@@ -135,7 +143,7 @@ async fn send_from_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) 
 
 /// A build without the EC2 adapter has no workers.
 #[cfg(not(all(feature = "esdb", feature = "ec2")))]
-async fn send_from_workers(_: &Config, _: &dyn Clock, _: &[&str]) -> Result<WorkerResponses, String> {
+async fn send_from_workers(_: &Settings, _: &dyn Clock, _: &[&str]) -> Result<WorkerResponses, String> {
     Ok(WorkerResponses::default())
 }
 

@@ -120,15 +120,15 @@ pub(crate) struct PlanContext<'a> {
     pub standing_worker: bool,
 }
 
-/// Prints a plan. `permissions` tests the event store's user, and may refuse the plan. `first_write` gives the note on
-/// the first event, which a refused plan does not need.
+/// Prints a plan. `permissions` tests the event store's user, and may refuse the plan. `first_writes` gives the
+/// warnings about writes that need consent, which refuse nothing.
 pub(crate) async fn show(
     args: &PlanArgs,
     PlanContext { target, verbose, typed, spec, commands, standing_worker }: PlanContext<'_>,
     mut submission: Submission,
     log: &dyn EventLog,
     permissions: impl Future<Output = Option<Reason>>,
-    first_write: impl Future<Output = Option<&'static str>>,
+    first_writes: impl Future<Output = Vec<String>>,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
     commands.narrow_waivers(&mut submission);
@@ -137,10 +137,10 @@ pub(crate) async fn show(
     let no_worker = async { if standing_worker { unattended(log, &*clock, &request.cluster).await } else { None } };
     let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
     let planning = std::pin::pin!(make_plan(&submission, &spec, &commands, target, log, &clock, refusal));
-    let ((mut plan, sizes), (), first_write) = tokio::join!(
+    let ((mut plan, sizes), (), first_writes) = tokio::join!(
         with_progress(planning, &request.cluster, PROGRESS_INTERVAL, standing_worker),
         note_queued(&request.cluster, log, &*clock),
-        first_write
+        first_writes
     );
 
     for warning in commands.local_warnings(&spec, &request.cluster) {
@@ -148,11 +148,9 @@ pub(crate) async fn show(
     }
     plan.is_strict = args.strict;
     let view = plan.view();
-    if let Some(text) = first_write
-        && !view.is_refused()
-    {
+    for warning in first_writes {
         let gap = if form() == Form::Short { "\n" } else { "" };
-        note(&format!("note: {text}{gap}"));
+        note(&format!("warning: {warning}{gap}"));
     }
 
     let is_ready = match view.verdict() {

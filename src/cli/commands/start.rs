@@ -13,7 +13,7 @@ use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::supersede::{is_planned_later, lasting_refusals};
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::Replacement;
+use crate::app::unfinished::{Replacement, is_same_request, unfinished_update};
 use crate::app::validation::{KnownCommands, validate};
 use crate::app::waiting_requests::is_initialized;
 use crate::cli::args::duration::duration;
@@ -28,6 +28,7 @@ use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, print};
 use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::queries::first_write::require_consent;
 use crate::cli::queries::waiting_requests::unattended;
 use crate::config::Settings;
 use crate::domain::ids::ClusterName;
@@ -58,7 +59,8 @@ A cluster runs one update at a time. To replace the active update, use --superse
 `cancel`, and then the new one starts.
 
 With --supersede or --not-before, an unsuitable type or instance is refused at once, if this machine can reach the
-nodes and EC2. In an interactive shell, it asks first if the time of --not-before passed over a day ago.
+nodes and EC2. If the time of --not-before passed over a day ago, an interactive shell asks first, and a script is
+refused.
 
 {FROM_HELP}
 
@@ -102,9 +104,9 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     connect: impl FnOnce(ClusterName) -> Access,
     keyboard: Option<&Keyboard>,
     log: &dyn EventLog,
-    clock: &dyn Clock,
+    polls: &ClusterPolls<'_>,
 ) -> Result<Exit, Failure> {
-    let config = &settings.config;
+    let ClusterPolls { config, clients, clock } = *polls;
     let (mut submission, spec) = operation.request(&args.request, config)?;
     let commands = KnownCommands::of_client(settings);
     commands.narrow_waivers(&mut submission);
@@ -135,16 +137,23 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
         }
     }
 
+    if let Some(clients) = clients {
+        require_consent(log, config, clients, keyboard).await?;
+    }
     let initialized = is_initialized(log, note).await;
     if let Some(check) = past_start(&submission.request, clock.wall()) {
         note(&format!("warning: {}", check.found));
     }
-    if let Some(keyboard) = keyboard {
-        confirm_past_start(&submission.request, keyboard, clock.wall()).await?;
+    if let Some(start) = mistyped_start(&submission.request, clock.wall()) {
+        // A job that is run again gets the worker's response, which names the update that it has already started.
+        let unfinished = unfinished_update(log, clock, &cluster).await?;
+        if !unfinished.is_some_and(|tracked| is_same_request(&tracked, &submission.request, &spec)) {
+            confirm_past_start(start, keyboard, clock.wall()).await?;
+        }
     }
 
     let mut delays = Delays { start: not_yet(&submission.request, clock.wall()), freeze: None };
-    let update = submit(&submission, &spec, log, clock).await?;
+    let update = submit(&submission, &spec, &polls.members(&cluster).await, log, clock).await?;
     if args.output == Output::Table {
         ignore_broken_pipe(print(&update.to_string()))?;
     }
@@ -185,18 +194,27 @@ fn risk_if_unchecked(request: &UpdateRequested) -> String {
     }
 }
 
-/// Asks before a mistyped date starts an update at once. A command in a pasted block is not asked.
-async fn confirm_past_start(request: &UpdateRequested, keyboard: &Keyboard, now: Timestamp) -> Result<(), Failure> {
-    let Some(start) = request.not_before else { return Ok(()) };
-    if now.duration_since(start) <= MISTYPED_AFTER || !keyboard.is_idle() {
-        return Ok(());
+/// The request's start time, if it passed so long ago that it is probably mistyped.
+pub(crate) fn mistyped_start(request: &UpdateRequested, now: Timestamp) -> Option<Timestamp> {
+    request.not_before.filter(|start| now.duration_since(*start) > MISTYPED_AFTER)
+}
+
+/// Fails unless the user confirms at the keyboard that an update with a mistyped start time begins at once.
+pub(crate) async fn confirm_past_start(
+    start: Timestamp,
+    keyboard: Option<&Keyboard>,
+    now: Timestamp,
+) -> Result<(), Failure> {
+    let today = now.strftime("%Y-%m-%d");
+    if let Some(keyboard) = keyboard {
+        let context = Screen::of_lines([format!("The start time was {}. Today is {today} (UTC).", ago(start, now))]);
+        if keyboard.confirm(&context, "Start the update anyway?").await == Consent::Given {
+            return Ok(());
+        }
     }
 
-    let context = format!("That was {}. Today is {} (UTC).", ago(start, now), now.strftime("%Y-%m-%d"));
-    if keyboard.confirm(&Screen::of_lines([context]), "Start the update anyway?").await == Consent::Given {
-        return Ok(());
-    }
-    Err(Failure::refused("nothing was started").with_remedy("correct the start time, or omit it"))
+    Err(Failure::refused(format!("nothing was started: the start time {start} passed over a day ago"))
+        .with_remedy(format!("correct --not-before (today is {today}), or omit it to start now")))
 }
 
 /// Fails if a worker would reject the request. Only the checks that need no observation of the cluster are run.

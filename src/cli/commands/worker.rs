@@ -95,6 +95,7 @@ pub(crate) fn worker_failure(error: WorkerError) -> Failure {
         WorkerError::MayNotReadAll(error) => may_not_read_all(error),
         WorkerError::NoHeartbeat(_) => Failure::unreachable(error),
         WorkerError::NotInitialised | WorkerError::NamesakeAlive(_) => Failure::usage(error),
+        WorkerError::OtherCluster(_) => Failure::refused(error),
         WorkerError::Died(_) => Failure::other(anyhow::Error::new(error).context(RESTART_REMEDY)),
     }
 }

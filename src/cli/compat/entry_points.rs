@@ -27,6 +27,7 @@ use crate::cli::commands::{steer, worker};
 use crate::cli::named::ShortId;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::print;
+use crate::cli::queries::cluster_polls::ClusterPolls;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::wire;
 use crate::config::{Config, Settings};
@@ -103,7 +104,8 @@ pub async fn run_start_with(
 ) -> Result<Exit, Failure> {
     let settings = Settings { config: config.clone(), ..Settings::default() };
     let connect = |_| std::future::ready(Err("this program has no access to EC2".to_owned()));
-    start::execute(args, &added, &settings, connect, None, log, clock).await
+    let polls = ClusterPolls { config, clients: None, clock };
+    start::execute(args, &added, &settings, connect, None, log, &polls).await
 }
 
 /// Prints the plan for a request. `cluster` must be the cluster that the request names.
@@ -137,7 +139,7 @@ pub async fn run_plan_among(
         spec: wish.request.strategy.into(),
         commands: KnownCommands::default(),
     };
-    plan::show(args, shown, wish, log, async { None }, async { None }, clock).await
+    plan::show(args, shown, wish, log, async { None }, async { Vec::new() }, clock).await
 }
 
 /// Initialises the event store, unless it already has a checkpoint.

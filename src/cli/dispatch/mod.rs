@@ -11,6 +11,7 @@ use futures::FutureExt;
 use tokio::sync::OnceCell;
 
 use crate::app::failure::Failure;
+use crate::app::first_write::{self, FirstWrite, candidates};
 use crate::app::names::cluster_or_only;
 use crate::app::plan::PlanTarget;
 use crate::app::unknown_cluster::unknown_cluster;
@@ -33,24 +34,26 @@ use crate::cli::output::status::expect_questions;
 use crate::cli::output::{console, log_lines};
 use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::cli::queries::{first_write, read_all};
+use crate::cli::queries::first_write::{confirm, require_consent};
+use crate::cli::queries::read_all;
+use crate::cli::wire::write_guard::WriteGuard;
 use crate::cli::wire::{
     Fleets, add_clusters, build_worker, client, clients, fleet, fleet_failure, fleet_without_prompt, handle,
     identify_own_machine, load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary,
     worker_without_clusters,
 };
 use crate::cli::{named, service};
-use crate::config::{Config, Settings};
+use crate::config::Settings;
 use crate::domain::ids::ClusterName;
 use crate::ec2::{CredentialsExpiry, Ec2Fleet};
 use crate::esdb::EventStoreLog;
 use crate::exit::Exit;
 use crate::notify::{Notifier, Successor, look_out_for_aws};
-use crate::ports::{Clock, SystemClock};
+use crate::ports::{Clock, EventLog, SystemClock};
 use crate::runner::Configured;
 use crate::serve::ServeArgs;
 use crate::views::screen::Form;
-use crate::worker::{ClusterHandle, Worker};
+use crate::worker::{ClusterHandle, Worker, probe_stream};
 
 /// How long a stopping worker waits for its pending notifications to be delivered.
 const NOTIFY_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -125,13 +128,6 @@ pub(super) async fn execute(
         return with_detached_output(run_accepted(accepted, asked, &settings, keyboard, clock)).await;
     }
 
-    // A command that needs the event store reports invalid settings itself.
-    if may_write_first(&command)
-        && let Ok(log) = log().await
-    {
-        first_write::announce(&settings, log).await;
-    }
-
     match command {
         CliCommand::Setup(args) => setup::run(&args, &global).await,
         CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
@@ -144,7 +140,7 @@ pub(super) async fn execute(
             // A session leader, such as the command of `ssh -t`, may be a script.
             let keyboard = keyboard.as_ref().filter(|keyboard| !keyboard.leads_the_session());
             let connect = |name| connect(name, &settings);
-            start::execute(args, &operation, &settings, connect, keyboard, log().await?, &clock).await
+            start::execute(args, &operation, &settings, connect, keyboard, log().await?, &polls).await
         }
         CliCommand::Apply(args) => {
             let adapters = foreground_worker(&args, &settings, clock).await?;
@@ -155,26 +151,40 @@ pub(super) async fn execute(
         CliCommand::Watch(args) => watch::execute(args, &polls, log().await?).await,
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,
         CliCommand::List(args) => list::execute(args, config, Some(&settings), log().await?, &clock).await,
-        CliCommand::Projections(args) => projections::run(&args, &store_projections(config)?).await,
+        CliCommand::Projections(args) => {
+            let projections = store_projections(config)?;
+            if matches!(args.command, projections::ProjectionsCommand::Deploy(_)) {
+                require_consent(log().await?, config, &settings, keyboard.as_ref()).await?;
+            }
+            projections::run(&args, &projections).await
+        }
         CliCommand::Pause(args) => steer::pause(args, log().await?, &clock).await,
-        CliCommand::Resume(args) => steer::resume(args, log().await?, &clock).await,
+        CliCommand::Resume(args) => {
+            if args.after_failures {
+                require_consent(log().await?, config, &settings, keyboard.as_ref()).await?;
+            }
+            steer::resume(args, log().await?, &clock).await
+        }
         CliCommand::Cancel(args) => steer::cancel(args, log().await?, &clock).await,
-        CliCommand::Retry { args } => steer::follow_up::retry(args, log().await?, &clock).await,
+        CliCommand::Retry { args } => steer::follow_up::execute(&args.retry(), &[], log().await?, &polls).await,
         CliCommand::Rollback { args, when } => {
             let instruction = args.rollback(when, selection.has_id);
-            steer::follow_up::run(&instruction, &selection.clusters, log().await?, &clock).await
+            steer::follow_up::execute(&instruction, &selection.clusters, log().await?, &polls).await
         }
         CliCommand::Approve(args) => steer::approve(args, log().await?, &clock).await,
         CliCommand::Worker { args, serve } => run_worker(&args, &serve, &settings, clock).await,
-        CliCommand::Init(args) => admin_commands::init(&args, config, &clock).await,
-        CliCommand::Grant(args) => admin_commands::grant(&args, config).await,
+        CliCommand::Init(args) => admin_commands::init(&args, &settings, keyboard.as_ref(), &clock).await,
+        CliCommand::Grant(args) => admin_commands::grant(&args, &settings, keyboard.as_ref()).await,
         CliCommand::Rehearse { args, extras } => rehearse::execute(&args, &extras).await,
         CliCommand::Sim { args, nodes, aws, instances } => sim::execute(&args, nodes, aws, instances).await,
-        CliCommand::Freeze(args) => freeze::clock::freeze_and_compare(args, &settings, log().await?, &clock).await,
+        CliCommand::Freeze(args) => {
+            require_consent(log().await?, config, &settings, keyboard.as_ref()).await?;
+            freeze::clock::freeze_and_compare(args, &settings, log().await?, &clock).await
+        }
         CliCommand::Thaw(args) => freeze::thaw(args, config, log().await?, &clock).await,
         CliCommand::Notify(args) => notify::execute(&args, &settings, &clock).await,
         CliCommand::Report(args) => report::execute(args, &polls, log().await?).await,
-        CliCommand::Probe(args) => probe_writes(&args, config, clock).await,
+        CliCommand::Probe(args) => probe_writes(&args, &settings, keyboard.as_ref(), clock).await,
     }
 }
 
@@ -231,6 +241,8 @@ async fn show_plan(
     {
         note(&warning);
     }
+    let probed = if spec.probe.is_some() { Some(&name) } else { None };
+    let first_writes = async { first_write::warnings(first_writes(log, settings, probed).await, config) };
     let cluster = handle(cluster, settings.cluster_dns(&name), fleet.running_on(own_machine))?;
     let neighbours = neighbours(config, &name);
 
@@ -244,17 +256,25 @@ async fn show_plan(
         standing_worker: settings.standing_worker,
     };
     let permission = read_all::check_for_plan(settings, log);
-    let shown = plan::show(
-        &args,
-        context,
-        submission,
-        log,
-        permission,
-        first_write::text(settings, log),
-        Arc::new(clock.clone()),
-    );
+    let shown = plan::show(&args, context, submission, log, permission, first_writes, Arc::new(clock.clone()));
     let (exit, _) = tokio::join!(shown, plan::note_ahead(&name, config, log, &clock));
     exit
+}
+
+/// The first writes of a command that uses the event store, and may run a probe against the cluster `probed`.
+async fn first_writes(
+    log: &EventStoreLog,
+    settings: &Settings,
+    probed: Option<&ClusterName>,
+) -> Result<Vec<FirstWrite>, Failure> {
+    let config = &settings.config;
+    let mut commands = Configured::of(settings);
+    if let Some(name) = probed
+        && let Some(cluster) = config.clusters.get(name)
+    {
+        commands.clients.insert(name.clone(), Arc::new(client(cluster)?));
+    }
+    Ok(first_write::of_command(log, &candidates(config, settings), probed, &commands).await?)
 }
 
 /// The warning for an update with a write probe, if the probe may be unable to verify the cluster's certificates.
@@ -279,12 +299,15 @@ async fn run_worker(
     let config = &settings.config;
     let served = serve.access().map_err(Failure::usage)?;
     let (mut worker, fleets) = build_worker(settings, args, clock).await?;
+    let guard = Arc::new(WriteGuard::new(worker.log.clone()));
+    worker.log = guard.clone();
     let commands = Arc::new(Configured { clients: clients(config, &fleets)?, ..Configured::of(settings) });
     for (cluster, fleet) in fleets {
         tokio::spawn(warn_if_temporary(cluster, fleet));
     }
     if let Some((listen, access)) = served {
-        worker = crate::serve::beside_with(worker, config, KnownCommands::of_worker(settings), listen, access);
+        let known_commands = KnownCommands::of_worker(settings, commands.clone());
+        worker = crate::serve::beside_with(worker, config, known_commands, listen, access);
     }
 
     // Notifications run in their own task, so that a slow channel never delays an update.
@@ -294,7 +317,15 @@ async fn run_worker(
     let notifying = tokio::spawn(notifier.run_with(worker.clusters.clone(), ending));
 
     tokio::spawn(service::report_ready(worker.log.clone()));
-    let ended = worker::execute(args, worker, commands).await;
+    let ended = tokio::select! {
+        biased;
+        ended = worker::execute(args, worker, commands) => ended,
+        // Otherwise the worker exits by itself, and names `init`. After a usage error, systemd does not restart it.
+        Some(write) = guard.check(settings).map(|write| if args.from_beginning { write } else { None }) => {
+            let refusal = Failure::usage(format!("nothing was written, because {}", write.consequences()));
+            Err(refusal.with_remedy(format!("to allow it, {}", write.key(config))))
+        }
+    };
 
     end.send_replace(true);
     if let Ok(Exit::Completed) = ended {
@@ -377,7 +408,8 @@ async fn run_apply(
     let worker_starts = Arc::new(tokio::sync::Notify::new());
     let interrupts = apply::interrupts::listen_with_suspension(worker_starts.clone().notified_owned())?;
 
-    let mut foreground = apply::Foreground::new(worker, commands, interrupts.clone());
+    let mut foreground = apply::Foreground::new(worker, commands.clone(), interrupts.clone());
+    foreground.on_consent = Box::new(move |cluster| commands.allow_writes_to(cluster));
     foreground.known_commands = KnownCommands::of_client(settings);
     foreground.keyboard = keyboard;
     foreground.expects_a_worker = settings.standing_worker;
@@ -424,7 +456,13 @@ async fn credentials_expiry(fleet: Option<Ec2Fleet>) -> Option<Expiry> {
     }
 }
 
-async fn probe_writes(args: &probe::ProbeArgs, config: &Config, clock: SystemClock) -> Result<Exit, Failure> {
+async fn probe_writes(
+    args: &probe::ProbeArgs,
+    settings: &Settings,
+    keyboard: Option<&Keyboard>,
+    clock: SystemClock,
+) -> Result<Exit, Failure> {
+    let config = &settings.config;
     let name = cluster_or_only(args.cluster.as_deref(), config)?;
     let Some(cluster) = config.clusters.get(&name) else {
         return Err(Failure::usage(format!(
@@ -434,19 +472,11 @@ async fn probe_writes(args: &probe::ProbeArgs, config: &Config, clock: SystemClo
 
     let client = Arc::new(client(cluster)?);
     let store = Arc::new(store(config, "esdb-rollout probe")?);
-    probe::run(args, name, client, store, Arc::new(clock)).await
-}
-
-/// Whether a command can append to an event store that has no update yet. `apply` has the note above its question.
-fn may_write_first(command: &CliCommand) -> bool {
-    match command {
-        CliCommand::Init(_)
-        | CliCommand::Start { .. }
-        | CliCommand::Freeze(_)
-        | CliCommand::Notify(_)
-        | CliCommand::Probe(_) => true,
-        CliCommand::Resume(args) => args.after_failures,
-        CliCommand::Worker { args, .. } => args.from_beginning,
-        _ => false,
+    // Reports in the event store show that a probe has written to the cluster before.
+    let has_probed = !cluster.allow_writes && store.read_last(&probe_stream(&name)).await?.is_some();
+    let probed = if has_probed { None } else { Some(&name) };
+    for write in first_writes(&store, settings, probed).await? {
+        confirm(&write, config, keyboard).await?;
     }
+    probe::run(args, name, client, store, Arc::new(clock)).await
 }

@@ -1,4 +1,4 @@
-//! Polls a configured cluster once, for the commands that show an update.
+//! Polls a configured cluster once, for the commands that show or request an update.
 
 use std::time::Duration;
 
@@ -6,11 +6,12 @@ use tokio::time::timeout;
 
 use crate::app::failure::Failure;
 use crate::app::poll::{ClusterClients, poller};
+use crate::app::start::gossiped_members;
 use crate::app::tracked::Tracked;
 use crate::cli::output::print::note;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
-use crate::domain::ids::ClusterName;
+use crate::domain::ids::{Address, ClusterName};
 use crate::ports::Clock;
 use crate::update::event::PlannedMember;
 use crate::worker::ClusterPoller;
@@ -30,6 +31,19 @@ impl ClusterPolls<'_> {
         let cluster = self.config.clusters.get(name)?;
         let clients = self.clients?;
         Some(clients.admin(name, cluster).map(|admin| poller(cluster, admin)))
+    }
+
+    /// The addresses of a cluster's members. Empty if this machine cannot ask its nodes.
+    pub async fn members(&self, name: &ClusterName) -> Vec<Address> {
+        let Some(cluster) = self.config.clusters.get(name) else { return Vec::new() };
+        let Some(clients) = self.clients else { return Vec::new() };
+        match clients.admin(name, cluster) {
+            Ok(admin) => gossiped_members(&*admin, &cluster.seeds).await,
+            Err(error) => {
+                tracing::debug!(%error, "cannot create the client for the cluster's nodes");
+                Vec::new()
+            }
+        }
     }
 
     /// Polls the cluster of an update that is under way. Its stream lacks whatever happened while no process ran it.

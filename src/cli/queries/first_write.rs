@@ -1,28 +1,38 @@
-//! The note that precedes this program's first event in a cluster that is its own event store.
+//! Asks for the consent that this program's first event in a cluster needs.
 
-use crate::app::first_write::{CONSEQUENCES, Candidate, untouched_cluster};
+use crate::app::failure::Failure;
+use crate::app::first_write::{FirstWrite, candidates, to_store};
 use crate::app::poll::ClusterClients;
-use crate::cli::output::print::note;
-use crate::config::Settings;
+use crate::cli::output::keyboard::{Consent, Keyboard};
+use crate::config::Config;
 use crate::ports::EventLog;
+use crate::views::screen::Screen;
 
-/// The clusters that may be the event store. One with invalid settings is left to the commands that need it.
-pub(crate) fn candidates(settings: &Settings) -> impl Iterator<Item = Candidate<'_>> {
-    settings.config.clusters.iter().filter_map(|(name, cluster)| {
-        let admin = settings.admin(name, cluster).ok()?;
-        Some((name, &*cluster.seeds, admin))
-    })
+/// Fails unless the user answers `yes` at the keyboard.
+pub(crate) async fn confirm(write: &FirstWrite, config: &Config, keyboard: Option<&Keyboard>) -> Result<(), Failure> {
+    let Some(keyboard) = keyboard else { return Err(write.refusal(config)) };
+
+    let context = Screen::of_lines([String::new(), format!("warning: {}", write.consequences())]);
+    let question = match write.cluster() {
+        Some(cluster) => format!("Write to cluster {cluster}?"),
+        None => "Write to this database?".to_owned(),
+    };
+    match keyboard.confirm(&context, &question).await {
+        Consent::Given => Ok(()),
+        Consent::Declined => Err(Failure::refused("the answer was not `yes`; nothing was written")),
+        Consent::Unanswered => Err(write.refusal(config)),
+    }
 }
 
-/// The note's text, if it applies.
-pub(crate) async fn text(settings: &Settings, log: &dyn EventLog) -> Option<&'static str> {
-    let applies = untouched_cluster(log, candidates(settings)).await.is_some();
-    applies.then_some(CONSEQUENCES)
-}
-
-/// Prints the note, if it applies.
-pub(crate) async fn announce(settings: &Settings, log: &dyn EventLog) {
-    if let Some(text) = text(settings, log).await {
-        note(&format!("note: {text}"));
+/// Fails unless the next write to the event store has consent, or needs none.
+pub(crate) async fn require_consent(
+    log: &dyn EventLog,
+    config: &Config,
+    clients: &dyn ClusterClients,
+    keyboard: Option<&Keyboard>,
+) -> Result<(), Failure> {
+    match to_store(log, &candidates(config, clients)).await? {
+        Some(write) => confirm(&write, config, keyboard).await,
+        None => Ok(()),
     }
 }

@@ -3,7 +3,6 @@
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod certificate;
 pub(super) mod cluster_polls;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod first_write;
 pub(super) mod freezes;
 pub mod heard;

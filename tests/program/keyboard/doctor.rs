@@ -7,6 +7,7 @@ use crate::fixture::{FILE, exit};
 #[test]
 fn checks_are_grouped_and_only_a_problem_takes_several_lines() {
     let mut terminal = Terminal::open();
+    terminal.fixture.withhold_consent();
     let account = "voters = 3\naws_account = '123456789012'\n";
     terminal.fixture.write(FILE, terminal.fixture.read(FILE).replace("voters = 3\n", account));
     insta::assert_snapshot!("healthy", of_command(&terminal.runs("doctor").exits(0)));

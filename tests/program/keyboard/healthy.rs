@@ -2,9 +2,10 @@
 
 use regex_lite::Regex;
 
-use super::{CONFIRM, CTRL_C, RESIZE, Terminal};
-use crate::fixture::exit;
+use super::{CONFIRM, CTRL_C, RESIZE, Terminal, assert_shows};
 use crate::fixture::screen::render;
+use crate::fixture::{Fixture, exit};
+use crate::support::{VERSION, config};
 
 /// The output from the last `start` to the shell's prompt, without the values that differ between runs.
 #[track_caller]
@@ -33,12 +34,42 @@ impl Terminal {
 }
 
 #[test]
-fn the_note_on_the_first_write_says_what_avoiding_it_takes() {
+fn only_a_yes_to_its_own_question_allows_the_first_write() {
+    let question = "Write to cluster prod?";
+    let resize = "apply --target-type m6i.xlarge --nodes esdb-4 --probe";
     let mut terminal = Terminal::open();
+    terminal.fixture.withhold_consent();
+
     let plan = terminal.runs("plan --target-type m6i.xlarge").exits(0);
-    let note = plan[plan.find("note: ").unwrap()..plan.find("READY").unwrap()].trim_end();
-    insta::assert_snapshot!("first_write", note);
-    assert!(terminal.runs("doctor").exits(0).contains(note));
+    insta::assert_snapshot!(
+        "first_write",
+        plan[plan.find("warning: ").unwrap()..plan.find("READY").unwrap()].trim_end()
+    );
+
+    // Neither `--yes`, an answer that was typed ahead, nor a `yes` without the plan's confirmation writes anything.
+    assert_shows(&terminal.runs(&format!("{resize} --yes")).exits(exit::REFUSED), &["`allow_writes = true`"]);
+    terminal.types(&format!("esdb-rollout {resize}\n(exit 42)\n")).exits(exit::REFUSED);
+    terminal.exits(exit::PASTED_LINE);
+    terminal.runs("init").asks(question);
+    terminal.types("no\n").exits(exit::REFUSED);
+    terminal.runs(resize).confirms(question).asks("Apply this plan?");
+    terminal.types("no\n").exits(exit::REFUSED);
+
+    // One answer covers the event store and the probe, and no later command asks.
+    terminal.runs(resize).confirms(question).confirms("Apply this plan?").exits(0);
+    terminal.runs("freeze --until 1h").exits(0);
+}
+
+#[test]
+fn a_yes_allows_the_probe_of_a_cluster_with_a_separate_event_store() {
+    let store = Fixture::with_cluster(config(VERSION));
+    let mut terminal = Terminal::open();
+    terminal.fixture.withhold_consent();
+
+    let resize =
+        format!("apply --target-type m6i.xlarge --nodes esdb-4 --probe --store '{}'", store.cluster().voters());
+    assert_shows(&terminal.runs(&resize).asks("Write to cluster prod?"), &["the probe's first write"]);
+    assert_shows(&terminal.types("yes\n").confirms("Apply this plan?").exits(0), &["no write waited longer"]);
 }
 
 #[test]

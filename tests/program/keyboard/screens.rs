@@ -34,10 +34,12 @@ fn each_everyday_screen_fits_and_ends_with_its_next_step() {
     let mut terminal = Terminal::open();
     let resize = "apply --target-type m6i.xlarge --fallback-types r6i.xlarge --gates beforeLeader";
 
-    // The first plan, and the question of `apply`.
+    // The first plan, and the questions of `apply`.
+    terminal.fixture.withhold_consent();
     let plan = terminal.runs("plan --target-type m6i.xlarge").exits(0);
     assert!(plan.find("$all").unwrap() < plan.find("--plan-digest").unwrap(), "{plan}");
-    let first = fits(&terminal.runs(resize).asks("Apply this plan?"));
+    let first = fits(&terminal.runs(resize).asks("Write to cluster prod?"));
+    terminal.types("yes\n").asks("Apply this plan?");
     assert!(first.contains("Fallbacks     r6i.xlarge") && first.contains("nothing else starts"), "{first}");
 
     // The gate, and the question of `approve`.

@@ -64,6 +64,9 @@ fn run(terminal: &mut Terminal, command: &str, comment: &str) -> String {
         terminal.types(CTRL_C);
     }
     shown += &terminal.until(&[CONFIRM, PROMPT, READY]);
+    if shown.ends_with(&format!("Write to cluster prod?{CONFIRM}")) {
+        shown += &terminal.types("yes\n").until(&[CONFIRM]);
+    }
     if shown.ends_with(CONFIRM) {
         shown += &terminal.types("yes\n").until(&[PROMPT]);
     }
@@ -118,7 +121,12 @@ fn run_session(set_up: &[Step<'_>], steps: &[Step<'_>], port: u16, refreshes: bo
 
     let mut terminal = Terminal::open();
     let mut samples = Vec::new();
-    for step in set_up.iter().chain(steps) {
+    for (done, step) in set_up.iter().chain(steps).enumerate() {
+        // A reader has answered the question about the first write in an earlier section.
+        if done == set_up.len() && !set_up.is_empty() {
+            terminal.simulates("sed -i 's/^#allow_writes/allow_writes/' esdb-rollout.toml");
+        }
+
         let (command, comment) = step.command.split_once(" # ").unwrap_or((step.command, ""));
         let command = command
             .replace(NET, net)

@@ -220,12 +220,24 @@ fn a_waiver_is_mentioned_only_if_the_update_needed_it_and_is_never_filled_in() {
 
     // A retry's command leaves out the finished node.
     let shown = terminal.runs("retry").exits(exit::REFUSED);
-    let advice = "That update needed --waive; check that its reason still holds.";
+    let advice = "That command needs --waive; add it only if you accept the risk.";
     assert_shows(&shown, &["stopProtection", "fix:", "freezes apply", "--nodes esdb-1 ", advice]);
 
     // The suggested command has no waiver, so it is refused until the user adds one.
     assert!(terminal.follows(&shown).exits(exit::REFUSED).contains("stopProtection"));
     let waived = format!("{} --waive stopProtection", last_apply(&shown));
+    assert!(terminal.runs(&waived).asks("Apply this plan?").contains("WAIVED"));
+}
+
+#[test]
+fn a_retry_whose_refusal_offers_a_waiver_names_a_command_that_takes_it() {
+    let mut terminal = Terminal::open();
+    terminal.runs(&format!("{RESIZE} --why agreed --yes")).exits(exit::NEEDS_OPERATOR);
+    terminal.runs("cancel --yes").exits(0);
+    terminal.fixture.world().with(|world| world.set_client_token(0, "terraform-1"));
+
+    let shown = terminal.runs("retry").exits(exit::REFUSED);
+    let waived = format!("{} --waive infrastructureAsCode", last_apply(&shown));
     assert!(terminal.runs(&waived).asks("Apply this plan?").contains("WAIVED"));
 }
 

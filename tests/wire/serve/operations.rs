@@ -19,6 +19,7 @@ use esdb_rollout::update::event::{CancelRequested, Reason};
 use esdb_rollout::update::task::Run;
 use esdb_rollout::views::trouble::Account;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, Terms};
+use esdb_rollout_core::aggregate::OnRestartTimeout;
 use esdb_rollout_core::ports::wrapper::AdminWrapper;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -46,7 +47,8 @@ impl Commands for Scripts {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
         let terms = Terms::new(Duration::from_secs(600), false);
         if run.command == "patch" {
-            return Ok(terms.restarting_the_machine().with_restart_wait(Duration::from_secs(90)));
+            let terms = terms.restarting_the_machine().with_restart_wait(Duration::from_secs(90));
+            return Ok(terms.on_restart_timeout(OnRestartTimeout::Continue));
         }
         Ok(terms)
     }

@@ -1,7 +1,10 @@
 //! `apply` finds an unfinished update that is cancelled, or has another request.
 
+use std::time::Duration;
+
 use esdb_rollout::exit::Exit;
 use esdb_rollout::update::event::CancelRequested;
+use tokio::time::sleep;
 
 use super::{Fixture, RESIZE, checked_stops};
 
@@ -64,4 +67,22 @@ async fn a_cancellation_gives_a_failed_after_node_one_more_attempt() {
         assert_eq!(attempts, 1);
         assert_eq!(fixture.drain.drained_nodes(), if is_repaired { 0 } else { 1 });
     }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_start_time_that_is_a_day_late_refuses_only_a_new_request() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let now = fixture.rig.clock.wall();
+    let late_by = |minutes| format!("--gates afterFirst --not-before {:.0}", now - Duration::from_mins(minutes));
+
+    let (exit, refusal) = fixture.apply(&format!("{RESIZE} {}", late_by(24 * 60 + 5))).result().await.unwrap_err();
+    assert_eq!(exit, Exit::Refused, "{refusal}");
+    assert!(refusal.contains("passed over a day ago"), "{refusal}");
+    assert_eq!(fixture.updates().await, []);
+
+    // The same job continues its update, however late it is by then.
+    let request = late_by(24 * 60 - 5);
+    fixture.halt(&request).await;
+    sleep(Duration::from_mins(10)).await;
+    assert_eq!(fixture.apply(&format!("{RESIZE} {request}")).result().await, Ok(Exit::Waiting));
 }

@@ -25,8 +25,8 @@ use crate::views::current_node::last_known;
 use crate::views::screen::Form;
 use crate::views::trouble::{Account, Heard};
 use crate::views::{plain, steps};
-use crate::worker::advance_checkpoint;
 use crate::worker::session::{Options, Runner, Session, View};
+use crate::worker::{WorkerError, advance_checkpoint};
 
 const NOT_SUSPENDED: &str = "Ctrl-Z does not suspend apply while it runs an update: it pauses the update and exits";
 
@@ -164,6 +164,11 @@ impl<'a> Attendance<'a> {
         let log = foreground.log();
         let clock = foreground.clock();
         let view = self.view.borrow().clone();
+        // No advice about such an update applies to this machine's cluster.
+        if let Some(error) = self.session.worker_error.take_if(|error| matches!(error, WorkerError::OtherCluster(_))) {
+            return Err(worker_failure(error));
+        }
+
         let failure = match ending {
             Ending::StoreLost => Some(store_lost(&view, clock)),
             Ending::WorkerFailed => self.session.worker_error.take().map(worker_failure),

@@ -7,19 +7,21 @@ use futures::FutureExt;
 use super::{Apply, Foreground, NOTHING_STARTED, note_if_slow, prompt, waits};
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
-use crate::app::first_write::{CONSEQUENCES, Candidate, untouched_cluster};
+use crate::app::first_write::{self, Candidate, FirstWrite};
 use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::request::Submission;
+use crate::app::unfinished::abandoned_request;
 use crate::cli::commands::{plan, start};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::advice::init_command;
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{form, note, print};
+use crate::cli::queries::first_write::confirm as confirm_first_write;
 use crate::ports::ReadError;
 use crate::views::plan::PlanView;
 use crate::views::screen::Form;
-use crate::worker::{checkpoint, neighbours};
+use crate::worker::neighbours;
 
 /// The result of showing a plan.
 pub(super) enum Confirmation {
@@ -64,6 +66,9 @@ impl Apply<'_> {
             if self.args.start.output == Output::Json {
                 ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
             }
+            if is_refused {
+                self.note_first_writes(spec).await;
+            }
             return Ok(if is_refused { Confirmation::Refused } else { Confirmation::NothingToDo });
         }
 
@@ -77,13 +82,16 @@ impl Apply<'_> {
         let mut announcing = std::pin::pin!(self.announce_runner(spec));
         let is_announced = announcing.as_mut().now_or_never().is_some();
 
-        let (_, checkpoint_position) = checkpoint(log).await?;
-        if checkpoint_position.is_none() {
-            let clusters: Vec<Candidate<'_>> =
-                worker.clusters.iter().map(|(name, handle)| (name, &*handle.seeds, handle.admin.clone())).collect();
-            if untouched_cluster(log, clusters.into_iter()).await.is_some() {
-                let label = if form() == Form::Short { "\nwarning" } else { "note" };
-                note(&format!("{label}: {CONSEQUENCES}"));
+        // A request that still waits for a worker is no new one.
+        if let Some(start) = start::mistyped_start(&submission.request, clock.wall())
+            && abandoned_request(log, clock, &submission.request, spec).await?.is_none()
+        {
+            start::confirm_past_start(start, self.keyboard(), clock.wall()).await?;
+        }
+        for write in self.first_writes(spec).await? {
+            confirm_first_write(&write, self.config, self.keyboard()).await?;
+            if let Some(cluster) = write.cluster() {
+                (self.foreground.on_consent)(cluster);
             }
         }
 
@@ -93,6 +101,26 @@ impl Apply<'_> {
             note_if_slow(announcing, &waits::listening()).await;
         }
         Ok(Confirmation::Given(Box::new(plan)))
+    }
+
+    /// The first writes of a new update that have no consent yet, at most one for each cluster.
+    async fn first_writes(&self, spec: &Spec) -> Result<Vec<FirstWrite>, ReadError> {
+        let Foreground { worker, commands, .. } = self.foreground;
+        let clusters = worker.clusters.iter().map(|(name, handle)| Candidate {
+            name,
+            seeds: &handle.seeds,
+            admin: Some(handle.admin.clone()),
+            allows_writes: commands.may_write_to(name),
+        });
+        let probed = if spec.probe.is_some() { Some(&self.cluster) } else { None };
+        first_write::of_command(self.foreground.log(), &Vec::from_iter(clusters), probed, &**commands).await
+    }
+
+    /// Completes the list of what a refused request needs.
+    async fn note_first_writes(&self, spec: &Spec) {
+        for warning in first_write::warnings(self.first_writes(spec).await, self.config) {
+            note(&format!("warning: {warning}"));
+        }
     }
 
     /// Prints the warnings about this machine's commands and its write probe.

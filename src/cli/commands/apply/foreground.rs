@@ -23,6 +23,9 @@ type ExpiryLookup = Box<dyn Fn(ClusterName) -> BoxFuture<'static, Option<Expiry>
 /// Called with each worker that is about to start, and with its update's cluster.
 type WorkerStartHook = Box<dyn Fn(&Worker, &ClusterName) + Send + Sync>;
 
+/// Called with the cluster to whose first write the user has consented.
+type ConsentHook = Box<dyn Fn(&ClusterName) + Send + Sync>;
+
 /// Everything that `apply` needs to run an update in this process.
 pub struct Foreground {
     pub(super) worker: Worker,
@@ -38,6 +41,7 @@ pub struct Foreground {
     pub(crate) probe_warnings: BTreeMap<ClusterName, String>,
     pub(crate) credentials_expiry: ExpiryLookup,
     pub(crate) on_worker_start: WorkerStartHook,
+    pub(crate) on_consent: ConsentHook,
 }
 
 impl Foreground {
@@ -54,6 +58,7 @@ impl Foreground {
             probe_warnings: BTreeMap::new(),
             credentials_expiry: Box::new(|_| async { None }.boxed()),
             on_worker_start: Box::new(|_, _| ()),
+            on_consent: Box::new(|_| ()),
         }
     }
 

@@ -35,7 +35,7 @@ pub(crate) use self::task::Task;
 use crate::aggregate::{Operation, Spec};
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
-use crate::app::start::submit;
+use crate::app::start::{gossiped_members, submit};
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{abandoned_request, is_same_request, latest_planned_update, unfinished_update};
 use crate::cli::commands::init::initialise;
@@ -221,7 +221,10 @@ impl Apply<'_> {
                 note("the same request is already waiting for a worker, so this command runs that one");
                 update
             }
-            None => submit(&submission, spec, log, clock).await?,
+            None => {
+                let members = gossiped_members(&*self.handle.admin, &self.handle.seeds).await;
+                submit(&submission, spec, &members, log, clock).await?
+            }
         };
 
         // The final status replaces the live lines, and starts with the id.

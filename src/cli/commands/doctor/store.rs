@@ -4,10 +4,9 @@ use super::certificates::{STORE_REMEDIES, TlsSettings, check_nodes, check_store_
 use super::findings::Findings;
 use super::machine::{Reported, load_credentials};
 use super::subject::Subject;
-use crate::app::first_write::cluster_of;
+use crate::app::first_write::{candidates, cluster_of, to_store};
 use crate::app::waiting_requests::queued_requests;
 use crate::cli::output::print::note;
-use crate::cli::queries::first_write;
 use crate::cli::queries::read_all::{Access, WRONG_CREDENTIALS, access};
 use crate::cli::wire;
 use crate::config::{Config, Settings};
@@ -49,8 +48,9 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
     let store_config = wire::store_config(&settings.config, "").map_err(invalid)?;
     check_store_voters(&store_config, findings).await?;
 
-    if let Some(text) = first_write::text(settings, &log).await {
-        findings.note(FIRST_WRITE, text);
+    // The checks below report a failed read.
+    if let Ok(Some(write)) = to_store(&log, &candidates(&settings.config, settings)).await {
+        findings.note(FIRST_WRITE, write.notice(&settings.config));
     }
     note_shared_store(settings, &log, findings).await;
 
@@ -93,7 +93,7 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
 async fn note_shared_store(settings: &Settings, log: &EventStoreLog, findings: &mut Findings) {
     if settings.config.clusters.len() > 1
         && let Some(members) = log.membership().await
-        && let Some(cluster) = cluster_of(&members, first_write::candidates(settings)).await
+        && let Some(cluster) = cluster_of(&members, &candidates(&settings.config, settings)).await
     {
         let detail = format!(
             "the event store is cluster {cluster}, so the updates of the other clusters depend on it. A freeze or an \

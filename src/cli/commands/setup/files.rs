@@ -193,6 +193,9 @@ seeds = {seeds}
 voters = {voters}
 tls = {tls}
 {cluster_dns}{access}aws = {{ {aws} }}
+# Allows esdb-rollout's first write to this cluster without a question. Applications that read $all then receive its
+# events, which cannot be undone (docs/how-to/prepare-applications.md).
+#allow_writes = true
 "
     );
     if let Some(account) = instances.account.as_deref().map(Value::from) {

@@ -52,6 +52,7 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
         max_replication_delay: DEFAULT_MAX_REPLICATION_DELAY,
         first_answer_timeout: None,
         fence: true,
+        allow_writes: false,
         aws: Aws { region, profile: args.profile.clone(), role_arn: args.role_arn.clone(), endpoint: None },
         nodes: BTreeMap::new(),
     };

@@ -19,13 +19,14 @@ use self::nodes::Nodes;
 use self::store::{ChosenStore, GivenStore};
 use self::target::GivenCluster;
 use crate::app::failure::Failure;
+use crate::app::first_write::{candidates, to_store};
 use crate::cli::args::global::Global;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::node_check::CHECK_THE_NODES;
 use crate::cli::output::print::{note, print_screen};
-use crate::cli::queries::{first_write, read_all};
+use crate::cli::queries::read_all;
 use crate::cli::wire;
-use crate::config::{DEFAULT_FILE, Overrides, Settings};
+use crate::config::{DEFAULT_FILE, Overrides, Settings, relative_if_below};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::views::screen::Screen;
@@ -152,17 +153,6 @@ fn note_next_steps(file: &Path, written: &[PathBuf]) {
     ));
 }
 
-/// Makes a path below the working directory relative.
-fn relative_if_below(file: &Path) -> PathBuf {
-    if let Ok(directory) = std::env::current_dir()
-        && let Ok(relative) = file.strip_prefix(directory)
-        && relative.file_name().is_some()
-    {
-        return relative.to_owned();
-    }
-    file.to_owned()
-}
-
 /// Reports what to settle before the first write, with the written configuration. Any other problem is left to `doctor`.
 async fn check_store(file: PathBuf, has_tls: bool) {
     let Ok(settings) = Settings::load(&Overrides { file: Some(file), ..Overrides::default() }) else { return };
@@ -171,7 +161,9 @@ async fn check_store(file: PathBuf, has_tls: bool) {
     if has_tls && let Some(warning) = read_all::warning(&settings.config, &log).await {
         note(&warning);
     }
-    first_write::announce(&settings, &log).await;
+    if let Ok(Some(write)) = to_store(&log, &candidates(&settings.config, &settings)).await {
+        note(&format!("note: {}", write.notice(&settings.config)));
+    }
 }
 
 /// Derives a name that is the same for everyone who sets up this cluster, because its updates are stored by name.

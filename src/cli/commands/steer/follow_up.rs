@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use clap::Args;
 
 use super::advice::Advice;
-use super::{await_effect, offer_help, print_revision, send};
+use super::{await_effect, headline, offer_help, print_revision, send};
 use crate::aggregate::follow_up::{FollowUp, Instruction, Meaning, Refusal, Verb};
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
@@ -20,6 +20,7 @@ use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::response::{Delays, report_response};
 use crate::cli::named::{self, ShortId};
 use crate::cli::output::print::{form, note, note_screen, print};
+use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::{has_only_apply, of_worker};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
@@ -57,8 +58,8 @@ pub(crate) const ROLLBACK_HELP: &str = concat!(
     "\
 If the resize is running, each updated node returns to its previous type, one at a time and with the same safety
 checks. The update then ends as rolled back. Prints the command's revision to a pipe, and waits up to 10 s for the
-worker's response. Exits with code 3 if the worker rejects the command. A resize that has not started is cancelled. At a
-keyboard and without an ID, it asks first.
+worker's response. Exits with code 3 if the worker rejects the command. An update that has not started is cancelled.
+Without an ID, a keyboard is asked first, and a script or --yes exits with code 2.
 
 The rollback starts immediately, even if the update is paused or its maintenance window is closed. With --in-window,
 the update instead ends with every node running, and a new update rolls the nodes back during the same window.
@@ -138,17 +139,27 @@ pub async fn run(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    store(instruction, clusters, log, clock).await.map(Advice::show)
+    execute(instruction, clusters, log, &ClusterPolls { config: &Config::default(), clients: None, clock }).await
+}
+
+/// Like [`run`], with access to the nodes, whose addresses a new request records.
+pub(crate) async fn execute(
+    instruction: &Instruction,
+    clusters: &[ClusterName],
+    log: &dyn EventLog,
+    polls: &ClusterPolls<'_>,
+) -> Result<Exit, Failure> {
+    store(instruction, clusters, log, polls).await.map(Advice::show)
 }
 
 pub(super) async fn store(
     instruction: &Instruction,
     clusters: &[ClusterName],
     log: &dyn EventLog,
-    clock: &dyn Clock,
+    polls: &ClusterPolls<'_>,
 ) -> Result<Advice, Failure> {
-    let resolved = Box::pin(resolve(instruction, clusters, log, clock)).await?;
-    Box::pin(carry_out(&resolved, log, clock)).await.map(|(_, advice)| advice)
+    let resolved = Box::pin(resolve(instruction, clusters, log, polls.clock)).await?;
+    Box::pin(carry_out(&resolved, log, polls)).await.map(|(_, advice)| advice)
 }
 
 pub(crate) async fn resolve(
@@ -174,9 +185,10 @@ pub(crate) async fn resolve(
 pub(crate) async fn carry_out(
     resolved: &Resolved,
     log: &dyn EventLog,
-    clock: &dyn Clock,
+    polls: &ClusterPolls<'_>,
 ) -> Result<(UpdateId, Advice), Failure> {
     const IDLE: &str = "no update is in progress";
+    let clock = polls.clock;
     let subject = &resolved.subject;
     match &resolved.resolution.meaning {
         Meaning::Refuse(refusal @ Refusal::AlreadyRolledBack) => Err(resolved.refuse(refusal)),
@@ -189,13 +201,16 @@ pub(crate) async fn carry_out(
             subject.state().rollback_target(),
             subject.update
         ))),
+        Meaning::Append(_) if resolved.resolution.only_cancels && !subject.as_recent().has_started() => {
+            Err(refuse_to_cancel(resolved, clock))
+        }
         Meaning::Append(command) => {
             note_what_is_kept(resolved);
             let advice = append(subject, command, log, clock).await?;
             Ok((subject.update, advice))
         }
         Meaning::Submit(follow_up) => {
-            let update = submit_follow_up(follow_up, log, clock).await?;
+            let update = submit_follow_up(follow_up, log, polls).await?;
             if let Some(caveat) = resolved.caveat(follow_up) {
                 note(caveat);
             }
@@ -207,6 +222,19 @@ pub(crate) async fn carry_out(
             Ok((*update, advice))
         }
     }
+}
+
+/// The error of a rollback without an id that would only cancel an update, which may be somebody else's.
+fn refuse_to_cancel(resolved: &Resolved, clock: &dyn Clock) -> Failure {
+    let id = resolved.subject.update;
+    let subject = plain(&headline::subject(&resolved.subject, clock));
+    let mut remedy = format!("to cancel it: esdb-rollout cancel {id}");
+    if let Some(resize) = resolved.undoable_resize() {
+        let target = resize.state().rollback_target();
+        remedy += &format!("\nThen, to roll back the last resize{target}: esdb-rollout rollback {}", resize.update);
+    }
+    Failure::usage(format!("nothing was changed: the {subject} has touched no node, so it has nothing to roll back"))
+        .with_remedy(remedy)
 }
 
 fn note_what_is_kept(resolved: &Resolved) {
@@ -233,10 +261,11 @@ async fn append(subject: &Tracked, command: &Event, log: &dyn EventLog, clock: &
 pub(crate) async fn submit_follow_up(
     follow_up: &FollowUp,
     log: &dyn EventLog,
-    clock: &dyn Clock,
+    polls: &ClusterPolls<'_>,
 ) -> Result<UpdateId, Failure> {
-    let submission = prepare(follow_up, log, clock).await?;
-    submit(&submission, &follow_up.spec, log, clock).await
+    let members = polls.members(&follow_up.request.cluster).await;
+    let submission = prepare(follow_up, log, polls.clock).await?;
+    submit(&submission, &follow_up.spec, &members, log, polls.clock).await
 }
 
 /// The request in words, such as `rollback of prod to m6i.large`.

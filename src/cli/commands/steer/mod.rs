@@ -29,7 +29,9 @@ pub use crate::cli::args::by_and_why::ByAndWhy;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::print::{form, note, note_screen, print};
+use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
+use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
@@ -241,7 +243,10 @@ pub(crate) async fn store(
         action_for(id, tracked.state(), command, answers, by, why).map_err(|error| explain(error, &tracked))?;
     match action {
         SteeringAction::Append(event) => send(id, &event, log, clock).await,
-        SteeringAction::Resolve(instruction) => follow_up::store(&instruction, &[], log, clock).await,
+        SteeringAction::Resolve(instruction) => {
+            let polls = ClusterPolls { config: &Config::default(), clients: None, clock };
+            follow_up::store(&instruction, &[], log, &polls).await
+        }
     }
 }
 

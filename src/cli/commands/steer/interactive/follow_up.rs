@@ -45,7 +45,7 @@ impl Control<'_> {
             }
         }
 
-        let (update, advice) = carry_out(&shown, log, clock).await?;
+        let (update, advice) = carry_out(&shown, log, &self.polls()).await?;
         Ok(self.offer(update, advice).await)
     }
 

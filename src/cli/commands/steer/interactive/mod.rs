@@ -25,6 +25,7 @@ use crate::cli::commands::steer::follow_up::{carry_out, submit_follow_up};
 use crate::cli::commands::steer::headline;
 use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, note_screen};
+use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::config::Settings;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog};
@@ -110,6 +111,10 @@ impl Control<'_> {
         Ok(self.run_if_agreed(consent, Accepted { update, cluster }, active).await)
     }
 
+    fn polls(&self) -> ClusterPolls<'_> {
+        ClusterPolls { config: &self.settings.config, clients: Some(self.settings), clock: self.clock }
+    }
+
     /// Neither `--yes` nor pending input is an answer. Such input may be the rest of a pasted block.
     fn can_ask(&self) -> bool {
         !self.yes && self.keyboard.is_idle()
@@ -138,7 +143,7 @@ impl Control<'_> {
 
     /// Records a command as a script does, and makes no offer.
     async fn record_only(&self, resolved: &Resolved) -> Outcome {
-        let (_, advice) = carry_out(resolved, self.log, self.clock).await?;
+        let (_, advice) = carry_out(resolved, self.log, &self.polls()).await?;
         advice.show();
         Ok(None)
     }
@@ -148,12 +153,12 @@ impl Control<'_> {
         let Self { log, clock, .. } = *self;
         let subject = resolved.subject.update;
         match &resolved.resolution.meaning {
-            Meaning::Submit(follow_up) => submit_follow_up(follow_up, log, clock).await,
+            Meaning::Submit(follow_up) => submit_follow_up(follow_up, log, &self.polls()).await,
             Meaning::Append(command @ (Event::ApprovalGranted(_) | Event::ResumeRequested(_))) => {
                 append_command(log, clock, subject, command).await.map(|_| subject)
             }
             // The update may refuse these, or the user has to be told what they do.
-            _ => carry_out(resolved, log, clock).await.map(|(update, _)| update),
+            _ => carry_out(resolved, log, &self.polls()).await.map(|(update, _)| update),
         }
     }
 

@@ -86,7 +86,7 @@ fn alternative(planned: &PlannedFollowUp<'_>, refusals: &[Reason], resolved: &Re
         plain(&format!("{} {}", resolved.apply_command(planned.follow_up), alternative.options)),
     ];
     if alternative.needs_a_waiver {
-        lines.push("That update needed --waive; check that its reason still holds.".to_owned());
+        lines.push("That command needs --waive; add it only if you accept the risk.".to_owned());
     }
     lines
 }
