@@ -92,8 +92,9 @@ async fn the_simulator_responds_like_each_recorded_version() {
 async fn the_adapter_reads_from_the_metrics_whether_a_node_has_accepted_a_peer() {
     for (version, _) in RECORDINGS {
         let cluster = Cluster::start(config(version)).await;
-        let follower = (cluster.leader() + 1) % 3;
+        let follower = cluster.follower();
         let address = cluster.world.with(|w| w.address(follower).clone());
+        cluster.until("a peer has called", |w| w.accepted_peer_calls(follower) > Some(0)).await;
         assert_eq!(admin().has_accepted_a_peer(&address).await, Ok(Some(true)), "{version}");
         cluster.wire.shutdown().await;
     }

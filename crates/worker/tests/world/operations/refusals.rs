@@ -15,6 +15,8 @@ use super::missing_nodes::{document, refusals, resize, rollback_of, warnings};
 use super::*;
 use crate::plan::failed;
 
+type Change = fn(&mut World);
+
 fn cluster(version: &str) -> Rig {
     Rig::new(WorldConfig { version: version.into(), ..quick_world(3) })
 }
@@ -109,7 +111,7 @@ async fn a_stricter_check_is_not_repeated_before_each_node() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn infrastructure_code_refuses_a_resize_unless_it_cannot_harm_or_every_instance_accepts() {
     // What else is true of Terraform's instances, the operation, and whether the plan refuses or warns.
-    let table: [(fn(&mut World), Spec, bool, bool); 6] = [
+    let table: [(Change, Spec, bool, bool); 6] = [
         (|_| {}, resize(), true, false),
         (|w| tag(w, 0..4, ACCEPTS_TAG, "infrastructureAsCode"), resize(), false, false),
         (|w| tag(w, 0..3, ACCEPTS_TAG, "infrastructureAsCode"), resize(), true, false),
