@@ -24,7 +24,9 @@ pub mod commands;
 mod compat;
 mod hooks;
 pub mod notify;
+pub(crate) mod secrets;
 mod settings;
+mod store_override;
 pub(crate) mod text;
 
 pub use self::compat::{load, parse};
@@ -113,6 +115,8 @@ pub struct Store {
     pub ca_file: Option<PathBuf>,
     /// The credentials. `None` if the connection string contains them or the store needs none.
     pub login: Option<LoginSource>,
+    /// Whether the file has credentials, which must not be sent to an overriding connection string.
+    pub is_login_withheld: bool,
     /// The maximum number of concurrent updates across all clusters.
     pub max_concurrent_updates: usize,
 }
@@ -123,6 +127,7 @@ impl fmt::Debug for Store {
             .field("connection", &without_password(&self.connection))
             .field("ca_file", &self.ca_file)
             .field("login", &self.login)
+            .field("is_login_withheld", &self.is_login_withheld)
             .field("max_concurrent_updates", &self.max_concurrent_updates)
             .finish()
     }
@@ -307,7 +312,7 @@ pub(crate) fn apply_overrides(config: &mut Config, overrides: &Overrides) -> Res
     if let Some(connection) = overrides.store.as_deref().map(text::unquoted)
         && !connection.is_empty()
     {
-        config.store = Some(store_with_connection(config.store.take(), connection));
+        config.store = Some(store_override::store_at(connection, config.store.take()));
     }
 
     let login = login_from_environment(overrides)?;
@@ -317,26 +322,6 @@ pub(crate) fn apply_overrides(config: &mut Config, overrides: &Overrides) -> Res
         store.login = Some(LoginSource::Given(login));
     }
     Ok(())
-}
-
-/// The store at `connection`. It keeps the configured CA and credentials, because most overrides are another route to
-/// the same store.
-fn store_with_connection(configured: Option<Store>, connection: &str) -> Store {
-    let Some(configured) = configured else {
-        return Store {
-            connection: connection.to_owned(),
-            ca_file: None,
-            login: None,
-            max_concurrent_updates: DEFAULT_MAX_CONCURRENT,
-        };
-    };
-
-    let contains_credentials = connection.contains('@');
-    Store {
-        connection: connection.to_owned(),
-        login: if contains_credentials { None } else { configured.login },
-        ..configured
-    }
 }
 
 fn login_from_environment(overrides: &Overrides) -> Result<Option<Login>, ConfigError> {
@@ -379,6 +364,7 @@ fn store(reader: &mut ConfigReader, root: &mut Section) -> Option<Store> {
         connection: connection?,
         ca_file,
         login,
+        is_login_withheld: false,
         max_concurrent_updates: max_concurrent_updates.unwrap_or(DEFAULT_MAX_CONCURRENT),
     })
 }
@@ -987,6 +973,7 @@ nodes.n.instance_id = "I-0ABC"
             assert_eq!(without_password(connection), shown);
         }
         let store = Store {
+            is_login_withheld: false,
             connection: "esdb://admin:s3cret@a:1".into(),
             ca_file: None,
             login: None,

@@ -24,6 +24,7 @@ pub(crate) use self::ssm::is_used_by as uses_ssm;
 use crate::aggregate::OnRestartTimeout;
 use crate::config::Settings;
 use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
+use crate::config::secrets::Secrets;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
@@ -181,11 +182,15 @@ impl Commands for Configured {
                 hooks::check_health(&job.run.command).await
             }
             Ok(command) => {
+                let mut secrets = Secrets::default();
+                command.environment.iter().for_each(|(name, value)| secrets.add_value(name, value));
+
                 let mut command = command.clone();
                 if let Some(aws) = self.aws.get(&job.cluster) {
                     aws.add_to(&mut command.environment);
                 }
-                process::run(&command, &job).await
+                command.environment.iter().for_each(|(name, value)| secrets.add_proxy_password(name, value));
+                process::run(&command, &job, &secrets).await
             }
             Err(reason) => process::not_started(reason.to_string()),
         }
@@ -345,6 +350,41 @@ arguments = { version = '.*' }
     async fn the_last_lines_of_stdout_and_stderr_are_kept_in_the_order_written() {
         let done = done("seq 20; echo warning >&2; echo step; echo again >&2; echo 'disk full'; exit 3", 60).await;
         assert_eq!(done.said, ["15", "16", "17", "18", "19", "20", "warning", "step", "again", "disk full"]);
+    }
+
+    #[tokio::test]
+    async fn the_secrets_of_a_command_are_masked_before_its_output_is_cut() {
+        let environment = [
+            ("TOKEN", "it's-a-token-123"),
+            ("KEY", "-----BEGIN KEY-----\r\n  c2VjcmV0IGxpbmU=\r\n"),
+            ("PHRASE", "database password"),
+            ("MODE", "quick"),
+            ("AWS_REGION", "eu-west-1"),
+        ];
+        let table = [
+            (r#"bash -xc ': "$TOKEN"'"#, "+ : '***'"),
+            (r#"echo "$KEY" | grep c2"#, "  ***"),
+            ("echo $MODE database in $AWS_REGION $PATH", "quick database in eu-west-1 /usr/bin:/bin"),
+            ("echo $ESDB_ROLLOUT_AWS_ENV_HTTPS_PROXY p@ssword1", "http://ada***proxy:3128 ***"),
+            ("echo $ESDB_ROLLOUT_AWS_ENV_HTTP_PROXY", "ada***proxy:3128"),
+            // The limit of a line, and that of the buffer, fall inside the token.
+            ("printf '%192s%s\n' x $TOKEN", &format!("{:>192}***", "x")),
+            ("printf '%s%8184s\n' $TOKEN ''", "***"),
+        ];
+
+        for (script, expected) in table {
+            let mut configured = configured(script, 60);
+            let command = configured.commands.get_mut("upgrade").unwrap();
+            command.environment.extend(environment.map(|(name, value)| (name.into(), value.into())));
+            let of_worker = |name: &str| match name {
+                "HTTPS_PROXY" => Some("http://ada:p%40ssword1@proxy:3128".into()),
+                "http_proxy" => Some("ada:pw@proxy:3128".into()),
+                _ => None,
+            };
+            configured.aws.insert("prod".into(), AwsEnvironment::new(&Default::default(), of_worker));
+
+            assert_eq!(run_configured(configured).await.said, [expected], "{script}");
+        }
     }
 
     #[tokio::test]

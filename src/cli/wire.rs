@@ -58,6 +58,16 @@ pub(super) fn store_config(config: &Config, connection_name: &str) -> Result<Sto
     let Some(store) = &config.store else {
         return Err(service::unconfigured(config, "event store", "[store] with `connection`"));
     };
+
+    static WARNED: std::sync::Once = std::sync::Once::new();
+    if store.is_login_withheld && store.login.is_none() {
+        WARNED.call_once(|| {
+            note(
+                "warning: the configured login is not sent to this event store, which has another host or less \
+                 protection; to log in, set ESDB_ROLLOUT_STORE_USER and ESDB_ROLLOUT_STORE_PASSWORD",
+            )
+        });
+    }
     Ok(StoreConfig {
         connection: store.connection.clone(),
         ca_file: store.ca_file.clone(),

@@ -10,6 +10,7 @@ use tokio::process::Command;
 
 use super::message::Message;
 use super::receiver::{NotTaken, Receiver};
+use crate::config::secrets::Secrets;
 use crate::views::plain;
 
 /// The program is killed after this time.
@@ -38,9 +39,14 @@ fn variables(message: &Message) -> [(&'static str, String); 8] {
     ]
 }
 
-/// The last non-empty line of a program's output, sanitised and truncated.
+/// The last non-empty line of a program's output, masked, sanitised and truncated.
 fn last_line(output: &[u8]) -> String {
-    let text = String::from_utf8_lossy(output);
+    let mut secrets = Secrets::default();
+    for (name, value) in std::env::vars_os() {
+        secrets.add_proxy_password(&name.to_string_lossy(), &value.to_string_lossy());
+    }
+
+    let text = secrets.mask(output, 0);
     let last = text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default();
     plain(last).chars().take(OUTPUT_MAX).collect()
 }

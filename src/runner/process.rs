@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::programs::{Launcher, SHELL, is_executable};
 use crate::config::commands::ConfiguredCommand;
+use crate::config::secrets::Secrets;
 use crate::views::plain;
 use crate::worker::{Job, RunResult};
 
@@ -55,13 +56,13 @@ fn variables(job: &Job) -> Vec<(String, String)> {
     variables.into_iter().map(|(name, value)| (format!("ESDB_ROLLOUT_{name}"), value)).collect()
 }
 
-/// Reads `output` to the end, and keeps its last bytes in `buffer`.
-async fn buffer_tail(mut output: impl AsyncRead + Unpin, buffer: Arc<Mutex<Vec<u8>>>) {
+/// Reads `output` to the end, and keeps its last `kept` bytes in `buffer`.
+async fn buffer_tail(mut output: impl AsyncRead + Unpin, buffer: Arc<Mutex<Vec<u8>>>, kept: usize) {
     let mut part = [0; 4096];
     while let Ok(read @ 1..) = output.read(&mut part).await {
         let mut buffer = buffer.lock().unwrap_or_else(PoisonError::into_inner);
         buffer.extend_from_slice(&part[..read]);
-        let over = buffer.len().saturating_sub(OUTPUT_BUFFER_BYTES);
+        let over = buffer.len().saturating_sub(kept);
         buffer.drain(..over);
     }
 }
@@ -166,14 +167,14 @@ fn result(status: ExitStatus, took: Duration, command: &ConfiguredCommand, was_e
     }
 }
 
-fn last_lines(output: &[u8]) -> Vec<String> {
-    let text = String::from_utf8_lossy(output);
+fn last_lines(output: &[u8], secrets: &Secrets) -> Vec<String> {
+    let text = secrets.mask(output, output.len().saturating_sub(OUTPUT_BUFFER_BYTES));
     let lines = text.lines().map(|line| plain(line.trim_end())).filter(|line| !line.is_empty());
     let mut lines: Vec<String> = lines.map(|line| line.chars().take(MAX_LINE_CHARS).collect()).collect();
     lines.split_off(lines.len().saturating_sub(MAX_LINES))
 }
 
-pub(super) async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
+pub(super) async fn run(command: &ConfiguredCommand, job: &Job, secrets: &Secrets) -> RunResult {
     let launcher = match Launcher::find(command) {
         Ok(launcher) => launcher,
         Err(missing) => return not_started(missing.to_string()),
@@ -187,7 +188,8 @@ pub(super) async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
         Err(error) => return not_started(format!("cannot start `timeout` or `/bin/sh`: {error}")),
     };
     let buffer = Arc::new(Mutex::new(Vec::new()));
-    let reading = tokio::spawn(buffer_tail(output, buffer.clone()));
+    // The extra bytes complete a secret that the limit would cut.
+    let reading = tokio::spawn(buffer_tail(output, buffer.clone(), OUTPUT_BUFFER_BYTES + secrets.max_len()));
 
     let mut result = match child.wait().await {
         Ok(status) => result(status, started.elapsed(), command, was_executable),
@@ -201,7 +203,7 @@ pub(super) async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
     // A program that the command left behind may keep the pipe open.
     let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
     if command.keep_output {
-        result.said = last_lines(&buffer.lock().unwrap_or_else(PoisonError::into_inner));
+        result.said = last_lines(&buffer.lock().unwrap_or_else(PoisonError::into_inner), secrets);
     }
     result
 }

@@ -41,7 +41,7 @@ const LAYERS: &[Layer] = &[
     layer("sim", &["domain", "ports"]),
     layer("wire", &["domain", "sim"]),
     layer("exit", &["domain", "update", "aggregate", "foreground"]),
-    layer("config", &["domain"]),
+    layer("config", &["domain", "esdb"]),
     pure("iam", &["domain"]),
     layer("runner", &["domain", "update", "aggregate", "views", "ports", "worker", "config"]),
     layer("report", &["domain", "update", "aggregate", "views"]),
