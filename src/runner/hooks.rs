@@ -21,23 +21,62 @@ pub(super) fn select(hooks: &Hooks, when: AroundNode) -> Option<Run> {
     name.clone().map(Run::of)
 }
 
-/// Sends a GET request to a health check URL. Any response other than 2xx is a failure.
+/// Sends a GET request to a health check URL. Any response other than 2xx is a failure. So is a redirect, which may lead
+/// to a login page, and would disclose the URL's secret there.
 #[cfg(feature = "store")]
 pub(super) async fn check_health(address: &str) -> RunResult {
-    let client = reqwest::Client::builder().timeout(HEALTH_CHECK_TIMEOUT).build();
+    let no_redirects = reqwest::redirect::Policy::none();
+    let client = reqwest::Client::builder().timeout(HEALTH_CHECK_TIMEOUT).redirect(no_redirects).build();
     let response = match client {
         Ok(client) => client.get(address).send().await,
         Err(error) => Err(error),
     };
     match response {
         Ok(response) if response.status().is_success() => RunResult::default(),
-        Ok(response) => RunResult::new(Some(format!("HTTP {}", response.status())), vec![]),
+        Ok(response) => RunResult::new(Some(describe_failure(&response)), vec![]),
         // The URL may contain a secret.
         Err(error) => RunResult::new(Some(format!("no response: {}", error.without_url())), vec![]),
+    }
+}
+
+#[cfg(feature = "store")]
+fn describe_failure(response: &reqwest::Response) -> String {
+    let status = response.status();
+    let location = response.headers().get(reqwest::header::LOCATION).and_then(|value| value.to_str().ok());
+    let target = location.filter(|_| status.is_redirection()).and_then(|location| response.url().join(location).ok());
+    match target.as_ref().and_then(|url| url.host_str()) {
+        Some(host) => format!("HTTP {status}, with a redirect to {host}: configure a URL that responds itself"),
+        None => format!("HTTP {status}"),
     }
 }
 
 #[cfg(not(feature = "store"))]
 pub(super) async fn check_health(_: &str) -> RunResult {
     RunResult::new(Some("this build has no HTTP client".into()), vec![])
+}
+
+#[cfg(all(test, feature = "store"))]
+mod tests {
+    use axum::Router;
+    use axum::response::Redirect;
+    use axum::routing::get;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_redirect_is_a_failure_that_names_only_its_host() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let login = format!("http://localhost:{}/ready?token=topsecret", address.port());
+        let routes = Router::new()
+            .route("/ready", get("ready"))
+            .route("/moved", get(move || std::future::ready(Redirect::temporary(&login))));
+        tokio::spawn(async move { axum::serve(listener, routes).await });
+
+        assert_eq!(check_health(&format!("http://{address}/ready")).await.failed, None);
+        assert_eq!(
+            check_health(&format!("http://{address}/moved")).await.failed.as_deref(),
+            Some("HTTP 307 Temporary Redirect, with a redirect to localhost: configure a URL that responds itself")
+        );
+    }
 }
