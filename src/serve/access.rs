@@ -1,8 +1,9 @@
 //! Authenticates API requests.
 //!
 //! With a token file, every request needs a bearer token. The token goes in a header, because another site cannot make
-//! a browser send that header. Without a token file, the server is read-only and listens only on loopback. To prevent
-//! DNS rebinding, it then also refuses requests whose `Host` is not a loopback name.
+//! a browser send that header. Without a token file, the server is read-only and listens only on loopback. It then
+//! also refuses requests that a proxy has forwarded and, to prevent DNS rebinding, those whose `Host` is not a loopback
+//! name.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -10,9 +11,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, HOST, WWW_AUTHENTICATE};
+use axum::http::header::{AUTHORIZATION, FORWARDED, HOST, VIA, WWW_AUTHENTICATE};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use sha2::{Digest, Sha256};
@@ -186,19 +187,37 @@ pub(super) async fn authenticate(State(access): State<Arc<Access>>, mut request:
     }
 }
 
-/// Middleware that refuses a non-local `Host` header, because a site whose name resolves to this machine could
-/// otherwise read the API. If tokens are required, any host name is accepted.
-pub(super) async fn check_host(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
-    let host = request.headers().get(HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    if !access.tokens.is_empty() || is_loopback_host(host) {
-        return next.run(request).await;
+/// Middleware that refuses, unless tokens are required, a request that is not from this machine's user: one that a proxy
+/// has forwarded, or one from a site whose name resolves to this machine.
+pub(super) async fn require_local(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
+    if access.tokens.is_empty()
+        && let Some(problem) = not_local(request.headers())
+    {
+        return problem.into_response();
     }
-    ApiProblem::new(
+    next.run(request).await
+}
+
+fn not_local(headers: &HeaderMap) -> Option<ApiProblem> {
+    let is_of_a_proxy =
+        |name: &&HeaderName| [FORWARDED, VIA].contains(name) || name.as_str().starts_with("x-forwarded-");
+    if let Some(name) = headers.keys().find(is_of_a_proxy) {
+        return Some(ApiProblem::new(
+            StatusCode::FORBIDDEN,
+            format!("the request has the header `{name}` of a proxy, but this server accepts only local requests"),
+            "start the worker with --tokens FILE to allow a proxy",
+        ));
+    }
+
+    let host = headers.get(HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    if is_loopback_host(host) {
+        return None;
+    }
+    Some(ApiProblem::new(
         StatusCode::FORBIDDEN,
         format!("host `{host}` is not allowed: this server accepts only localhost and 127.0.0.1"),
         "use http://localhost with the same port, or start the worker with --tokens FILE to allow other host names",
-    )
-    .into_response()
+    ))
 }
 
 fn is_loopback_host(host: &str) -> bool {

@@ -20,7 +20,7 @@ use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::access::{authenticate, check_host};
+use super::access::{authenticate, require_local};
 use super::cache::{ClusterUpdates, Summary, UpdateCache};
 use super::permissions::{Caller, Permission};
 use super::problem::{ApiProblem, MAX_BODY_KIB};
@@ -77,7 +77,7 @@ pub(super) fn router(server: Arc<ServerState>) -> Router {
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(from_fn(links::with_prefix))
-        .layer(from_fn_with_state(server.access.clone(), check_host))
+        .layer(from_fn_with_state(server.access.clone(), require_local))
         .layer(map_response(add_security_headers))
         .with_state(server)
 }

@@ -578,6 +578,13 @@ async fn tokens_and_host_names_control_access() {
     for path in ["/", "/api/clusters", "/metrics"] {
         let by_another_name = open.request(Method::GET, path).header(HOST, "rebound.example").send().await.unwrap();
         assert_eq!(by_another_name.status(), 403, "{path}");
+
+        // It also refuses what a proxy on this machine has forwarded.
+        for header in ["Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Prefix"] {
+            let forwarded = open.request(Method::GET, path).header(header, "x").send().await.unwrap();
+            assert_eq!(forwarded.status(), 403, "{path}, {header}");
+            assert!(forwarded.text().await.unwrap().contains("--tokens"), "{path}, {header}");
+        }
     }
 }
 
