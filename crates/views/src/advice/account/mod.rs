@@ -263,6 +263,9 @@ fn overview(progress: Progress, situation: Situation<'_>, now: Timestamp) -> Ove
     overview.warnings.extend(workloads::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
     overview.warnings.extend(changed_types::warnings(update, history.update()));
     overview.warnings.extend(released_addresses::warnings(history));
+    if let Some(parked) = &state.parked {
+        overview.warnings.retain(|warning| warning.message != parked.found);
+    }
 
     if heard.is_overdue {
         overview.seconds_left = None;

@@ -55,6 +55,9 @@ async fn the_update_parks_after_the_first_such_node_until_it_accepts_a_call() {
     assert_contains(&park.found, &["esdb-1", "unable to fail over", "do not stop the leader"]);
     assert_contains(&park.remedy, &[&format!("`esdb-rollout retry {}`", rig.update)]);
 
+    let status = Account::in_history(rig.update, &*rig.read().await, &Heard::default(), rig.clock.wall());
+    assert_eq!(status.to_string().matches("do not stop the leader").count(), 1, "{status}");
+
     rig.append(ResumeRequested::default().into(), 2).await;
     sleep(seconds(60)).await;
     assert_eq!(resized_nodes(&rig), 2, "a resume does not end the park");
