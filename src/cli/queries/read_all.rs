@@ -17,6 +17,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) const WRONG_CREDENTIALS: &str = "the event store rejected the configured user name or password";
 
+pub(crate) const SET_A_LOGIN: &str =
+    "set `credentials_file`, or ESDB_ROLLOUT_STORE_USER and ESDB_ROLLOUT_STORE_PASSWORD";
+
 /// The name of the event store's user, if one is configured and its credentials are readable.
 pub(crate) fn store_user(config: &Config) -> Option<String> {
     let store = config.store.as_ref()?;
@@ -104,7 +107,7 @@ async fn problem(config: &Config, log: &EventStoreLog, counts: impl Fn(&Need) ->
         Ok(Ok(Access::Allowed)) => None,
         Ok(Ok(Access::Denied(denial))) if !denial.needs.iter().any(counts) => None,
         Ok(Ok(Access::Denied(denial))) => problem(&denial.summary(), &denial.remedy(config), denial.blocks_updates()),
-        Ok(Ok(Access::NeedsUser)) => problem("an anonymous user cannot run updates", "set `credentials_file`", true),
+        Ok(Ok(Access::NeedsUser)) => problem("an anonymous user cannot run updates", SET_A_LOGIN, true),
         Ok(Ok(Access::WrongCredentials)) => problem(WRONG_CREDENTIALS, "correct `credentials_file`", true),
         Ok(Err(_)) | Err(_) => problem(
             "the permissions of the event store user could not be tested",

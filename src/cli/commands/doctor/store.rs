@@ -7,7 +7,7 @@ use super::subject::Subject;
 use crate::app::first_write::{candidates, cluster_of, to_store};
 use crate::app::waiting_requests::queued_requests;
 use crate::cli::output::print::note;
-use crate::cli::queries::read_all::{Access, WRONG_CREDENTIALS, access};
+use crate::cli::queries::read_all::{Access, SET_A_LOGIN, WRONG_CREDENTIALS, access};
 use crate::cli::wire;
 use crate::config::{Config, Settings};
 use crate::esdb::{ConnectionString, EventStoreLog};
@@ -113,7 +113,7 @@ async fn check_permissions(config: &Config, user: Option<&str>, log: &EventStore
             findings.fail(CHECK, denial.summary(), denial.command(config));
         }
         Ok(Access::Denied(denial)) => findings.warn(CHECK, denial.summary(), denial.command(config)),
-        Ok(Access::NeedsUser) => findings.fail(CHECK, "an anonymous user cannot run updates", "set `credentials_file`"),
+        Ok(Access::NeedsUser) => findings.fail(CHECK, "an anonymous user cannot run updates", SET_A_LOGIN),
         Ok(Access::WrongCredentials) => findings.fail(CHECK, WRONG_CREDENTIALS, "correct `credentials_file`"),
         Err(failure) => findings.fail(CHECK, failure, "correct that, and run `doctor` again"),
     }
