@@ -11,12 +11,12 @@ use futures::{StreamExt, future};
 
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
-use crate::app::poll::{ClusterClients, first_gossip};
+use crate::app::poll::ClusterClients;
 use crate::config::{Config, relative_if_below};
 use crate::domain::cluster::View;
 use crate::domain::ids::{ADMISSION_PREFIX, Address, CHECKPOINT_STREAM, ClusterName, StreamName, WorkerName};
 use crate::ports::{ClusterAdmin, EventLog, ReadError};
-use crate::worker::{Commands, REVIEW_STREAM, freeze_stream, probe_needs_consent, probe_stream};
+use crate::worker::{Commands, REVIEW_STREAM, first_gossip, freeze_stream, probe_needs_consent, probe_stream};
 
 /// The prefixes of all streams that this program and its projections write. The filter in
 /// docs/how-to/prepare-applications.md lists them.
@@ -250,9 +250,9 @@ pub(crate) async fn cluster_of<'a>(store: &View, clusters: &[Candidate<'a>]) -> 
 
 async fn is_store(cluster: &Candidate<'_>, store: &View) -> bool {
     if let Some(admin) = &cluster.admin
-        && let Some(view) = first_gossip(&**admin, cluster.seeds).await
+        && let Ok((_, gossip)) = first_gossip(&**admin, cluster.seeds).await
     {
-        return view.shares_a_process_with(store);
+        return gossip.view.shares_a_process_with(store);
     }
     store.members.iter().any(|member| cluster.seeds.contains(&member.address))
 }

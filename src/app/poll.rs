@@ -1,14 +1,12 @@
-//! Asks the nodes of a configured cluster, for commands that run no worker.
+//! Creates the poller of a configured cluster, for commands that run no worker.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use futures::future::select_ok;
 
 use crate::app::failure::Failure;
 use crate::config::Cluster;
-use crate::domain::cluster::View;
-use crate::domain::ids::{Address, ClusterName};
+use crate::domain::ids::ClusterName;
 use crate::ports::{ClusterAdmin, Fleet};
 use crate::worker::ClusterPoller;
 
@@ -24,18 +22,4 @@ pub(crate) trait ClusterClients: Sync {
 pub(crate) fn poller(cluster: &Cluster, admin: Arc<dyn ClusterAdmin>) -> ClusterPoller {
     let nodes = cluster.nodes.iter().map(|(name, node)| (name, &node.address, &node.instance));
     ClusterPoller::new(cluster.seeds.clone(), nodes, cluster.voters, cluster.aws.region.clone(), admin)
-}
-
-/// The gossip of the first seed that responds.
-pub(crate) async fn first_gossip(admin: &dyn ClusterAdmin, seeds: &[Address]) -> Option<View> {
-    if seeds.is_empty() {
-        return None;
-    }
-    match select_ok(seeds.iter().map(|seed| admin.gossip(seed))).await {
-        Ok((view, _)) => Some(view),
-        Err(error) => {
-            tracing::debug!(%error, "no seed responds");
-            None
-        }
-    }
 }

@@ -9,7 +9,6 @@ use crate::aggregate::Spec;
 use crate::app::append::append_request;
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
-use crate::app::poll::first_gossip;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::codec::{command_metadata, encode_command, event_data, put_members};
@@ -17,6 +16,7 @@ use crate::domain::ids::{Address, UpdateId};
 use crate::ports::{Clock, ClusterAdmin, EventLog, NewEvent, ReadError};
 use crate::update::event::{Event, Reason};
 use crate::update::state::{End, State};
+use crate::worker::first_gossip;
 
 /// Interval between polls for the worker's response.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -27,8 +27,8 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The addresses of the members that a requester's seeds report. Empty if no seed responds.
 pub(crate) async fn gossiped_members(admin: &dyn ClusterAdmin, seeds: &[Address]) -> Vec<Address> {
     match tokio::time::timeout(MEMBERS_TIMEOUT, first_gossip(admin, seeds)).await {
-        Ok(Some(view)) => view.members.into_iter().map(|member| member.address).collect(),
-        Ok(None) | Err(_) => Vec::new(),
+        Ok(Ok((_, gossip))) => gossip.view.members.into_iter().map(|member| member.address).collect(),
+        Ok(Err(_)) | Err(_) => Vec::new(),
     }
 }
 

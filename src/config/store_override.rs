@@ -30,10 +30,9 @@ pub(super) fn store_at(connection: &str, configured: Option<Store>) -> Store {
 fn is_as_safe(connection: &str, configured: &Store) -> bool {
     use crate::esdb::ConnectionString;
 
-    let (Ok(given), Ok(file)) = (ConnectionString::parse(connection), ConnectionString::parse(&configured.connection))
-    else {
-        return false;
-    };
+    let Ok(given) = ConnectionString::parse(connection) else { return false };
+    let Ok(file) = ConnectionString::parse(&configured.connection) else { return false };
+
     let verifies = |connection: &ConnectionString| connection.tls() && connection.verifies_certificates();
     if (file.tls() && !given.tls()) || (verifies(&file) && !verifies(&given)) {
         return false;

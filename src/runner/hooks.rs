@@ -42,12 +42,20 @@ pub(super) async fn check_health(address: &str) -> RunResult {
 #[cfg(feature = "store")]
 fn describe_failure(response: &reqwest::Response) -> String {
     let status = response.status();
-    let location = response.headers().get(reqwest::header::LOCATION).and_then(|value| value.to_str().ok());
-    let target = location.filter(|_| status.is_redirection()).and_then(|location| response.url().join(location).ok());
-    match target.as_ref().and_then(|url| url.host_str()) {
+    match redirect_host(response) {
         Some(host) => format!("HTTP {status}, with a redirect to {host}: configure a URL that responds itself"),
         None => format!("HTTP {status}"),
     }
+}
+
+#[cfg(feature = "store")]
+fn redirect_host(response: &reqwest::Response) -> Option<String> {
+    if !response.status().is_redirection() {
+        return None;
+    }
+    let location = response.headers().get(reqwest::header::LOCATION)?.to_str().ok()?;
+    let target = response.url().join(location).ok()?;
+    target.host_str().map(str::to_owned)
 }
 
 #[cfg(not(feature = "store"))]

@@ -83,7 +83,7 @@ pub use shared_instances::{Neighbours, neighbours};
 pub use store::{is_deleted, read_recent_admissions};
 pub use store::{read_all, read_entries, read_history, read_update};
 pub use supersede::{heir, rollback_dropped};
-pub use survey::survey_members;
+pub use survey::{first_gossip, survey_members};
 #[doc(hidden)]
 pub use survey::{instance_at, read_membership, survey_with_stale_entries};
 

@@ -45,7 +45,8 @@ impl Ownership {
     /// Checks whose update this is, unless that is known or it has no plan. Returns whether it has made a check, which
     /// takes time.
     pub async fn check(&mut self, update: UpdateId, state: &State, cluster: &ClusterHandle, clock: &dyn Clock) -> bool {
-        let (Some(request), Some(plan)) = (&state.request, &state.plan) else { return false };
+        let Some(request) = &state.request else { return false };
+        let Some(plan) = &state.plan else { return false };
         if self.checked_at.is_some_and(|at| clock.now().since(at) < VALID_FOR) {
             return false;
         }
@@ -96,7 +97,7 @@ async fn owner(cluster: &ClusterHandle, planned: &[InstanceId]) -> Result<Owner,
 
 /// The instance of the first seed that responds.
 async fn instance_of_first_seed(cluster: &ClusterHandle) -> Result<Vec<InstanceId>, String> {
-    let (seed, gossip) = first_gossip(cluster).await?;
+    let (seed, gossip) = first_gossip(&*cluster.admin, &cluster.seeds).await?;
     let address = gossip.view.own().ok_or_else(|| format!("{seed} does not list itself"))?.address.clone();
 
     let mut membership = Membership::default();

@@ -174,7 +174,7 @@ async fn wrong_cluster(cluster: &ClusterHandle, update: &Update) -> Option<Reaso
     if !update.names_its_members() {
         return None;
     }
-    let (_, gossip) = first_gossip(cluster).await.ok()?;
+    let (_, gossip) = first_gossip(&*cluster.admin, &cluster.seeds).await.ok()?;
     let members: Vec<_> =
         gossip.view.members.iter().filter(|member| member.is_alive).map(|member| &member.address).collect();
     update.requested_for_another_cluster(&members)

@@ -33,8 +33,7 @@ use crate::update::plan::failed_check;
 
 pub(crate) use self::environment::environment;
 pub use self::missing::instance_at;
-pub(crate) use self::nodes::first_gossip;
-pub use self::nodes::read_membership;
+pub use self::nodes::{first_gossip, read_membership};
 
 /// Surveys a cluster, and checks for instances shared with the other clusters in `neighbours`. In the result, `missing`
 /// lists failures that a retry may fix, and `reasons` lists permanent ones.

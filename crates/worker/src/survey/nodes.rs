@@ -49,12 +49,12 @@ pub async fn read_membership(admin: &dyn ClusterAdmin, seeds: &[Address]) -> (Me
 }
 
 /// The first seed that responds, and its gossip.
-pub(crate) async fn first_gossip(cluster: &ClusterHandle) -> Result<(&Address, Gossip), String> {
-    let mut reads: FuturesUnordered<_> = cluster
-        .seeds
-        .iter()
-        .map(|seed| cluster.admin.gossip_with_placeholders(seed).map(move |response| (seed, response)))
-        .collect();
+///
+/// # Errors
+/// Lists each seed's error.
+pub async fn first_gossip<'a>(admin: &dyn ClusterAdmin, seeds: &'a [Address]) -> Result<(&'a Address, Gossip), String> {
+    let read = |seed| admin.gossip_with_placeholders(seed).map(move |response| (seed, response));
+    let mut reads: FuturesUnordered<_> = seeds.iter().map(read).collect();
 
     let mut errors = Vec::new();
     while let Some((seed, response)) = reads.next().await {
