@@ -112,7 +112,7 @@ impl FirstWrite {
     /// The error of a command that cannot ask.
     pub fn refusal(&self, config: &Config) -> Failure {
         Failure::refused(format!("nothing was written, because {}", self.consequences())).with_remedy(format!(
-            "to allow it, {}, or run this command once in a terminal, without --yes",
+            "to allow it, {}, or run this command once in an interactive shell, without --yes",
             self.key(config)
         ))
     }

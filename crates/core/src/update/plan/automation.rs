@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::check::CheckInput;
 use super::finding::Finding;
+use crate::domain::ids::NodeName;
 use crate::domain::instance::{ACCEPTS_TAG, Instance};
 use crate::domain::reason;
 use crate::domain::survey_details::{CDK, CLOUDFORMATION, ManagedNode, STACK_ADVICE, SurveyDetails, uses_stacks};
@@ -111,10 +112,8 @@ fn is_refused(input: &CheckInput<'_>) -> bool {
     !input.is_rollback() && instances.any(|instance| refusing_tool(instance, client_token(instance, details)).is_some())
 }
 
-fn is_accepted_by_tags(input: &CheckInput<'_>) -> bool {
-    members_with_a_tool(input).all(|(member, _)| {
-        input.survey.members.get(&member.node).is_some_and(|surveyed| has_accepts_tag(&surveyed.instance))
-    })
+fn accepts(input: &CheckInput<'_>, node: &NodeName) -> bool {
+    input.survey.members.get(node).is_some_and(|surveyed| has_accepts_tag(&surveyed.instance))
 }
 
 /// Lists the members with a tag for which `describe` returns a text, grouped by that text. `None` if there are none.
@@ -130,11 +129,8 @@ fn tagged(input: &CheckInput<'_>, describe: impl Fn(&str, &str) -> Option<String
 }
 
 pub(super) fn infrastructure_as_code(input: &CheckInput<'_>) -> Finding {
-    let mut nodes_by_tool: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (member, tool) in members_with_a_tool(input) {
-        nodes_by_tool.entry(tool).or_default().push(member.node.as_str());
-    }
-    if nodes_by_tool.is_empty() {
+    let mut managed: Vec<_> = members_with_a_tool(input).map(|(member, tool)| (&member.node, tool)).collect();
+    if managed.is_empty() {
         return Finding::passed("no matching tag or client token".into());
     }
 
@@ -144,10 +140,19 @@ pub(super) fn infrastructure_as_code(input: &CheckInput<'_>) -> Finding {
         return Finding::NOT_APPLICABLE;
     }
 
+    // The finding names only the instances that lack the tag, unless the tags cover the whole update.
+    let has_a_tag = managed.iter().any(|(node, _)| accepts(input, node));
+    let is_accepted = has_a_tag && managed.iter().all(|(node, _)| accepts(input, node) || !input.order.contains(node));
+    managed.retain(|(node, _)| accepts(input, node) == is_accepted);
+
+    let mut nodes_by_tool: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (node, tool) in managed {
+        nodes_by_tool.entry(tool).or_default().push(node.as_str());
+    }
     let clauses = nodes_by_tool.iter().map(|(tool, nodes)| format!("{} managed by {tool}", nodes.join(", ")));
     let found = clauses.collect::<Vec<_>>().join("; ");
     let mut finding = if is_refused(input) { Finding::failed(found) } else { Finding::warned(found) };
-    if is_accepted_by_tags(input) {
+    if is_accepted {
         finding.accepted_by_tag = Some("the code ignores the instance type");
     }
     finding.digested_as(by_tags.unwrap_or_default())
@@ -188,10 +193,10 @@ fn advice_on_types(input: &CheckInput<'_>) -> String {
     let mut advice = Vec::new();
     if is_refused(input) {
         advice.push(
-            "add `--waive infrastructureAsCode --why REASON`, and set the types in your infrastructure code before its \
-             next apply, which would otherwise stop several nodes at once. To pass without a waiver, make that code \
-             ignore the instance type, and give each instance the tag esdb-rollout-accepts = \"infrastructureAsCode\" \
-             (docs/how-to/terraform.md)",
+            "add `--waive infrastructureAsCode --why REASON` to `apply` or `start`, and set the types in your \
+             infrastructure code before its next apply, which would otherwise stop several nodes at once. To pass \
+             without a waiver, make that code ignore the instance type, and give each instance the tag \
+             esdb-rollout-accepts = \"infrastructureAsCode\" (docs/how-to/terraform.md)",
         );
     } else if without_a_stack.iter().any(|member| !is_in_group(member)) {
         advice.push(

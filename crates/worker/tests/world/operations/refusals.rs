@@ -130,6 +130,14 @@ async fn infrastructure_code_refuses_a_resize_unless_it_cannot_harm_or_every_ins
         assert_eq!(warnings(&assessment).contains("infrastructureAsCode"), warns, "row {n}");
         rig.world.stop();
     }
+
+    // Only the selected instances need the tag.
+    let rig = cluster("24.10.14");
+    rig.world.with(launch_by_terraform);
+    rig.world.with(|w| tag(w, 0..3, ACCEPTS_TAG, "infrastructureAsCode"));
+    assert_eq!(plan(&rig, resize(), json!({}), &[]).await.reasons[0].found, "esdb-4 managed by Terraform");
+    let of_tagged = plan(&rig, resize(), json!({ "nodes": ["esdb-1"] }), &[]).await;
+    assert!(!(refusals(&of_tagged) + &warnings(&of_tagged)).contains("infrastructureAsCode"));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
