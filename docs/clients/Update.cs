@@ -5,7 +5,18 @@ using EventStore.Client;
 await using var client = new EventStoreClient(EventStoreClientSettings.Create(args[0]));
 EventData Event(string type, object data) => new(Uuid.NewUuid(), type, JsonSerializer.SerializeToUtf8Bytes(data));
 
-var stream = $"clusterUpdate-{Guid.NewGuid()}";
+// The reserved id, or any id if write access is not restricted. If the first append conflicts, read it again.
+var id = Guid.NewGuid();
+var next = client.ReadStreamAsync(Direction.Backwards, "updateWorkerNext", StreamPosition.End, maxCount: 1);
+if (await next.ReadState == ReadState.Ok)
+{
+    await foreach (var reserved in next)
+    {
+        id = JsonDocument.Parse(reserved.Event.Data).RootElement.GetProperty("update").GetGuid();
+    }
+}
+
+var stream = $"clusterUpdate-{id}";
 var request = Event("UpdateRequested", new { cluster = "sim", targetInstanceType = "m6i.xlarge", by = ".net" });
 await client.AppendToStreamAsync(stream, StreamState.NoStream, new[] { request });
 await client.AppendToStreamAsync(stream, StreamState.StreamExists, new[] { Event("PauseRequested", new { by = ".net" }) });

@@ -1,15 +1,29 @@
 import com.eventstore.dbclient.*;
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.nio.charset.StandardCharsets;
 import java.util.UUID;
+import java.util.concurrent.ExecutionException;
 
 class Update {
     static EventData event(String type, String json) {
         return EventData.builderAsJson(UUID.randomUUID(), type, json.getBytes(StandardCharsets.UTF_8)).build();
     }
 
+    // The reserved id, or any id if write access is not restricted. If the first append conflicts, read it again.
+    static String nextId(EventStoreDBClient client) throws Exception {
+        var last = ReadStreamOptions.get().backwards().fromEnd().maxCount(1);
+        try {
+            var reserved = client.readStream("updateWorkerNext", last).get().getEvents().get(0).getOriginalEvent();
+            return new ObjectMapper().readTree(reserved.getEventData()).get("update").asText();
+        } catch (ExecutionException e) {
+            if (e.getCause() instanceof StreamNotFoundException) return UUID.randomUUID().toString();
+            throw e;
+        }
+    }
+
     public static void main(String[] args) throws Exception {
         var client = EventStoreDBClient.create(EventStoreDBConnectionString.parseOrThrow(args[0]));
-        var stream = "clusterUpdate-" + UUID.randomUUID();
+        var stream = "clusterUpdate-" + nextId(client);
 
         var fresh = AppendToStreamOptions.get().expectedRevision(ExpectedRevision.noStream());
         client.appendToStream(stream, fresh,

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -24,11 +25,26 @@ func event(kind, data string) esdb.EventData {
 	return esdb.EventData{EventID: uuid.New(), EventType: kind, ContentType: esdb.ContentTypeJson, Data: []byte(data)}
 }
 
+// nextID returns the reserved id, or any id if write access is not restricted. If the first append conflicts, read it again.
+func nextID(ctx context.Context, client *esdb.Client) string {
+	next := must(client.ReadStream(ctx, "updateWorkerNext", esdb.ReadStreamOptions{Direction: esdb.Backwards, From: esdb.End{}}, 1))
+	defer next.Close()
+	resolved, err := next.Recv()
+	var failure *esdb.Error
+	if errors.As(err, &failure) && failure.Code() == esdb.ErrorCodeResourceNotFound {
+		return uuid.NewString()
+	}
+
+	var reserved struct{ Update string }
+	err = json.Unmarshal(must(resolved, err).OriginalEvent().Data, &reserved)
+	return must(reserved.Update, err)
+}
+
 func main() {
 	ctx := context.Background()
 	client := must(esdb.NewClient(must(esdb.ParseConnectionString(os.Args[1]))))
 	defer client.Close()
-	stream := "clusterUpdate-" + uuid.NewString()
+	stream := "clusterUpdate-" + nextID(ctx, client)
 
 	request := event("UpdateRequested", `{"cluster": "sim", "targetInstanceType": "m6i.xlarge", "by": "go"}`)
 	must(client.AppendToStream(ctx, stream, esdb.AppendToStreamOptions{ExpectedRevision: esdb.NoStream{}}, request))

@@ -13,7 +13,7 @@ use crate::domain::ids::{Revision, StreamName, UpdateId};
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent};
 use crate::update::event::Event;
 use crate::views::update_state::UpdateState;
-use crate::worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
+use crate::worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED, reserve};
 
 /// Maximum attempts when an append's outcome is unknown or the event store has no leader. Each attempt takes up to 5 s,
 /// so together they outlast one or two elections.
@@ -71,29 +71,31 @@ pub(crate) fn encode(command: &Event, update: UpdateId, clock: &dyn Clock) -> Re
     encode_command(command, fresh_id(), command_metadata(update, clock.wall())).map_err(Failure::other)
 }
 
-/// Appends `events`, and retries while the outcome is unknown. The event ids make a retry idempotent.
-async fn append_with_retries(
-    log: &dyn EventLog,
-    update: UpdateId,
-    expected: Expected,
-    events: &[NewEvent],
-) -> Result<Revision, AppendError> {
+/// Repeats a write while its outcome is unknown. The event ids make a retry idempotent.
+async fn with_retries<T, Write>(write: impl Fn() -> Write) -> Result<T, AppendError>
+where
+    Write: Future<Output = Result<T, AppendError>>,
+{
     let mut attempts = 1;
     loop {
-        match log.append(&update.stream(), expected, events.to_vec()).await {
-            Ok(appended) => return Ok(appended.last),
+        match write().await {
             Err(AppendError::Unknown { .. } | AppendError::Unavailable { .. }) if attempts < MAX_ATTEMPTS => {
                 attempts += 1;
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            Err(error) => return Err(error),
+            result => return result,
         }
     }
 }
 
-/// Creates the stream of a new update from its encoded request and waivers, in one append.
+/// Reserves the stream of a new update, and creates it from the encoded request and waivers, in one append.
 pub(crate) async fn append_request(log: &dyn EventLog, update: UpdateId, events: &[NewEvent]) -> Result<(), Failure> {
-    match append_with_retries(log, update, Expected::NoStream, events).await {
+    let stream = update.stream();
+    let requesting = async {
+        with_retries(|| reserve(log, update)).await?;
+        with_retries(|| log.append(&stream, Expected::NoStream, events.to_vec())).await
+    };
+    match requesting.await {
         Ok(_) => Ok(()),
         Err(error) => Err(Failure::from(error).during(format!("requesting update {update}"))),
     }
@@ -107,6 +109,7 @@ pub async fn append_command(
     command: &Event,
 ) -> Result<Revision, Failure> {
     let name = command.type_name();
+    let stream = update.stream();
     let event = encode(command, update, clock)?;
     let mut tracked = Tracked::read(log, clock, update).await?;
 
@@ -116,8 +119,8 @@ pub async fn append_command(
         }
 
         let expected = Expected::after(tracked.state().last_revision());
-        match append_with_retries(log, update, expected, std::slice::from_ref(&event)).await {
-            Ok(revision) => return Ok(revision),
+        match with_retries(|| log.append(&stream, expected, vec![event.clone()])).await {
+            Ok(appended) => return Ok(appended.last),
             Err(AppendError::Conflict { .. }) => {}
             Err(error) => return Err(Failure::from(error).during(format!("writing {name} to update {update}"))),
         }

@@ -8,6 +8,7 @@ use crate::app::append::append_command;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
+use crate::app::trust::Trust;
 use crate::app::{Warn, kept_nodes, recent_updates};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::exit::Exit;
@@ -39,6 +40,10 @@ impl Resolved {
         let clusters = Vec::from_iter(subject.cluster().cloned());
         let alone =
             Self::decide(instruction, vec![subject.clone()], clock).unwrap_or_else(|_| unreachable!("it is named"));
+        if matches!(alone.resolution.meaning, Meaning::Submit(_)) {
+            Trust::read(log).await?.require(log, &subject).await?;
+        }
+
         let is_final = match instruction.verb {
             Verb::Retry(_) => !matches!(alone.resolution.meaning, Meaning::Submit(_)),
             Verb::Rollback { .. } => !subject.history.update().spec().operation.is_reversible(),

@@ -28,6 +28,7 @@ pub(crate) mod start;
 pub(crate) mod steer;
 pub(crate) mod supersede;
 pub(crate) mod tracked;
+pub(crate) mod trust;
 pub(crate) mod unfinished;
 pub(crate) mod unknown_cluster;
 pub(crate) mod validation;

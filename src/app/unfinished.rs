@@ -6,6 +6,7 @@ use crate::aggregate::Spec;
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many};
+use crate::app::trust::Trust;
 use crate::app::waiting_requests::recent_updates;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
@@ -145,7 +146,8 @@ pub(crate) async fn abandoned_request(
         let is_untouched = state.holder.is_none() && state.end.is_none() && state.cancelled.is_none();
         let digest = state.request.as_ref().and_then(|stored| stored.plan_digest.as_ref());
         let has_same_plan = digest.is_none() || digest == request.plan_digest.as_ref();
-        if is_untouched && has_same_plan && is_same_request(&tracked, request, spec) {
+        let is_equal = is_untouched && has_same_plan && is_same_request(&tracked, request, spec);
+        if is_equal && Trust::read(log).await?.covers(log, update, &request.cluster).await? {
             return Ok(Some(update));
         }
     }

@@ -12,7 +12,9 @@ use crate::app::Warn;
 use crate::app::admissions::admissions;
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
+use crate::app::trust::Trust;
 use crate::codec::WorkerHeartbeat;
+use crate::codec::access::not_reserved;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName};
 use crate::domain::reason::Code;
 use crate::foreground::LISTEN_FOR;
@@ -211,7 +213,7 @@ pub(crate) async fn missing_worker(
 
 /// Returns the requests after the checkpoint that are still waiting for a worker, oldest first.
 ///
-/// This includes admitted requests that are queued.
+/// This includes admitted requests that are queued, but none that lacks a required reservation.
 pub(crate) async fn unassigned_requests(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -245,6 +247,11 @@ pub(crate) async fn unassigned_requests(
         warn(&format!("{WAITING} may be missing: {why}"));
     }
 
+    if requested.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let trust = Trust::read(log).await?;
     let mut waiting = Vec::new();
     let mut reads = read_many(log, clock, requested);
     while let Some((update, read)) = reads.next().await {
@@ -255,8 +262,9 @@ pub(crate) async fn unassigned_requests(
                 continue;
             }
         };
-        let is_wanted = clusters.iter().any(|cluster| tracked.is_for(cluster));
-        if is_wanted && tracked.state().holder.is_none() && tracked.state().end.is_none() {
+        let Some(cluster) = clusters.iter().find(|cluster| tracked.is_for(cluster)) else { continue };
+        let is_waiting = tracked.state().holder.is_none() && tracked.state().end.is_none();
+        if is_waiting && trust.covers(log, update, cluster).await? {
             waiting.push(tracked);
         }
     }
@@ -356,6 +364,11 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     let admitted = admissions(log, &request.cluster).await?;
     if admitted.ever.contains(&update) {
         return Ok(None);
+    }
+
+    if !Trust::read(log).await?.covers(log, update, &request.cluster).await? {
+        let reason = not_reserved();
+        return Ok(Some(Why::of(Code::NOT_RESERVED, reason.found).remedy(reason.remedy)));
     }
 
     let events = log.read(&update.stream(), Revision(0), 1).await;

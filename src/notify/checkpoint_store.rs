@@ -11,6 +11,7 @@ use crate::codec::{Writer, encode_record};
 use crate::domain::ids::{ClusterName, Revision, StreamName};
 use crate::domain::time::Moment;
 use crate::ports::{AppendError, Clock, EventLog, Expected, ReadError, StoredEvent};
+use crate::worker::lock_if_restricted;
 
 /// The prefix of checkpoint streams. Like heartbeat streams and the subscription checkpoint, they are internal to
 /// workers.
@@ -24,6 +25,11 @@ const SAVE_ATTEMPTS: u32 = 3;
 
 /// The delay before retrying a write that failed for another reason.
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(30);
+
+/// The checkpoint stream of a cluster and channel. Channel names cannot contain `@`, so these names cannot collide.
+pub(super) fn stream(cluster: &ClusterName, receiver: &str) -> StreamName {
+    StreamName(format!("{PREFIX}{cluster}@{receiver}"))
+}
 
 /// This process's copy of one checkpoint, and its connection to the stream.
 pub(super) struct CheckpointStore {
@@ -54,13 +60,11 @@ impl CheckpointStore {
         cluster: &ClusterName,
         receiver: &str,
     ) -> Self {
-        // Channel names cannot contain `@`, so stream names cannot collide.
-        let stream = StreamName(format!("{PREFIX}{cluster}@{receiver}"));
         Self {
             log,
             clock,
             writer,
-            stream,
+            stream: stream(cluster, receiver),
             last: None,
             checkpoint: None,
             dirty: false,
@@ -185,6 +189,10 @@ impl CheckpointStore {
         let refused = |found: String| AppendError::Refused { stream: self.stream.clone(), found };
         let event = encode_record(&self.stream, EVENT_TYPE, checkpoint, self.last, &self.writer, self.clock.wall());
         let event = event.map_err(|error| refused(error.to_string()))?;
+        if !self.limited {
+            lock_if_restricted(&*self.log, &self.stream).await?;
+        }
+
         let appended = self.log.append(&self.stream, Expected::after(self.last), vec![event]).await?;
         self.last = Some(appended.last);
         self.unstored_keys.clear();

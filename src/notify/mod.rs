@@ -45,7 +45,7 @@ pub use snapshot::Down;
 
 use crate::codec::Writer;
 use crate::config::notify::{self as configured, Notify, Occasion, Way};
-use crate::domain::ids::ClusterName;
+use crate::domain::ids::{ClusterName, StreamName};
 use crate::ports::{Clock, EventLog};
 use crate::worker::ClusterHandle;
 use change_feed::ChangeFeed;
@@ -125,6 +125,15 @@ pub fn addressees(notify: &Notify) -> Result<Vec<Addressee>, NotTaken> {
         receiver: receiver_for(&channel.way),
     };
     Ok(notify.receivers.iter().map(addressee).collect())
+}
+
+/// The streams that the notifications of these clusters use.
+pub fn streams<'a>(notify: &Notify, clusters: impl Iterator<Item = &'a ClusterName>) -> Vec<StreamName> {
+    let mut streams = vec![StreamName::from(channel_test::STREAM)];
+    for cluster in clusters {
+        streams.extend(notify.receivers.iter().map(|receiver| checkpoint_store::stream(cluster, &receiver.name)));
+    }
+    streams
 }
 
 /// Sends the notifications for the updates of a set of clusters.

@@ -25,10 +25,12 @@ use crate::app::names::fresh_id;
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
 use crate::app::start::{await_response, encode_request, gossiped_members, record_members, rejection};
 use crate::app::supersede::{is_planned_later, lasting_refusals};
+use crate::app::trust::Trust;
 use crate::app::validation::validate;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{AppendError, Expected, NewEvent};
+use crate::worker::reserve;
 
 /// Time to wait for the worker's response. It is short because clients may have short timeouts, and a worker rejects a
 /// request immediately if another update is active.
@@ -115,16 +117,20 @@ pub(super) async fn start(
     server.commands.narrow_waivers(&mut submission);
     authorize_submission(caller, &submission, &spec)?;
 
+    let cluster = &submission.request.cluster;
     let events = encode_request(update, &submission, &spec, &*server.clock)?;
     // Check for a repeated request before validating it, because validation could now fail for an update that has
     // already started.
     let first = server.log.read(&update.stream(), Revision(0), 1).await?;
     if let Some(first) = first.first() {
         let is_repeated = events.first().is_some_and(|event| event.id == first.id);
-        return if is_repeated { respond(server, update, Duration::ZERO).await } else { Err(id_in_use(update)) };
+        // Any user can compute that event's id.
+        if is_repeated && Trust::read(&*server.log).await?.covers(&*server.log, update, cluster).await? {
+            return respond(server, update, Duration::ZERO).await;
+        }
+        return Err(id_in_use(update));
     }
 
-    let cluster = &submission.request.cluster;
     require_configured(cluster, &server.config)?;
     let mut reasons = validate(&submission, &spec, &server.commands, &*server.log, &*server.clock).await;
     if reasons.is_empty()
@@ -161,7 +167,11 @@ async fn append(
         record_members(&mut events, &gossiped_members(&*handle.admin, &handle.seeds).await);
     }
 
-    match server.log.append(&update.stream(), Expected::NoStream, events).await {
+    let requesting = async {
+        reserve(&*server.log, update).await?;
+        server.log.append(&update.stream(), Expected::NoStream, events).await
+    };
+    match requesting.await {
         Ok(_) => respond(server, update, RESPONSE_TIMEOUT).await,
         Err(AppendError::Conflict { .. }) => Err(id_in_use(update)),
         Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => Err(ApiProblem::new(

@@ -1,13 +1,14 @@
 #!/bin/sh
 # Starts, pauses and audits an update with nothing but curl. NODE is the address of any voter, such as http://127.0.10.1:2113
 #
-#   update.sh NODE start CLUSTER TYPE   appends UpdateRequested to a fresh stream, prints the update's id
+#   update.sh NODE start CLUSTER TYPE   appends UpdateRequested to a new stream, prints the update's id
 #   update.sh NODE pause ID             appends PauseRequested
 #   update.sh NODE history ID           prints the history in pages of up to 100 events, each page the newest first
 #
 # With users: set CURL_HOME to a directory with a .curlrc that says `user = "name:password"` and `cacert = "ca.pem"`.
 set -eu
 streams=$1/streams/clusterUpdate-
+next=$1/streams/updateWorkerNext/head
 
 new_id() { if command -v uuidgen >/dev/null; then uuidgen | tr A-Z a-z; else cat /proc/sys/kernel/random/uuid; fi; }
 
@@ -16,11 +17,28 @@ append() { # ID TYPE EXPECTED-VERSION DATA
         -H "ES-EventType: $2" -H "ES-ExpectedVersion: $3" -d "$4"
 }
 
+# The reserved id, or any id if write access is not restricted.
+next_id() {
+    response=$(curl -sS -w '\n%{http_code}' "$next" -H 'Accept: application/json')
+    case $response in
+    *200) echo "$response" | sed -n 's/.*"update": *"\([0-9a-f-]*\)".*/\1/p' ;;
+    *404) new_id ;;
+    *) echo "cannot read $next: $response" >&2 && return 1 ;;
+    esac
+}
+
 case $2 in
 start)
-    id=$(new_id)
-    append "$id" UpdateRequested -1 "{\"cluster\": \"$3\", \"targetInstanceType\": \"$4\", \"by\": \"curl\"}" # -1: no stream yet
-    echo "$id"
+    request="{\"cluster\": \"$3\", \"targetInstanceType\": \"$4\", \"by\": \"curl\"}"
+    for _ in 1 2 3 4 5 6 7 8 9 10; do
+        id=$(next_id)
+        # -1: no stream yet
+        response=$(append "$id" UpdateRequested -1 "$request" 2>&1) && echo "$id" && exit
+        # After a conflict, another client has used the id, and a worker reserves the next one.
+        case $response in *'error: 400'*) sleep 1 ;; *) break ;; esac
+    done
+    echo "$response" >&2
+    exit 1
     ;;
 pause) append "$3" PauseRequested -2 '{"by": "curl"}' ;; # -2: whatever stands there
 history)

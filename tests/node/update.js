@@ -6,11 +6,28 @@
 "use strict";
 
 const { randomUUID } = require("node:crypto");
+const { setTimeout } = require("node:timers/promises");
 
 // The same client by its older name: CLIENT=@eventstore/db-client.
 const library = require(process.env.CLIENT ?? "@kurrent/kurrentdb-client");
 const Client = library.KurrentDBClient ?? library.EventStoreDBClient;
-const { NO_STREAM, STREAM_EXISTS, jsonEvent } = library;
+const { BACKWARDS, END, NO_STREAM, STREAM_EXISTS, StreamNotFoundError, WrongExpectedVersionError, jsonEvent } = library;
+
+/**
+ * Returns the reserved id, or any id if write access is not restricted.
+ * @param {InstanceType<typeof Client>} client
+ * @returns {Promise<string>}
+ */
+async function nextId(client) {
+  try {
+    for await (const { event } of client.readStream("updateWorkerNext", { direction: BACKWARDS, fromRevision: END, maxCount: 1 })) {
+      return event.data.update;
+    }
+  } catch (error) {
+    if (!(error instanceof StreamNotFoundError)) throw error;
+  }
+  return randomUUID();
+}
 
 async function main(uri, what, ...line) {
   const client = Client.connectionString(uri);
@@ -23,9 +40,18 @@ async function main(uri, what, ...line) {
 
   if (what === "start") {
     const [cluster, targetInstanceType] = line;
-    const update = randomUUID();
-    await append(update, NO_STREAM, "UpdateRequested", { cluster, targetInstanceType, by: "node" });
-    console.log(update);
+    for (let attempt = 1; ; attempt += 1) {
+      const update = await nextId(client);
+      try {
+        await append(update, NO_STREAM, "UpdateRequested", { cluster, targetInstanceType, by: "node" });
+        console.log(update);
+        break;
+      } catch (error) {
+        if (!(error instanceof WrongExpectedVersionError) || attempt === 10) throw error;
+        // Another client has used the id, and a worker reserves the next one.
+        await setTimeout(1000);
+      }
+    }
   } else if (what === "pause") {
     await append(line[0], STREAM_EXISTS, "PauseRequested", { by: "node", why: "check metrics first" });
   } else if (what === "history") {

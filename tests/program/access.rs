@@ -1,5 +1,7 @@
 //! Event stores with a restrictive default ACL or stream policies. The tests run the printed commands in a shell.
 
+mod operators;
+
 use std::convert::identity;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -7,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use esdb_rollout::domain::ids::Address;
 use esdb_rollout::rehearsal::{START_TYPE, VERSION, Wishes, world_config};
 use esdb_rollout::sim::model::{ProposedEvent, Write};
-use esdb_rollout::sim::wire::{ADMINS, Certificates, OPS, Security, User};
+use esdb_rollout::sim::wire::{ADMINS, Certificates, OPS, Options, Security, User};
 use esdb_rollout::sim::world::World;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -18,19 +20,24 @@ use crate::support::all_know_all;
 /// A user whose name needs quoting in a shell.
 const ODD_USER: &str = "-o'neil $(id)";
 /// Each user, with its groups.
-const USERS: [(&str, &[&str]); 6] = [
+const USERS: [(&str, &[&str]); 7] = [
     ("admin", &[ADMINS]),
     ("rollout", &[OPS]),
     (ODD_USER, &[OPS]),
     ("member", &[OPS, "platform"]),
     ("root", &[ADMINS]),
     ("app", &[]),
+    ("joiner", &["esdb-rollout"]),
 ];
 const PLAN: &str = "esdb-rollout plan --target-type m6i.xlarge";
 const DOCTOR: &str = "esdb-rollout doctor";
 
 /// A secure cluster without AtomPub, and a working directory with each user's credentials.
 fn start(version: &str, configure: fn(Security) -> Security) -> Fixture {
+    start_with(version, configure, false)
+}
+
+fn start_with(version: &str, configure: fn(Security) -> Security, atom_pub: bool) -> Fixture {
     let mut fixture = Fixture::new();
     let wishes = Wishes {
         seed: 7,
@@ -42,7 +49,7 @@ fn start(version: &str, configure: fn(Security) -> Security) -> Fixture {
         fallback_types: Vec::new(),
         faults: Vec::new(),
         tls: None,
-        atom_pub: false,
+        atom_pub,
     };
 
     let addresses: Vec<Address> = (1..=3).map(|n| fixture.node(n).parse().unwrap()).collect();
@@ -52,7 +59,8 @@ fn start(version: &str, configure: fn(Security) -> Security) -> Fixture {
     fixture.write("ADMIN.cred", "admin:secret");
     let users = USERS.iter().map(|(name, groups)| User::new(name, "secret", groups)).collect();
     let security = configure(Security::new(certificates, users));
-    fixture.serve(World::new(world_config(&wishes, addresses).unwrap()), Some(security));
+    fixture
+        .serve(World::new(world_config(&wishes, addresses).unwrap()), Options { security: Some(security), atom_pub });
     fixture.set_aws_env();
     fixture
 }
@@ -123,6 +131,13 @@ fn setup(fixture: &Fixture, user: &str, options: &str) -> String {
     let output = shell(fixture, &line, 0, &[]);
     fixture.allow_writes(if fixture.exists(FILE) { FILE } else { "my file.toml" });
     output
+}
+
+/// Runs the `init` that `doctor` advises while write access is not restricted.
+#[track_caller]
+fn restrict(fixture: &Fixture, options: &str) -> String {
+    let output = shell(fixture, &format!("{DOCTOR} {options}"), exit::ERROR, &["1 check failed", "not restricted"]);
+    shell(fixture, advice(&output), 0, &[])
 }
 
 /// Checks that `plan` is ready, and that neither it nor `doctor` reports a permission.
@@ -219,6 +234,9 @@ fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
     assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": acl, "$systemStreamAcl": system }));
     assert_eq!(last_event(&fixture, "$$$all"), json!({ "$acl": { "$r": ["auditors", "rollout"] } }));
     assert_eq!(last_event(&fixture, "$policies"), policies());
+
+    // The role `shop` can write too, so the default ACL is not enough.
+    assert!(restrict(&fixture, "").contains("can now control"));
     assert_ready(&fixture, "");
     assert_resizes(&fixture);
 }
@@ -282,6 +300,7 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
     }
 
     assert_eq!(stored["note"], "kept");
+    restrict(&fixture, "");
     assert_ready(&fixture, "");
     assert_resizes(&fixture);
 }
@@ -289,9 +308,9 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
 #[test]
 fn each_denied_permission_gets_the_narrowest_advice() {
     let fixture = start(VERSION, identity);
-    // On a default cluster, only `$all` is missing, and an admin lacks nothing.
-    assert!(!setup(&fixture, "root", "").contains("warning"));
-    assert_ready(&fixture, "");
+    // On a default cluster, only `$all` is missing, and an admin lacks nothing but the restriction.
+    let output = setup(&fixture, "root", "");
+    assert!(output.contains("not restricted") && !output.contains("cannot read"), "{output}");
     let output = setup(&fixture, "member", "");
     assert!(output.contains("cannot read $all, so"), "{output}");
     assert!(!output.contains("default ACL"), "{output}");
@@ -309,8 +328,27 @@ fn each_denied_permission_gets_the_narrowest_advice() {
     shell(&fixture, &init("rollout"), exit::REFUSED, &["the default ACL"]);
     assert_eq!(events(&fixture), before);
 
-    // A stream's own ACL is extended, and its other metadata is kept.
+    // Locks are metadata, so their user must be able to write that.
     setup(&fixture, "member", "--cluster prod");
+    set_default_acl(&fixture, &json!({ "$mw": ADMINS }));
+    let output = shell(&fixture, &init("member"), exit::REFUSED, &["write access was not restricted"]);
+    shell(&fixture, DOCTOR, exit::ERROR, &["cannot write the metadata of updateWorker-*, so updates cannot run"]);
+    shell(&fixture, advice(output.lines().last().unwrap()), 0, &[]);
+    assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": { "$mw": [ADMINS, "member"] } }));
+    restrict(&fixture, "");
+    assert_ready(&fixture, "");
+}
+
+#[test]
+fn a_default_acl_for_operators_and_the_workers_user_needs_no_locks() {
+    let fixture = start(VERSION, identity);
+    let init = |user: &str| format!("esdb-rollout init --worker-user {user} --credentials-file ADMIN.cred");
+    set_default_acl(&fixture, &json!({ "$w": "member", "$d": ADMINS, "$mw": ["member", OPS] }));
+    setup(&fixture, "member", "--cluster prod");
+    shell(&fixture, &init("member"), 0, &["The default ACL already keeps other users"]);
+    assert_eq!(last_event(&fixture, "$$updatedCluster-prod"), Value::Null);
+
+    // A stream's own ACL is extended, and its other metadata is kept.
     append(&fixture, "$$updatedCluster-prod", "$metadata", &json!({ "$maxAge": 9000, "$acl": { "$w": "rollout" } }));
     let output = shell(&fixture, DOCTOR, exit::ERROR, &["cannot write updatedCluster-prod, so"]);
     assert_eq!(advice(&output), init("member"));
@@ -321,12 +359,13 @@ fn each_denied_permission_gets_the_narrowest_advice() {
     );
 
     // Updates can run without metadata writes, so that is only a warning.
-    set_default_acl(&fixture, &json!({ "$mw": ADMINS }));
+    let acl = json!({ "$w": "member", "$d": ADMINS, "$mw": ADMINS });
+    set_default_acl(&fixture, &acl);
     shell(&fixture, &init("member"), 0, &["warning", "heartbeats"]);
-    assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": { "$mw": ADMINS } }));
+    assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": acl }));
     let output = shell(&fixture, DOCTOR, 0, &["WARNING", "cannot write the metadata of updateWorker-*"]);
     shell(&fixture, advice(&output), 0, &[]);
-    assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": { "$mw": [ADMINS, "member"] } }));
+    assert_eq!(last_event(&fixture, "$settings")["$userStreamAcl"]["$mw"], json!([ADMINS, "member"]));
     assert_ready(&fixture, "");
 }
 
@@ -345,6 +384,7 @@ fn denied_writes_are_found_without_writing_and_the_advice_is_quoted() {
 
     shell(&fixture, advice(&output), 0, &[]);
     assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": { "$w": ["shop", ODD_USER] } }));
+    restrict(&fixture, config);
     assert_ready(&fixture, config);
 
     // A wrong password is not blamed on an ACL.

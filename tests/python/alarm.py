@@ -40,7 +40,9 @@ def handler(event: dict[str, Any], context: object) -> str | None:
     state = alarm["state"]
     if state["value"] != "ALARM":
         return None
-    update = uuid.uuid5(uuid.NAMESPACE_URL, f"{event['alarmArn']} {state['timestamp']}")
+    # With the token, no other user of the database can predict the id.
+    secret = os.environ["ESDB_ROLLOUT_TOKEN"]
+    update = uuid.uuid5(uuid.NAMESPACE_URL, f"{secret} {event['alarmArn']} {state['timestamp']}")
     failures: list[str] = []
     for worker in os.environ["ESDB_ROLLOUT_WORKERS"].split():
         try:

@@ -7,26 +7,49 @@
 
 import json
 import sys
+import time
 import uuid
 
 try:
     from kurrentdbclient import KurrentDBClient as Client, NewEvent, StreamState
+    from kurrentdbclient.exceptions import NotFoundError, WrongCurrentVersionError
 except ImportError:  # the same client by its older name
     from esdbclient import EventStoreDBClient as Client, NewEvent, StreamState
+    from esdbclient.exceptions import NotFound as NotFoundError, WrongCurrentVersion as WrongCurrentVersionError
 
 
 def event(type_, data):
     return NewEvent(type=type_, data=json.dumps(data).encode())
 
 
+def next_id(client: Client) -> str:
+    """Returns the reserved id, or any id if write access is not restricted."""
+    try:
+        [reserved] = client.get_stream("updateWorkerNext", backwards=True, limit=1)
+    except NotFoundError:
+        return str(uuid.uuid4())
+    return str(json.loads(reserved.data)["update"])
+
+
+def start(client: Client, request: NewEvent) -> str:
+    for _ in range(10):
+        update = next_id(client)
+        try:
+            client.append_to_stream(f"clusterUpdate-{update}", current_version=StreamState.NO_STREAM, events=[request])
+        except WrongCurrentVersionError:
+            # Another client has used the id, and a worker reserves the next one.
+            time.sleep(1)
+        else:
+            return update
+    sys.exit("no unused id is reserved; check that a worker is running")
+
+
 uri, what = sys.argv[1], sys.argv[2]
 # Closed before Python ends: a client that is closed by the end of the interpreter now and then waits for ever.
 with Client(uri=uri) as client:
     if what == "start":
-        update = uuid.uuid4()
         request = event("UpdateRequested", {"cluster": sys.argv[3], "targetInstanceType": sys.argv[4], "by": "python"})
-        client.append_to_stream(f"clusterUpdate-{update}", current_version=StreamState.NO_STREAM, events=[request])
-        print(update)
+        print(start(client, request))
     elif what == "pause":
         pause = event("PauseRequested", {"by": "python", "why": "check metrics first"})
         client.append_to_stream(f"clusterUpdate-{sys.argv[3]}", current_version=StreamState.EXISTS, events=[pause])

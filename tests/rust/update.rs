@@ -1,6 +1,10 @@
 //! The official Rust client starts an update, pauses it, and reads its whole history back.
 
-use eventstore::{AppendToStreamOptions, Client, EventData, ExpectedRevision, ReadStreamOptions, Result};
+use std::time::Duration;
+
+use eventstore::{
+    AppendToStreamOptions, Client, Error, EventData, ExpectedRevision, ReadStreamOptions, Result, StreamPosition,
+};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -11,12 +15,34 @@ async fn append(client: &Client, update: Uuid, expected: ExpectedRevision, kind:
     client.append_to_stream(format!("clusterUpdate-{update}"), &options, event).await.map(|_| ())
 }
 
+/// Returns the reserved id, or any id if write access is not restricted.
+async fn next_id(client: &Client) -> Result<Uuid> {
+    let last = ReadStreamOptions::default().backwards().position(StreamPosition::End).max_count(1);
+    match client.read_stream("updateWorkerNext", &last).await?.next().await {
+        Ok(Some(resolved)) => {
+            let data: Value = resolved.get_original_event().as_json().expect("JSON");
+            Ok(serde_json::from_value(data["update"].clone()).expect("an id"))
+        }
+        Ok(None) | Err(Error::ResourceNotFound) => Ok(Uuid::new_v4()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Appends `UpdateRequested` to a new stream and returns the update's id.
 pub async fn start(client: &Client, cluster: &str, instance_type: &str) -> Result<Uuid> {
-    let update = Uuid::new_v4();
     let request = json!({ "cluster": cluster, "targetInstanceType": instance_type, "by": "rust" });
-    append(client, update, ExpectedRevision::NoStream, "UpdateRequested", request).await?;
-    Ok(update)
+    let mut attempts = 1;
+    loop {
+        let update = next_id(client).await?;
+        match append(client, update, ExpectedRevision::NoStream, "UpdateRequested", request.clone()).await {
+            // Another client has used the id, and a worker reserves the next one.
+            Err(Error::WrongExpectedVersion { .. }) if attempts < 10 => {
+                attempts += 1;
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            appended => return appended.map(|()| update),
+        }
+    }
 }
 
 /// Appends `PauseRequested`.

@@ -105,6 +105,11 @@ impl EventStoreLog {
         users::supports_policies(self.calls.clients.seeds().nodes(), &self.calls.target.hosts).await
     }
 
+    /// False only if the server is known to run without authentication.
+    pub async fn has_users(&self) -> bool {
+        users::has_users(self.calls.clients.seeds().nodes(), &self.calls.target.hosts).await
+    }
+
     /// Whether the user name or password is wrong. Reads and appends report that like a missing permission.
     #[doc(hidden)]
     pub async fn rejects_credentials(&self) -> bool {
@@ -400,7 +405,7 @@ impl LeaderCalls {
             if !self.read_stream(stream, StreamPosition::End, 1, deadline).await?.is_empty() {
                 return Ok(Vec::new());
             }
-            self.read_stream(&StreamName(format!("$${stream}")), StreamPosition::End, 1, deadline).await
+            self.read_stream(&stream.metadata_stream(), StreamPosition::End, 1, deadline).await
         };
         let metadata = match read_metadata_if_empty.await {
             Ok(metadata) => metadata,
@@ -424,12 +429,8 @@ impl LeaderCalls {
         change: impl FnOnce(&mut BTreeMap<String, Value>) -> bool,
     ) -> Result<bool, AppendError> {
         let deadline = Instant::now() + CALL_BUDGET;
-        let metadata_stream = StreamName(format!("$${stream}"));
-        let last = self.read_stream(&metadata_stream, StreamPosition::End, 1, deadline).await.map_err(|e| match e {
-            ReadError::Unavailable { found, .. } => AppendError::Unavailable { stream: stream.clone(), found },
-            ReadError::Denied { found, .. } => AppendError::Denied { stream: stream.clone(), found },
-            ReadError::Refused { found, .. } => AppendError::Refused { stream: stream.clone(), found },
-        })?;
+        let metadata_stream = stream.metadata_stream();
+        let last = self.read_stream(&metadata_stream, StreamPosition::End, 1, deadline).await?;
         let last = last.into_iter().next();
 
         // The server ignores metadata that is not an object, so nothing is lost by replacing it.

@@ -16,9 +16,13 @@ use crate::domain::ids::{ClusterName, Incarnation, Revision, StreamName};
 use crate::domain::time::Moment;
 use crate::last_error::LastError;
 use crate::lease::{Elders, HEARTBEAT_EVERY};
+use crate::locks::lock_if_restricted;
 use crate::ports::{AppendError, Expected, StoredEvent};
 use crate::update::limits::ACT_WINDOW;
 use crate::update::state::round_ms;
+
+/// How often the heartbeat stream's lock is checked, because an admin may run `init` while the worker is running.
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Write failures that last this long count as an outage. Shorter ones are assumed to be leader elections.
 const OUTAGE_AFTER: Duration = Duration::from_secs(30);
@@ -117,6 +121,8 @@ struct OwnHeartbeats {
     in_time: bool,
     /// Whether setting the stream's `$maxCount` has succeeded, or failed permanently.
     is_limited: bool,
+    /// When the stream was last found to be locked, or to need no lock.
+    lock_checked: Option<Moment>,
 }
 
 impl OwnHeartbeats {
@@ -143,6 +149,7 @@ impl OwnHeartbeats {
             is_acknowledged: false,
             in_time: false,
             is_limited: false,
+            lock_checked: None,
         }
     }
 
@@ -153,6 +160,13 @@ impl OwnHeartbeats {
     /// Reads the last heartbeat under this worker's name, and appends the next.
     async fn beat(&mut self) -> Result<(), WorkerError> {
         let started = self.now();
+        if self.lock_checked.is_none_or(|checked| started.since(checked) >= LOCK_CHECK_INTERVAL) {
+            if let Err(error) = lock_if_restricted(&*self.worker.log, &self.stream).await {
+                return self.failed(error.into(), started);
+            }
+            self.lock_checked = Some(started);
+        }
+
         match self.worker.log.read_last(&self.stream).await {
             Ok(last) => {
                 let predecessors = self.track_predecessors(last.as_ref())?;

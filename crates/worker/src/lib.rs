@@ -23,6 +23,8 @@ mod inspect;
 mod inventory;
 mod last_error;
 mod liveness;
+mod locks;
+mod next_reservation;
 mod observer;
 mod own_instance;
 mod ownership;
@@ -33,6 +35,7 @@ mod probe;
 mod probe_consent;
 mod probe_reports;
 mod queue;
+mod reservations;
 mod resolve;
 mod scheduled_events;
 mod scope;
@@ -71,13 +74,16 @@ pub use heartbeat::beat_of;
 #[doc(hidden)]
 pub use inventory::read_inventory;
 pub use liveness::{listen, read_without_leader};
+pub use locks::{append_after_last, lock, lock_if_restricted, restriction, restriction_if_readable};
+pub use next_reservation::offer_reservation;
 pub use preview::{Preview, preview_for, preview_within};
-pub use probe::Probe;
+pub use probe::{Probe, WRITES_PREFIX};
 pub use probe_consent::probe_needs_consent;
 pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
 pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQueued};
+pub use reservations::{is_reserved, list_reservation, reserve};
 pub use resolve::{configured_hooks, resolve_spec};
-pub use scheduled_events::{AwsEvent, events_of_aws, look_for_events_of_aws};
+pub use scheduled_events::{AwsEvent, aws_events_stream, events_of_aws, look_for_events_of_aws};
 pub use shared_instances::{Neighbours, neighbours};
 #[doc(hidden)]
 pub use store::{is_deleted, read_recent_admissions};
@@ -264,11 +270,14 @@ impl Worker {
                     () = stop_requested(&mut stop) => return Ok(()),
                     position = discovery::start_position(&self, start) => position?,
                 };
+                let requested = Arc::new(Notify::new());
+                services.spawn(next_reservation::keep_on_offer(self.log.clone(), requested.clone()));
                 services.spawn(discovery::subscribe(
                     worker(),
                     shared.commands.clone(),
                     position,
                     shared.admission_signal.clone(),
+                    requested,
                     wake.clone(),
                     beats.clone(),
                 ));

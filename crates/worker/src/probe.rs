@@ -19,6 +19,7 @@ use crate::backoff::PROBE_RETRY_DELAY;
 use crate::domain::ids::{Revision, StreamName, WorkerName};
 use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
+use crate::locks::lock_if_restricted;
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent, ReadError, StoredEvent};
 
 /// The interval between writes.
@@ -152,7 +153,7 @@ struct Client {
 }
 
 /// The prefix of the streams that probes write to.
-pub(crate) const WRITES_PREFIX: &str = "probeWrites-";
+pub const WRITES_PREFIX: &str = "probeWrites-";
 
 pub(crate) fn writes_stream(probe: &str) -> StreamName {
     StreamName(format!("{WRITES_PREFIX}{probe}"))
@@ -281,7 +282,10 @@ impl Client {
         self.findings().waits = Some((connected_by, connected_by_wall));
         self.findings().measures_from = Some(connected_by_wall);
 
-        // Limit the stream's length before writing anything to it.
+        // Lock the stream and limit its length before writing anything to it.
+        while let Err(error) = lock_if_restricted(&*self.log, &self.stream).await {
+            self.failed(error).await;
+        }
         while let Err(error) = self.log.set_max_count(&self.stream, MAX_COUNT).await {
             self.failed(error).await;
         }

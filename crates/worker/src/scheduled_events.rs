@@ -69,7 +69,8 @@ impl AwsEvent {
     }
 }
 
-fn stream(cluster: &ClusterName) -> StreamName {
+/// The stream that records the scheduled events of a cluster's instances.
+pub fn aws_events_stream(cluster: &ClusterName) -> StreamName {
     StreamName(format!("updateWorkerAwsEvents-{cluster}"))
 }
 
@@ -89,7 +90,7 @@ pub async fn events_of_aws(
     cluster: &ClusterName,
     _now: Timestamp,
 ) -> Result<Vec<AwsEvent>, ReadError> {
-    let last = log.read_last(&stream(cluster)).await?;
+    let last = log.read_last(&aws_events_stream(cluster)).await?;
     Ok(decode_last(last.as_ref()).events)
 }
 
@@ -101,7 +102,7 @@ pub async fn look_for_events_of_aws(worker: &Worker, cluster: &ClusterName) -> R
     let Some(handle) = worker.clusters.get(cluster) else { return Ok(Vec::new()) };
     let seen = AwsEventsSeen { events: query_scheduled_events(handle).await? };
 
-    let stream = stream(cluster);
+    let stream = aws_events_stream(cluster);
     let last = worker.log.read_last(&stream).await.map_err(|error| error.to_string())?;
     let known = decode_last(last.as_ref());
     if seen == known {

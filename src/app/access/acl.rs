@@ -11,9 +11,9 @@ pub(super) const USER_DEFAULT: &str = "$userStreamAcl";
 /// The field of `$settings` that holds the default ACL of system streams.
 const SYSTEM_DEFAULT: &str = "$systemStreamAcl";
 
-/// Returns the roles to which the ACL in `field` gives a permission, or `None` if it leaves that to the default.
-pub(super) fn roles(document: &Map<String, Value>, field: &str, permission: Permission) -> Option<Vec<String>> {
-    match document.get(field)?.get(permission.key())? {
+/// Returns the roles to which the ACL in `field` gives the permission `key`, or `None` if it leaves that to the default.
+pub(super) fn roles(document: &Map<String, Value>, field: &str, key: &str) -> Option<Vec<String>> {
+    match document.get(field)?.get(key)? {
         Value::String(role) => Some(vec![role.clone()]),
         Value::Array(roles) => Some(roles.iter().filter_map(Value::as_str).map(str::to_owned).collect()),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_) => None,
@@ -21,9 +21,9 @@ pub(super) fn roles(document: &Map<String, Value>, field: &str, permission: Perm
 }
 
 /// Returns the roles that have a permission on a stream whose own ACL does not define it.
-pub(super) fn default_roles(settings: &Map<String, Value>, stream: &str, permission: Permission) -> Vec<String> {
+pub(super) fn default_roles(settings: &Map<String, Value>, stream: &str, key: &str) -> Vec<String> {
     let (field, built_in) = if stream.starts_with('$') { (SYSTEM_DEFAULT, "$admins") } else { (USER_DEFAULT, ALL) };
-    roles(settings, field, permission).unwrap_or_else(|| vec![built_in.to_owned()])
+    roles(settings, field, key).unwrap_or_else(|| vec![built_in.to_owned()])
 }
 
 pub(super) fn includes(roles: &[String], user: &Grantee<'_>) -> bool {

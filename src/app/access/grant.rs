@@ -1,22 +1,17 @@
-//! Reads the event store's ACLs and stream policies as an admin, and derives the changes that let a user run updates.
+//! Derives the changes to the event store's ACLs and stream policies that let a user run updates.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use serde_json::{Map, Value};
-use uuid::Uuid;
 
-use super::policy::Policies;
+use super::rules::{Mechanisms, POLICIES, POLICY_UPDATED, SETTINGS, StoredPolicies, mechanisms, read_object};
 use super::{ALL, Grantee, Need, Streams, acl, needs_of_features, needs_of_updates};
 use crate::app::failure::Failure;
+use crate::codec::access::{event_after, is_locked};
 use crate::config::Config;
 use crate::domain::ids::{Revision, StreamName};
-use crate::ports::{EventLog, Expected, NewEvent, ReadError, StoredEvent};
-
-const SETTINGS: &str = "$settings";
-const POLICY_SETTINGS: &str = "$authorization-policy-settings";
-const POLICIES: &str = "$policies";
-const POLICY_UPDATED: &str = "$policy-updated";
+use crate::ports::{EventLog, Expected};
 
 /// An event that replaces an ACL or the policies with a version that includes the user.
 pub(crate) struct Change {
@@ -51,9 +46,7 @@ impl Change {
 
     pub async fn apply(&self, log: &dyn EventLog) -> Result<(), Failure> {
         let Self { stream, after, event_type, data, .. } = self;
-        // A deterministic id makes identical concurrent changes idempotent.
-        let id = Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{stream} {after:?} {data}").as_bytes());
-        let event = NewEvent { id, event_type: (*event_type).to_owned(), data: data.clone(), metadata: Value::Null };
+        let event = event_after(stream, *after, event_type, data.clone());
         log.append(stream, Expected::after(*after), vec![event]).await?;
         Ok(())
     }
@@ -74,8 +67,7 @@ pub(crate) async fn changes(
     }
 
     let needs = denied.unwrap_or_else(|| needs_of_updates(config));
-    let Mechanisms { acls_apply, policies } =
-        if supports_policies { mechanisms(log).await? } else { Mechanisms::ONLY_ACLS };
+    let Mechanisms { acls_apply, policies } = mechanisms(log, supports_policies).await?;
 
     let mut changes = if acls_apply { acl_changes(log, user, &needs).await? } else { Vec::new() };
     if let Some(StoredPolicies { revision, mut policies }) = policies {
@@ -101,76 +93,22 @@ pub(crate) async fn changes(
     Ok(changes)
 }
 
-/// The access control mechanisms that may be in effect.
-struct Mechanisms {
-    acls_apply: bool,
-    policies: Option<StoredPolicies>,
-}
-
-impl Mechanisms {
-    const ONLY_ACLS: Self = Self { acls_apply: true, policies: None };
-}
-
-/// The latest valid policies, which are those that the server uses.
-struct StoredPolicies {
-    /// The stream's last revision, even if that event is invalid.
-    revision: Revision,
-    policies: Policies,
-}
-
-async fn mechanisms(log: &dyn EventLog) -> Result<Mechanisms, Failure> {
-    // Without this event, the server's option `Authorization:DefaultPolicyType` decides, which clients cannot read. A
-    // server writes default policies when it starts to use them, so without any, ACLs are in effect.
-    let Some(event) = read_last(log, POLICY_SETTINGS).await? else {
-        let policies = read_policies(log).await?;
-        return Ok(Mechanisms { acls_apply: true, policies });
-    };
-
-    let is_valid = event.event_type == "$authorization-policy-changed";
-    match event.data["streamAccessPolicyType"].as_str() {
-        Some("acl") if is_valid => Ok(Mechanisms::ONLY_ACLS),
-        Some("streampolicy") if is_valid => match read_policies(log).await? {
-            Some(policies) => Ok(Mechanisms { acls_apply: false, policies: Some(policies) }),
-            None => Err(Failure::refused(format!(
-                "{POLICY_SETTINGS} selects stream policies, but {POLICIES} has no valid policy; check the server's \
-                 license and log, or run updates as a member of $admins"
-            ))),
-        },
-        _ => Err(Failure::refused(format!(
-            "the last event of {POLICY_SETTINGS} selects neither `acl` nor `streampolicy`, so the server may allow \
-             only admins; append an event that selects one, or run updates as a member of $admins"
-        ))),
-    }
-}
-
-async fn read_policies(log: &dyn EventLog) -> Result<Option<StoredPolicies>, Failure> {
-    let mut next = read_last(log, POLICIES).await?;
-    let Some(last) = next.as_ref().map(|event| event.revision) else { return Ok(None) };
-    while let Some(event) = next {
-        if event.event_type == POLICY_UPDATED
-            && let Some(policies) = Policies::parse(json_of(&event)?)
-        {
-            return Ok(Some(StoredPolicies { revision: last, policies }));
-        }
-
-        let Some(previous) = event.revision.0.checked_sub(1).map(Revision) else { break };
-        let mut events = log.read(&POLICIES.into(), previous, 1).await?;
-        next = events.pop().filter(|event| event.revision == previous);
-    }
-    Ok(None)
-}
-
 async fn acl_changes(log: &dyn EventLog, user: &Grantee<'_>, needs: &[Need]) -> Result<Vec<Change>, Failure> {
     let mut settings = Document::read(log, SETTINGS.to_owned()).await?;
     let mut metadata: BTreeMap<&str, Document> = BTreeMap::new();
     for need in needs {
-        let default = acl::default_roles(&settings.fields, need.streams.prefix(), need.permission);
+        let default = acl::default_roles(&settings.fields, need.streams.prefix(), need.permission.key());
         if let Streams::Named(name) = &need.streams {
             let document = match metadata.entry(name) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(Document::read(log, format!("$${name}")).await?),
             };
-            let roles = match acl::roles(&document.fields, acl::STREAM_ACL, need.permission) {
+            // A lock names no user, who gets this permission as an operator.
+            if need.permission.is_locked() && is_locked(&document.fields.clone().into()) {
+                continue;
+            }
+
+            let roles = match acl::roles(&document.fields, acl::STREAM_ACL, need.permission.key()) {
                 // An ACL on `$all` is narrower than the default for system streams. It overrides that default, so it
                 // starts with the default's roles.
                 None if name == ALL => Some(default.clone()),
@@ -198,13 +136,8 @@ struct Document {
 
 impl Document {
     async fn read(log: &dyn EventLog, stream: String) -> Result<Self, Failure> {
-        let last = read_last(log, &stream).await?;
-        let fields = match &last {
-            // The server ignores data that is not an object, so nothing is lost by replacing it.
-            Some(event) => json_of(event)?.as_object().cloned().unwrap_or_default(),
-            None => Map::new(),
-        };
-        Ok(Self { stream: StreamName(stream), revision: last.map(|event| event.revision), fields, grants: Vec::new() })
+        let (fields, revision) = read_object(log, &stream).await?;
+        Ok(Self { stream: StreamName(stream), revision, fields, grants: Vec::new() })
     }
 
     /// Adds the user to the ACL in `field`, unless `roles`, which have the permission now, include it.
@@ -219,25 +152,4 @@ impl Document {
     fn into_change(self, event_type: &'static str) -> Change {
         Change { stream: self.stream, after: self.revision, event_type, data: self.fields.into(), grants: self.grants }
     }
-}
-
-async fn read_last(log: &dyn EventLog, stream: &str) -> Result<Option<StoredEvent>, Failure> {
-    log.read_last(&stream.into()).await.map_err(|error| match error {
-        ReadError::Denied { .. } => Failure::other(anyhow::anyhow!(
-            "{error}; only $admins can grant permissions, so pass admin credentials with --credentials-file"
-        )),
-        ReadError::Unavailable { .. } | ReadError::Refused { .. } => error.into(),
-    })
-}
-
-/// Fails for data that this program cannot parse. The server may still use it, so it must not be skipped or replaced.
-fn json_of(event: &StoredEvent) -> Result<&Value, Failure> {
-    if event.is_json {
-        return Ok(&event.data);
-    }
-    Err(Failure::refused(format!(
-        "event {} of {} is not standard JSON, or is too large to edit; append a corrected event, or grant the \
-         permissions manually (docs/reference/permissions.md)",
-        event.revision, event.stream
-    )))
 }

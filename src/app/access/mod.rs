@@ -1,19 +1,28 @@
-//! The event store permissions that running updates requires: which they are, which a user lacks, and how an admin
-//! grants them.
+//! The event store permissions that running updates requires: which they are, which a user lacks, how an admin grants
+//! them, and how it takes them from every other user.
 
 mod acl;
 pub(crate) mod check;
 pub(crate) mod grant;
 mod policy;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) mod restrict;
+mod rules;
 
 use std::fmt;
 
+use crate::codec::access::{GROUP, LOCKED_PERMISSIONS, OPERATORS};
 use crate::config::Config;
-use crate::domain::ids::{CHECKPOINT_STREAM, ClusterName, StreamName, UPDATE_PREFIX, WORKER_PREFIX};
-use crate::worker::{REVIEW_STREAM, freeze_stream, probe_stream};
+use crate::domain::ids::{
+    ACCESS_STREAM, CHECKPOINT_STREAM, ClusterName, RESERVED_STREAM, StreamName, UPDATE_PREFIX, WORKER_PREFIX,
+};
+use crate::worker::{REVIEW_STREAM, WRITES_PREFIX, freeze_stream, probe_stream};
 
 /// The name under which ACLs and policies refer to the whole log. In a list of roles, it means every user.
 const ALL: &str = "$all";
+
+/// The prefix of the heartbeats, and of every other stream that is internal to workers.
+const INTERNAL_PREFIX: &str = "updateWorker";
 
 /// A permission on a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +42,10 @@ impl Permission {
             Self::ReadMetadata => "$mr",
             Self::WriteMetadata => "$mw",
         }
+    }
+
+    fn is_locked(self) -> bool {
+        LOCKED_PERMISSIONS.contains(&self.key())
     }
 
     fn verb(self) -> &'static str {
@@ -92,6 +105,11 @@ impl Need {
         matches!(self.permission, Permission::Read | Permission::Write)
     }
 
+    /// Whether only operators have it, once write access is restricted.
+    pub fn is_of_operators(&self) -> bool {
+        self.permission == Permission::Write && self.streams == Streams::Named(RESERVED_STREAM.into())
+    }
+
     /// Whether planning alone requires it: `plan` reads ordinary streams.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub fn is_used_by_plan(&self) -> bool {
@@ -128,6 +146,8 @@ fn needs_of_updates(config: &Config) -> Vec<Need> {
         (Streams::Prefixed(UPDATE_PREFIX.into()), APPEND),
         (Streams::Prefixed(WORKER_PREFIX.into()), APPEND_AND_LIMIT),
         (Streams::Named(CHECKPOINT_STREAM.into()), APPEND),
+        (Streams::Named(ACCESS_STREAM.into()), READ),
+        (Streams::Named(RESERVED_STREAM.into()), APPEND),
     ];
     let admissions = per_cluster(config, ClusterName::admission_stream).into_iter().map(|streams| (streams, APPEND));
     let freezes = per_cluster(config, freeze_stream).into_iter().map(|streams| (streams, READ));
@@ -138,9 +158,9 @@ fn needs_of_updates(config: &Config) -> Vec<Need> {
 fn needs_of_features(config: &Config) -> Vec<Need> {
     let shared = [
         // Notifications and scheduled AWS events.
-        (Streams::Prefixed("updateWorker".into()), APPEND_AND_LIMIT),
+        (Streams::Prefixed(INTERNAL_PREFIX.into()), APPEND_AND_LIMIT),
         (Streams::Named(REVIEW_STREAM.into()), APPEND),
-        (Streams::Prefixed("probeWrites-".into()), APPEND_AND_LIMIT),
+        (Streams::Prefixed(WRITES_PREFIX.into()), APPEND_AND_LIMIT),
         (Streams::Prefixed("$scavenges-".into()), READ),
     ];
     let freezes = per_cluster(config, freeze_stream).into_iter().map(|streams| (streams, APPEND));
@@ -183,4 +203,17 @@ impl Grantee<'_> {
     fn is_admin(&self) -> bool {
         self.name == "admin" || self.has_role("$admins")
     }
+
+    /// `None` if the user's groups are unknown.
+    pub fn is_operator(&self) -> Option<bool> {
+        if self.is_admin() || OPERATORS.iter().any(|group| self.has_role(group)) {
+            return Some(true);
+        }
+        self.groups.map(|_| false)
+    }
+}
+
+/// The remedy for a user that is no operator.
+pub(crate) fn join_the_operators(user: &str) -> String {
+    format!("an admin must add user `{user}` to the group {GROUP} (docs/how-to/database-user.md)")
 }

@@ -1,27 +1,27 @@
 //! `init` and `grant`: the subcommands that connect to the event store both as an admin and as the configured user.
 
-use std::path::{Path, PathBuf};
+mod restrict;
+mod store_user;
+
+use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::app::access::Grantee;
+use self::store_user::{Scope, StoreUser, connect};
+use crate::app::access::restrict::{Restricting, is_admin};
 use crate::app::failure::Failure;
 use crate::app::first_write::{candidates, to_store};
-use crate::cli::commands::grant::Grant;
 use crate::cli::commands::init::{self, InitArgs};
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::note;
 use crate::cli::queries::first_write::require_consent;
-use crate::cli::queries::read_all::{self, Access, WRONG_CREDENTIALS};
-use crate::cli::wire;
-use crate::config::{Config, LoginSource, Settings};
-use crate::domain::ids::ClusterName;
-use crate::esdb::{ConnectionString, EventStoreLog};
+use crate::cli::queries::read_all::{self, Access};
+use crate::codec::access::Method;
+use crate::config::{Config, Settings};
+use crate::esdb::EventStoreLog;
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog};
-use crate::views::plain;
-
-const CONNECTION_NAME: &str = "esdb-rollout";
+use crate::ports::Clock;
+use crate::worker::restriction_if_readable;
 
 /// Options of `grant`.
 #[derive(Args, Debug)]
@@ -56,7 +56,11 @@ pub(crate) async fn grant(args: &GrantArgs, settings: &Settings, keyboard: Optio
     let config = &settings.config;
     let admin = connect(config, args.credentials_file.as_deref())?;
     check_first_write(args.dry_run, &admin, settings, keyboard).await?;
-    grant_to(&args.user, Scope { default_acl: true, dry_run: args.dry_run }, &admin, config).await?;
+    let user = StoreUser::look_up(&args.user, &admin, config).await?;
+    if restriction_if_readable(&admin).await?.is_some_and(|restriction| restriction.method != Method::DefaultAcl) {
+        user.refuse_unless_operator()?;
+    }
+    user.grant(Scope { default_acl: true, dry_run: args.dry_run }, &admin, config).await?;
     Ok(Exit::Completed)
 }
 
@@ -69,27 +73,16 @@ pub(crate) async fn init(
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
     let log = connect(config, args.credentials_file.as_deref())?;
-    if let Some(user) = &args.worker_user {
-        check_first_write(args.dry_run, &log, settings, keyboard).await?;
-        grant_to(user, Scope { default_acl: false, dry_run: args.dry_run }, &log, config).await?;
-        return init::execute(args, &log, clock).await;
-    }
-
     let result = async {
         check_first_write(args.dry_run, &log, settings, keyboard).await?;
-        init::execute(args, &log, clock).await
+        initialise(args, &log, settings, clock).await
     };
     let result = result.await;
-    if args.credentials_file.is_some() {
+    if args.credentials_file.is_some() || args.worker_user.is_some() {
         return result;
     }
+
     match result {
-        Ok(exit) => {
-            if let Some(warning) = read_all::warning(config, &log).await {
-                note(&warning);
-            }
-            Ok(exit)
-        }
         Err(failure) if failure.exit() == Exit::Other => {
             match read_all::access(config, read_all::store_user(config).as_deref(), &log).await {
                 Ok(Access::Denied(denial)) if denial.blocks_updates() => {
@@ -98,8 +91,59 @@ pub(crate) async fn init(
                 Ok(_) | Err(_) => Err(failure),
             }
         }
-        Err(failure) => Err(failure),
+        result => result,
     }
+}
+
+/// Grants the worker's user its permissions, sets the checkpoint, and restricts write access if `log` is an admin's.
+async fn initialise(
+    args: &InitArgs,
+    log: &EventStoreLog,
+    settings: &Settings,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let config = &settings.config;
+    let scope = Scope { default_acl: false, dry_run: args.dry_run };
+    if !can_restrict(log, config).await? {
+        if let Some(name) = &args.worker_user {
+            StoreUser::look_up(name, log, config).await?.grant(scope, log, config).await?;
+        }
+        let exit = init::execute(args, log, clock).await?;
+        let is_configured_user = args.credentials_file.is_none() && args.worker_user.is_none();
+        let warning = if is_configured_user {
+            read_all::warning(config, log).await
+        } else {
+            read_all::unrestricted_warning(config, log).await
+        };
+        if let Some(warning) = warning {
+            note(&warning);
+        }
+        return Ok(exit);
+    }
+
+    let Some(name) = args.worker_user.clone().or_else(|| read_all::store_user(config)) else {
+        return Err(Failure::refused("nothing was changed, because the configuration has no user for the event store")
+            .with_remedy("name the user that runs updates with --worker-user"));
+    };
+    let user = StoreUser::look_up(&name, log, config).await?;
+    let restricting = Restricting::plan(log, config, &name, user.supports_policies).await?;
+    if restricting.method != Method::DefaultAcl {
+        user.refuse_unless_operator()?;
+    }
+
+    if args.worker_user.is_some() {
+        user.grant(scope, log, config).await?;
+    }
+    restrict::check_user(&restricting, &user, args.dry_run, config).await?;
+    let exit = init::execute(args, log, clock).await?;
+    restrict::execute(&restricting, args.dry_run, settings, clock).await?;
+    Ok(exit)
+}
+
+/// Whether the event store has users, `log` is an admin's connection, and there is a cluster to restrict.
+async fn can_restrict(log: &EventStoreLog, config: &Config) -> Result<bool, Failure> {
+    let (has_users, is_admin) = tokio::join!(log.has_users(), is_admin(log));
+    Ok(has_users && is_admin? && !config.clusters.is_empty())
 }
 
 /// Requires consent to the first write. A dry run only reports that it is needed.
@@ -117,70 +161,4 @@ async fn check_first_write(
         note(&format!("warning: {}", write.notice(config)));
     }
     Ok(())
-}
-
-/// Creates a client with the credentials in `file`, or else with the configured ones.
-fn connect(config: &Config, file: Option<&Path>) -> Result<EventStoreLog, Failure> {
-    let mut config = config.clone();
-    if let (Some(store), Some(file)) = (&mut config.store, file) {
-        store.login = Some(LoginSource::File(file.to_owned()));
-    }
-    wire::store(&config, CONNECTION_NAME)
-}
-
-/// What a command may change.
-struct Scope {
-    default_acl: bool,
-    dry_run: bool,
-}
-
-async fn grant_to(name: &str, scope: Scope, admin: &EventStoreLog, config: &Config) -> Result<(), Failure> {
-    let (account, supports_policies) = tokio::join!(admin.account(name), admin.supports_policies());
-    if account.as_ref().is_some_and(|account| account.disabled) {
-        return Err(Failure::refused(plain(&format!("user {name} is disabled in the event store; enable it first"))));
-    }
-    if let Some(cluster) = cluster_managed_as(name, config)
-        && account.as_ref().is_some_and(|account| !can_manage_nodes(name, &account.groups))
-    {
-        return Err(Failure::refused(plain(&format!(
-            "user {name} is not in $ops or $admins, so it cannot manage the nodes of cluster {cluster}; add it to $ops \
-             first (docs/how-to/database-user.md)"
-        ))));
-    }
-
-    let is_configured = read_all::store_user(config).is_some_and(|user| user == name);
-    let as_user = if is_configured { Some(connect(config, None)?) } else { None };
-    if let Some(log) = &as_user
-        && log.rejects_credentials().await
-    {
-        return Err(Failure::refused(plain(&format!(
-            "{WRONG_CREDENTIALS}; create user {name} (docs/how-to/database-user.md), or correct `credentials_file`"
-        ))));
-    }
-
-    let grant = Grant {
-        user: Grantee { name, groups: account.as_ref().map(|account| account.groups.as_slice()) },
-        as_user: as_user.as_ref().map(|log| log as &dyn EventLog),
-        supports_policies,
-        default_acl: scope.default_acl,
-        dry_run: scope.dry_run,
-    };
-    grant.execute(admin, config).await
-}
-
-/// The configured cluster that is the event store itself, if `user` also manages its nodes.
-fn cluster_managed_as<'a>(user: &str, config: &'a Config) -> Option<&'a ClusterName> {
-    let store = config.store.as_ref()?;
-    let connection = ConnectionString::parse(&store.connection).ok()?;
-    let is_store_host = |seed| connection.hosts().contains(seed);
-    let (name, cluster) = config.clusters.iter().find(|(_, cluster)| cluster.seeds.iter().any(is_store_host))?;
-
-    match wire::credentials(cluster.login.as_ref()) {
-        Ok(Some(credentials)) if credentials.user == user => Some(name),
-        _ => None,
-    }
-}
-
-fn can_manage_nodes(user: &str, groups: &[String]) -> bool {
-    ["admin", "ops"].contains(&user) || groups.iter().any(|group| ["$admins", "$ops"].contains(&group.as_str()))
 }

@@ -102,7 +102,7 @@ impl Grant<'_> {
 
     /// Fails if the default ACL prevents updates, and otherwise warns about it.
     fn report_default_acl(&self, needs: Vec<Need>, config: &Config) -> Result<(), Failure> {
-        let denial = Denial { user: self.user.name, needs, supports_policies: false };
+        let denial = Denial { user: self.user.name, needs, supports_policies: false, method: None };
         if !denial.blocks_updates() {
             note(&format!("warning: {}", denial.explain(config)));
             return Ok(());

@@ -39,6 +39,9 @@ If the event store requires authentication, the worker's user needs permission t
 $admins have. --worker-user grants it, and extends the stream policies if the server uses them. That requires admin
 credentials (--credentials-file) for this command only; the configuration does not need them.
 
+With admin credentials, this command also restricts write access: only admins, $ops and the group esdb-rollout can then
+control the updates of the configured clusters. Run it again after you add a cluster.
+
 This command never changes the default ACL. If that denies the user, it exits with code 3 and names the `grant` command.
 
 Examples:
@@ -60,7 +63,7 @@ pub struct InitArgs {
     pub credentials_file: Option<PathBuf>,
 }
 
-/// Initialises the event store, unless it already has a checkpoint. Does not handle `--worker-user`.
+/// Initialises the event store, unless it already has a checkpoint. Neither grants nor restricts access.
 pub(crate) async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let is_new = set_checkpoint(args.dry_run, log, clock).await?;
     let outcome = match (is_new, args.dry_run) {
@@ -191,7 +194,7 @@ async fn list_unprocessed(
     let mut rows = Vec::new();
     for update in distinct_updates(&events) {
         match Tracked::read_if_any(log, clock, update).await {
-            Ok(tracked) if is_unprocessed(&tracked) => rows.push(unprocessed_row(update, &tracked, clock)),
+            Ok(tracked) if is_unprocessed(&tracked) => rows.push(request_row(&tracked, clock)),
             Ok(_) => {}
             Err(failure) => note(&failure.to_string()),
         }
@@ -225,11 +228,12 @@ fn is_unprocessed(tracked: &Tracked) -> bool {
     state.last.is_some() && state.holder.is_none() && state.end.is_none()
 }
 
-fn unprocessed_row(update: UpdateId, tracked: &Tracked, clock: &dyn Clock) -> Vec<String> {
+/// An update's ID, request time, cluster, operation and requester.
+pub(crate) fn request_row(tracked: &Tracked, clock: &dyn Clock) -> Vec<String> {
     let state = tracked.state();
     let request = state.request.as_ref();
     vec![
-        update.to_string(),
+        tracked.update.to_string(),
         state.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
         request.map_or("unreadable".into(), |request| request.cluster.to_string()),
         tracked.account(&Heard::default(), clock).progress.what(),

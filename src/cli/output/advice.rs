@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use crate::app::access::{Need, Streams, describe};
+use crate::app::access::{Need, Streams, describe, join_the_operators};
 use crate::app::failure::Failure;
+use crate::codec::access::Method;
 use crate::config::{Config, DEFAULT_FILE, Overrides, Settings, without_password};
 use crate::ports::ReadError;
 use crate::views::{plain, quoted};
@@ -25,17 +26,26 @@ pub(crate) struct Denial<'a> {
     pub needs: Vec<Need>,
     /// False if the server is known to be older than stream policies.
     pub supports_policies: bool,
+    /// How write access is restricted, if it is.
+    pub method: Option<Method>,
 }
 
 impl Denial<'_> {
     /// Whether updates cannot run.
     pub fn blocks_updates(&self) -> bool {
-        self.needs.iter().any(Need::is_essential)
+        // A lock is a write of metadata.
+        self.method == Some(Method::StreamAcls) || self.needs.iter().any(Need::is_essential)
+    }
+
+    /// Whether the user needs a group, because no grant admits another user.
+    fn is_no_operator(&self) -> bool {
+        let has_operators = matches!(self.method, Some(Method::StreamAcls | Method::StreamPolicies));
+        has_operators && self.needs.iter().any(Need::is_of_operators)
     }
 
     /// The needs to report. Metadata is left out while something else blocks updates.
     fn most_serious(&self) -> Vec<Need> {
-        if self.blocks_updates() {
+        if self.needs.iter().any(Need::is_essential) {
             self.needs.iter().filter(|need| need.is_essential()).cloned().collect()
         } else {
             self.needs.clone()
@@ -58,17 +68,25 @@ impl Denial<'_> {
 
     /// The cause, and how far the command reaches if that can go beyond this program's streams.
     pub fn summary(&self) -> String {
+        if self.is_no_operator() {
+            return plain(&format!("user `{}` is no operator, so it cannot run or control updates", self.user));
+        }
+
         let caveat = " (the default ACL also governs application streams, so preview the fix with --dry-run)";
         self.cause() + if self.includes_new_streams() { caveat } else { "" }
     }
 
-    /// The admin's command.
-    pub fn command(&self, config: &Config) -> String {
+    /// The admin's command, or what the admin must do instead.
+    pub fn fix(&self, config: &Config) -> String {
+        if self.is_no_operator() {
+            return plain(&join_the_operators(self.user));
+        }
         if self.includes_new_streams() { grant_command(self.user, config) } else { init_command(self.user, config) }
     }
 
     pub fn remedy(&self, config: &Config) -> String {
-        format!("an admin must run once: {}", self.command(config))
+        let fix = self.fix(config);
+        if self.is_no_operator() { fix } else { format!("an admin must run once: {fix}") }
     }
 
     /// The summary, followed by the remedy.

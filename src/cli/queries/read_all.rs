@@ -1,16 +1,20 @@
-//! Tells users early that their database user cannot read `$all` or use the streams that running an update requires.
+//! Tells users early that their database user cannot run updates, or that every other user can too.
 
 use std::time::Duration;
 
 use crate::app::access::{Need, check};
 use crate::app::failure::Failure;
-use crate::cli::output::advice::Denial;
+use crate::cli::output::advice::{Denial, init_command};
 use crate::cli::output::print::note;
 use crate::cli::wire::credentials;
+use crate::codec::access::Method;
 use crate::config::{Config, Settings};
+use crate::domain::ids::ClusterName;
 use crate::domain::reason::Code;
 use crate::esdb::{ConnectionString, EventStoreLog};
+use crate::ports::ReadError;
 use crate::update::event::Reason;
+use crate::worker::{restriction, restriction_if_readable};
 
 /// The time limit of the check. It must not hold up its command.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,13 +60,55 @@ pub(crate) async fn access<'a>(
     if log.rejects_credentials().await {
         return Ok(Access::WrongCredentials);
     }
-    Ok(Access::Denied(Denial { user, needs, supports_policies: log.supports_policies().await }))
+    let method = restriction_if_readable(log).await?.map(|restriction| restriction.method);
+    Ok(Access::Denied(Denial { user, needs, supports_policies: log.supports_policies().await, method }))
 }
 
-/// Returns a warning with the fix if the configured user lacks a permission, or if that cannot be determined.
+/// Who can write this program's streams.
+pub(crate) enum Writers {
+    /// The event store has no users.
+    Anyone,
+    /// Every user can, for these configured clusters.
+    EveryUser(Vec<ClusterName>),
+    Operators(Method),
+}
+
+pub(crate) async fn writers(config: &Config, log: &EventStoreLog) -> Result<Writers, ReadError> {
+    if !log.has_users().await {
+        return Ok(Writers::Anyone);
+    }
+
+    let clusters = config.clusters.keys().cloned();
+    let Some(restriction) = restriction(log).await? else { return Ok(Writers::EveryUser(clusters.collect())) };
+    let open: Vec<ClusterName> = clusters.filter(|cluster| !restriction.clusters.contains(cluster)).collect();
+    Ok(if open.is_empty() { Writers::Operators(restriction.method) } else { Writers::EveryUser(open) })
+}
+
+/// Describes [`Writers::EveryUser`], and gives the admin's command that ends it.
+pub(crate) fn open_to_every_user(clusters: &[ClusterName], config: &Config) -> (String, String) {
+    let names: Vec<&str> = clusters.iter().map(ClusterName::as_str).collect();
+    let command = init_command(store_user(config).as_deref().unwrap_or("USER"), config);
+    let found = "write access is not restricted, so any database user may be able to control";
+    if names.is_empty() {
+        return (format!("{found} updates"), format!("{command} --config FILE"));
+    }
+    (format!("{found} the updates of {}", names.join(", ")), command)
+}
+
+/// Returns a warning with the fix if the configured user lacks a permission, or if that cannot be determined. Otherwise
+/// returns one if write access is not restricted.
 pub(crate) async fn warning(config: &Config, log: &EventStoreLog) -> Option<String> {
-    let problem = problem(config, log, |_| true).await?;
-    Some(format!("warning: {}", problem.text()))
+    if let Some(problem) = problem(config, log, |_| true).await {
+        return Some(format!("warning: {}", problem.text()));
+    }
+    unrestricted_warning(config, log).await
+}
+
+/// Returns a warning if write access is not restricted. `doctor` reports a failed read.
+pub(crate) async fn unrestricted_warning(config: &Config, log: &EventStoreLog) -> Option<String> {
+    let Ok(Writers::EveryUser(clusters)) = writers(config, log).await else { return None };
+    let (found, command) = open_to_every_user(&clusters, config);
+    Some(format!("warning: {found}; an admin must run once: {command}"))
 }
 
 /// Refuses a plan that `apply` could not run, and prints any lesser problem as a warning. A standing worker may have

@@ -1,5 +1,6 @@
 //! Converts between events and their stored form: type, JSON data, JSON metadata and a derived ID.
 
+pub mod access;
 mod compat;
 mod entry;
 mod lenient;

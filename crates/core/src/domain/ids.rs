@@ -84,6 +84,12 @@ pub const ADMISSION_PREFIX: &str = "updatedCluster-";
 pub const WORKER_PREFIX: &str = "updateWorker-";
 /// The stream of the discovery checkpoint.
 pub const CHECKPOINT_STREAM: &str = "updateWorkerCheckpoint";
+/// The stream in which `init` records how write access is restricted.
+pub const ACCESS_STREAM: &str = "updateWorkerAccess";
+/// The stream that lists the IDs of the updates that operators have reserved.
+pub const RESERVED_STREAM: &str = "updateWorkerReserved";
+/// The stream whose last event offers an unused reservation to other clients.
+pub const NEXT_STREAM: &str = "updateWorkerNext";
 
 impl UpdateId {
     /// The stream of this update.
@@ -104,6 +110,13 @@ impl ClusterName {
     /// The cluster's admission stream, which records the active update.
     pub fn admission_stream(&self) -> StreamName {
         StreamName(format!("{ADMISSION_PREFIX}{}", self.0))
+    }
+}
+
+impl StreamName {
+    /// The stream that holds this stream's metadata.
+    pub fn metadata_stream(&self) -> StreamName {
+        StreamName(format!("$${}", self.0))
     }
 }
 

@@ -191,6 +191,7 @@ reasons! {
     NOT_PAUSED = "notPaused",
     NOT_PLANNED = "notPlanned",
     NOT_RELEASED = "notReleased",
+    NOT_RESERVED = "notReserved",
     NOT_WATCHED = "notWatched",
     NO_FREE_HAND = "noFreeHand",
     NO_LEADER = "noLeader",

@@ -107,6 +107,17 @@ pub enum ReadError {
     Refused { what: String, found: String },
 }
 
+/// The error of an append that could not be sent, because a read that it depends on has failed.
+impl From<ReadError> for AppendError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Unavailable { what, found } => Self::Unavailable { stream: StreamName(what), found },
+            ReadError::Denied { what, found } => Self::Denied { stream: StreamName(what), found },
+            ReadError::Refused { what, found } => Self::Refused { stream: StreamName(what), found },
+        }
+    }
+}
+
 /// Where a subscription starts. There is no "end of log", because events written during a reconnect would be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartFrom {

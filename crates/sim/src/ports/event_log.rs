@@ -237,12 +237,8 @@ impl SimPorts {
         stream: &StreamName,
         change: impl FnOnce(&mut Map<String, Value>) -> bool,
     ) -> Result<bool, AppendError> {
-        let metastream = StreamName(format!("$${stream}"));
-        let last = self.read_last(&metastream).await.map_err(|e| match e {
-            ReadError::Unavailable { found, .. } => AppendError::Unavailable { stream: metastream.clone(), found },
-            ReadError::Denied { found, .. } => AppendError::Denied { stream: metastream.clone(), found },
-            ReadError::Refused { found, .. } => AppendError::Refused { stream: metastream.clone(), found },
-        })?;
+        let metastream = stream.metadata_stream();
+        let last = self.read_last(&metastream).await?;
 
         let mut content = last.as_ref().and_then(|e| e.data.as_object().cloned()).unwrap_or_default();
         if !change(&mut content) {

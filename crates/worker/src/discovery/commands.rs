@@ -9,10 +9,12 @@ use super::admissions::release;
 use super::store_failure::{GracePeriod, StoreFailure};
 use crate::aggregate::{ResolvedSpec, Update};
 use crate::backoff::STORE_RETRY_DELAY;
+use crate::codec::access::not_reserved;
 use crate::codec::{encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::reason::Code;
 use crate::ports::Expected;
+use crate::reservations::lacks_reservation;
 use crate::store::{fold_aggregate, recent_admissions};
 use crate::supersede::{AdmissionDecision, decide_admission};
 use crate::survey::first_gossip;
@@ -74,6 +76,11 @@ impl PendingCommand {
                 Err(StoreFailure::Unavailable(why)) => {
                     tracing::info!(%update, why, "cannot process the command yet; retrying");
                     (now.since(started) >= MAX_BLOCKING_TIME, STORE_RETRY_DELAY)
+                }
+                // Its author may deny this worker on purpose, which must not hold back the checkpoint.
+                Err(StoreFailure::Transient(why)) if can_never_run(worker, update).await => {
+                    tracing::warn!(%update, why, "skipping a request that no operator reserved");
+                    return true;
                 }
                 Err(StoreFailure::Transient(why)) if self.grace_period.is_running(now) => {
                     tracing::debug!(%update, why, "cannot process the command yet; retrying");
@@ -169,6 +176,14 @@ impl PendingCommand {
     }
 }
 
+/// Whether a request is known to lack the reservation that each of the worker's clusters requires.
+pub(super) async fn can_never_run(worker: &Worker, update: UpdateId) -> bool {
+    lacks_reservation(&*worker.log, update, worker.clusters.keys()).await.unwrap_or_else(|error| {
+        tracing::debug!(%update, %error, "cannot check whether the request is reserved");
+        false
+    })
+}
+
 /// The reason to reject a request for another cluster with the same name. `None` also if no seed responds.
 async fn wrong_cluster(cluster: &ClusterHandle, update: &Update) -> Option<Reason> {
     if !update.names_its_members() {
@@ -234,6 +249,10 @@ async fn admit(
     let admissions = recent_admissions(&*worker.log, cluster).await?;
     if admissions.active == Some(update) {
         return Ok(CommandProgress::Settled);
+    }
+    if lacks_reservation(&*worker.log, update, std::iter::once(cluster)).await? {
+        tracing::warn!(%update, %cluster, "rejecting a request that no operator reserved");
+        return reject(worker, update, state, vec![not_reserved()]).await;
     }
 
     let allowed = worker.clusters.get(cluster).map(|handle| &*handle.policy.allowed_types).unwrap_or_default();

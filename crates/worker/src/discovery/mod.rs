@@ -40,12 +40,13 @@ const MAX_CACHED_STREAMS: usize = 10_000;
 /// commands cannot exhaust memory.
 const MAX_PENDING_UPDATES: usize = 2_000;
 
-/// Subscribes to `$all` and processes commands. Returns only with an error.
+/// Subscribes to `$all` and processes commands. Signals `requested` for each new stream. Returns only with an error.
 pub(super) async fn subscribe(
     worker: Worker,
     commands: Arc<dyn Commands>,
     from: StartFrom,
     admission_signal: Arc<Notify>,
+    requested: Arc<Notify>,
     wake: mpsc::Sender<WakeUp>,
     beats: watch::Receiver<HeartbeatStatus>,
 ) -> Result<(), WorkerError> {
@@ -81,6 +82,9 @@ pub(super) async fn subscribe(
         let is_ours = matches!(item, Feed::Event(_));
         match item {
             Feed::Event(event) => {
+                if event.revision == Revision(0) {
+                    requested.notify_one();
+                }
                 processor.handle_event(&event, handled).await;
                 handled = event.position.or(handled);
             }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::checkpoint::{CHECKPOINT_INTERVAL, checkpoint, move_checkpoint};
-use super::commands::end_withdrawn;
+use super::commands::{can_never_run, end_withdrawn};
 use crate::Worker;
 use crate::domain::ids::{Revision, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Feed, Position, StartFrom, StoredEvent};
@@ -55,7 +55,9 @@ async fn track_request(
     let Some(update) = UpdateId::from_stream(&event.stream) else { return };
 
     if event.revision == Revision(0) {
-        waiting.insert(update, handled);
+        if !can_never_run(worker, update).await {
+            waiting.insert(update, handled);
+        }
     } else if SETTLING.contains(&event.event_type.as_str()) {
         waiting.remove(&update);
     } else if event.event_type == "CancelRequested" && waiting.contains_key(&update) {

@@ -15,6 +15,7 @@ use crate::domain::time::Moment;
 use crate::foreground::{HolderHeartbeat, LISTEN_FOR, Signals};
 use crate::heartbeat::heartbeat_of;
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
+use crate::locks::lacks_lock;
 use crate::ports::{Clock, EventLog, Feed, StartFrom, StoredEvent};
 use crate::update::state::Holder;
 
@@ -106,7 +107,7 @@ impl Heartbeats {
                     }
                     while let Some(item) = feed.recv().await {
                         if let Feed::Event(event) = item {
-                            self.note_discovered(&event);
+                            self.note_discovered(log, &event).await;
                         }
                     }
                 }
@@ -117,9 +118,15 @@ impl Heartbeats {
     }
 
     /// Monitors the worker that wrote a heartbeat, if it is a standing worker of the cluster.
-    fn note_discovered(&self, event: &StoredEvent) {
+    async fn note_discovered(&self, log: &dyn EventLog, event: &StoredEvent) {
         let Some(heartbeat) = heartbeat_of(Some(event)) else { return };
-        if !self.is_standing(Some(&heartbeat)) {
+        if !self.is_standing(Some(&heartbeat)) || event.stream != heartbeat.worker.stream() {
+            return;
+        }
+
+        // Any user can write heartbeats to a stream without a lock, and nobody would run the update for that worker.
+        let is_monitored = self.workers().by_name.contains_key(&heartbeat.worker);
+        if !is_monitored && lacks_lock(log, &event.stream).await != Ok(false) {
             return;
         }
 

@@ -29,6 +29,7 @@ mod other_cluster;
 mod pace;
 mod plan;
 mod recovery_start;
+mod reservations;
 mod result_check;
 mod scheduled_events;
 mod servers;

@@ -7,8 +7,11 @@ use super::subject::Subject;
 use crate::app::first_write::{candidates, cluster_of, to_store};
 use crate::app::waiting_requests::queued_requests;
 use crate::cli::output::print::note;
-use crate::cli::queries::read_all::{Access, SET_A_LOGIN, WRONG_CREDENTIALS, access};
+use crate::cli::queries::read_all::{
+    Access, SET_A_LOGIN, WRONG_CREDENTIALS, Writers, access, open_to_every_user, writers,
+};
 use crate::cli::wire;
+use crate::codec::access::Method;
 use crate::config::{Config, Settings};
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::ports::{Clock, EventLog, ReadError};
@@ -67,6 +70,7 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
         }
     };
     check_permissions(&settings.config, user, &log, findings).await;
+    check_writers(&settings.config, &log, findings).await;
     match (position, settings.standing_worker) {
         (Some(_), _) => findings.ok("initialisation", "the event store is initialised"),
         (None, false) => findings.ok_with_summary(
@@ -110,11 +114,31 @@ async fn check_permissions(config: &Config, user: Option<&str>, log: &EventStore
     match access(config, user, log).await {
         Ok(Access::Allowed) => findings.ok(CHECK, "can read $all, and read and write the streams of updates"),
         Ok(Access::Denied(denial)) if denial.blocks_updates() => {
-            findings.fail(CHECK, denial.summary(), denial.command(config));
+            findings.fail(CHECK, denial.summary(), denial.fix(config));
         }
-        Ok(Access::Denied(denial)) => findings.warn(CHECK, denial.summary(), denial.command(config)),
+        Ok(Access::Denied(denial)) => findings.warn(CHECK, denial.summary(), denial.fix(config)),
         Ok(Access::NeedsUser) => findings.fail(CHECK, "an anonymous user cannot run updates", SET_A_LOGIN),
         Ok(Access::WrongCredentials) => findings.fail(CHECK, WRONG_CREDENTIALS, "correct `credentials_file`"),
         Err(failure) => findings.fail(CHECK, failure, "correct that, and run `doctor` again"),
+    }
+}
+
+/// Checks that no user but the operators can control updates.
+async fn check_writers(config: &Config, log: &EventStoreLog, findings: &mut Findings) {
+    const CHECK: &str = "write access";
+    match writers(config, log).await {
+        Ok(Writers::Anyone) => findings.ok(CHECK, "no users: whoever can reach the event store can control updates"),
+        Ok(Writers::Operators(Method::StreamAcls)) => findings.ok(CHECK, "restricted to operators, by stream ACLs"),
+        Ok(Writers::Operators(Method::StreamPolicies)) => {
+            findings.ok(CHECK, "restricted to operators, by the stream policies as `init` left them");
+        }
+        Ok(Writers::Operators(Method::DefaultAcl)) => {
+            findings.ok(CHECK, "restricted to operators, by the default ACL as `init` found it");
+        }
+        Ok(Writers::EveryUser(clusters)) => {
+            let (found, command) = open_to_every_user(&clusters, config);
+            findings.fail(CHECK, found, command);
+        }
+        Err(error) => findings.fail(CHECK, error, "correct that, and run `doctor` again"),
     }
 }

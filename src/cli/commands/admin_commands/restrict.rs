@@ -1,0 +1,106 @@
+//! The part of `init` that restricts write access: checks that the worker's user keeps its access, and reports.
+
+use std::time::Duration;
+
+use super::store_user::StoreUser;
+use crate::app::access::check;
+use crate::app::access::restrict::Restricting;
+use crate::app::failure::Failure;
+use crate::cli::commands::init::request_row;
+use crate::cli::output::advice::Denial;
+use crate::cli::output::print::{note, print, print_screen};
+use crate::codec::access::{GROUP, Method};
+use crate::config::{Config, Settings};
+use crate::domain::ids::{ClusterName, NEXT_STREAM, RESERVED_STREAM};
+use crate::ports::{AppendError, Clock};
+use crate::views::plain;
+use crate::views::screen::Screen;
+
+/// Nodes apply new policies asynchronously.
+const POLICY_DELAY: Duration = Duration::from_millis(1500);
+
+/// Refuses a restriction that would stop the updates of the worker's user.
+pub(super) async fn check_user(
+    restricting: &Restricting<'_>,
+    user: &StoreUser<'_>,
+    dry_run: bool,
+    config: &Config,
+) -> Result<(), Failure> {
+    let mut needs = restricting.lacking_for_locks(&user.grantee());
+    // A group that the event store does not reveal may have the permission.
+    if !needs.is_empty()
+        && let Some(log) = &user.connection
+    {
+        let denied = check::denied(log, config).await?;
+        needs.retain(|need| denied.iter().any(|denied| denied.permission == need.permission));
+    }
+    if !needs.is_empty() {
+        let denial = Denial { user: user.name, needs, supports_policies: false, method: Some(restricting.method) };
+        return Err(Failure::refused(format!("write access was not restricted, because then {}", denial.summary()))
+            .with_remedy(format!("run this command first: {}", denial.fix(config))));
+    }
+
+    if restricting.method == Method::DefaultAcl || user.grantee().is_operator() == Some(true) {
+        return Ok(());
+    }
+    test_membership(restricting, user, dry_run).await
+}
+
+/// Tests whether a user is an operator, if the event store does not reveal its groups, as with LDAP.
+async fn test_membership(restricting: &Restricting<'_>, user: &StoreUser<'_>, dry_run: bool) -> Result<(), Failure> {
+    let name = plain(user.name);
+    let Some(log) = &user.connection else {
+        let found = format!("write access was not restricted, because the groups of user `{name}` are unknown");
+        return Err(Failure::refused(found)
+            .with_remedy("set `credentials_file` under [store] to that user, so that its access can be tested"));
+    };
+    if dry_run {
+        return print(&format!("Would test whether user {name} is an operator."));
+    }
+
+    restricting.restrict_the_list().await?;
+    tokio::time::sleep(POLICY_DELAY).await;
+    match check::test_append(log, &RESERVED_STREAM.into()).await {
+        Ok(()) => Ok(()),
+        Err(AppendError::Denied { .. }) => Err(user.no_operator()),
+        Err(error) => Err(Failure::from(error).during(format!("testing whether user {name} is an operator"))),
+    }
+}
+
+pub(super) async fn execute(
+    restricting: &Restricting<'_>,
+    dry_run: bool,
+    settings: &Settings,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
+    let clusters = &settings.config.clusters;
+    let updates = restricting.updates_to_reserve(clock, note).await?;
+    if !dry_run {
+        let of_notifications = crate::notify::streams(&settings.notify, clusters.keys());
+        let restricted = restricting.execute(of_notifications, &updates, clock, note).await;
+        restricted.map_err(|failure| failure.during("restricting write access"))?;
+    }
+
+    let is_new = !restricting.new_clusters().is_empty();
+    let names = Vec::from_iter(clusters.keys().map(ClusterName::as_str)).join(", ");
+    let operators = format!("admins, $ops and the group {GROUP}");
+    print(&match restricting.method {
+        Method::DefaultAcl => "The default ACL already keeps other users from controlling updates.".to_owned(),
+        _ if !is_new => format!("The updates of {names} are already restricted to {operators}."),
+        _ if dry_run => format!("Would restrict the updates of {names} to {operators}."),
+        _ => format!("Only {operators} can now control the updates of {names}."),
+    })?;
+
+    if is_new && restricting.method == Method::StreamAcls {
+        note(&format!(
+            "Any other client that appends requests must then read their IDs from {NEXT_STREAM} \
+             (docs/reference/events.md)."
+        ));
+    }
+    if !updates.is_empty() {
+        note("These earlier requests stay valid. Cancel any that no operator made:");
+        let rows = updates.iter().map(|tracked| request_row(tracked, clock));
+        print_screen(&Screen::of_table(&["UPDATE", "REQUESTED", "CLUSTER", "OPERATION", "BY"], rows))?;
+    }
+    Ok(())
+}
