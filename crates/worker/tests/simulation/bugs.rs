@@ -198,6 +198,8 @@ pub enum Bug {
     TakesOverTheOriginal,
     /// Continues after a command whose restart has not come.
     IgnoresAMissingRestart,
+    /// Does not notice that its cluster requires a reservation.
+    OverlooksTheRestriction,
 }
 
 impl Bug {
@@ -298,5 +300,6 @@ impl Bug {
         (Bug::OverlooksDeniedPeers, "peers"),
         (Bug::TakesOverTheOriginal, "copy"),
         (Bug::IgnoresAMissingRestart, "pending"),
+        (Bug::OverlooksTheRestriction, "access"),
     ];
 }

@@ -2,6 +2,7 @@
 //! that were made, the events that a quorum of the event store acknowledged, the nodes that are serving) and the raw
 //! JSON of the events. It shares no code with the product's decisions or call audit.
 
+mod access;
 mod bug_queries;
 mod calls;
 mod calm;
@@ -116,6 +117,7 @@ pub struct Checker {
     voters: usize,
     /// Whether the cluster is its own event store.
     is_own_store: bool,
+    access: access::AccessTruth,
     runs: Vec<runs::Run>,
     restarts: Vec<restarts::Restarts>,
     polls: Vec<hooks::Poll>,
@@ -229,6 +231,7 @@ impl Checker {
         Checker {
             voters: world.config().voters,
             is_own_store: false,
+            access: Default::default(),
             runs: Vec::new(),
             restarts: vec![Default::default(); count],
             polls: Vec::new(),

@@ -28,6 +28,7 @@ mod preconditions;
 mod rare;
 mod regressions;
 mod restored_copy;
+mod restriction;
 mod reverted;
 mod scavenges;
 mod scenario;

@@ -15,7 +15,7 @@ use esdb_rollout_rig::seeded::runtime::Builder;
 use esdb_rollout_sim::model::{Fault, Reachability, WorldConfig};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{Random, SimWorld, World};
-use esdb_rollout_worker::{ClusterHandle, Limits, StartPoint, Stop, Worker};
+use esdb_rollout_worker::{ClusterHandle, Limits, StartPoint, Stop, Worker, reserve};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -34,6 +34,7 @@ use crate::operator::{self, Responder, answering};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
 use crate::preconditions::Hazard;
 use crate::restored_copy;
+use crate::restriction;
 use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario, Side, Wire};
 use crate::status::StatusCheck;
 use crate::undo::Undoer;
@@ -200,6 +201,7 @@ impl Play {
             cluster: cluster.clone(),
             store: store.clone(),
             store_elsewhere: scenario.store_elsewhere,
+            is_restricted: scenario.is_restricted,
             checker: Mutex::new(checker),
             wire: scenario.wire.clone(),
             faulty: AtomicBool::new(true),
@@ -250,6 +252,10 @@ impl Play {
         self.shared.note(format_args!("{:?}", self.scenario));
         if crate::scavenges::is_requested(&self.scenario) {
             crate::scavenges::prepare(&self.shared.cluster, &self.scenario.scavenges).await;
+            self.began = Instant::now();
+        }
+        if self.scenario.is_restricted {
+            restriction::restrict(&*self.store.event_log()).await;
             self.began = Instant::now();
         }
 
@@ -351,6 +357,10 @@ impl Play {
         sleep(SETTLES_WITHIN).await;
         let is_fault_free = is_calm && self.scenario.planned.is_none();
         self.shared.observe(|c, w| c.check_final_state(w, self.update, is_fault_free));
+        let has_standing_worker = self.alive().any(|running| running.apply.is_none() && !running.task.is_finished());
+        if has_standing_worker && self.shared.store.with(|w| w.leader()).is_some() {
+            self.shared.observe(|c, w| c.check_offer(w.now()));
+        }
         self.finish()
     }
 
@@ -779,9 +789,19 @@ impl Play {
 
         let log = self.store.event_log();
         let under_way = self.under_way.clone();
+        let is_request = new_events[0].event_type == "UpdateRequested";
+        let mut unreserved =
+            if is_request && self.scenario.is_restricted { UpdateId::from_stream(&stream) } else { None };
         tokio::spawn(async move {
             for _ in 0..2000 {
-                if let Ok(last) = log.read_last(&stream).await {
+                if let Some(update) = unreserved
+                    && reserve(&*log, update).await.is_ok()
+                {
+                    unreserved = None;
+                }
+                if unreserved.is_none()
+                    && let Ok(last) = log.read_last(&stream).await
+                {
                     let expected = Expected::after(last.map(|e| e.revision));
                     let is_outdated = after.is_some_and(|after| expected != Expected::Exact(after));
                     if is_outdated || log.append(&stream, expected, new_events.clone()).await.is_ok() {
@@ -817,6 +837,13 @@ impl Play {
             }),
             Act::AcceptsPeers(n) => self.shared.cluster.with(|w| w.accept_peers(n)),
             Act::RestoreCopy => drop(tokio::spawn(restored_copy::run(self.shared.clone(), self.scenario.seed))),
+            Act::IntruderRequests => {
+                let mut request = self.scenario.request.clone();
+                request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(self.update));
+                tokio::spawn(restriction::request_as_intruder(self.store.event_log(), request));
+            }
+            Act::IntruderBeats => drop(tokio::spawn(restriction::beat_as_intruder(self.store.event_log()))),
+            Act::ClientUsesTheOffer => drop(tokio::spawn(restriction::use_the_offer(self.store.event_log()))),
             Act::KillLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
             Act::OperatorResumesGroups => self.shared.observe(|c, w| c.lift_suspensions(w)),
@@ -1171,7 +1198,11 @@ impl WorkerSetup {
             log: self.store.event_log(),
             admin: self.cluster.cluster_admin(),
             fleet: self.cluster.fleet(),
-            client: Arc::new(ProbeClient { connects_at, inner: self.cluster.event_log() }),
+            client: Arc::new(ProbeClient {
+                connects_at,
+                is_restricted: self.scenario.is_restricted,
+                inner: self.cluster.event_log(),
+            }),
             hooks: if self.lacks_hooks() { Hooks::default() } else { self.scenario.hooks },
             runs_on: self.node.map(|n| self.shared.cluster.with(|w| w.instance_of(n).clone())),
             described: Arc::default(),

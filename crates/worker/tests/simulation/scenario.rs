@@ -46,6 +46,12 @@ pub enum Act {
     AcceptsPeers(usize),
     /// A copy of the cluster is restored, and its worker starts.
     RestoreCopy,
+    /// A user that is no operator requests an update that supersedes the active one.
+    IntruderRequests,
+    /// That user begins to write the heartbeats of a standing worker.
+    IntruderBeats,
+    /// Another client uses the reservation that is on offer.
+    ClientUsesTheOffer,
     OperatorStops(usize),
     OperatorStarts(usize),
     OperatorModifies(usize, &'static str),
@@ -323,6 +329,8 @@ pub struct Scenario {
     pub operator: Option<Operator>,
     /// If set, only `on_call.rs` responds after the repair, and its first response takes this much longer.
     pub on_call_after: Option<Duration>,
+    /// Whether the event store uses locks and reservations.
+    pub is_restricted: bool,
     /// The operator who repeats `rollback`.
     pub undo: Option<crate::undo::Undo>,
     /// Whether options or operator commands may change the course of the update.
@@ -424,6 +432,7 @@ impl Scenario {
             script: Script::UPGRADE,
             hooks: Hooks::default(),
             groups: None,
+            is_restricted: false,
             scavenges: ScavengeHistory::default(),
             licensed_vcpus: None,
             leader_load: None,
@@ -515,6 +524,7 @@ impl Scenario {
         crate::undo::draw(&mut s);
         crate::denied_peers::draw(&mut s);
         crate::restored_copy::draw(&mut s);
+        crate::restriction::draw(&mut s);
         s
     }
 

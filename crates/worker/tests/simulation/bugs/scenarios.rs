@@ -52,6 +52,7 @@ impl Bug {
             Bug::RebootsAResponsiveNode => cluster::reboot_if_unresponsive(seed),
             Bug::OverlooksDeniedPeers => cluster::follower_denies_its_peers(seed),
             Bug::TakesOverTheOriginal => cluster::copy_is_restored(seed),
+            Bug::OverlooksTheRestriction => cluster::intruder_requests(seed),
             Bug::KeepsRebooting => cluster::replica_never_boots(seed),
 
             Bug::SkipsTheSuspension | Bug::ForgetsTheResume => aws::one_group(seed),

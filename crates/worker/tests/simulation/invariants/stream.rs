@@ -47,11 +47,11 @@ impl Checker {
             return;
         }
 
-        let fresh: Vec<Record> =
-            store.committed_from(self.read_to).filter(|r| is_checked(&r.stream)).cloned().collect();
-        self.read_to = len;
-        for record in fresh {
-            self.check_record(cluster, record);
+        for record in store.committed_from(std::mem::replace(&mut self.read_to, len)) {
+            self.check_access(cluster.now(), record);
+            if is_checked(&record.stream) && !self.access.is_foreign(&record.stream) {
+                self.check_record(cluster, record.clone());
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::{FaultyPorts, WorkerProcess};
 use crate::bugs::Bug;
 use crate::invariants::{StoreRequest, who};
+use crate::restriction::ACCESS;
 use crate::scenario::{FaultKind, Side, Site};
 
 /// The event store client's timeout for one request.
@@ -57,7 +58,8 @@ impl FaultyPorts {
 
     /// Whether an append to this stream is a [`Site::Append`], at which the worker can crash.
     fn is_fault_site(stream: &StreamName) -> bool {
-        let prefixes = ["clusterUpdate-", "updatedCluster-", "updateWorkerCheckpoint"];
+        let prefixes =
+            ["clusterUpdate-", "updatedCluster-", "updateWorkerCheckpoint", "updateWorkerReserved", "updateWorkerNext"];
         prefixes.iter().any(|prefix| stream.as_str().starts_with(prefix))
     }
 
@@ -273,6 +275,10 @@ impl wrapper::LogWrapper for FaultyPorts {
     }
 
     async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
+        // Without a restriction, these reads take no time and draw no fault, so that each seed keeps its run.
+        if !self.shared.is_restricted && [ACCESS, "updateWorkerNext"].contains(&stream.as_str()) {
+            return Ok(None);
+        }
         if let Some(heartbeat) = self.shared.bug.and_then(|bug| bug.invents_heartbeat(self, stream)) {
             return Ok(Some(heartbeat));
         }

@@ -162,6 +162,13 @@ impl Setup {
             s.cued.push(after_second_node(0, Act::Command(Command::SupersedeForTheCopy)));
         }
 
+        if self.restricted {
+            s.is_restricted = true;
+            s.acts.insert(0, (Duration::ZERO, Act::IntruderBeats));
+            s.cued.push(after_second_node(0, Act::IntruderRequests));
+            s.cued.push(after_second_node(0, Act::ClientUsesTheOffer));
+        }
+
         if self.steps {
             sleeps::add_clock_steps(s, 3, Duration::from_secs(8));
         }

@@ -103,6 +103,8 @@ pub struct Setup {
     pub denies_peers: Option<PeerDenial>,
     /// Whether a copy is restored at the crash, and its operator tries to supersede the update.
     pub copied: bool,
+    /// Whether the event store uses locks, an intruder tries to take part, and another client uses the offer.
+    pub restricted: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,6 +178,7 @@ impl Setup {
             canary,
             denies_peers,
             copied,
+            restricted,
         } = *self;
 
         let flags = [
@@ -201,6 +204,7 @@ impl Setup {
             (sleeps, "+sleeps"),
             (steps, "+steps"),
             (copied, "+copied"),
+            (restricted, "+restricted"),
         ];
 
         let variants = [
@@ -355,5 +359,7 @@ fn rare_setups() -> Vec<Setup> {
         Setup { denies_peers: Some(PeerDenial::Retried), operation: Operation::Upgrade, apply, ..resize },
         Setup { copied: true, ..resize },
         Setup { operation: Operation::NoRestart, ..resize },
+        Setup { restricted: true, probe: true, ..resize },
+        Setup { restricted: true, apply, ..resize },
     ]
 }

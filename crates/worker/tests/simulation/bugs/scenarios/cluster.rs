@@ -163,3 +163,10 @@ pub fn copy_is_restored(seed: u64) -> Scenario {
     s.acts.push((150 * SECOND, Act::Command(Command::Resume)));
     s
 }
+
+pub fn intruder_requests(seed: u64) -> Scenario {
+    let mut s = requesting(seed, json!({}));
+    s.is_restricted = true;
+    s.acts.push((10 * SECOND, Act::IntruderRequests));
+    s
+}
