@@ -31,8 +31,8 @@ struct WithRemedy {
 const STORE_REMEDY: &str = "check the connection string (--store, or `connection` in the configuration), the network, \
                             and that the event store has a leader; then try again";
 
-const DENIED_REMEDY: &str =
-    "check the permissions of the event store user: `esdb-rollout doctor` names any that updates need, and the fix";
+const DENIED_REMEDY: &str = "check the permissions of the event store user, which must be an operator: `esdb-rollout doctor` names any that \
+     updates need, and the fix";
 
 impl Failure {
     /// Creates an error for invalid arguments or an invalid configuration.

@@ -35,9 +35,9 @@ start)
         # -1: no stream yet
         response=$(append "$id" UpdateRequested -1 "$request" 2>&1) && echo "$id" && exit
         # After a conflict, another client has used the id, and a worker reserves the next one.
-        case $response in *'error: 400'*) sleep 1 ;; *) break ;; esac
+        case $response in *'error: 400'*) sleep 1 ;; *) echo "$response" >&2 && exit 1 ;; esac
     done
-    echo "$response" >&2
+    echo "$response; if the id $id is used, check that a worker is running, which reserves the next" >&2
     exit 1
     ;;
 pause) append "$3" PauseRequested -2 '{"by": "curl"}' ;; # -2: whatever stands there

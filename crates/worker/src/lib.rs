@@ -74,7 +74,7 @@ pub use heartbeat::beat_of;
 #[doc(hidden)]
 pub use inventory::read_inventory;
 pub use liveness::{listen, read_without_leader};
-pub use locks::{append_after_last, lock, lock_if_restricted, restriction, restriction_if_readable};
+pub use locks::{append_after_last, lacks_lock, lock, lock_if_restricted, restriction, restriction_if_readable};
 pub use next_reservation::offer_reservation;
 pub use preview::{Preview, preview_for, preview_within};
 pub use probe::{Probe, WRITES_PREFIX};

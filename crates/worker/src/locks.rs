@@ -51,7 +51,7 @@ pub async fn lock_if_restricted(log: &dyn EventLog, stream: &StreamName) -> Resu
 }
 
 /// Whether the event store uses locks, and this stream has none, so that its events may be any user's.
-pub(crate) async fn lacks_lock(log: &dyn EventLog, stream: &StreamName) -> Result<bool, ReadError> {
+pub async fn lacks_lock(log: &dyn EventLog, stream: &StreamName) -> Result<bool, ReadError> {
     if !uses_locks(log).await? {
         return Ok(false);
     }

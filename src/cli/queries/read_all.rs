@@ -7,22 +7,29 @@ use crate::app::failure::Failure;
 use crate::cli::output::advice::{Denial, init_command};
 use crate::cli::output::print::note;
 use crate::cli::wire::credentials;
+use crate::codec::Admissions;
 use crate::codec::access::Method;
 use crate::config::{Config, Settings};
-use crate::domain::ids::ClusterName;
+use crate::domain::ids::{ClusterName, NEXT_STREAM};
 use crate::domain::reason::Code;
 use crate::esdb::{ConnectionString, EventStoreLog};
-use crate::ports::ReadError;
+use crate::ports::{EventLog, ReadError};
 use crate::update::event::Reason;
-use crate::worker::{restriction, restriction_if_readable};
+use crate::worker::{lacks_lock, read_recent_admissions, restriction, restriction_if_readable};
 
 /// The time limit of the check. It must not hold up its command.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) const WRONG_CREDENTIALS: &str = "the event store rejected the configured user name or password";
 
-pub(crate) const SET_A_LOGIN: &str =
-    "set `credentials_file`, or ESDB_ROLLOUT_STORE_USER and ESDB_ROLLOUT_STORE_PASSWORD";
+/// The remedy for an anonymous user.
+pub(crate) fn set_a_login(config: &Config) -> &'static str {
+    if config.store.as_ref().is_some_and(|store| store.is_login_withheld) {
+        "set ESDB_ROLLOUT_STORE_USER and ESDB_ROLLOUT_STORE_PASSWORD"
+    } else {
+        "set `credentials_file`, or ESDB_ROLLOUT_STORE_USER and ESDB_ROLLOUT_STORE_PASSWORD"
+    }
+}
 
 /// The name of the event store's user, if one is configured and its credentials are readable.
 pub(crate) fn store_user(config: &Config) -> Option<String> {
@@ -80,7 +87,22 @@ pub(crate) async fn writers(config: &Config, log: &EventStoreLog) -> Result<Writ
 
     let clusters = config.clusters.keys().cloned();
     let Some(restriction) = restriction(log).await? else { return Ok(Writers::EveryUser(clusters.collect())) };
-    let open: Vec<ClusterName> = clusters.filter(|cluster| !restriction.clusters.contains(cluster)).collect();
+    // An `init` that was interrupted has made no offer yet.
+    if restriction.uses_locks() && log.read_last(&NEXT_STREAM.into()).await?.is_none() {
+        return Ok(Writers::EveryUser(clusters.collect()));
+    }
+
+    let mut open = Vec::new();
+    for cluster in clusters {
+        let active = Admissions::fold(&read_recent_admissions(log, &cluster, 1).await?).active;
+        let has_open_update = match active {
+            Some(update) => lacks_lock(log, &update.stream()).await?,
+            None => false,
+        };
+        if has_open_update || !restriction.clusters.contains(&cluster) {
+            open.push(cluster);
+        }
+    }
     Ok(if open.is_empty() { Writers::Operators(restriction.method) } else { Writers::EveryUser(open) })
 }
 
@@ -153,7 +175,7 @@ async fn problem(config: &Config, log: &EventStoreLog, counts: impl Fn(&Need) ->
         Ok(Ok(Access::Allowed)) => None,
         Ok(Ok(Access::Denied(denial))) if !denial.needs.iter().any(counts) => None,
         Ok(Ok(Access::Denied(denial))) => problem(&denial.summary(), &denial.remedy(config), denial.blocks_updates()),
-        Ok(Ok(Access::NeedsUser)) => problem("an anonymous user cannot run updates", SET_A_LOGIN, true),
+        Ok(Ok(Access::NeedsUser)) => problem("an anonymous user cannot run updates", set_a_login(config), true),
         Ok(Ok(Access::WrongCredentials)) => problem(WRONG_CREDENTIALS, "correct `credentials_file`", true),
         Ok(Err(_)) | Err(_) => problem(
             "the permissions of the event store user could not be tested",

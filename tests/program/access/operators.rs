@@ -79,7 +79,7 @@ fn first_line(output: &str) -> String {
 fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
     let fixture = configured();
     append(&fixture, "$$$all", "$metadata", &json!({ "$acl": { "$r": "rollout" } }));
-    append(&fixture, "$$frozenCluster-prod", "$metadata", &json!({ "$maxCount": 9, "$acl": { "$r": "rollout" } }));
+    append(&fixture, "$$frozenCluster-prod", "$metadata", &json!({ "$maxCount": 9, "$acl": { "$r": "$ops" } }));
 
     // Until an admin runs `init`, updates run and `doctor` fails.
     shell(&fixture, "esdb-rollout init", 0, &["warning: write access is not restricted", INIT]);
@@ -97,10 +97,8 @@ fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
     shell(&fixture, DOCTOR, 0, &["restricted to operators"]);
     assert_closed_to_app(&fixture, &our_streams(&fixture));
     let operators = ["$admins", "$ops", "esdb-rollout"];
-    let acl = json!({ "$r": "rollout", "$w": operators, "$d": operators, "$mw": operators });
+    let acl = json!({ "$r": "$ops", "$w": operators, "$d": operators, "$mw": operators });
     assert_eq!(last_event(&fixture, "$$frozenCluster-prod"), json!({ "$maxCount": 9, "$acl": acl }));
-    append(&fixture, "$$frozenCluster-prod", "$metadata", &json!({}));
-    shell(&fixture, INIT, 0, &[]);
 
     // Applications keep their streams, and get no way in.
     assert_eq!(append_as_app(&fixture, "order-1", "OrderPlaced", &json!({})), "201");
@@ -127,6 +125,12 @@ fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
     fixture.runtime.block_on(async { timeout(Duration::from_secs(60), stopping).await }).expect("a stop");
     drop(apply);
     assert!(fixture.world().with(|world| has_a_voter_down(world)));
+
+    // `doctor` notices an update without a lock, and `init` restores that.
+    append(&fixture, &format!("$$clusterUpdate-{waiting}"), "$metadata", &json!({}));
+    shell(&fixture, DOCTOR, exit::ERROR, &["not restricted", INIT]);
+    shell(&fixture, INIT, 0, &[]);
+    assert_closed_to_app(&fixture, &[format!("clusterUpdate-{waiting}")]);
 
     // No lock names this user, and it cannot read `$all`.
     let continuing = format!("{AS_JOINER} esdb-rollout apply --update {waiting} --yes");

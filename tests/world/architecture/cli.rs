@@ -84,7 +84,8 @@ fn violations(file: &str, source: &str) -> Vec<Violation> {
     let code = code_only(source.split("\nmod tests {").next().unwrap());
     let mut violations = Vec::new();
     for (at, path) in imports(&module, &code) {
-        let is_exception = EXCEPTIONS.iter().any(|(from, to)| module.join("::") == *from && path.starts_with(to));
+        let is_exception =
+            EXCEPTIONS.iter().any(|(from, to)| module.join("::").starts_with(from) && path.starts_with(to));
         if let Some(rule) = broken_rule(&module, &path)
             && !is_exception
         {

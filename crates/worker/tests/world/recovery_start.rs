@@ -287,6 +287,7 @@ async fn the_node_is_brought_back_by_a_successor_that_reaches_all_but_the_leader
         let rig = slow_to_stop(21);
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (worker, _stop) = rig.spawn(0);
+        rig.until("WorkerAssigned", 1).await;
         let partition = Arc::new(LeaderUnreachable::default());
         let partitioned = tapped(&rig, partition.clone());
         let mut successor = if starts_after_the_crash { None } else { Some(partitioned.spawn(1)) };

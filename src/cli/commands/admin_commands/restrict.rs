@@ -93,8 +93,7 @@ pub(super) async fn execute(
 
     if is_new && restricting.method == Method::StreamAcls {
         note(&format!(
-            "Any other client that appends requests must then read their IDs from {NEXT_STREAM} \
-             (docs/reference/events.md)."
+            "Your own clients that append requests need an ID from {NEXT_STREAM} (docs/reference/events.md)."
         ));
     }
     if !updates.is_empty() {

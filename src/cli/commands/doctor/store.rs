@@ -6,9 +6,10 @@ use super::machine::{Reported, load_credentials};
 use super::subject::Subject;
 use crate::app::first_write::{candidates, cluster_of, to_store};
 use crate::app::waiting_requests::queued_requests;
+use crate::cli::output::advice::init_command;
 use crate::cli::output::print::note;
 use crate::cli::queries::read_all::{
-    Access, SET_A_LOGIN, WRONG_CREDENTIALS, Writers, access, open_to_every_user, writers,
+    Access, WRONG_CREDENTIALS, Writers, access, open_to_every_user, set_a_login, writers,
 };
 use crate::cli::wire;
 use crate::codec::access::Method;
@@ -78,7 +79,10 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
             "not needed yet: the first `apply` initialises the event store",
             "left to the first `apply`",
         ),
-        (None, true) => findings.fail("initialisation", "the event store is not initialised", "esdb-rollout init"),
+        (None, true) => {
+            let fix = user.map_or("esdb-rollout init".to_owned(), |user| init_command(user, &settings.config));
+            findings.fail("initialisation", "the event store is not initialised", fix);
+        }
     }
 
     for cluster in settings.config.clusters.keys() {
@@ -117,7 +121,7 @@ async fn check_permissions(config: &Config, user: Option<&str>, log: &EventStore
             findings.fail(CHECK, denial.summary(), denial.fix(config));
         }
         Ok(Access::Denied(denial)) => findings.warn(CHECK, denial.summary(), denial.fix(config)),
-        Ok(Access::NeedsUser) => findings.fail(CHECK, "an anonymous user cannot run updates", SET_A_LOGIN),
+        Ok(Access::NeedsUser) => findings.fail(CHECK, "an anonymous user cannot run updates", set_a_login(config)),
         Ok(Access::WrongCredentials) => findings.fail(CHECK, WRONG_CREDENTIALS, "correct `credentials_file`"),
         Err(failure) => findings.fail(CHECK, failure, "correct that, and run `doctor` again"),
     }
