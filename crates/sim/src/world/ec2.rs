@@ -379,6 +379,13 @@ impl World {
         Ok(())
     }
 
+    /// Whether [`Fault::CredentialsExpire`] is in effect.
+    pub fn rejects_credentials(&self) -> bool {
+        let mut faults = self.config.faults.iter().enumerate();
+        faults
+            .any(|(at, fault)| matches!(fault, Fault::CredentialsExpire { for_ } if self.is_in_fault_period(at, *for_)))
+    }
+
     /// Injects [`Fault::CredentialsExpire`] and [`Fault::CallFails`] into a call.
     pub(super) fn inject_call_faults(&mut self, action: &str) -> Result<(), Ec2Fault> {
         for (at, configured) in self.config.faults.iter().enumerate() {

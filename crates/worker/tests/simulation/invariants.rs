@@ -50,6 +50,7 @@ use std::time::Duration;
 use esdb_rollout_core::domain::capacity::ReservationState;
 use esdb_rollout_core::domain::ids::{Incarnation, ProcessId};
 use esdb_rollout_core::domain::instance::FENCE_TAG;
+use esdb_rollout_sim::model::Fault;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
@@ -118,6 +119,10 @@ pub struct Checker {
     /// Whether the cluster is its own event store.
     is_own_store: bool,
     access: access::AccessTruth,
+    /// For how long a stop hangs, by node.
+    stop_hangs: BTreeMap<usize, Duration>,
+    /// The last undo that an operator has sent, which may not be stored yet, and the update that it rolls back.
+    pub last_undo_sent: Option<(Uuid, String)>,
     runs: Vec<runs::Run>,
     restarts: Vec<restarts::Restarts>,
     polls: Vec<hooks::Poll>,
@@ -225,6 +230,10 @@ pub struct Checker {
     free_at: BTreeMap<(String, String), Duration>,
 }
 
+fn stop_hang(fault: &Fault) -> Option<(usize, Duration)> {
+    if let Fault::StopHangs { node, for_ } = fault { Some((*node, *for_)) } else { None }
+}
+
 impl Checker {
     pub fn new(world: &World) -> Self {
         let count = world.node_count();
@@ -232,6 +241,8 @@ impl Checker {
             voters: world.config().voters,
             is_own_store: false,
             access: Default::default(),
+            stop_hangs: world.config().faults.iter().filter_map(stop_hang).collect(),
+            last_undo_sent: None,
             runs: Vec::new(),
             restarts: vec![Default::default(); count],
             polls: Vec::new(),

@@ -381,7 +381,8 @@ impl Play {
         let holder = self.holder_access();
         let has_hooks = self.a_live_process_has_the_hooks();
         let Wire { ec2_refused, ec2_late, .. } = self.scenario.wire;
-        let holder_reaches_aws = holder.observes && ec2_refused + ec2_late == 0;
+        let are_credentials_expired = self.shared.cluster.with(|w| w.rejects_credentials());
+        let holder_reaches_aws = holder.observes && ec2_refused + ec2_late == 0 && !are_credentials_expired;
 
         self.shared.observe(|c, w| {
             status.compare(c, w);
@@ -496,6 +497,10 @@ impl Play {
     /// Appends an operator's command, or its request with the scenario's waivers.
     fn send(&mut self, Append { update, after, kind, data }: Append) {
         self.shared.note(format_args!("operator sends {kind} {data}"));
+        if let Some(undone) = data["rollbackOf"].as_str() {
+            self.shared.checker(|c| c.last_undo_sent = Some((update, undone.to_owned())));
+        }
+
         let mut events = vec![(kind, data)];
         if kind == "UpdateRequested" {
             events.extend(self.scenario.waivers.iter().map(|check| ("CheckWaived", waiver(check))));
@@ -825,9 +830,9 @@ impl Play {
             Act::Breaks(fault) => self.shared.observe(|c, w| fault.begin(c, w)),
             Act::Freeze(n) => self.shared.cluster.with(|w| w.freeze(n)),
             Act::Thaw(n) => self.shared.cluster.with(|w| w.unfreeze(n)),
-            Act::Kill(n) => self.shared.cluster.with(|w| w.kill(n)),
             Act::Exit(n) => self.shared.cluster.with(|w| w.shutdown(n)),
             // The checker must have seen the first process, to recognise the next one as a restart.
+            Act::Kill(n) => self.shared.observe(|_, w| w.kill(n)),
             Act::NeverJoined(n) => self.shared.observe(|_, w| w.never_joined(n)),
             Act::Resign => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.resign(l))),
             Act::CloseReplicationPorts => self.shared.cluster.with(|w| w.close_followers_replication_ports()),

@@ -31,7 +31,12 @@ impl Checker {
 
     /// S6: the node runs, unless it was stopped externally or cannot start.
     fn check_is_running(&mut self, w: &World, n: usize) {
+        // Only an instance's first stop hangs.
+        let hang_ends = self.stop_hangs.get(&n).zip(self.nodes[n].off_since).map(|(lasts, since)| since + *lasts);
+        let still_hangs =
+            hang_ends > Some(w.now()) && w.instance_state(n) == InstanceState::Stopping && self.stops()[n] == 1;
         if w.instance_state(n) != InstanceState::Running
+            && !still_hangs
             && !self.nodes[n].stopped_externally
             && !self.cannot_start(w, n)
         {

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::lasting::{Damage, LastingFault};
 use crate::on_call::{ADVISED, ON_CALL};
+use crate::preconditions::Hazard;
 
 const fn minutes(n: u64) -> Duration {
     Duration::from_secs(60 * n)
@@ -183,7 +184,12 @@ impl Checker {
     pub(super) fn check_on_call(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let history = &self.histories[&update];
         let refused = entry.data["command"]["revision"].as_u64().and_then(|revision| history.get(revision as usize));
-        if let Some(command) = refused.filter(|command| command.text("why") == ADVISED) {
+        // A rollback lifts the pause itself.
+        let is_overtaken = |command: &Entry| {
+            let later = &history[command.revision as usize..];
+            command.kind == "ResumeRequested" && has_event(later, "RollbackRequested")
+        };
+        if let Some(command) = refused.filter(|command| command.text("why") == ADVISED && !is_overtaken(command)) {
             self.violation("advice", entry.at, format!("the advised {} is refused: {}", command.kind, entry.data));
         } else if let Some(voter) = self.unrestored_voter(w, history, entry) {
             let what = format!("only replicas are broken, and the rollback left {voter} unrestored: {}", entry.data);
@@ -256,16 +262,25 @@ impl Checker {
             Some("ownMachine") => {
                 entry.incarnation.is_some_and(|worker| self.runs_on.contains_key(&Incarnation(worker)))
             }
+            Some("votersDiffer") => {
+                (0..self.voters).any(|n| self.hazard_since(Hazard::ClusterSize(n), self.sent_at(entry)).is_some())
+            }
             _ => false,
         })
     }
 
-    /// An undo with a window yields to one of the same resize, which is judged instead.
+    /// An undo with a window yields to one of the same resize, which is judged instead. So does a queued one.
     fn yields_to_same_undo(&self, history: &[Entry], entry: &Entry) -> bool {
         let request = &history[0].data;
         let successor = entry.text("supersededBy").parse::<Uuid>().ok().and_then(|id| self.histories.get(&id));
         let is_continued = successor.is_some_and(|next| next[0].data["rollbackOf"] == request["rollbackOf"]);
-        is_follow_up(history) && request["window"].is_object() && is_continued
+
+        let is_withdrawn = entry.kind == "CancelRequested" && !has_event(history, "WorkerAssigned");
+        let is_replaced = self.last_undo_sent.as_ref().is_some_and(|(next, undone)| {
+            let is_another = self.histories.get(next).is_none_or(|next| next[0].id != history[0].id);
+            is_another && request["rollbackOf"] == *undone
+        });
+        is_follow_up(history) && ((request["window"].is_object() && is_continued) || (is_withdrawn && is_replaced))
     }
 
     /// No node is stopped beside a member that has joined since the plan.
