@@ -117,9 +117,6 @@ impl DecisionContext<'_> {
 
     /// The lifecycle's proposal, adapted to this operation and its options.
     pub(super) fn lifecycle_step(&self) -> Decision {
-        if let Proposal::TaskRuns(waiting) = self.proposal {
-            return self.during_task(waiting.clone());
-        }
         let Proposal::Record(events, refusal) = self.proposal else { return self.proposal.clone().into() };
 
         // For a selection, the gates have already run the checks.

@@ -16,7 +16,7 @@ use super::super::refusal::Refusal;
 use super::super::state::{Step, round_ms};
 use super::in_service::Failure;
 use super::{NodeContext, Proposal, record, record_all};
-use crate::domain::ec2::{CallClass, classify};
+use crate::domain::ec2::{CallClass, account_remedy, classify};
 use crate::domain::ids::{InstanceType, Revision};
 use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
 use crate::domain::reason::{self, Code};
@@ -75,7 +75,9 @@ impl NodeContext<'_> {
                 "wait until EC2 accepts these calls again"
             }
             (_, CallClass::Unauthenticated) => "renew the credentials of the worker's profile or role",
-            (_, CallClass::Denied | CallClass::Terminal) => "grant the worker's role ec2:CreateTags and ec2:DeleteTags",
+            (_, CallClass::Denied | CallClass::Terminal) => {
+                account_remedy(&refusal.code).unwrap_or("grant the worker's role ec2:CreateTags and ec2:DeleteTags")
+            }
         };
 
         let unfenced = "or disable tagging (fence = false for the cluster in the worker's configuration)";
@@ -146,7 +148,7 @@ impl NodeContext<'_> {
     pub(super) fn ensure_tagged(&self, seen: &InstanceSeen) -> Option<Proposal> {
         match self.tag_status(seen) {
             TagStatus::InPlace => None,
-            TagStatus::Missing => Some(self.request_tag(seen)),
+            TagStatus::Missing => Some(self.request_tag()),
             TagStatus::Unconfirmed => Some(self.await_tag_confirmation()),
         }
     }
@@ -179,10 +181,7 @@ impl NodeContext<'_> {
         }
     }
 
-    fn request_tag(&self, seen: &InstanceSeen) -> Proposal {
-        if let TagOwner::OtherUpdate(value) = self.current_tag_owner(seen) {
-            return self.wait(Code::FENCED_BY_ANOTHER, value, vec![]);
-        }
+    fn request_tag(&self) -> Proposal {
         let attempt = self.current.tags + 1;
         if attempt > CALL_TRIES_MAX {
             return self.tag_refused(reason::UNANSWERED, "");

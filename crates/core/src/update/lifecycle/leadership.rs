@@ -45,9 +45,6 @@ impl NodeContext<'_> {
         if let Some(gate) = self.leader_approval() {
             return gate;
         }
-        if let Some(first) = safety::resign_blockers(&self.cluster, &self.current.node).first() {
-            return self.blocked(first, "waiting to transfer leadership");
-        }
 
         if let Some(next) = self.ensure_tagged(seen) {
             return next;

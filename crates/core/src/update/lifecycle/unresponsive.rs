@@ -37,9 +37,6 @@ pub fn serves_unheard(state: &State, watch: &ClusterWatch, now: Moment) -> bool 
 /// A member that reports the current node in service with a new process, while this worker cannot reach that node.
 fn reported_in_service_by<'a>(state: &State, watch: &'a ClusterWatch, now: Moment) -> Option<&'a NodeName> {
     let current = state.in_hand.as_ref()?;
-    if !matches!(current.step, Step::Started | Step::Rejoined) {
-        return None;
-    }
     let address = &state.member(&current.node)?.address;
     if !watch.verdict_on_silence(&current.node, address, None, Threshold::OnePoll, now).is_unresponsive() {
         return None;

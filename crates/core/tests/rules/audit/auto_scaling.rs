@@ -287,3 +287,19 @@ fn a_worker_that_is_cut_off_suspends_a_group_only_for_its_own_stopped_node() {
     assert!(permit.has_no_leader(responses, leader_reported, &stopped(0)));
     assert!(!permit.has_no_leader(responses, leader_reported, &stopped(2)));
 }
+
+/// A group replaces a stopped member, even if an operator has acknowledged the lift.
+#[test]
+fn a_group_that_is_not_suspended_is_suspended_again_while_its_member_is_down() {
+    let mut case = suspended();
+    case.stop_the_node();
+    case.record(&[("GroupSuspensionLifted", json!({ "group": GROUP, "processes": REPLACING_PROCESSES }))]);
+    let park = json!({ "code": "groupSuspensionLifted", "found": "", "remedy": "", "gate": "groupLifted" });
+    case.record(&[("UpdateParked", park)]);
+    let answers = case.scenario.events.len() - 1;
+    case.record(&[("RetryRequested", json!({ "answers": answers })), ("UpdateResumed", json!({}))]);
+    case.age_events(60);
+    case.report_group(&[]);
+
+    assert_eq!(step(&mut case), "GroupSuspendRequested");
+}

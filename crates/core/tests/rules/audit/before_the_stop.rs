@@ -176,3 +176,13 @@ fn a_lowered_priority_does_not_count_as_restored_while_the_same_process_runs() {
         ("the same process", caught_up_in(STOPPED_PROCESS), "wait priorityAwaited"),
     ]);
 }
+
+/// Even with accepted downtime, because a resignation without that voter could elect nobody.
+#[test]
+fn a_leader_does_not_resign_beside_a_voter_that_is_down() {
+    let leader = || after(LEADER, &[selected(LEADER)]).requesting("acceptDowntime", json!(true));
+    assert_next_steps(vec![
+        ("every voter is ready", leader().later(1), "PriorityLoweringRequested"),
+        ("a voter is down", leader().down_for(2, 10).later(1), "wait agreementAwaited"),
+    ]);
+}

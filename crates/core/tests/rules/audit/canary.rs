@@ -468,3 +468,14 @@ fn an_update_that_has_ended_has_no_pending_cleanup() {
     case.cancel();
     assert!(!case.fold().has_pending_cleanup());
 }
+
+#[test]
+fn the_leader_does_not_resign_if_a_voter_has_failed_since_the_intent() {
+    let mut case = with_baseline();
+    case.record_intent(resignation_intent(1));
+    let resignation = step(&mut case);
+    assert!(resignation.contains("resign") && resignation != ELECTING, "{resignation}");
+
+    case.scenario.silent = vec![2];
+    assert_eq!(step(&mut case), ELECTING);
+}
