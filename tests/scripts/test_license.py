@@ -95,6 +95,14 @@ class License(unittest.TestCase):
         self.assertIn("without a license", result.last_line)
         return result.last_line
 
+    def test_single_node_is_refused_until_it_states_its_size(self) -> None:
+        node = node_with({})
+        without_size = CONFIG.replace("ClusterSize: 3\n", "")
+        node.config("kurrentdb").write_text(without_size)
+        self.assertIn("ClusterSize: 1", self.assert_refused(node))
+        node.config("kurrentdb").write_text(without_size + "ClusterSize: 1\n")
+        self.assert_upgrades(node)
+
     def test_unlicensed_node_is_refused_until_it_has_a_key(self) -> None:
         node = node_with({}, "26.1.1")
         self.assertRegex(self.assert_refused(node), f"Licensing:LicenseKey in .*/{YAML}, or stay on 26.0 or 26.1")

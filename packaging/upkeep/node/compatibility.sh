@@ -126,5 +126,6 @@ check_license() {
     [[ ${found_value,,} =~ ^([[:space:]]*|null|~)$ ]] || return 0
     ! find_in "$from_unit" Licensing:LicenseKey || fix+=" ($found_in overrides it with a blank value)"
     find_setting ClusterSize
+    [ -n "$found_value" ] || fix+=" (a single node needs none, if you set ClusterSize: 1 there)"
     [ "$found_value" = 1 ] || fail "$version would shut down without a license; $fix, or stay on 26.0 or 26.1"
 }
