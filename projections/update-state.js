@@ -377,7 +377,7 @@
     function isReplica(s, n) { return !!member(s, n) && member(s, n).role === "ReadOnlyReplica"; }
 
     function added(s, type, body) {
-        if (/^(Canary|LeaderMeasured$|ElectionRequested$|ElectionPriorityRestored$)/.test(type)) { s.delayed = s.parked = null; }
+        if (/^(Canary|LeaderMeasured$|ElectionRequested$|ElectionPriorityRestored$)/.test(type)) { s.delayed = null; unpark(s); }
         if (type === "ElectionEnded" && body.outcome === "succeeded") { s.elections += 1; }
         if (type === "ElectionPriorityRequested") { s.changedPriority = take(s, { node: body.node }); }
         if (type === "ElectionPriorityRestored") { delete s.changedPriority; }
@@ -438,8 +438,14 @@
         Object.keys(s.results).forEach(function (n) { if (chosen(n, s.results[n].result)) { delete s.results[n]; } });
     }
 
+    // Ends the park, if it has one of these codes or none are given.
+    function unpark(s, codes) {
+        if (s.parked && (!codes || codes.indexOf(s.parked.code) >= 0)) { s.parked = null; }
+        if (s.overtakenPark && (!codes || codes.indexOf(s.overtakenPark.code) >= 0)) { delete s.overtakenPark; }
+    }
+
     function retry(s) {
-        s.parked = null;
+        unpark(s);
         if (held(s)) {
             s.failure = null;
             forget(s, function (n, result) { return result === "failed" || result === "rolledBack"; });
@@ -448,7 +454,7 @@
     }
 
     function mayRetry(s, answers) {
-        return !s.cancelled && ((s.parked && s.parkedAt === answers) || (held(s) && s.failure.revision === answers));
+        return !s.cancelled && (((s.parked || s.overtakenPark) && s.parkedAt === answers) || (held(s) && s.failure.revision === answers));
     }
 
     function changedByOthers(s, body) {
@@ -529,7 +535,7 @@
         WorkerAssigned: function (s, b) {
             s.worker = { worker: b.worker, incarnation: b.incarnation, reason: b.reason };
             // These parks describe the previous process.
-            if (s.parked && ["awsAccountDiffers", "clockDiffers", "credentialsExpiring"].indexOf(s.parked.code) >= 0) { s.parked = null; }
+            unpark(s, ["awsAccountDiffers", "clockDiffers", "credentialsExpiring"]);
         },
         UpdateAccepted: function (s, b, at) { legal(s.worker && !s.acceptedAt); s.acceptedAt = at; },
         UpdateRejected: function (s, b) { legal(!s.acceptedAt); waiversAnswered(s); s.end = { type: "UpdateRejected", data: b }; },
@@ -557,8 +563,13 @@
         StepDelayed: function (s, b) {
             s.delayed = b;
             // The repair of these parks leads to a long wait.
-            if (s.parked && s.parked.code === "clockDiffers" && b.reason === "windowClosed") { s.parked = null; }
-            if (s.parked && s.parked.code === "clusterSizeDiffers" && b.reason === "voterRestarted") { s.parked = null; }
+            if (b.reason === "windowClosed") { unpark(s, ["clockDiffers"]); }
+            if (b.reason === "voterRestarted") { unpark(s, ["clusterSizeDiffers"]); }
+            // So may a rollback that follows a park between nodes. Stored histories may have a retry of that park.
+            if (!s.inHand && s.parked && s.rollbackAt > s.parkedAt) {
+                s.overtakenPark = s.parked;
+                s.parked = null;
+            }
         },
         ApprovalAwaited: function (s, b) {
             if (b.node !== undefined && b.node !== null && !member(s, b.node)) { odd("a node that is not in the plan"); }
@@ -581,7 +592,7 @@
             s.paused = null;
             acceptForeign(s);
         },
-        UpdateParked: function (s, b) { s.parked = b; s.parkedAt = s.revision; },
+        UpdateParked: function (s, b) { unpark(s); s.parked = b; s.parkedAt = s.revision; },
         UpdateCompleted: function (s, b, at) { finish(s, "UpdateCompleted", b, at); },
         UpdateFailed: function (s, b, at) { finish(s, "UpdateFailed", b, at); },
         UpdateCancelled: function (s, b, at) { finish(s, "UpdateCancelled", b, at); },
@@ -700,7 +711,7 @@
             settle(s, b.node, "rolledBack", "running as " + b.type);
         },
         NodeFailed: function (s, h, b, at) {
-            legal(((!h.intent || h.step < STOPPING) && !h.fenced) || b.code === TERMINATED);
+            legal(((!h.intent || h.step < STOPPING) && !h.fenced) || b.code === TERMINATED || b.code === "instanceForgotten");
             var isLostReplica = s.roles[b.node] === "ReadOnlyReplica" && ["replicaLeftOut", TERMINATED].indexOf(b.code) >= 0;
             s.rollbackFailed = s.rollbackFailed || (h.rollingBack && !isLostReplica);
             if (b.code === "replicaLeftOut") { warn(s, b.code, b.node); } else { fail(s, b); }
@@ -726,7 +737,10 @@
         var waits = ["StepDelayed", "CommandRefused", "WorkerAssigned", "UpdateParked", "CapacityRequested", "CapacityReleaseRequested"];
         var retries = ["TypeModificationRequested", "TypeModified", "InstanceStartRequested", "InstanceStartFailed"];
         var staysParked = s.parked && s.parked.code === "instanceWillNotStart" && retries.indexOf(type) >= 0;
-        if (waits.indexOf(type) < 0) { s.delayed = null; s.parked = staysParked ? s.parked : null; }
+        if (waits.indexOf(type) < 0) {
+            s.delayed = null;
+            if (!staysParked) { unpark(s); }
+        }
         // Capacity for the next node is reserved only after any intentional delay has ended.
         if (type === "CapacityRequested" && !s.inHand && s.delayed && ["windowClosed", "dwelling", "frozen"].indexOf(s.delayed.reason) >= 0) { s.delayed = null; }
         if (/^Capacity/.test(type)) { return; }

@@ -99,6 +99,13 @@ fn the_park_of_a_precondition_ends_with_its_worker_or_with_the_wait_that_follows
         assert_eq!(projected, folded);
         assert_eq!(folded.verdict, verdict, "{code}");
     }
+
+    // Any park ends with the wait of a later rollback.
+    let parked = Line::new("UpdateParked", &json!({ "code": "x", "found": "x", "remedy": "y" }));
+    let more = [parked, Line::new("RollbackRequested", &json!({})), delayed("voterRestarted")];
+    let (projected, folded) = projected_and_folded(&records(&[&lines[..=at("NodeUpdated")], &more].concat())).unwrap();
+    assert_eq!(projected, folded);
+    assert_eq!(folded.verdict, "running");
 }
 
 #[test]

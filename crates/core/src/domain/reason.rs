@@ -141,6 +141,7 @@ reasons! {
     HOOK_FAILED = "hookFailed",
     HOOK_RUNS = "hookRuns",
     HOOK_SKIPPED = "hookSkipped",
+    INSTANCE_FORGOTTEN = "instanceForgotten",
     INSTANCE_NOT_RUNNING = "instanceNotRunning",
     INSTANCE_NOT_THE_NODES = "instanceNotTheNodes",
     INSTANCE_STARTED = "instanceStarted",
@@ -413,4 +414,9 @@ reasons! {
     VOTERS_DIFFER = "votersDiffer",
     VOTERS_UNKNOWN = "votersUnknown",
     WHY_MISSING = "whyMissing",
+}
+
+/// Whether a node has failed because its own instance is terminated, or unknown to EC2.
+pub fn is_instance_gone(code: &str) -> bool {
+    [INSTANCE_TERMINATED, INSTANCE_FORGOTTEN].contains(&code)
 }

@@ -448,7 +448,7 @@ impl ClusterWatch {
 
     /// How long every poll of a node has failed. Unlike [`Self::silent_for`], this includes time in which no other node
     /// responded either.
-    pub(crate) fn polls_failed_for(&self, name: &NodeName, now: Moment) -> Duration {
+    pub fn polls_failed_for(&self, name: &NodeName, now: Moment) -> Duration {
         self.nodes.get(name).and_then(|t| t.silent_since).map_or(Duration::ZERO, |at| now.since(at))
     }
 

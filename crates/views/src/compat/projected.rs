@@ -105,6 +105,7 @@ impl Projected {
             data_unknown: stored["doubts"].as_array().into_iter().flatten().map(doubt).collect::<Option<_>>()?,
             parked: get(stored, "parked")?,
             parked_at: get(stored, "parkedAt")?,
+            overtaken_park: None,
             delayed: get(stored, "delayed")?,
             failure: optional_field(stored, "failure", first_failure)?,
             elections: get(stored, "elections")?,

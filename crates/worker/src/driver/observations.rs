@@ -25,6 +25,7 @@ use crate::survey_details::survey_details;
 use crate::update::action::Call;
 use crate::update::event::{PlannedMember, UpdatePlanned, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
+use crate::update::limits::UNSEEN_AFTER;
 use crate::update::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
 use crate::update::state::Step;
 use crate::{ClusterHandle, Neighbours};
@@ -241,10 +242,14 @@ impl Observations {
         // A worker in another region finds no instance, and a failed call is repeated for the current node alone.
         let current_instance = update.current_node().map(|current| current.instance);
         let is_conclusive = described.iter().any(|instance| Some(&instance.id) != current_instance);
+        // If every instance is terminated, such as a single node's, EC2 has none left to describe.
+        let is_cluster_silent =
+            plan.members.iter().all(|member| self.watch.polls_failed_for(&member.node, at) > UNSEEN_AFTER);
 
         for member in plan.members.iter().filter(|member| member.instance.is_known()) {
             let is_included = described.iter().any(|instance| instance.id == member.instance);
-            if is_included || is_conclusive {
+            let is_current = Some(&member.instance) == current_instance;
+            if is_included || is_conclusive || (is_cluster_silent && is_current) {
                 self.watch.absorb_description(&member.node, at, is_included);
             }
             if self.is_forgotten(member) {

@@ -274,8 +274,13 @@ impl<'a> Session<'a> {
         }
 
         let entries = read_entries(self.log, self.update, self.history.next_revision(), self.clock.now()).await?;
+        let had_plan = self.history.state().plan.is_some();
         if !entries.is_empty() {
             Arc::make_mut(&mut self.history).extend(entries);
+        }
+        // A poll without the plan cannot tell a dead replica from a retired one.
+        if !had_plan && self.history.state().plan.is_some() {
+            self.signals.forget_latest_polls();
         }
 
         self.superseded = self.read_superseded().await?;

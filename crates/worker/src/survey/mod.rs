@@ -19,6 +19,7 @@ use super::shared_instances::{Neighbours, shared_instances};
 use super::{ClusterHandle, NodeMapping};
 use crate::aggregate::{Operation, Spec};
 use crate::concurrent::{describe_each, read_each};
+use crate::domain::ec2::account_remedy;
 use crate::domain::environment::WRONG_ACCOUNT;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::inspection::Inspection;
@@ -305,7 +306,11 @@ pub(super) fn fleet_failed(error: FleetError, survey: &mut Survey) {
     if error.code == WRONG_ACCOUNT {
         survey.reasons.push(failed_check(Code::AWS_ACCOUNT_DIFFERS, error.message));
     } else if matches!(error.class, CallClass::Denied | CallClass::Unauthenticated) {
-        survey.reasons.push(failed_check(Code::EC2_DENIED, error.to_string()));
+        let mut reason = failed_check(Code::EC2_DENIED, error.to_string());
+        if let Some(remedy) = account_remedy(&error.code) {
+            remedy.clone_into(&mut reason.remedy);
+        }
+        survey.reasons.push(reason);
     } else {
         survey.missing.push(error.to_string());
     }

@@ -119,6 +119,8 @@ pub struct Checker {
     /// Whether the cluster is its own event store.
     is_own_store: bool,
     access: access::AccessTruth,
+    /// Whether EC2 omits terminated instances.
+    pub forgets_terminated: bool,
     /// For how long a stop hangs, by node.
     stop_hangs: BTreeMap<usize, Duration>,
     /// The last undo that an operator has sent, which may not be stored yet, and the update that it rolls back.
@@ -241,6 +243,7 @@ impl Checker {
             voters: world.config().voters,
             is_own_store: false,
             access: Default::default(),
+            forgets_terminated: false,
             stop_hangs: world.config().faults.iter().filter_map(stop_hang).collect(),
             last_undo_sent: None,
             runs: Vec::new(),

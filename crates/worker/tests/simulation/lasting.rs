@@ -152,3 +152,16 @@ fn draw_damage(r: &mut Random) -> Damage {
     let damages = [Killed, Killed, Stopped, Stopped, Terminated, Terminated, NeverBoots, NeverStarts, VolumeHangs];
     r.pick(&damages).expect("the list is not empty")
 }
+
+/// Makes EC2 forget the terminated instances of some later seeds, or with `ESDB_ROLLOUT_FORGOTTEN` of all.
+pub fn draw_forgetting(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "forgetting");
+    let is_drawn = (r.percent(40) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_FORGOTTEN").is_some();
+    // Only the operator of lasting faults cancels a parked update.
+    if !is_drawn || s.on_call_after.is_none() {
+        return;
+    }
+
+    s.acts.push((Duration::ZERO, Act::Ec2ForgetsTerminated));
+    s.acts.sort_by_key(|(at, _)| *at);
+}

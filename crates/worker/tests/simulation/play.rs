@@ -842,6 +842,7 @@ impl Play {
             }),
             Act::AcceptsPeers(n) => self.shared.cluster.with(|w| w.accept_peers(n)),
             Act::RestoreCopy => drop(tokio::spawn(restored_copy::run(self.shared.clone(), self.scenario.seed))),
+            Act::Ec2ForgetsTerminated => self.shared.checker(|c| c.forgets_terminated = true),
             Act::IntruderRequests => {
                 let mut request = self.scenario.request.clone();
                 request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(self.update));

@@ -46,6 +46,8 @@ pub enum Act {
     AcceptsPeers(usize),
     /// A copy of the cluster is restored, and its worker starts.
     RestoreCopy,
+    /// From now on, EC2 does not describe a terminated instance.
+    Ec2ForgetsTerminated,
     /// A user that is no operator requests an update that supersedes the active one.
     IntruderRequests,
     /// That user begins to write the heartbeats of a standing worker.
@@ -525,6 +527,7 @@ impl Scenario {
         crate::denied_peers::draw(&mut s);
         crate::restored_copy::draw(&mut s);
         crate::restriction::draw(&mut s);
+        lasting::draw_forgetting(&mut s);
         s
     }
 

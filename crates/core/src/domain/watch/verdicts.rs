@@ -203,6 +203,11 @@ impl ClusterWatch {
         omissions.count = omissions.count.saturating_add(1);
     }
 
+    /// Whether EC2's latest response lacked the node's planned instance.
+    pub(crate) fn is_instance_omitted(&self, node: &NodeName) -> bool {
+        self.node(node).is_some_and(|track| track.omissions.is_some())
+    }
+
     /// Since when EC2 has not known the node's planned instance, as happens about an hour after its termination.
     #[doc(hidden)]
     pub fn instance_forgotten_since(&self, node: &NodeName) -> Option<Moment> {

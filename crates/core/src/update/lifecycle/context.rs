@@ -133,6 +133,9 @@ impl NodeContext<'_> {
         }
 
         let next = self.replaced().unwrap_or_else(|| self.decide_step());
+        if let Some(forgotten) = self.forgotten(&next) {
+            return forgotten;
+        }
         if let Some(gives_up) = self.give_up_replica(&next) {
             return gives_up;
         }

@@ -27,6 +27,7 @@ mod context;
 mod end;
 mod external_changes;
 mod fencing_tag;
+mod forgotten;
 mod in_service;
 mod intent;
 mod leadership;

@@ -107,14 +107,14 @@ impl State {
     /// Whether the event at revision `answers` can be retried now: it parked the update, or is the failure that put it
     /// on hold.
     fn may_retry(&self, answers: Revision) -> bool {
-        let parked = self.parked.is_some() && self.parked_at == Some(answers);
+        let parked = (self.parked.is_some() || self.overtaken_park.is_some()) && self.parked_at == Some(answers);
         let held = self.held() && self.failure.as_ref().is_some_and(|f| f.revision == answers);
         (parked || held) && self.cancelled.is_none()
     }
 
     /// Restarts the blocked step. After a failure, the failed node becomes eligible for selection again.
     fn retry(&mut self, seen: Moment) {
-        self.parked = None;
+        self.unpark();
         self.lacked.clear();
         if self.held() {
             self.failure = None;

@@ -89,7 +89,7 @@ impl State {
 
         if is_progress && self.broken.is_none() {
             self.delayed = None;
-            self.parked = None;
+            self.unpark();
             self.track_suspension(recorded.seen);
         }
     }
@@ -180,7 +180,7 @@ impl State {
                 self.parked.as_ref().is_some_and(|parked| parked.code == reason::INSTANCE_WILL_NOT_START);
             let stays_parked = cannot_start && retries_a_start(event);
             if !stays_parked {
-                self.parked = None;
+                self.unpark();
             }
         }
 

@@ -9,7 +9,7 @@ use crate::domain::time::Moment;
 impl State {
     pub(super) fn assign(&mut self, e: &WorkerAssigned, recorded: &Recorded) {
         // These parks describe the previous process.
-        self.parked.take_if(|parked| {
+        self.unpark_if(|parked| {
             [reason::AWS_ACCOUNT_DIFFERS, reason::CLOCK_DIFFERS, reason::CREDENTIALS_EXPIRING].contains(&&*parked.code)
         });
         self.holder = Some(Holder {
@@ -106,16 +106,31 @@ impl State {
         self.delayed = Some(e.clone());
 
         // The repair of these parks leads to a long wait. The update parks again after it, if the cause remains.
-        self.parked.take_if(|parked| {
+        self.unpark_if(|parked| {
             matches!(
                 (&*parked.code, &*e.reason),
                 (reason::CLOCK_DIFFERS, reason::WINDOW_CLOSED)
                     | (reason::CLUSTER_SIZE_DIFFERS, reason::VOTER_RESTARTED)
             )
         });
+
+        // So may a rollback that follows a park between nodes.
+        if self.in_hand.is_none() && self.parked.is_some() && self.rollback_at > self.parked_at {
+            self.overtaken_park = self.parked.take();
+        }
+    }
+
+    pub(super) fn unpark_if(&mut self, has_ended: impl Fn(&UpdateParked) -> bool) {
+        self.parked.take_if(|parked| has_ended(parked));
+        self.overtaken_park.take_if(|parked| has_ended(parked));
+    }
+
+    pub(super) fn unpark(&mut self) {
+        self.unpark_if(|_| true);
     }
 
     pub(super) fn park(&mut self, e: &UpdateParked, revision: Revision) {
+        self.overtaken_park = None;
         self.parked = Some(e.clone());
         self.parked_at = Some(revision);
     }

@@ -162,6 +162,8 @@ pub struct State {
     pub parked: Option<UpdateParked>,
     /// The revision of the last `UpdateParked` event.
     pub parked_at: Option<Revision>,
+    /// That park, if only a rollback's wait has ended it. Stored histories may have a `retry` of it.
+    pub overtaken_park: Option<UpdateParked>,
     pub failure: Option<FirstFailure>,
     /// The rollback command, if there is one.
     pub rollback: Option<RollbackRequested>,

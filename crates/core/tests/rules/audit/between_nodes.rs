@@ -127,3 +127,17 @@ fn a_paused_update_does_not_complete_before_its_canary_has_passed() {
 
     assert_eq!(case.next_step(), "wait paused");
 }
+
+#[test]
+fn a_rollbacks_first_wait_ends_a_park_and_a_stored_retry_of_it_stays_legal() {
+    let park = ("UpdateParked", json!({ "code": "otherInstanceTerminated", "found": "", "remedy": "" }));
+    let parked = after_the_first_node().then(&[park]);
+    let answers = parked.events.len() - 1;
+    assert!(parked.clone().then(&[delayed("voterRestarted")]).later(1).state.needs_a_person());
+
+    let waiting = parked.then(&[rollback(), delayed("voterRestarted")]);
+    assert!(!waiting.later(1).state.needs_a_person());
+
+    let retried = waiting.then(&[("RetryRequested", json!({ "answers": answers })), ("UpdateResumed", json!({}))]);
+    assert_eq!(retried.later(1).state.broken, None);
+}

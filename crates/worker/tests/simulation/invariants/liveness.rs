@@ -129,7 +129,8 @@ impl Checker {
         let is_leader_out_of_reach =
             (0..self.voters).any(|m| self.nodes[m].leads_since.is_some() && is_out_of_reach(m));
         let is_visibly_back = self.is_caught_up(n) && !is_out_of_reach(n) && !is_leader_out_of_reach;
-        if is_visibly_back {
+        let is_forgotten = self.forgets_terminated && self.lasting.contains(&LastingFault::Node(n, Damage::Terminated));
+        if is_visibly_back || is_forgotten {
             return None;
         }
 

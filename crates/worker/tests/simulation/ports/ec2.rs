@@ -13,7 +13,7 @@ use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
 use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::environment::{AwsAccount, CredentialsState, WRONG_ACCOUNT};
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType, UpdateId};
-use esdb_rollout_core::domain::instance::Instance;
+use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::ports::{CallClass, Done, Fleet, FleetError, Wanted, wrapper};
 use esdb_rollout_core::update::action::Call;
 use tokio::time::{Instant, sleep};
@@ -256,6 +256,9 @@ impl wrapper::FleetWrapper for FaultyPorts {
 
         let mut answer = self.fleet.describe(ids).await.inspect_err(|_| self.ec2_fails(None))?;
         self.shared.checker(|c| answer.extend(c.replaced_instances().filter(|old| ids.contains(&old.id)).cloned()));
+        if self.shared.checker(|c| c.forgets_terminated) {
+            answer.retain(|instance| instance.state != InstanceState::Terminated);
+        }
         if let Some(bug) = self.shared.bug {
             bug.describe(self, &mut answer);
         }

@@ -26,6 +26,10 @@ impl Case {
             self.check_data_loss(played)
         } else if let Some(times) = setup.refusals {
             self.check_refusals(times, played)
+        } else if setup.forgotten {
+            // A crash or a command may change what the termination meets.
+            let has_failed = played.verdict == "UpdateFailed instanceForgotten";
+            ensure(has_failed || !self.is_undisturbed(), played, "a failure with instanceForgotten")
         } else if setup.undone {
             self.check_undo(played)
         } else if setup.mistaken {

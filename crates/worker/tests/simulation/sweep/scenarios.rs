@@ -162,6 +162,12 @@ impl Setup {
             s.cued.push(after_second_node(0, Act::Command(Command::SupersedeForTheCopy)));
         }
 
+        if self.forgotten {
+            s.acts.insert(0, (Duration::ZERO, Act::Ec2ForgetsTerminated));
+            s.cued.push(after_second_node(1, Act::OperatorTerminates));
+            s.cued.push(after_second_node(240, Act::Command(Command::Cancel)));
+        }
+
         if self.restricted {
             s.is_restricted = true;
             s.acts.insert(0, (Duration::ZERO, Act::IntruderBeats));

@@ -105,6 +105,8 @@ pub struct Setup {
     pub copied: bool,
     /// Whether the event store uses locks, an intruder tries to take part, and another client uses the offer.
     pub restricted: bool,
+    /// Whether the second node is terminated after its stop, EC2 forgets it at once, and an operator cancels.
+    pub forgotten: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,6 +181,7 @@ impl Setup {
             denies_peers,
             copied,
             restricted,
+            forgotten,
         } = *self;
 
         let flags = [
@@ -205,6 +208,7 @@ impl Setup {
             (steps, "+steps"),
             (copied, "+copied"),
             (restricted, "+restricted"),
+            (forgotten, "+forgotten"),
         ];
 
         let variants = [
@@ -361,5 +365,7 @@ fn rare_setups() -> Vec<Setup> {
         Setup { operation: Operation::NoRestart, ..resize },
         Setup { restricted: true, probe: true, ..resize },
         Setup { restricted: true, apply, ..resize },
+        Setup { forgotten: true, ..resize },
+        Setup { forgotten: true, operation: Operation::Upgrade, apply, ..resize },
     ]
 }

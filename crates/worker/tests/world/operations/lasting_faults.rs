@@ -146,7 +146,7 @@ async fn a_failed_canary_resigns_beside_a_dead_replica() {
 }
 
 /// EC2 an hour after a termination.
-struct ForgetsTerminated(Arc<dyn Fleet>);
+pub(super) struct ForgetsTerminated(pub Arc<dyn Fleet>);
 
 impl FleetWrapper for ForgetsTerminated {
     fn inner(&self) -> &dyn Fleet {

@@ -6,6 +6,7 @@ mod clock_steps;
 mod data_loss;
 mod denials;
 mod failover;
+mod forgotten;
 mod hooks;
 mod large_events;
 mod lasting_faults;

@@ -74,6 +74,25 @@ async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_command_that_changes_the_type_fails_with_both_types() {
+    let rig = Rig::new(quick_world(502));
+    // As with `terraform apply`, whose stop and start fall between two polls of EC2.
+    let shell = Shell::with(&rig, with_restart(TIMEOUT), |world, n| {
+        let mut instance = world.with(|w| w.describe_instances(&[w.instance_of(n).clone()])).unwrap().remove(0);
+        instance.instance_type = "m6i.xlarge".into();
+        world.with(|w| w.follow_instance(n, &instance));
+        RunResult::default()
+    });
+    start(&rig, &patch()).await;
+    let _worker = shell.worker(&rig, 0, &[]);
+
+    let stream = rig.until_end(LIMIT).await;
+    let failed = stream.expect_failed();
+    assert_eq!(failed.code, "taskFailed", "{stream}");
+    assert!(failed.remedy.contains("from m6i.large to m6i.xlarge"), "{stream}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
     for fails in [true, false] {
         let rig = Rig::new(quick_world(502));

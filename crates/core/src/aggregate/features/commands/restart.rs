@@ -31,7 +31,7 @@ enum RestartStatus {
 /// Whether the event marks the node as back in service, or ends its update.
 fn releases_the_node(event: &Event) -> bool {
     match event {
-        Event::NodeFailed(failed) => failed.code != reason::INSTANCE_TERMINATED,
+        Event::NodeFailed(failed) => !reason::is_instance_gone(&failed.code),
         Event::NodeRejoined(_) | Event::CaughtUp(_) | Event::TagRequested(TagRequested { remove: true, .. }) => true,
         _ => ends_a_node_update(event) || event.ends_the_update(),
     }
@@ -75,7 +75,7 @@ impl DecisionContext<'_> {
     /// where it would overlap with `after_node` or the next update. The park sends the alert meanwhile.
     fn command_outlives_instance(&self, task: &str) -> Option<Decision> {
         let [Event::NodeFailed(failed)] = self.proposed() else { return None };
-        if failed.code != reason::INSTANCE_TERMINATED {
+        if !reason::is_instance_gone(&failed.code) {
             return None;
         }
 
@@ -86,7 +86,8 @@ impl DecisionContext<'_> {
             return None;
         }
 
-        let found = format!("the instance of {} was terminated; the update fails once {task} has exited", failed.node);
+        let state = if failed.code == reason::INSTANCE_TERMINATED { "was terminated" } else { "is unknown to EC2" };
+        let found = format!("the instance of {} {state}; the update fails once {task} has exited", failed.node);
         // Two reasons for a park would keep replacing each other.
         Some(match self.state.parked {
             Some(_) => self.wait(None, Code::INSTANCE_TERMINATED, found),

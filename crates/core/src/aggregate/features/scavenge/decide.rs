@@ -77,6 +77,15 @@ impl DecisionContext<'_> {
             return Ok(self.await_scavenge_point(node, idle_for));
         };
 
+        // Another instance may have taken the node's address, and a run on it would outlast the update.
+        if self.observed.watch.is_instance_omitted(node) {
+            return Ok(self.wait(
+                None,
+                Code::DESCRIBING_INSTANCES,
+                format!("EC2 did not return the instance of {node}"),
+            ));
+        }
+
         let next_step = match scavenge.progress.succeeded {
             Some((step, process)) if process == entry.process => scavenge.step_after(step),
             // A new process starts the sequence again, because the node may have lost its scavenge state with its data.

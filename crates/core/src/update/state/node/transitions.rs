@@ -54,7 +54,7 @@ impl InHand {
             // No call in flight can revive a terminated instance, and its tag disappears with it.
             Event::NodeFailed(e) => {
                 let settled = (self.intent.is_none() || at < Step::Stopping) && !is_tagged;
-                settled || e.code == reason::INSTANCE_TERMINATED
+                settled || reason::is_instance_gone(&e.code)
             }
             _ => true,
         }
