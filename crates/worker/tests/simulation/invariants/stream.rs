@@ -154,7 +154,7 @@ impl Checker {
 
         if !entry.is_command() {
             let sent = self.sent_at(entry);
-            broken.extend(check_fact(history, entry));
+            broken.extend(check_fact(history, entry, w));
             broken.extend(crate::policy::check(history, entry, sent, self.wall(sent), w));
         }
 
@@ -241,7 +241,7 @@ fn derived_id(record: &Record, incarnation: Uuid) -> Uuid {
 }
 
 /// S8 and L3: checks a fact against the preceding events.
-fn check_fact(history: &[Entry], entry: &Entry) -> Vec<Fault> {
+fn check_fact(history: &[Entry], entry: &Entry, w: &World) -> Vec<Fault> {
     let mut broken = Vec::new();
     if history.iter().any(Entry::is_end) && entry.kind != "CommandRefused" {
         broken.push(("S8", "after the end".into()));
@@ -255,7 +255,7 @@ fn check_fact(history: &[Entry], entry: &Entry) -> Vec<Fault> {
     broken.extend(faults_of_node_order(history, entry).into_iter().map(|fault| ("S8", fault.into())));
     broken.extend(missing_intent(history, entry).map(|fault| ("S8", fault)));
 
-    if leaves_a_tag(history, entry) {
+    if leaves_a_tag(history, entry, w) {
         broken.push(("fence", "the tag is still to be removed".into()));
     }
 
@@ -355,8 +355,13 @@ fn missing_intent(history: &[Entry], entry: &Entry) -> Option<String> {
 
 /// A node update must not end while its instance has the tag. A terminated instance is exempt, however the update ends
 /// later.
-fn leaves_a_tag(history: &[Entry], entry: &Entry) -> bool {
-    if entry.text("code") == "instanceTerminated" {
+fn leaves_a_tag(history: &[Entry], entry: &Entry, w: &World) -> bool {
+    let reports_a_termination = |e: &Entry| {
+        let n = w.config().names.iter().position(|name| name == e.text("node"));
+        let is_terminated = n.is_some_and(|n| w.instance_state(n) == InstanceState::Terminated);
+        e.text("code") == "instanceTerminated" || (e.text("code") == "instanceForgotten" && is_terminated)
+    };
+    if reports_a_termination(entry) {
         return false;
     }
 
@@ -369,9 +374,7 @@ fn leaves_a_tag(history: &[Entry], entry: &Entry) -> bool {
     }
 
     let is_terminated = |node: &str| {
-        history
-            .iter()
-            .any(|e| e.kind == "NodeFailed" && e.text("node") == node && e.text("code") == "instanceTerminated")
+        history.iter().any(|e| e.kind == "NodeFailed" && e.text("node") == node && reports_a_termination(e))
     };
     let mut selected = history.iter().filter(|e| e.kind == "NodeSelected").map(|e| e.text("node"));
     entry.is_end() && selected.any(|node| is_tagged(node) && !is_terminated(node))
