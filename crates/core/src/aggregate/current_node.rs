@@ -82,7 +82,7 @@ pub struct CurrentNode<'a> {
 
 /// Whether a delay or park with this code means that the current node is down.
 pub fn means_down(code: &str) -> bool {
-    [reason::NODE_SILENT, reason::INSTANCE_STOPPED].contains(&code)
+    [reason::NODE_SILENT, reason::INSTANCE_STOPPED, reason::INSTANCE_FORGOTTEN].contains(&code)
 }
 
 #[doc(hidden)]

@@ -37,7 +37,9 @@ impl DecisionContext<'_> {
         let Some(current) = &self.state.in_hand else { return decision };
 
         let follows_the_task = current.step == Step::Started && !current.marks.contains_key(&Step::Starting);
-        let is_ordinary = follows_the_task && !waiting.delay && self.state.parked.is_none();
+        // That the node is down matters more than that EC2 omits its instance.
+        let has_other_delay = waiting.delay && !self.observed.watch.is_instance_omitted(&current.node);
+        let is_ordinary = follows_the_task && !has_other_delay && self.state.parked.is_none();
         if is_ordinary { self.silence_delay().unwrap_or(decision) } else { decision }
     }
 }

@@ -36,9 +36,11 @@ impl NodeContext<'_> {
         let instance = &self.current.instance;
         let omitted_for = self.now.since(omitted_since);
         if !is_parked && omitted_for <= PERSON_AFTER {
-            // The worker may be in the wrong region, so another one gets the chance to take over.
+            // During a task, this delay would replace the one that tells readers that the node is down.
+            let is_recorded = self.operation.task_name().is_none() || self.current.marks.contains_key(&Step::Stopped);
             let waiting =
-                self.waiting(Code::DESCRIBING_INSTANCES, format!("EC2 did not return {instance}"), vec![], true);
+                self.waiting(Code::DESCRIBING_INSTANCES, format!("EC2 did not return {instance}"), vec![], is_recorded);
+            // The worker may be in the wrong region, so another one gets the chance to take over.
             return Some(Proposal::Wait(Waiting { for_another: true, ..waiting }));
         }
 

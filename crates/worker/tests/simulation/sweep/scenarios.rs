@@ -164,7 +164,7 @@ impl Setup {
 
         if self.forgotten {
             s.acts.insert(0, (Duration::ZERO, Act::Ec2ForgetsTerminated));
-            s.cued.push(after_second_node(1, Act::OperatorTerminates));
+            s.cued.push(after_second_node(1, Act::Breaks(LastingFault::Node(2, Damage::Terminated))));
             s.cued.push(after_second_node(240, Act::Command(Command::Cancel)));
         }
 
