@@ -28,13 +28,22 @@ mkdir -p "$states"
 state=$(mktemp -d "$states/acceptance.XXXXXX")
 cp "$root/tests/acceptance/main.tf" "$state"
 
+# Terraform prints its plan on standard output, and its errors on standard error.
+terraform_options=(-input=false -no-color)
+
+# In the foreground, a credential helper can prompt, and Ctrl-C works.
+read_with_terraform() {
+    "$terraform" -chdir="$state" "$@" "${terraform_options[@]}" >>"$work/terraform.log"
+}
+
 # An interrupted Terraform can forget an instance that it has just requested, so no signal reaches it.
 terraform_pid=
-run_terraform() {
-    detach "$terraform" -chdir="$state" "$@" -input=false -no-color >"$work/terraform.log" 2>&1
+change_with_terraform() {
+    detach "$terraform" -chdir="$state" "$1" -auto-approve "${terraform_options[@]}" \
+        >>"$work/terraform.log" 2>"$work/terraform-$1-errors.log"
     terraform_pid=$!
     wait "$terraform_pid" && return 0
-    cat "$work/terraform.log" >&2
+    cat "$work/terraform-$1-errors.log" >&2
     return 1
 }
 output() { "$terraform" -chdir="$state" output -raw "$1"; }
@@ -47,8 +56,8 @@ tear_down() {
     fi
     if $may_have_resources; then
         echo 'Destroying the instances and the VPC. This takes a few minutes.'
-        if ! run_terraform destroy -auto-approve; then
-            echo "error: THE INSTANCES MAY STILL EXIST. Fix the error above, and run: $(destroy_command "$state")" >&2
+        if ! change_with_terraform destroy; then
+            left_over="THE INSTANCES MAY STILL EXIST. Fix Terraform's error above, and run: $(destroy_command "$state")"
             return 1
         fi
         echo 'Everything that this run created is destroyed.'
@@ -58,8 +67,8 @@ tear_down() {
 
 echo 'Preparing Terraform, and reading the account.'
 plugins=${ESDB_ROLLOUT_TERRAFORM_PLUGINS:-}
-run_terraform init ${plugins:+"-plugin-dir=$(cd "$plugins" && pwd)"}
-run_terraform apply -refresh-only -auto-approve ||
+read_with_terraform init ${plugins:+"-plugin-dir=$(cd "$plugins" && pwd)"} || fail 'cannot prepare Terraform'
+read_with_terraform apply -refresh-only -auto-approve ||
     fail 'cannot read the account; check the credentials (AWS_PROFILE) and the region (AWS_REGION)'
 account=$(output account)
 region=$(output region)
@@ -69,7 +78,12 @@ cat <<TEXT
 AWS account: $account
 Region:      $region
 Creates:     a VPC without a gateway, a subnet, and three empty t3.micro
+Needs:       6 vCPUs of the quota L-1216C47A (Running On-Demand Standard instances).
+             A new account may have only 5.
 Then:        resizes them to t3.small and back, and destroys everything
+Duration:    about 20 minutes, or more if EC2 is slow. Keep this machine awake. Use a
+             profile whose credentials renew without a prompt: pasted keys can expire,
+             and then the instances stay.
 Cost:        under 0.20 USD. If the run is killed, each instance stops an hour after its
              boot, and the volumes cost about 2 USD a month until you run:
              $(destroy_command "$state")
@@ -84,7 +98,7 @@ read -r answer || true
 printf 'account = "%s"\nregion  = "%s"\n' "$account" "$region" >"$state/terraform.tfvars"
 may_have_resources=true
 echo 'Creating the instances.'
-run_terraform apply -auto-approve
+change_with_terraform apply || fail 'Terraform could not create the instances'
 
 # At speed 1, a node's boot outlasts a stale description of its instance.
 start_sim --replicas 0 --speed 1 --just-started --ec2-region "$region" --ec2-instances "$(output instances)"

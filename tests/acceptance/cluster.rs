@@ -89,13 +89,15 @@ impl Cluster {
         let database = Database::new(&connection, cluster.ca_file.as_deref(), cluster.login.as_ref())?;
 
         progress(format!("waiting for the nodes of {name}"));
-        let entries = eventually(3 * MINUTE, async || healthy_members(&database, cluster).await).await?;
+        let entries =
+            eventually(3 * MINUTE, "waiting for the nodes", async || healthy_members(&database, cluster).await).await?;
         let ec2 = connect_to_ec2(&cluster.aws).await;
 
         let mut members = Vec::new();
         for (number, entry) in (1..).zip(entries) {
             let address = entry.address();
-            let instance_id = eventually(MINUTE / 2, async || find_instance(&ec2, cluster, &address).await).await?;
+            let find = async || find_instance(&ec2, cluster, &address).await;
+            let instance_id = eventually(MINUTE / 2, "finding the instances", find).await?;
             progress(format!("node {number} is {address}, on {instance_id}"));
             members.push(Member { name: format!("node {number}"), instance_id, entry });
         }

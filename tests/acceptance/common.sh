@@ -14,10 +14,11 @@ fail() {
     exit 1
 }
 
-# Runs a command in the background, in a process group of its own, which Ctrl-C does not reach. $! is its ID.
+# Runs a program in the background, in a process group of its own, which Ctrl-C does not reach. $! is its ID.
 detach() {
     set -m
-    "$@" </dev/null &
+    # These signals would stop a credential helper that prompts at the terminal. Without them, its prompt fails.
+    (trap '' TTIN TTOU && exec "$@") </dev/null &
     set +m
 }
 
@@ -36,7 +37,8 @@ kill_spawned() {
     groups=()
 }
 
-# A script redefines this to remove what it has created.
+# A script redefines this to remove what it has created. If it fails, it says in `left_over` what the user must do.
+left_over=
 tear_down() { :; }
 
 finish() {
@@ -46,13 +48,15 @@ finish() {
     set +e
     kill_spawned
     tear_down || code=1
-    if ((code == 0)) || [ -z "$(find "$work" -name '*.log')" ]; then
+    if [ -z "$(find "$work" -name '*.log')" ]; then
         rm -rf "$work"
     else
         # A CI job's files are lost when it ends.
-        [ -z "${CI:-}" ] || find "$work" -name '*.log' -exec tail -n 100 {} + >&2
-        echo "The logs are in $work." >&2
+        ((code == 0)) || [ -z "${CI:-}" ] || find "$work" -name '*.log' -exec tail -n 100 {} + >&2
+        echo "The logs and histories are in $work." >&2
     fi
+    [ ! -e "$work/result.txt" ] || cat "$work/result.txt"
+    [ -z "$left_over" ] || printf '\nerror: %s\n' "$left_over" >&2
     exit "$code"
 }
 trap finish EXIT
@@ -105,6 +109,7 @@ run_scenario() {
     local commit
     commit=$(git -C "$root" describe --always --dirty --abbrev=8 2>/dev/null) || commit=unknown
     spawn env TMPDIR="$work" ESDB_ROLLOUT_DISPOSABLE_CLUSTER="$1" "$scenario" \
-        --config "$config" --target-type "$2" --program "$program" --setup "$3, from commit $commit"
+        --config "$config" --target-type "$2" --program "$program" --setup "$3, from commit $commit" \
+        >"$work/result.txt"
     wait $! || fail 'the test failed; this script removes the cluster, so you need not recover it'
 }

@@ -25,7 +25,8 @@ sed '/^  KURRENTDB_INSECURE:/a\
   KURRENTDB_RUN_PROJECTIONS: All\
   KURRENTDB_START_STANDARD_PROJECTIONS: "true"' "$root/docker-compose.yml" | sed "${edits[@]}" >"$work/compose.yml"
 project=esdb-rollout-acceptance
-compose() { docker compose --project-name $project --project-directory "$root" --file "$work/compose.yml" "$@"; }
+compose=(docker compose --project-name "$project" --project-directory "$root" --file "$work/compose.yml")
+compose() { "${compose[@]}" "$@"; }
 
 docker compose version >/dev/null || fail 'install Docker Engine with the Compose plugin'
 docker info >/dev/null || fail 'cannot use Docker; start it, or join the group docker'
@@ -38,7 +39,7 @@ build
 
 tear_down() {
     compose logs --no-color >"$work/containers.log" 2>&1
-    detach compose down --volumes --timeout 5
+    detach "${compose[@]}" down --volumes --timeout 5
     wait $!
 }
 # An earlier run may have left the data of another version.

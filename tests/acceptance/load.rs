@@ -70,7 +70,7 @@ impl Load {
         let Application { database, writes, .. } = &*self.application;
         let count = || writes.lock().unwrap().acknowledged.len();
         let before = count();
-        let one_more = eventually(MINUTE, async || {
+        let one_more = eventually(MINUTE, "waiting for one more write", async || {
             ensure!(count() > before);
             Ok(())
         });
@@ -78,7 +78,8 @@ impl Load {
         self.writer.shutdown().await;
 
         let stream = self.application.stream();
-        let events = eventually(MINUTE, async || database.read(&database.client()?, &stream).await).await?;
+        let read = async || database.read(&database.client()?, &stream).await;
+        let events = eventually(MINUTE, "reading the writes back", read).await?;
         let stored = events.iter().map(|event| event.id).collect();
         Ok(Writes { stored, were_still_acknowledged, ..writes.lock().unwrap().clone() })
     }

@@ -6,6 +6,7 @@
 
 mod cluster;
 mod database;
+mod evidence;
 mod judge;
 mod load;
 mod observer;
@@ -17,11 +18,12 @@ mod wait;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cluster::Cluster;
+use crate::evidence::{DOCTOR, PLAN, ROLLBACK};
 use crate::load::Load;
 use crate::observer::Observer;
 use crate::program::Program;
@@ -65,13 +67,14 @@ async fn scenario(
     report.add("types", format!("{} to {target_type}, and back", report::distinct(&original_types)));
 
     let mut load = Load::start(&cluster.database);
-    eventually(MINUTE, async || program.run(&["init"]).await).await?;
+    eventually(MINUTE, "running `init`", async || program.run(&["init"]).await).await?;
     let mut first_worker = program.worker("acceptance-1")?;
-    eventually(MINUTE, async || program.run(&["doctor"]).await).await?;
-    eventually(MINUTE, async || program.run(&["plan", "--target-type", target_type]).await).await?;
-    let has_projections = eventually(MINUTE, async || cluster.store.runs_projections().await).await?;
+    program.check(&["doctor"], DOCTOR).await?;
+    program.check(&["plan", "--target-type", target_type], PLAN).await?;
+    let has_projections = eventually(MINUTE, "reading /info", async || cluster.store.runs_projections().await).await?;
     if has_projections {
-        eventually(2 * MINUTE, async || program.run(&["projections", "deploy"]).await).await?;
+        let deploy = async || program.run(&["projections", "deploy"]).await;
+        eventually(2 * MINUTE, "deploying the projections", deploy).await?;
     }
 
     // Kill the first worker while a voter is down. The second one must finish the resize.
@@ -81,33 +84,39 @@ async fn scenario(
         voter = observer.first_voter_down(&original_types) => {
             report::progress(format!("{} is down: killing the worker", voter?));
         }
-        ended = update::completion(cluster, &mut resize, &mut first_worker) => {
+        ended = update::completion(cluster, &mut resize, &mut first_worker, &program.evidence) => {
             ended?;
             return Err(anyhow!("the resize completed, but EC2 showed no change of any voter"));
         }
     }
-    first_worker.kill().await?;
+    first_worker.kill().await.context("cannot kill the first worker")?;
     let mut second_worker = program.worker("acceptance-2")?;
-    update::completion(cluster, &mut resize, &mut second_worker).await?;
-    eventually(MINUTE, async || observer.judge(|nodes| judge::updated(nodes, &original, &target_types))).await?;
+    update::completion(cluster, &mut resize, &mut second_worker, &program.evidence).await?;
+    let is_resized = async || observer.judge(|nodes| judge::updated(nodes, &original, &target_types));
+    eventually(MINUTE, "checking the resized nodes", is_resized).await?;
 
     report.begin("rollback");
     let resized = observer.healthy_samples().await?;
-    let mut rollback = Update::from(program.roll_back(resize.id).await?);
-    update::completion(cluster, &mut rollback, &mut second_worker).await?;
-    eventually(MINUTE, async || observer.judge(|nodes| judge::updated(nodes, &resized, &original_types))).await?;
+    let mut rollback = Update::new(program.roll_back(resize.id).await?, ROLLBACK);
+    update::completion(cluster, &mut rollback, &mut second_worker, &program.evidence).await?;
+    let is_restored = async || observer.judge(|nodes| judge::updated(nodes, &resized, &original_types));
+    eventually(MINUTE, "checking the restored nodes", is_restored).await?;
 
     report.begin("verification");
     let writes = load.finish().await?;
     judge::stored(&writes.acknowledged, &writes.stored)?;
     ensure!(writes.were_still_acknowledged, "the cluster acknowledged no write in the minute after the rollback");
-    eventually(MINUTE, async || Ok(judge::received(&writes.acknowledged, &load.received())?)).await?;
+    let has_received = async || Ok(judge::received(&writes.acknowledged, &load.received())?);
+    eventually(MINUTE, "waiting for the subscriber", has_received).await?;
     report.add_writes(&writes);
     observer.judge(judge::availability)?;
 
     if has_projections {
         let updates = [resize.id, rollback.id];
-        eventually(2 * MINUTE, async || update::compare_projections(cluster, program, updates).await).await?;
+        let compare = async || update::compare_projections(cluster, program, updates).await;
+        if let Err(error) = eventually(2 * MINUTE, "comparing the projections with `status`", compare).await {
+            return Err(program.with_projections_status(error).await);
+        }
         report.add("projections", "agree with `status`");
     } else {
         report.skip("the projections, which the event store does not run");
@@ -133,9 +142,10 @@ async fn run(options: &Options) -> Result<bool> {
     };
 
     if let Err(error) = &outcome {
-        report::print_recovery(error, &cluster, &observer.settled_nodes().await, options, &program.keep_logs());
+        report::print_recovery(error, &cluster, &observer.settled_nodes().await, options);
     }
-    report.print(&outcome, &observer.nodes());
+    eprintln!("\nThe outputs, the histories and the workers' log are in {}.", program.evidence.directory().display());
+    report.print(&outcome, &observer.nodes(), &program.evidence);
     Ok(outcome.is_ok())
 }
 

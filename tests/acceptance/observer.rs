@@ -71,14 +71,15 @@ impl Observer {
             let sample = node.samples.last().filter(|sample| sample.is_healthy());
             sample.cloned().with_context(|| format!("{} is not in service", node.name))
         };
-        eventually(MINUTE, async || self.nodes.lock().unwrap().iter().map(healthy).collect()).await
+        let sample = async || self.nodes.lock().unwrap().iter().map(healthy).collect();
+        eventually(MINUTE, "waiting until every node is healthy", sample).await
     }
 
     /// Waits until EC2 shows a voter that does not run with its original type, and returns its name.
     pub async fn first_voter_down(&self, original_types: &[String]) -> Result<String> {
         let mut ec2 = self.ec2.clone();
         loop {
-            ec2.changed().await?;
+            ec2.changed().await.context("while waiting until a voter is down")?;
             let nodes = self.nodes.lock().unwrap();
             for (&index, instance) in &ec2.borrow().instances {
                 if nodes[index].is_voter && !instance.runs_as(&original_types[index]) {

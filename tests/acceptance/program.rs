@@ -1,26 +1,24 @@
 //! Runs the program under test.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
-use anyhow::{Context, Result, ensure};
-use tempfile::TempDir;
+use anyhow::{Context, Result, anyhow, ensure};
 use tokio::process::{Child, Command};
 use uuid::Uuid;
 
-use crate::wait::{MINUTE, eventually};
+use crate::evidence::{Evidence, WORKERS};
+use crate::wait::{MINUTE, eventually, within};
 
 pub struct Program {
     path: PathBuf,
     config: PathBuf,
-    logs: TempDir,
+    pub evidence: Evidence,
 }
 
 impl Program {
     pub fn new(path: &Path, config: &Path) -> Result<Self> {
-        let logs = TempDir::with_prefix("esdb-rollout-workers-")?;
-        Ok(Self { path: path.to_owned(), config: config.to_owned(), logs })
+        Ok(Self { path: path.to_owned(), config: config.to_owned(), evidence: Evidence::create()? })
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
@@ -33,31 +31,59 @@ impl Program {
         command
     }
 
-    /// Runs a command that must succeed, and returns its standard output.
-    pub async fn run(&self, arguments: &[&str]) -> Result<String> {
+    /// Runs a command, whatever its exit code, and keeps what it prints.
+    async fn output(&self, arguments: &[&str]) -> Result<Output> {
         let output = self.command(arguments).output().await;
         let output = output.with_context(|| format!("cannot run {}", self.path.display()))?;
-        let stdout = String::from_utf8_lossy(&output.stdout);
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`{}` failed ({}):\n{stdout}{stderr}", arguments.join(" "), output.status);
-        Ok(stdout.trim().to_owned())
+        self.evidence.append("commands.log", &transcript(arguments, &output))?;
+        Ok(output)
+    }
+
+    /// Runs a command that must succeed, and returns its standard output.
+    pub async fn run(&self, arguments: &[&str]) -> Result<String> {
+        let output = self.output(arguments).await?;
+        ensure!(output.status.success(), "{}", transcript(arguments, &output));
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+
+    /// Repeats a command until it succeeds. Keeps its findings as JSON in `file`, also if it does not.
+    pub async fn check(&self, arguments: &[&str], file: &str) -> Result<()> {
+        let doing = format!("running `{}`", arguments[0]);
+        let passed = eventually(MINUTE, &doing, async || self.run(arguments).await).await;
+
+        let as_json = [arguments, &["--output", "json"]].concat();
+        let findings = eventually(MINUTE, &doing, async || self.output(&as_json).await).await;
+        let kept = findings.and_then(|output| self.evidence.append(file, &String::from_utf8_lossy(&output.stdout)));
+        passed.and(kept)
+    }
+
+    /// Adds the output of `projections status` to an error, because a faulted projection only makes calls time out.
+    pub async fn with_projections_status(&self, error: anyhow::Error) -> anyhow::Error {
+        let arguments = ["projections", "status"];
+        match within(MINUTE, self.output(&arguments)).await {
+            Ok(output) => anyhow!("{error:#}\n{}", transcript(&arguments, &output)),
+            Err(second) => anyhow!("{error:#}\n`projections status` failed too: {second:#}"),
+        }
     }
 
     /// Starts a worker, which gets SIGKILL when it is dropped.
     pub fn worker(&self, name: &str) -> Result<Child> {
-        let log = File::create(self.logs.path().join(format!("{name}.log")))?;
-        Ok(self.command(&["worker", "--name", name]).stdout(log.try_clone()?).stderr(log).spawn()?)
+        let mut command = self.command(&["worker", "--name", name, "--log-format", "json"]);
+        command.stdout(self.evidence.open(WORKERS)?).stderr(self.evidence.open(WORKERS)?);
+        command.spawn().with_context(|| format!("cannot start the worker {name}"))
     }
 
     /// Requests the rollback of a completed update, and returns the ID of the new update.
     pub async fn roll_back(&self, update: Uuid) -> Result<Uuid> {
         let update = update.to_string();
-        let printed = eventually(MINUTE, async || self.run(&["rollback", &update, "--yes"]).await).await?;
+        let request = async || self.run(&["rollback", &update, "--yes"]).await;
+        let printed = eventually(MINUTE, "requesting the rollback", request).await?;
         printed.parse().with_context(|| format!("`rollback` printed `{printed}` instead of an ID"))
     }
+}
 
-    /// Returns the directory of the workers' logs, which is otherwise removed.
-    pub fn keep_logs(self) -> PathBuf {
-        self.logs.keep()
-    }
+fn transcript(arguments: &[&str], output: &Output) -> String {
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    format!("`{}` ended ({}):\n{stdout}{stderr}", arguments.join(" "), output.status)
 }

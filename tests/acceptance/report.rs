@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use tokio::time::Instant;
 use crate::Options;
 use crate::cluster::Cluster;
 use crate::database::HTTP_TIMEOUT;
+use crate::evidence::Evidence;
 use crate::judge::{LastRole, Node, Sample, Violation};
 use crate::load::Writes;
 
@@ -79,8 +79,9 @@ impl Report {
         self.add("longest pause", format!("{seconds:.1} s (failed or timed-out attempts: {})", writes.retries));
     }
 
-    pub fn print(mut self, outcome: &Result<()>, nodes: &[Node]) {
+    pub fn print(mut self, outcome: &Result<()>, nodes: &[Node], evidence: &Evidence) {
         self.add_observations(nodes);
+        self.rows.extend(evidence.codes());
 
         // Each step ends when the next one begins.
         let ends = self.steps.iter().skip(1).map(|(_, began)| *began).chain([elapsed()]);
@@ -136,8 +137,8 @@ fn poll_timeouts(node: &Node) -> usize {
     node.samples.windows(2).filter(|pair| timed_out(&pair[0], &pair[1])).count()
 }
 
-pub fn print_recovery(error: &anyhow::Error, cluster: &Cluster, nodes: &[Node], options: &Options, logs: &Path) {
-    eprintln!("\nerror: {error:#}\n\nThe test's workers have ended. Their logs are in {}.", logs.display());
+pub fn print_recovery(error: &anyhow::Error, cluster: &Cluster, nodes: &[Node], options: &Options) {
+    eprintln!("\nerror: {error:#}\n\nThe test's workers have ended.");
 
     let mut stopped = Vec::new();
     for (node, member) in nodes.iter().zip(&cluster.members) {

@@ -24,6 +24,10 @@ ROOT = Path(__file__).resolve().parents[2]
 MOTO = (os.environ.get("ESDB_ROLLOUT_TEST_NET", "127.0.18") + ".100", 5000)
 # The limit for any one wait, in seconds, which may include a build.
 TIMEOUT = 3600
+PROMPTING_HELPER = """#!/bin/sh
+read -r code </dev/tty || exit 1
+echo '{"Version": 1, "AccessKeyId": "moto", "SecretAccessKey": "moto"}'
+"""
 
 
 def moto_listens() -> bool:
@@ -52,7 +56,7 @@ class AwsScript(unittest.TestCase):
         }
 
         self.assertFalse(moto_listens(), f"{endpoint} is in use; set ESDB_ROLLOUT_TEST_NET")
-        command = [sys.executable, "-B", ROOT / "compose/ec2.py", "-H", MOTO[0], "-p", str(MOTO[1])]
+        command = [sys.executable, "-B", ROOT / "tests/acceptance/refusing_ec2.py", "-H", MOTO[0], "-p", str(MOTO[1])]
         self.process = self.enterContext(subprocess.Popen(command, env=self.env, stderr=subprocess.DEVNULL))
         self.addCleanup(self.process.kill)
         self.wait_until(moto_listens)
@@ -79,11 +83,11 @@ class AwsScript(unittest.TestCase):
             "gateways": self.ec2.describe_internet_gateways()["InternetGateways"],
         }
 
-    def start(self, answer: str = "yes") -> None:
+    def start(self, answer: str = "yes", launcher: tuple[str, ...] = ()) -> None:
         with self.log.open("wb") as log:
             script = ROOT / "tests/acceptance/aws.sh"
             options = {"stdin": subprocess.PIPE, "stdout": log, "stderr": log, "start_new_session": True}
-            self.process = self.enterContext(subprocess.Popen(script, env=self.env, **options))
+            self.process = self.enterContext(subprocess.Popen([*launcher, script], env=self.env, **options))
         self.addCleanup(self.process.terminate)
         self.process.stdin.write(f"{answer}\n".encode())
         self.process.stdin.close()
@@ -113,17 +117,47 @@ class AwsScript(unittest.TestCase):
         self.assertEqual(list(self.dir.glob("state/esdb-rollout/*")), [])
         return output
 
+    def kept(self, name: str) -> str:
+        directory = re.search(r"The logs and histories are in (.*)\.", self.log.read_text())[1]
+        return next(Path(directory).rglob(name)).read_text()
+
     def test_a_whole_run_passes(self) -> None:
         self.start()
         output = self.finish_and_leave_nothing(0)
         self.assertIn("AWS account: 123456789012", output)
         result = output[output.index("Acceptance test PASSED") :]
+        self.assertRegex(result, r"plan warns .*modifyDenied \(IncorrectInstanceState\)")
+        self.assertRegex(result, r"resize codes .*InsufficientInstanceCapacity")
+        self.assertRegex(result, r"refused calls .*InsufficientInstanceCapacity")
+        self.assertRegex(result, r"\n  skipped .*\n$", "the result comes last")
+        self.assertIn("UpdateCompleted", self.kept("rollback.jsonl"))
         self.assertNotRegex(result, r"123456789012|\bi-[0-9a-f]|\d+\.\d+\.\d+\.\d+")
         print(result)
 
     def test_nothing_is_created_without_consent(self) -> None:
         self.start(answer="y")
-        self.assertNotIn("Creating", self.finish_and_leave_nothing(1))
+        output = self.finish_and_leave_nothing(1)
+        self.assertNotIn("Creating", output)
+        self.assertRegex(output, r"6 vCPUs .*L-1216C47A(?s:.*)Duration: .* minutes")
+
+    def test_a_credential_helper_can_prompt_only_before_the_question(self) -> None:
+        helper = self.dir / "helper"
+        helper.write_text(PROMPTING_HELPER)
+        helper.chmod(0o700)
+        config = self.dir / "config"
+        config.write_text(f"[default]\ncredential_process = {helper}\n")
+        self.env["AWS_CONFIG_FILE"] = str(config)
+        del self.env["AWS_ACCESS_KEY_ID"], self.env["AWS_SECRET_ACCESS_KEY"]
+
+        keyboard, terminal = map(self.enterContext, (os.fdopen(end, "wb", 0) for end in os.openpty()))
+        keyboard.write(b"123456\n" * 10)
+        # A session leader that opens a terminal makes it its controlling terminal.
+        self.start(launcher=("bash", "-c", f'exec 3<>{os.ttyname(terminal.fileno())} && exec "$0"'))
+
+        output = self.finish(1)
+        self.assertIn("AWS account: 123456789012", output)
+        self.assertRegex(output, r"MAY STILL EXIST.* destroy\n$")
+        self.assertEqual(self.inventory(), self.before)
 
     def test_ctrl_c_while_terraform_creates(self) -> None:
         self.start()
@@ -153,6 +187,7 @@ class AwsScript(unittest.TestCase):
         self.assertRegex(output, r"FAILED in the resize: node \d and node \d were out together")
         self.assertRegex(output, rf"{name} \(.*\) is DOWN")
         self.assertRegex(output, rf"aws ec2 start-instances .*{instance}")
+        self.assertIn("UpdatePlanned", self.kept("resize.jsonl"))
 
     def test_the_state_survives_a_failed_removal(self) -> None:
         self.start()
@@ -160,7 +195,10 @@ class AwsScript(unittest.TestCase):
         protected = self.ours()[0]["InstanceId"]
         self.ec2.modify_instance_attribute(InstanceId=protected, DisableApiTermination={"Value": True})
         self.press_ctrl_c()
-        command = re.search(r"MAY STILL EXIST.* run: (.*)", self.finish(1))[1]
+        output = self.finish(1)
+        self.assertIn("OperationNotPermitted", output)
+        self.assertNotIn("Terraform will perform", output)
+        command = re.search(r"MAY STILL EXIST.* run: (.*)", output)[1]
 
         self.ec2.modify_instance_attribute(InstanceId=protected, DisableApiTermination={"Value": False})
         other_region = self.env | {"AWS_REGION": "eu-west-1"}

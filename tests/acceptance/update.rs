@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::cluster::Cluster;
-use crate::database::authenticated;
+use crate::database::{Database, authenticated};
+use crate::evidence::{Evidence, RESIZE};
 use crate::load::random_id;
 use crate::program::Program;
 use crate::report::progress;
@@ -16,13 +17,15 @@ use crate::wait::{MINUTE, SECOND, eventually, within};
 
 pub struct Update {
     pub id: Uuid,
+    /// The file that keeps its history.
+    file: &'static str,
     /// The number of its events that were already examined.
     examined: usize,
 }
 
-impl From<Uuid> for Update {
-    fn from(id: Uuid) -> Self {
-        Self { id, examined: 0 }
+impl Update {
+    pub fn new(id: Uuid, file: &'static str) -> Self {
+        Self { id, file, examined: 0 }
     }
 }
 
@@ -39,19 +42,35 @@ pub async fn request(cluster: &Cluster, target_type: &str) -> Result<Update> {
         EventData::json("CheckWaived", &waiver)?.id(random_id()),
     ];
 
-    let update = random_id();
     let store = &cluster.store;
+    let update = eventually(MINUTE, "reading the update's ID", async || next_id(store).await).await?;
     let options = authenticated!(store, AppendToStreamOptions::default().expected_revision(ExpectedRevision::NoStream));
     let append = async || -> Result<()> {
         store.client()?.append_to_stream(stream(update), &options, events.clone()).await?;
         Ok(())
     };
-    eventually(MINUTE, append).await.context("cannot append the request")?;
-    Ok(update.into())
+    eventually(MINUTE, "appending the request", append).await?;
+    Ok(Update::new(update, RESIZE))
+}
+
+/// The reserved ID, or any ID if write access is not restricted.
+async fn next_id(store: &Database) -> Result<Uuid> {
+    let offers = match store.read(&store.client()?, "updateWorkerNext").await {
+        Err(error) if matches!(error.downcast_ref(), Some(eventstore::Error::ResourceNotFound)) => {
+            return Ok(random_id());
+        }
+        read => read?,
+    };
+    let offer: Value = offers.last().context("no ID is reserved")?.as_json()?;
+    Ok(offer["update"].as_str().context("the reservation has no ID")?.parse()?)
 }
 
 /// Waits until the update has completed. Fails if it ends otherwise or needs an operator, or if the worker exits.
-pub async fn completion(cluster: &Cluster, update: &mut Update, worker: &mut Child) -> Result<()> {
+pub async fn completion(cluster: &Cluster, update: &mut Update, worker: &mut Child, evidence: &Evidence) -> Result<()> {
+    follow(cluster, update, worker, evidence).await.context("while waiting for the update to complete")
+}
+
+async fn follow(cluster: &Cluster, update: &mut Update, worker: &mut Child, evidence: &Evidence) -> Result<()> {
     // EC2 can take minutes to stop an instance, and an update waits five minutes if a voter restarts by itself.
     let limit = 10 * MINUTE * u32::try_from(cluster.members.len())?;
     let deadline = Instant::now() + limit;
@@ -71,6 +90,9 @@ pub async fn completion(cluster: &Cluster, update: &mut Update, worker: &mut Chi
 
         for event in events.iter().skip(update.examined) {
             let data: Value = event.as_json()?;
+            let line = json!({ "at": event.created.to_rfc3339(), "type": event.event_type, "data": data });
+            evidence.append(update.file, &line.to_string())?;
+
             let text = |field: &str| data[field].as_str().unwrap_or_default();
             match event.event_type.as_str() {
                 "UpdateCompleted" => return Ok(()),
@@ -92,7 +114,7 @@ pub async fn compare_projections(cluster: &Cluster, program: &Program, updates: 
     let client = ProjectionClient::new(cluster.store.settings.clone());
     let state = async |name: &str, partition: &str| -> Result<Value> {
         let options = authenticated!(cluster.store, GetStateProjectionOptions::new().partition(partition));
-        Ok(client.get_state(name, &options).await??)
+        Ok(client.get_state(name, &options).await.with_context(|| format!("cannot read the state of {name}"))??)
     };
 
     for update in updates {

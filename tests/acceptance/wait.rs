@@ -12,13 +12,13 @@ pub async fn within<T>(limit: Duration, call: impl Future<Output = Result<T>>) -
     timeout(limit, call).await.with_context(|| format!("no response within {} s", limit.as_secs()))?
 }
 
-/// Repeats an attempt until it succeeds. After the limit, returns its last error.
-pub async fn eventually<T>(limit: Duration, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+/// Repeats an attempt until it succeeds. After the limit, returns its last error, and says what the test was `doing`.
+pub async fn eventually<T>(limit: Duration, doing: &str, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
         match within(MINUTE, attempt()).await {
             Ok(value) => return Ok(value),
-            Err(error) if Instant::now() >= deadline => return Err(error),
+            Err(error) if Instant::now() >= deadline => return Err(error.context(format!("while {doing}"))),
             Err(_) => sleep(SECOND).await,
         }
     }

@@ -49,9 +49,11 @@ impl Driver {
         match &outcome {
             CallOutcome::Accepted { .. } => {}
             CallOutcome::Refused { code, message, .. } => {
-                tracing::warn!(action = %action.call, code, message, "call refused");
+                tracing::warn!(action = %action.call, code, error = message, "call refused");
             }
-            CallOutcome::Unknown { message } => tracing::warn!(action = %action.call, message, "call outcome unknown"),
+            CallOutcome::Unknown { message } => {
+                tracing::warn!(action = %action.call, error = message, "call outcome unknown")
+            }
         }
 
         let answered = self.now();

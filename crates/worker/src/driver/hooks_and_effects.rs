@@ -112,7 +112,7 @@ impl Driver {
         };
 
         if let EffectReport::Call(CallOutcome::Refused { message, .. } | CallOutcome::Unknown { message }) = &report {
-            tracing::warn!(action = %effect, message, "call refused or outcome unknown");
+            tracing::warn!(action = %effect, error = message, "call refused or outcome unknown");
         }
         self.signals.attempts.finished(intent, self.now(), report);
     }
