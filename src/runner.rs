@@ -15,9 +15,9 @@ use async_trait::async_trait;
 use regex_lite::Regex;
 
 use self::aws::AwsEnvironment;
+pub(crate) use self::programs::{Launcher, is_executable, lacks_interpreter};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-pub(crate) use self::programs::find_program;
-pub(crate) use self::programs::{Launcher, is_executable};
+pub(crate) use self::programs::{find_program, missing_interpreter};
 pub(crate) use self::ssm::WithheldSecret;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(crate) use self::ssm::is_used_by as uses_ssm;

@@ -11,7 +11,6 @@ use crate::ports::Clock;
 use crate::update::event::Reason;
 use crate::update::plan::{GROUP_CHECK, Theme, find};
 use crate::views::plan::PlanView;
-use crate::views::quoted;
 
 /// Each variant has the refusals that lead to it.
 #[derive(Debug, PartialEq, Eq)]
@@ -122,7 +121,6 @@ impl PlannedFollowUp<'_> {
         let options = [
             request.not_before.map(|at| format!("--not-before {at}")),
             supersedes.map(|update| format!("--supersede {update}")),
-            request.why.as_ref().map(|why| format!("--why={}", quoted(why))),
         ];
         Some(Alternative { options: Vec::from_iter(options.into_iter().flatten()).join(" "), needs_a_waiver })
     }

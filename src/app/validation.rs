@@ -10,7 +10,7 @@ use crate::config::Settings;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
-use crate::runner::{Configured, Launcher, WithheldSecret, is_executable};
+use crate::runner::{Configured, Launcher, WithheldSecret, is_executable, lacks_interpreter};
 use crate::update::event::Reason;
 use crate::update::plan::waiver_refusal;
 use crate::update::plan::{GROUP_CHECK, VOLUME_CHECK};
@@ -110,6 +110,9 @@ impl KnownCommands {
             let Some(command) = self.commands.commands.get(&name) else { continue };
             let why = match Launcher::find(command) {
                 Err(missing) => missing.to_string(),
+                Ok(_) if lacks_interpreter(command) => {
+                    "its script's interpreter is missing; for the fix: esdb-rollout doctor".to_owned()
+                }
                 Ok(_) if is_executable(command) => continue,
                 Ok(_) => "its program is missing or not executable; for the fix: esdb-rollout doctor".to_owned(),
             };

@@ -1,6 +1,8 @@
 //! Finds a command's program, and the system's programs that run it.
 
 use std::ffi::OsStr;
+use std::fs::File;
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -69,6 +71,34 @@ pub(crate) fn find_program(program: &str, path: &OsStr) -> Option<PathBuf> {
         return is_executable_file(&file).then_some(file);
     }
     std::env::split_paths(path).map(|directory| directory.join(program)).find(|file| is_executable_file(file))
+}
+
+/// The interpreter that a script's first line names, if this machine lacks it. `env` searches `path`.
+pub(crate) fn missing_interpreter(script: &Path, path: &OsStr) -> Option<String> {
+    // The kernel reads no more than this.
+    let mut start = Vec::new();
+    File::open(script).ok()?.take(256).read_to_end(&mut start).ok()?;
+    let start = String::from_utf8_lossy(start.strip_prefix(b"#!")?);
+
+    // A carriage return is part of the name, as it is for the kernel.
+    let mut words = start.split('\n').next()?.split([' ', '\t']).filter(|word| !word.is_empty());
+    let interpreter = words.next()?;
+    if !is_executable_file(Path::new(interpreter)) {
+        return Some(interpreter.to_owned());
+    }
+    if !Path::new(interpreter).ends_with("env") {
+        return None;
+    }
+
+    let program = words.find(|word| !word.starts_with('-') && !word.contains('='))?;
+    find_program(program, path).is_none().then(|| program.to_owned())
+}
+
+/// Like [`missing_interpreter`], for a command's program.
+pub(crate) fn lacks_interpreter(command: &ConfiguredCommand) -> bool {
+    let path = search_path(command);
+    let program = command.line.first().and_then(|program| find_program(program, path));
+    program.is_some_and(|program| missing_interpreter(&program, path).is_some())
 }
 
 fn is_executable_file(file: &Path) -> bool {

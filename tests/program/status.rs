@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use esdb_rollout::domain::inspection::ScheduledEvent;
+use esdb_rollout::sim::model::Fault;
 use esdb_rollout::sim::world::Shape;
 use serde_json::Value;
 
@@ -246,6 +247,35 @@ fn every_output_agrees_while_no_process_runs_the_update() {
         }
     }
     assert!(wrong.is_empty(), "{wrong}");
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_list_of_steps_concerns_one_update() {
+    let fixture = configured();
+    fixture.extend_config("[commands.patch]\ncommand = ['/bin/false']\nrestarts = 'nothing'\n");
+    assert_outcome(fixture.outcome(&["apply", "--run", "patch", "--yes"]), exit::FAILED, &[]);
+    let status: Value = serde_json::from_str(&fixture.run_ok(&["status", "--output", "json"])).unwrap();
+    let gated = ["apply", "--strategy", "restart", "--gates", "eachNode", "--yes"];
+    assert_outcome(fixture.outcome(&gated), exit::NEEDS_OPERATOR, &[]);
+
+    let shown = fixture.output_of(&["status", status["update"].as_str().unwrap()]);
+    let (of_the_other, of_the_patch) = shown.split_once("For this update, once update ").expect(&shown);
+    assert!(of_the_other.contains("esdb-rollout approve") && !of_the_other.contains("rollout retry"), "{shown}");
+    assert!(of_the_patch.contains("Next: ") && of_the_patch.contains("esdb-rollout retry"), "{shown}");
+}
+
+#[test]
+fn a_blocked_account_gets_no_advice_on_permissions() {
+    let fixture = configured();
+    let blocked = Fault::CallFails { action: "DescribeInstances".into(), code: "Blocked".into(), times: u32::MAX };
+    fixture.world().with(|w| w.add_fault(blocked));
+
+    for line in [&["doctor"][..], &PLAN] {
+        let shown = fixture.output_of(line);
+        assert!(shown.contains("AWS Support"), "{shown}");
+        assert!(!shown.contains("policy") && !shown.contains("role"), "{shown}");
+    }
 }
 
 #[test]

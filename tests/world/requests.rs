@@ -487,7 +487,7 @@ async fn an_old_resize_does_not_overwrite_a_later_one() {
         let cause = format!("{} left esdb-4 as m6i.2xlarge", later.update);
         assert_eq!(refused.exit(), Exit::Refused, "{text}");
         assert!(text.contains(&cause), "{text}");
-        let apply = format!("`esdb-rollout apply --cluster prod --target-type m6i.large --nodes esdb-4{window}`");
+        let apply = format!("`esdb-rollout apply --cluster prod --target-type m6i.large --nodes esdb-4{window} --why ");
         assert!(text.contains(&apply), "{text}");
     }
 

@@ -24,6 +24,7 @@ use crate::domain::auto_scaling::{
     StatusByInstance, TargetStates,
 };
 use crate::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
+use crate::domain::ec2::account_remedy;
 use crate::domain::environment::{AwsAccount, CredentialsState, UNTRUSTED_CERTIFICATE};
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
 use crate::domain::inspection::Inspection;
@@ -277,7 +278,8 @@ where
 fn service_error(call: &str, code: &str, message: &str) -> FleetError {
     match classify(code) {
         CallClass::Denied | CallClass::Unauthenticated => {
-            fleet_error(call, code, format!("{message}; check the credentials, the role and its policy"))
+            let remedy = account_remedy(code).unwrap_or("check the credentials, the role and its policy");
+            fleet_error(call, code, format!("{message}; {remedy}"))
         }
         CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity | CallClass::Terminal => {
             fleet_error(call, code, message)

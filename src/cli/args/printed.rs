@@ -55,13 +55,13 @@ prop_compose! {
         (dwell, timeout) in (of(seconds(0.0)), of(seconds(60.0))),
         on_failure in of(select(vec!["rollBackNode", "rollBackAll", "hold"])),
         on_silent_node in of(select(vec!["hold", "reboot"])),
-        accepts_downtime in of(Just(true)),
+        (accepts_downtime, why) in (of(Just(true)), of(select(vec!["Ann's sale: $5", "-x"]))),
         probe in of(of(seconds(0.25))),
     ) -> (UpdateRequested, Spec) {
         let options = json!({
             "cluster": cluster, "nodes": nodes, "gates": gates, "dwellSeconds": dwell, "nodeTimeoutSeconds": timeout,
             "window": window.map(|(cron, minutes, zone)| json!({ "cron": cron, "minutes": minutes, "timeZone": zone })),
-            "onFailure": on_failure, "onSilentNode": on_silent_node, "acceptDowntime": accepts_downtime,
+            "onFailure": on_failure, "onSilentNode": on_silent_node, "acceptDowntime": accepts_downtime, "why": why,
             "probe": probe.map(|limit| json!({ "maxWriteGapSeconds": limit })),
         });
         data.as_object_mut().unwrap().extend(options.as_object().unwrap().clone());

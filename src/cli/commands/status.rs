@@ -362,7 +362,7 @@ impl Sources<'_> {
         let (poll, heard_of_latest) =
             tokio::join!(self.polls.poll(cluster, latest.members()), of_worker(self.log, clock, latest.state()));
         let mut account = tracked.account_checked_by(heard, poll.as_ref(), clock);
-        account.set_cluster(latest.account_with(&heard_of_latest, poll.as_ref(), clock).status);
+        account.set_cluster(latest.account_with(&heard_of_latest, poll.as_ref(), clock));
         account
     }
 

@@ -126,16 +126,19 @@ fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
     drop(apply);
     assert!(fixture.world().with(|world| has_a_voter_down(world)));
 
+    // No lock names this user, and it cannot read `$all`.
+    let continuing = format!("{AS_JOINER} esdb-rollout apply --update {waiting} --yes");
+    let at_the_gate = shell(&fixture, &continuing, exit::NEEDS_OPERATOR, &["approve"]);
+    let (_, gate) = at_the_gate.split_once(" --answers ").unwrap();
+    let gate: String = gate.chars().take_while(char::is_ascii_digit).collect();
+
     // `doctor` notices an update without a lock, and `init` restores that.
     append(&fixture, &format!("$$clusterUpdate-{waiting}"), "$metadata", &json!({}));
     shell(&fixture, DOCTOR, exit::ERROR, &["not restricted", INIT]);
     shell(&fixture, INIT, 0, &[]);
     assert_closed_to_app(&fixture, &[format!("clusterUpdate-{waiting}")]);
 
-    // No lock names this user, and it cannot read `$all`.
-    let continuing = format!("{AS_JOINER} esdb-rollout apply --update {waiting} --yes");
-    shell(&fixture, &continuing, exit::NEEDS_OPERATOR, &["approve"]);
-    shell(&fixture, &format!("{AS_JOINER} esdb-rollout approve {waiting}"), 0, &[]);
+    shell(&fixture, &format!("{AS_JOINER} esdb-rollout approve {waiting} --answers {gate}"), 0, &[]);
     shell(&fixture, &format!("{AS_JOINER} esdb-rollout cancel {waiting}"), 0, &[]);
     shell(&fixture, &continuing, exit::CANCELLED, &[]);
 

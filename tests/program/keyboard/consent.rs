@@ -33,7 +33,8 @@ fn a_rollback_without_an_id_asks_before_it_ends_a_resize_that_has_not_started() 
     assert_shows(&terminal.runs("rollback").asks("Cancel it?"), &preview);
     terminal.fixture.run_ok(&["thaw"]);
     wait_until("the first node", 60, || !terminal.events("NodeSelected").is_empty());
-    assert_shows(&terminal.types("yes\n").exits(exit::NOT_RECORDED), &CHANGED);
+    let advice = format!("esdb-rollout rollback {}", &terminal.latest()[..8]);
+    assert_shows(&terminal.types("yes\n").exits(exit::NOT_RECORDED), &["resize has started", "is running", &advice]);
     assert_eq!(terminal.events("CancelRequested").len(), 0);
     assert_eq!(terminal.events("RollbackRequested").len(), 0);
 }

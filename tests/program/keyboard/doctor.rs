@@ -1,6 +1,10 @@
 //! The screens of `doctor`, at 80 columns. `INSTA_UPDATE=always` rewrites the snapshots.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+
 use super::Terminal;
+use crate::fixture::process::assert_outcome;
 use crate::fixture::screen::of_command;
 use crate::fixture::{FILE, exit};
 
@@ -18,4 +22,12 @@ fn checks_are_grouped_and_only_a_problem_takes_several_lines() {
          [[notify]]\nname = 'pager'\ncommand = ['/bin/sh']\n",
     );
     insta::assert_snapshot!("problems", of_command(&terminal.runs("doctor").exits(exit::ERROR)));
+
+    for (first_line, named) in [("#!/missing/bash -e", "/missing/bash"), ("#!/usr/bin/env python0", "python0")] {
+        terminal.fixture.write("page.sh", format!("{first_line}\n"));
+        let script = terminal.fixture.path("page.sh");
+        std::fs::set_permissions(&script, Permissions::from_mode(0o755)).unwrap();
+        let outcome = terminal.fixture.outcome_with("/bin/sh", &script, &["doctor"]);
+        assert_outcome(outcome, exit::ERROR, &[&format!("needs the interpreter \"{named}\"")]);
+    }
 }

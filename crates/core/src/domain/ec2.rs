@@ -197,8 +197,18 @@ pub fn lacks_capacity(code: &str) -> bool {
 
 /// Whether the code means that the caller lacks a permission. Denials of the whole account have remedies of their own.
 pub(crate) fn lacks_permission(code: &str) -> bool {
-    let has_own_remedy = START_FAILURES.iter().any(|(known, ..)| *known == code);
-    classify(code) == CallClass::Denied && !has_own_remedy
+    classify(code) == CallClass::Denied && account_remedy(code).is_none()
+}
+
+/// The codes with which AWS denies a whole account, so that no permission helps. Each has its remedy.
+pub(crate) fn account_denials() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let denials = START_FAILURES.iter().filter(|(code, ..)| classify(code) == CallClass::Denied);
+    denials.filter_map(|(code, _, remedy)| Some((*code, (*remedy)?)))
+}
+
+/// The remedy for one of those codes.
+pub fn account_remedy(code: &str) -> Option<&'static str> {
+    account_denials().find(|(known, _)| *known == code).map(|(_, remedy)| remedy)
 }
 
 /// Whether the error is transient, that is, may clear without intervention.

@@ -97,22 +97,22 @@ pub enum Right {
     Unknown(Unanswered),
 }
 
-/// Whether the message of a dry run's error has the code with which AWS limits an account on its free plan. The
-/// released [`Unanswered`] and [`Right`] have no field for a code.
-#[doc(hidden)]
-pub fn is_free_plan_restriction(why: &str) -> bool {
-    why.contains(" failed with FreeTierRestrictionError: ")
+/// The remedy, if the message of a dry run's error has a code with which AWS restricts the whole account. The released
+/// [`Unanswered`] and [`Right`] have no field for a code.
+pub fn account_restriction(why: &str) -> Option<&'static str> {
+    let free_plan = (
+        "FreeTierRestrictionError",
+        "upgrade the AWS account to a paid plan, or request only what its free plan allows",
+    );
+    let mut restrictions = super::ec2::account_denials().chain([free_plan]);
+    restrictions.find(|(code, _)| why.contains(&format!(" failed with {code}: "))).map(|(_, remedy)| remedy)
 }
-
-/// The remedy for that error.
-#[doc(hidden)]
-pub const UPGRADE_THE_PLAN: &str = "upgrade the AWS account to a paid plan, or request only what its free plan allows";
 
 impl From<Unanswered> for Right {
     /// Interprets the error of a dry run. The caller must handle `DryRunOperation`, which means success.
     fn from(error: Unanswered) -> Self {
         match error.class {
-            _ if is_free_plan_restriction(&error.why) => Right::Denied(error.why),
+            _ if account_restriction(&error.why).is_some() => Right::Denied(error.why),
             CallClass::Denied | CallClass::Unauthenticated => Right::Denied(error.why),
             CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity | CallClass::Terminal => {
                 Right::Unknown(error)

@@ -21,6 +21,7 @@ impl Spec {
             window,
             dwell_seconds,
             accept_downtime,
+            why,
             // The spec has the operation.
             strategy: _,
             // It is always refused.
@@ -31,7 +32,6 @@ impl Spec {
             supersedes: _,
             resumes: _,
             by: _,
-            why: _,
         } = request;
         let Self { operation, hold_capacity, probe, canary, rolls_back: _ } = self;
         // The gate `dataUnknown` applies to every update.
@@ -56,6 +56,8 @@ impl Spec {
         line.switch("probe", probe.is_some() && max_write_gap.is_none() && canary.is_none());
         line.option("max-write-gap", max_write_gap.map(duration_value));
         line.option("canary", canary.map(|canary| duration_value(canary.seconds)));
+        // A backtick would end the command in a remedy.
+        line.option("why", why.as_ref().map(|why| why.replace('`', "'")));
         line.0
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::advice::failure::FailureSummary;
 use crate::advice::steps::{self, Step};
+use crate::domain::ids::UpdateId;
 use crate::recorded::task_failure::output_lines;
 use crate::text::screen::{Form, Screen, Text};
 
@@ -28,8 +29,16 @@ impl FailureSummary {
         Some(format!("failed: {}: {}", self.code, self.remedy.as_ref()?))
     }
 
-    /// The lines of its steps, labelled to follow those of `earlier`.
-    pub(super) fn lines_after(&self, earlier: &[Step]) -> Vec<String> {
+    /// The lines of its steps, labelled to follow those of `earlier`. If those are an `other` update's, they are a list
+    /// of their own.
+    pub(super) fn lines_after(&self, earlier: &[Step], other: Option<UpdateId>) -> Vec<String> {
+        if let Some(other) = other
+            && !self.steps.is_empty()
+        {
+            let heading = format!("For this update, once update {other} has ended:");
+            return [vec![heading], steps::lines(&self.steps)].concat();
+        }
+
         let all = steps::lines(&[earlier, &self.steps].concat());
         all.into_iter().skip(steps::lines(earlier).len()).collect()
     }

@@ -8,9 +8,10 @@ use super::zones::shared_zone;
 use crate::cli::wire::{fleet, handle, load_credentials, neighbours};
 use crate::config::{Cluster, Settings};
 use crate::domain::auto_scaling::GroupAccess;
+use crate::domain::ec2::account_remedy;
 use crate::domain::environment::{AwsAccount, UNTRUSTED_CERTIFICATE};
 use crate::domain::ids::{Address, ClusterName, InstanceId};
-use crate::domain::inspection::{IamAction, Inspection, Right, UPGRADE_THE_PLAN, Unanswered, is_free_plan_restriction};
+use crate::domain::inspection::{IamAction, Inspection, Right, Unanswered, account_restriction};
 use crate::domain::instance::{ACCEPTS_TAG, Instance};
 use crate::domain::membership::StaleEntry;
 use crate::domain::words::count;
@@ -56,7 +57,7 @@ pub(super) async fn check(
     if let Err(error) = fleet.check_credentials().await {
         let fix = match error.class {
             _ if error.code == UNTRUSTED_CERTIFICATE => "trust that CA as described",
-            CallClass::Denied => APPLY_POLICY,
+            CallClass::Denied => account_remedy(&error.code).unwrap_or(APPLY_POLICY),
             CallClass::Unauthenticated => "log in to AWS, or set `aws.profile` or the AWS_* variables",
             _ => "check `aws.region` and this machine's route to AWS",
         };
@@ -240,7 +241,9 @@ fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findin
     for &(action, right) in &needed {
         match (action, right) {
             (_, Right::Allowed) => allowed.push(action),
-            (_, Right::Denied(why)) if is_free_plan_restriction(why) => findings.fail("iam", why, UPGRADE_THE_PLAN),
+            (_, Right::Denied(why)) if account_restriction(why).is_some() => {
+                findings.fail("iam", why, account_restriction(why).unwrap_or_default());
+            }
             (IamAction::Reboot, Right::Denied(_)) => {
                 findings.warn("iam", format!("ec2:{action} is denied, which only reboots need"), APPLY_POLICY);
             }

@@ -9,7 +9,7 @@ use super::subject::Subject;
 use crate::config::notify::Way;
 use crate::config::{LoginSource, Settings, text};
 use crate::esdb::Credentials;
-use crate::runner::{Launcher, find_program};
+use crate::runner::{Launcher, find_program, missing_interpreter};
 use crate::views::quoted;
 
 /// Checks the commands and notification channels.
@@ -48,7 +48,20 @@ pub(super) fn check(settings: &Settings) -> Findings {
 }
 
 fn check_program(program: &str, path: &OsStr, findings: &mut Findings) {
-    match find_program(program, path) {
+    let found = find_program(program, path);
+    if let Some(script) = &found
+        && let Some(interpreter) = missing_interpreter(script, path)
+    {
+        let detail = format!("{} needs the interpreter {interpreter:?}, which is missing", script.display());
+        let fix = if interpreter.ends_with('\r') {
+            "save the script with Unix line endings"
+        } else {
+            "install it, or correct the script's first line"
+        };
+        return findings.fail("program", detail, fix);
+    }
+
+    match found {
         Some(found) if found.is_relative() => {
             let detail = format!("{} is found only from this working directory", found.display());
             findings.warn("program", detail, "use an absolute path");

@@ -7,6 +7,7 @@ use super::{SetupArgs, prompt};
 use crate::app::failure::Failure;
 use crate::cli::wire::{fleet, handle, load_credentials};
 use crate::config::{Aws, Cluster, DEFAULT_MAX_REPLICATION_DELAY, Settings};
+use crate::domain::ec2::account_remedy;
 use crate::domain::environment::UNTRUSTED_CERTIFICATE;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::membership::StaleEntry;
@@ -138,6 +139,7 @@ fn ec2_failure(error: &FleetError, region: &str) -> Failure {
     match error.class {
         _ if error.code == UNTRUSTED_CERTIFICATE => Failure::unreachable(message),
         _ if error.code == "NoCredentials" => Failure::usage(format!("{message}; --profile selects a profile")),
+        _ if account_remedy(&error.code).is_some() => Failure::usage(message),
         CallClass::Denied | CallClass::Unauthenticated => {
             Failure::usage(format!("{message}; setup needs ec2:DescribeInstances, and --profile selects a profile"))
         }

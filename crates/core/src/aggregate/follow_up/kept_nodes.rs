@@ -93,6 +93,7 @@ impl<'a> Recent<'a> {
             nodes: Some(targets.into_iter().map(|(node, _)| node).collect()),
             fallback_types: None,
             window: None,
+            why: None,
             ..request.clone()
         };
         let spec = resize.update.spec().inherited_by_rollback();

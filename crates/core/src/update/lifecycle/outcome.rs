@@ -14,6 +14,8 @@ use crate::domain::ec2::{lacks_capacity, lacks_permission};
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
+use crate::domain::words::without_code;
+use crate::update::state::InHand;
 
 /// The major, minor and patch numbers of a version. The rest identifies the build, in varying formats.
 fn release(version: &str) -> Vec<u32> {
@@ -135,7 +137,31 @@ impl NodeContext<'_> {
         }
 
         let (code, remedy) = self.why_not_changed(&running_type);
+        let assumes_original_type = [reason::VOTER_LOST, reason::STORE_LOST].contains(&code);
+        if assumes_original_type
+            && running_type != current.old_type
+            && let Some(task) = self.operation.task_name()
+        {
+            return self.changed_by_task(task, &running_type);
+        }
         self.node_rolled_back(running_type, code, remedy)
+    }
+
+    /// The failure of a task during which the instance got another type, as it does from `terraform apply`.
+    fn changed_by_task(&self, task: &str, running_type: &InstanceType) -> Event {
+        let InHand { node, old_type, .. } = self.current;
+        let found = without_code(&format!("{node} changed from {old_type} to {running_type} during {task}"));
+        NodeFailed {
+            node: self.node(),
+            attempt: 1,
+            code: reason::TASK_FAILED.into(),
+            remedy: format!(
+                "{found}, which must keep the type; the node is in service; change types only with a resize"
+            ),
+            left_in: format!("running as {running_type}"),
+            observed: vec![],
+        }
+        .into()
     }
 
     /// The last failed start, apart from the earlier attempts at a type that a later stop has applied after all.

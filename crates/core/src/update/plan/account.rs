@@ -3,7 +3,7 @@
 use super::check::CheckInput;
 use super::finding::{Finding, not_reported};
 use crate::domain::ids::InstanceType;
-use crate::domain::inspection::{IamAction, Right, UPGRADE_THE_PLAN, is_free_plan_restriction};
+use crate::domain::inspection::{IamAction, Right, account_restriction};
 use crate::domain::instance::Instance;
 use crate::domain::words::count;
 use crate::update::event::{OnSilentNode, PlannedMember};
@@ -24,10 +24,10 @@ pub(super) fn permission(input: &CheckInput<'_>, action: IamAction) -> Finding {
 pub(super) fn dry_run(input: &CheckInput<'_>, action: &str, result: &Right) -> Finding {
     match result {
         Right::Allowed => Finding::passed(format!("dry run of {action} succeeded")),
-        Right::Denied(why) if is_free_plan_restriction(why) => {
-            Finding::failed(why.clone()).advising("an AWS account plan that allows the call", UPGRADE_THE_PLAN)
-        }
-        Right::Denied(why) => Finding::failed(why.clone()),
+        Right::Denied(why) => match account_restriction(why) {
+            Some(remedy) => Finding::failed(why.clone()).advising("an AWS account that may make the call", remedy),
+            None => Finding::failed(why.clone()),
+        },
         Right::Unknown(error) => input.unanswered(error).advising(
             "a dry run that succeeds",
             "this dry run was not denied; check whether its error also applies to the real call",

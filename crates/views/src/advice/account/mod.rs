@@ -58,6 +58,9 @@ pub struct Account {
     /// The most recent commands, oldest first.
     #[serde(rename = "operatorActions", skip_serializing_if = "Vec::is_empty")]
     pub(crate) operator_actions: Vec<OperatorAction>,
+    /// The unfinished update that the status's steps are about, if that is another one.
+    #[serde(skip)]
+    pub(crate) steps_of_another: Option<UpdateId>,
     #[serde(skip)]
     only_needs_apply: bool,
     #[serde(skip)]
@@ -140,6 +143,7 @@ impl Account {
             failure: FailureSummary::of(&progress, state, history),
             worker_gaps: worker_gaps(&progress, history, now),
             operator_actions: operator_actions::latest(history.recorded()),
+            steps_of_another: None,
             only_needs_apply: situation.only_needs_apply(&status.steps),
             if_killed: situation.if_killed(&status.steps),
             is_at_a_requested_gate: state.requested_approval().is_some() && !is_paused_externally,
@@ -185,13 +189,18 @@ impl Account {
         self.progress.waiting.as_ref().is_some_and(|why| replaced.any(|notice| notice.code == why.code))
     }
 
-    /// Shows the cluster as `latest` does, which is the status of another update.
+    /// Shows the cluster as the status of `other` does, which is another update.
     #[doc(hidden)]
-    pub fn set_cluster(&mut self, mut latest: Status) {
+    pub fn set_cluster(&mut self, other: Self) {
+        let is_unfinished = ["running", "parked"].contains(&other.progress.verdict);
+        let mut latest = other.status;
         latest.notices.retain(|notice| notice.severity == Severity::Alert || is_of_the_cluster(&notice.code));
         // A step is shown only with its cause.
         if latest.notices.is_empty() {
             latest.steps.clear();
+        }
+        if is_unfinished && !latest.steps.is_empty() {
+            self.steps_of_another = Some(other.progress.update);
         }
 
         let previous_notices = std::mem::take(&mut self.status.notices);

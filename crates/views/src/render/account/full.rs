@@ -33,7 +33,7 @@ impl Account {
         screen.append(self.remainder().screen(self.polled_members(), status.at, self.other_notices()));
         if let Some(failure) = &self.failure {
             screen.push_all(failure.remedy_line());
-            screen.push_all(failure.lines_after(&status.steps));
+            screen.push_all(failure.lines_after(&status.steps, self.steps_of_another));
         }
         screen.push_all(self.remedies_for_nodes_left_down());
         screen.push_all(self.upcoming_approval());

@@ -184,7 +184,7 @@ impl Account {
         }
         screen.push_all(self.step_lines(offer));
         if let Some(failure) = &self.failure {
-            screen.push_all(failure.lines_after(&self.status.steps));
+            screen.push_all(failure.lines_after(&self.status.steps, self.steps_of_another));
         }
         screen
     }

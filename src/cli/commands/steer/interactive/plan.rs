@@ -83,7 +83,7 @@ fn alternative(planned: &PlannedFollowUp<'_>, refusals: &[Reason], resolved: &Re
     let Some(alternative) = planned.alternative(refusals, &resolved.subject) else { return Vec::new() };
     let mut lines = vec![
         "To make this change with an ordinary update, to which freezes apply:".to_owned(),
-        plain(&format!("{} {}", resolved.apply_command(planned.follow_up), alternative.options)),
+        plain(format!("{} {}", resolved.apply_command(planned.follow_up), alternative.options).trim_end()),
     ];
     if alternative.needs_a_waiver {
         lines.push("That command needs --waive; add it only if you accept the risk.".to_owned());

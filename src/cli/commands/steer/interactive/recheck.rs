@@ -46,6 +46,14 @@ fn unless_changed(shown: &Resolved, current: Resolved) -> Result<Resolved, Failu
     }
 
     let as_shown = |tracked: &Tracked| shown.recent.iter().find(|known| known.update == tracked.update);
+    let has_just_started = |now: &&Tracked| {
+        now.as_recent().has_started() && !as_shown(now).is_some_and(|then| then.as_recent().has_started())
+    };
+    let mut running = current.recent.iter().filter(|tracked| tracked.state().end.is_none());
+    if let Some(started) = running.find(has_just_started) {
+        return Err(started_during_the_question(started));
+    }
+
     let mut new_updates = current.recent.iter().rev().take_while(|tracked| as_shown(tracked).is_none());
     if *meaning != shown.resolution.meaning
         || current.recent.iter().any(|now| as_shown(now).is_some_and(|then| is_overtaken(then, now)))
@@ -54,6 +62,19 @@ fn unless_changed(shown: &Resolved, current: Resolved) -> Result<Resolved, Failu
         return Err(changed_during_the_question(current.affected().update));
     }
     Ok(current)
+}
+
+/// The update may be stopping nodes by now, so the remedy is the command that ends that.
+fn started_during_the_question(started: &Tracked) -> Failure {
+    let update = started.update;
+    let (what, remedy) = if started.history.update().spec().operation.is_reversible() {
+        let target = started.state().rollback_target();
+        ("resize", format!("to stop it and roll it back{target}: esdb-rollout rollback {update}"))
+    } else {
+        ("update", format!("to stop it: esdb-rollout cancel {update}"))
+    };
+    let found = format!("the {what} has started during the question, and is running, so this command did nothing");
+    Failure::usage(found).with_remedy(remedy)
 }
 
 /// Repeating the command could lift a colleague's pause without a question, so the remedy shows that pause first.
