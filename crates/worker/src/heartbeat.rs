@@ -338,6 +338,8 @@ impl OwnHeartbeats {
     /// workers consider it dead and take over its updates.
     fn failed(&mut self, failure: StoreFailure, sent: Moment) -> Result<(), WorkerError> {
         if matches!(failure, StoreFailure::Transient(_)) {
+            // The denial may have hidden the restriction too.
+            self.lock_checked = None;
             self.acknowledged.send_modify(|status| status.is_denied = true);
         }
         match failure {
