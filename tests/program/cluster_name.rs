@@ -49,6 +49,7 @@ fn a_resize_completes_if_the_user_disables_verification_for_the_store() {
     let refusal = refusal(&fixture);
     let address = refusal.split_once("to ADDRESS, as in '").unwrap().1.split('\'').next().unwrap();
     assert_outcome(fixture.setup(&[address]), 0, &["warning: tlsVerifyCert=false applies to the event store"]);
+    fixture.run_ok(&["init"]);
     assert_outcome(fixture.outcome(&["doctor"]), 0, &["certificates are not verified", "`cluster_dns` verifies"]);
     assert_outcome(fixture.outcome(&["policy"]), 0, &["ec2:StopInstances"]);
     assert_outcome(fixture.outcome(&[&PLAN[..], &["--probe"]].concat()), 0, &["READY", "write probe (--probe"]);
@@ -142,6 +143,7 @@ fn names_that_are_advertised_to_clients_need_no_exception() {
     let text = fixture.read(FILE);
     assert!(text.contains(&format!("\"esdb1.lab.test.:{PORT}\"")), "{text}");
     assert!(!text.contains("cluster_dns") && !text.contains("tlsVerifyCert"), "{text}");
+    fixture.run_ok(&["init"]);
     assert_outcome(fixture.outcome(&["doctor"]), 0, &[]);
     assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
 }

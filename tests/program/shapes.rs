@@ -21,6 +21,10 @@ fn assert_ready(fixture: &Fixture, notes: &[&str]) {
     let expected = [format!("seeds = {nodes:?}\n"), format!("esdb://{}?", nodes.join(",")), "voters = 3\n".into()];
     assert!(expected.iter().all(|part| text.contains(part)), "{text}");
 
+    // With users, `doctor` fails until an admin has restricted write access.
+    if fixture.exists("ca.pem") {
+        fixture.run_ok(&["init"]);
+    }
     let (code, findings) = fixture.outcome(&["doctor"]);
     assert_eq!(code, 0, "{findings}");
     assert!(!findings.contains("as down"), "{findings}");
