@@ -90,7 +90,8 @@ pub(crate) fn missing_interpreter(script: &Path, path: &OsStr) -> Option<String>
         return None;
     }
 
-    let program = words.find(|word| !word.starts_with('-') && !word.contains('='))?;
+    // With options, `env` may search elsewhere, or expand the name.
+    let program = words.next().filter(|word| !word.starts_with('-') && !word.contains('='))?;
     find_program(program, path).is_none().then(|| program.to_owned())
 }
 

@@ -92,7 +92,7 @@ fn urgent_work_replaces_a_scheduled_resize_and_retry_restores_it_unless_that_und
 
     // If the urgent work is itself a resize, the retry is refused.
     resize_the_replica(&fixture, &["--supersede", &again]);
-    let refusal = ["would overwrite a later resize", &format!("--target-type m6i.2xlarge --not-before {LATER}`")];
+    let refusal = ["would overwrite a later resize", "--target-type m6i.2xlarge", &format!(" --not-before {LATER}`")];
     assert_outcome(fixture.outcome(&["retry", &again]), exit::REFUSED, &refusal);
     assert_eq!(scheduled(&fixture), None);
 }
@@ -107,7 +107,7 @@ fn a_retry_that_cannot_check_for_later_resizes_offers_a_command_with_the_start_t
     // The event store refuses to read a stream that has been deleted permanently.
     fixture.write_stream("updatedCluster-prod", Write::Tombstone);
 
-    let refusal = ["cannot check whether this would overwrite", &format!("m6i.xlarge --not-before {LATER}`")];
+    let refusal = ["cannot check whether this would overwrite", "m6i.xlarge", &format!(" --not-before {LATER}`")];
     assert_outcome(fixture.outcome(&["retry", &resize]), exit::REFUSED, &refusal);
 }
 

@@ -23,11 +23,15 @@ fn checks_are_grouped_and_only_a_problem_takes_several_lines() {
     );
     insta::assert_snapshot!("problems", of_command(&terminal.runs("doctor").exits(exit::ERROR)));
 
-    for (first_line, named) in [("#!/missing/bash -e", "/missing/bash"), ("#!/usr/bin/env python0", "python0")] {
+    for (first_line, finding) in [
+        ("#!/missing/bash -e", "needs the interpreter \"/missing/bash\""),
+        ("#!/usr/bin/env python0", "needs the interpreter \"python0\""),
+        ("#!/usr/bin/env -S -u HOME sh", "3 checks failed"),
+    ] {
         terminal.fixture.write("page.sh", format!("{first_line}\n"));
         let script = terminal.fixture.path("page.sh");
         std::fs::set_permissions(&script, Permissions::from_mode(0o755)).unwrap();
         let outcome = terminal.fixture.outcome_with("/bin/sh", &script, &["doctor"]);
-        assert_outcome(outcome, exit::ERROR, &[&format!("needs the interpreter \"{named}\"")]);
+        assert_outcome(outcome, exit::ERROR, &[finding]);
     }
 }

@@ -3,7 +3,6 @@
 //! EC2 can also omit a stopped instance wrongly, which only this update would start again. The node is therefore given
 //! up only if the update is both parked for that omission, and cancelled.
 
-use super::parking::is_parked_for;
 use super::{NodeContext, Proposal, Waiting, record};
 use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
@@ -22,7 +21,7 @@ impl NodeContext<'_> {
         }
 
         let is_cancelled = self.state.cancelled.is_some();
-        let is_parked = is_parked_for(self.state, reason::INSTANCE_FORGOTTEN);
+        let is_parked = self.state.is_parked_for_forgotten_instance();
         if is_parked && is_cancelled {
             return Some(self.give_up_forgotten());
         }
@@ -55,13 +54,14 @@ impl NodeContext<'_> {
 
     fn give_up_forgotten(&self) -> Proposal {
         let instance = &self.current.instance;
+        let tag = if self.current.fence.is_some() { ", and remove its tag as the next plan says" } else { "" };
         record(NodeFailed {
             node: self.node(),
             attempt: 1,
             code: reason::INSTANCE_FORGOTTEN.into(),
             remedy: format!(
                 "EC2 does not know {instance}, but it may only be stopped, so try to start it: `aws ec2 start-instances \
-                 --instance-ids {instance}`; if it was terminated, replace the node"
+                 --instance-ids {instance}`{tag}; if it was terminated, replace the node"
             ),
             left_in: "unknown to EC2".into(),
             observed: safety::evidence(&self.cluster),

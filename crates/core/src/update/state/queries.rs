@@ -50,6 +50,11 @@ impl State {
         self.request.as_ref().and_then(|r| r.on_failure).unwrap_or(OnFailure::RollBackNode)
     }
 
+    /// Whether the update is parked because EC2 does not know the current node's instance, so no process can start it.
+    pub fn is_parked_for_forgotten_instance(&self) -> bool {
+        self.parked.as_ref().is_some_and(|parked| parked.code == reason::INSTANCE_FORGOTTEN)
+    }
+
     /// Whether the updated nodes are to be rolled back, at an operator's request or by the failure policy. A
     /// cancellation leaves every node as it is.
     pub fn rolls_back(&self) -> bool {

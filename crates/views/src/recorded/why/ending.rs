@@ -9,7 +9,13 @@ use crate::update::state::State;
 /// When an update that selects no further node ends.
 #[doc(hidden)]
 pub fn when_it_ends(state: &State) -> &'static str {
-    if state.in_hand.is_some() { "once its current node is back in service" } else { "after its cleanup" }
+    if state.in_hand.is_none() {
+        "after its cleanup"
+    } else if state.is_parked_for_forgotten_instance() {
+        "without its current node, unless EC2 returns that instance"
+    } else {
+        "once its current node is back in service"
+    }
 }
 
 /// When a cancelled update ends. The worker interrupts neither a command nor the wait for its restart.

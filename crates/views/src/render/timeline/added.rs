@@ -101,9 +101,10 @@ pub(super) fn essence(extension: &Extension) -> String {
             format!("WARNING: {}: {}", group(&e.group, "left suspended:", &e.processes), e.reason)
         }
         Extension::MemberDown(e) => {
-            let instance = optional(&e.instance_state, |state| format!("its instance is {state}"));
+            // An instance that EC2 does not describe may be one that the update has stopped and given up.
+            let instance = optional(&e.instance_state, |state| format!("not by this update, its instance is {state}"));
             let how = if e.flapping { "keeps going DOWN" } else { "DOWN" };
-            join([format!("WARNING: {how} since {}, not by this update", e.since.strftime("%T")), instance])
+            join([format!("WARNING: {how} since {}", e.since.strftime("%T")), instance])
         }
         Extension::ReplicaLeftOut(e) if e.skipped => format!("it is {}, and is skipped", e.condition()),
         Extension::ReplicaLeftOut(_) => "it is down, and the update continues without it".to_owned(),
