@@ -9,13 +9,17 @@ use crate::app::tracked::Tracked;
 use crate::config::Settings;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::ClusterName;
+use crate::domain::reason::Code;
 use crate::ports::{Clock, EventLog};
 use crate::runner::{Configured, Launcher, WithheldSecret, is_executable, lacks_interpreter};
 use crate::update::event::Reason;
 use crate::update::plan::waiver_refusal;
 use crate::update::plan::{GROUP_CHECK, VOLUME_CHECK};
 use crate::update::task::Run;
+use crate::worker::session::Heartbeats;
 use crate::worker::{AroundNode, Commands, configured_hooks, resolve_spec, rollback_dropped};
+
+const DOCTOR_HAS_THE_FIX: &str = "for the fix: esdb-rollout doctor";
 
 /// The worker's commands and hooks, as far as this process knows them.
 #[derive(Clone)]
@@ -59,6 +63,29 @@ impl KnownCommands {
         Self { commands: Arc::new(Configured::of(settings)), clusters, expects_a_worker: settings.standing_worker }
     }
 
+    /// Why `apply` cannot run the spec's command, unless a standing worker may run it.
+    pub async fn local_refusal(
+        &self,
+        spec: &Spec,
+        cluster: &ClusterName,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Option<Reason> {
+        let Operation::Run(Run { command, .. }) = &spec.operation else { return None };
+        if self.expects_a_worker {
+            return None;
+        }
+
+        let refusal = if self.commands.commands.is_empty() {
+            let remedy = format!("add that section ({})", page_of(command));
+            Reason::of(Code::COMMAND_UNKNOWN, undefined(command), "a configured command", remedy)
+        } else {
+            let found = format!("this machine cannot run the command `{command}`: {}", self.missing_program(command)?);
+            Reason::of(Code::COMMAND_REFUSED, found, "a program that exists", DOCTOR_HAS_THE_FIX)
+        };
+        Heartbeats::new(Some(cluster.clone()), clock.now()).finds_none_recently(log).await.then_some(refusal)
+    }
+
     /// Warnings if the spec's command or the cluster's hooks would fail on this machine. They are no refusal, because a
     /// worker elsewhere may run them.
     pub fn local_warnings(&self, spec: &Spec, cluster: &ClusterName) -> Vec<String> {
@@ -78,18 +105,9 @@ impl KnownCommands {
             return None;
         }
 
-        // The manual uses these names for the packaged scripts.
-        let page = match command.as_str() {
-            "patch" => "docs/how-to/patch.md",
-            "set" | "unset" => "docs/how-to/change-a-setting.md",
-            "upgrade" => "docs/how-to/upgrade-the-server.md",
-            "kurrentdb" => "docs/how-to/upgrade-to-kurrentdb.md",
-            _ => "docs/how-to/run-a-command.md",
-        };
-        Some(format!(
-            "warning: this configuration has no [commands.{command}], so the request will be rejected, unless another \
-             worker defines it ({page})"
-        ))
+        let found = undefined(command);
+        let page = page_of(command);
+        Some(format!("warning: {found}, so the request will be rejected, unless another worker defines it ({page})"))
     }
 
     /// A warning for the spec's command and for each hook, if this machine lacks a program that it needs.
@@ -104,21 +122,24 @@ impl KnownCommands {
             }
         }
 
-        let mut warnings = Vec::new();
-        for (kind, name) in used {
-            // A hook may be a URL.
-            let Some(command) = self.commands.commands.get(&name) else { continue };
-            let why = match Launcher::find(command) {
-                Err(missing) => missing.to_string(),
-                Ok(_) if lacks_interpreter(command) => {
-                    "its script's interpreter is missing; for the fix: esdb-rollout doctor".to_owned()
-                }
-                Ok(_) if is_executable(command) => continue,
-                Ok(_) => "its program is missing or not executable; for the fix: esdb-rollout doctor".to_owned(),
-            };
-            warnings.push(format!("warning: `apply` cannot run the {kind} `{name}` on this machine: {why}"));
+        let warning = |(kind, name): (&str, String)| {
+            let why = self.missing_program(&name)?;
+            Some(format!(
+                "warning: `apply` cannot run the {kind} `{name}` on this machine: {why}; {DOCTOR_HAS_THE_FIX}"
+            ))
+        };
+        used.into_iter().filter_map(warning).collect()
+    }
+
+    /// What this machine lacks to run a configured command. A hook may be a URL instead.
+    fn missing_program(&self, name: &str) -> Option<String> {
+        let command = self.commands.commands.get(name)?;
+        match Launcher::find(command) {
+            Err(missing) => Some(missing.to_string()),
+            Ok(_) if lacks_interpreter(command) => Some("its script's interpreter is missing".to_owned()),
+            Ok(_) if is_executable(command) => None,
+            Ok(_) => Some("its program is missing or not executable".to_owned()),
         }
-        warnings
     }
 
     fn credentials_warning(&self, spec: &Spec, cluster: &ClusterName) -> Option<String> {
@@ -162,6 +183,21 @@ impl KnownCommands {
 
     pub fn hooks(&self, cluster: &ClusterName) -> HookNames {
         configured_hooks(cluster, &*self.commands)
+    }
+}
+
+fn undefined(command: &str) -> String {
+    format!("this configuration has no [commands.{command}]")
+}
+
+/// The page that shows how to configure a command. The manual uses these names for the packaged scripts.
+fn page_of(command: &str) -> &'static str {
+    match command {
+        "patch" => "docs/how-to/patch.md",
+        "set" | "unset" => "docs/how-to/change-a-setting.md",
+        "upgrade" => "docs/how-to/upgrade-the-server.md",
+        "kurrentdb" => "docs/how-to/upgrade-to-kurrentdb.md",
+        _ => "docs/how-to/run-a-command.md",
     }
 }
 

@@ -13,13 +13,14 @@ use crate::app::admissions::admissions;
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::app::trust::Trust;
+use crate::app::unfinished::unfinished_update;
 use crate::codec::WorkerHeartbeat;
 use crate::codec::access::not_reserved;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName};
 use crate::domain::reason::Code;
 use crate::foreground::LISTEN_FOR;
 use crate::ports::{Clock, EventLog, Feed, ReadError, StartFrom, StoredEvent};
-use crate::update::event::Reason;
+use crate::update::event::{Reason, UpdateRequested};
 use crate::update::state::State;
 use crate::views::notice::Notice;
 use crate::views::trouble::Heard;
@@ -285,6 +286,28 @@ fn track_request(requested: &mut Vec<UpdateId>, event: &StoredEvent) {
     if requested.len() > MAX_WAITING {
         requested.remove(0);
     }
+}
+
+/// The cluster's unfinished update or earlier request, if it precedes a `request` that still waits for a worker.
+pub(crate) async fn update_ahead(
+    request: &Tracked,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Option<Tracked>, Failure> {
+    let state = request.state();
+    let Some(UpdateRequested { cluster, supersedes, .. }) = &state.request else { return Ok(None) };
+    if state.holder.is_some() || state.end.is_some() {
+        return Ok(None);
+    }
+
+    if let Some(unfinished) = unfinished_update(log, clock, cluster).await? {
+        let is_ahead = unfinished.update != request.update && Some(unfinished.update) != *supersedes;
+        return Ok(is_ahead.then_some(unfinished));
+    }
+
+    let waiting = unassigned_requests(log, clock, std::slice::from_ref(cluster), |_| ()).await?;
+    let mut earlier = waiting.into_iter().take_while(|other| other.update != request.update);
+    Ok(earlier.find(|other| other.state().cancelled.is_none() && Some(other.update) != *supersedes))
 }
 
 /// The notices about these unassigned requests, except those that were withdrawn.

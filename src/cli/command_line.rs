@@ -27,9 +27,18 @@ pub(super) const AFTER_HELP: &str = "\
 Start with `rehearse` on a simulated cluster, then `setup`, `plan` and `apply`.
 `COMMAND -h` shows the everyday options, and `COMMAND --help` all of them.";
 
+const EXAMPLES: &str = "\
+Examples:
+  esdb-rollout apply --target-type m6i.xlarge   # resize the cluster
+  esdb-rollout apply --run patch                # patch each node
+  esdb-rollout apply --strategy restart         # stop and start each instance
+  esdb-rollout resume                           # continue after an interruption
+  esdb-rollout rollback                         # undo the last resize";
+
 /// Rolling changes of an EventStoreDB (KurrentDB) cluster on AWS EC2, without downtime.
 #[derive(Debug, Parser)]
 #[command(name = "esdb-rollout", version, max_term_width = 120, after_help = AFTER_HELP)]
+#[command(after_long_help = format!("{AFTER_HELP}\n\n{EXAMPLES}"))]
 pub(crate) struct CommandLine {
     #[command(flatten)]
     pub global: Global,
@@ -103,10 +112,10 @@ pub(crate) enum CliCommand {
     ///
     /// The current node finishes first. Use `resume` to continue the update, or `cancel` to end it.
     Pause(steer::PauseArgs),
-    /// Resume a paused update
+    /// Continue a paused or interrupted update
     ///
-    /// An update is paused by `pause`, or by an external change to an instance. If it is parked or waits for approval,
-    /// `status` names the next step.
+    /// An update is paused by `pause`, or by an external change to an instance. If it waits for an approval, use
+    /// `approve`.
     Resume(steer::ResumeArgs),
     /// Cancel an update, once its current node is back
     ///

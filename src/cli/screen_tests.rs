@@ -26,6 +26,7 @@ use crate::ports::StoredEvent;
 use crate::report::NodeStatus;
 use crate::update::event::{Gate, Role, UpdatePlanned};
 use crate::update::plan::{Assessment, ForetoldStep};
+use crate::views::frame::Steps;
 use crate::views::hearing::Hearing;
 use crate::views::plan::OperationPlan;
 use crate::views::screen::{Form, Screen};
@@ -146,15 +147,14 @@ fn status(account: &Account) -> String {
     everyday(&status_screen(account))
 }
 
-/// The short status, followed by the next steps.
+/// The status for a user without a standing worker.
 fn status_screen(account: &Account) -> Screen {
-    let mut screen = account.short_screen();
-    let steps = account.next_steps(true);
-    if !steps.blocks().is_empty() {
-        screen.push("");
-        screen.append(steps);
-    }
-    screen
+    advising_resume(account.clone()).frame().screen(Steps::Shown)
+}
+
+fn advising_resume(mut account: Account) -> Account {
+    account.advise_resume();
+    account
 }
 
 /// A screen that must fit 15 lines.
@@ -336,7 +336,7 @@ fn the_pause_of_a_recovery_is_shown_as_recovering() {
 #[test]
 fn the_list_and_the_history() {
     let now = START + SignedDuration::from_hours(3);
-    let updates = list::screen(&[interrupted(), sold_out(), completed()], Form::Short, true, now);
+    let updates = list::screen(&[interrupted(), sold_out(), completed()].map(advising_resume), Form::Short, now);
     insta::assert_snapshot!("list", TERMINAL.screen(&updates));
 
     let first_node = until(events_in("tests/fixtures/streams/ef7d87f9/resize.jsonl"), "NodeUpdated");

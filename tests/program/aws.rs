@@ -195,7 +195,7 @@ fn a_plan_warns_that_the_packaged_scripts_get_no_container_token() {
     }
 
     let help = Vec::from_iter(fixture.run_ok(&["plan", "--help"]).split_whitespace()).join(" ");
-    assert!(help.contains("this machine's commands, do not count"), "{help}");
+    assert!(help.contains("this machine's hooks, do not count"), "{help}");
 }
 
 #[test]

@@ -239,15 +239,15 @@ fn scripts_are_not_asked_and_one_command_continues() {
     // The credentials are loaded only after the `yes`. Without them, this process does not lease the update.
     let leases = terminal.events("WorkerAssigned").len();
     terminal.fixture.write("aws.conf", "[default]\ncredential_process = sh -c 'touch asked; false'\n");
-    terminal.types("env -u AWS_ACCESS_KEY_ID AWS_CONFIG_FILE=aws.conf esdb-rollout resume\n").asks(RUN_HERE);
+    terminal.types("env -u AWS_ACCESS_KEY_ID AWS_CONFIG_FILE=aws.conf esdb-rollout resume\n").asks(RESUME_HERE);
     assert!(!terminal.fixture.exists("asked"));
     assert!(terminal.types("yes\n").exits(exit::UNREACHABLE).contains("the command is stored, but"));
     assert_eq!(terminal.events("WorkerAssigned").len(), leases);
     assert!(terminal.fixture.exists("asked"));
 
     // After an abandoned offer, one command still completes the update.
-    terminal.abandons("resume", RUN_HERE);
-    terminal.runs("resume").confirms(RUN_HERE).exits(0);
+    terminal.abandons("resume", RESUME_HERE);
+    terminal.runs("resume").confirms(RESUME_HERE).exits(0);
     assert_eq!(terminal.resized(), 2);
 }
 
@@ -320,13 +320,25 @@ fn a_member_that_dies_during_the_question_is_reported() {
 }
 
 #[test]
-fn a_command_that_would_be_rejected_is_announced_before_the_question() {
+fn a_command_that_cannot_run_here_is_refused_unless_a_worker_was_heard() {
     let mut terminal = Terminal::open();
-    let warning = ["no [commands.patch]", "will be rejected, unless another worker defines it", "docs/how-to/patch.md"];
+    let undefined = ["commandUnknown", "no [commands.patch]", "docs/how-to/patch.md"];
+    for command in ["plan", "apply"] {
+        assert_shows(&terminal.runs(&format!("{command} --run patch")).exits(exit::REFUSED), &undefined);
+    }
 
+    let config = terminal.fixture.read(FILE);
+    terminal.fixture.extend_config("[commands.patch]\ncommand = ['/missing']\nrestarts = 'nothing'\n");
+    assert_shows(&terminal.runs("apply --run patch --yes").exits(exit::REFUSED), &["commandRefused", "doctor"]);
+    assert!(terminal.fixture.output_of(&["list"]).contains("no updates"));
+
+    terminal.fixture.write(FILE, config);
+    terminal.fixture.run_ok(&["init"]);
+    let _worker = terminal.fixture.worker();
+    let warning = ["no [commands.patch]", "will be rejected, unless another worker defines it", "docs/how-to/patch.md"];
+    wait_until("a heartbeat", 60, || terminal.fixture.outcome(&["plan", "--run", "patch"]).0 == 0);
     assert_shows(&terminal.runs("apply --run patch").asks("Apply this plan?"), &warning);
     assert_shows(&terminal.types("yes\n").exits(exit::REFUSED), &["commandUnknown"]);
-    assert_shows(&terminal.runs("retry").asks("Retry, and run the update here?"), &warning);
 }
 
 #[test]

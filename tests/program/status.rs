@@ -266,6 +266,24 @@ fn a_list_of_steps_concerns_one_update() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn without_a_worker_start_names_the_update_ahead_and_promises_no_time() {
+    let fixture = configured();
+    let gated = ["apply", "--strategy", "restart", "--gates", "eachNode", "--by", "bob", "--yes"];
+    assert_outcome(fixture.outcome(&gated), exit::NEEDS_OPERATOR, &[]);
+    let status: Value = serde_json::from_str(&fixture.run_ok(&["status", "--output", "json"])).unwrap();
+    let ahead = status["update"].as_str().unwrap();
+
+    let booking = ["start", "--target-type", "m6i.xlarge", "--not-before", "2099-01-01T00:00:00Z"];
+    let (code, shown) = fixture.outcome(&booking);
+    assert!(!shown.contains("2099"), "{shown}");
+    assert_outcome((code, shown), 0, &["bob's restart", ahead, "a worker would reject this request"]);
+
+    let shown = fixture.output_of(&["start", "--target-type", "m6i.xlarge", "--supersede", ahead]);
+    assert!(shown.contains("update requested") && !shown.contains("would reject"), "{shown}");
+}
+
+#[test]
 fn a_blocked_account_gets_no_advice_on_permissions() {
     let fixture = configured();
     let blocked = Fault::CallFails { action: "DescribeInstances".into(), code: "Blocked".into(), times: u32::MAX };

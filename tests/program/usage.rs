@@ -74,7 +74,8 @@ fn no_example_in_the_help_has_a_date_that_will_pass() {
     let fixture = Fixture::new();
     let date = Regex::new(r"\d{4}-\d\d-\d\d").unwrap();
     let overview = fixture.run_ok(&["--help"]);
-    let commands = Vec::from_iter(overview.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()));
+    let (listing, _) = overview.split_once("Examples:").unwrap();
+    let commands = Vec::from_iter(listing.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()));
     assert!(commands.contains(&"freeze"), "{overview}");
 
     for command in commands {

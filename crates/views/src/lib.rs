@@ -45,6 +45,7 @@ pub use self::observed::{absence, members};
 pub use self::recorded::{current_node, drift, old_streams, task_failure, unfinished, why};
 #[doc(hidden)]
 pub use self::recorded::{operator_actions, update_state};
+pub use self::render::account::frame;
 #[doc(hidden)]
 pub use self::render::inventory;
 pub use self::render::{article, plan, timeline};

@@ -144,7 +144,8 @@ mod tests {
             for subcommand in command.get_subcommands().map(Command::get_name) {
                 assert_eq!(short.matches(&format!("\n  {subcommand} ")).count(), 1, "{subcommand} in {short}");
             }
-            assert!(long.find("\nExample") < long.find("\nUsage:"), "{long}");
+            let is_the_program = name == program.get_name();
+            assert_eq!(long.find("\nExample") > long.find("\nUsage:"), is_the_program, "{long}");
             let texts = [command.get_long_about(), command.get_after_long_help()];
             for line in texts.into_iter().flatten().map(|text| format!("{text}\n")).collect::<String>().lines() {
                 assert!(!line.starts_with(' ') || line.chars().count() <= 80, "too wide for a table in {name}: {line}");

@@ -18,7 +18,7 @@ pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, print, print_screen};
-use crate::cli::output::status::{at_keyboard, offers_to_run};
+use crate::cli::output::status::at_keyboard;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::cli::queries::heard::{of_workers, scheduled_events};
@@ -134,7 +134,7 @@ pub(crate) async fn execute(
             note_each(scheduled_events(log, clock, &clusters).await);
         }
         Output::Table => {
-            let mut screen = screen(&accounts, form(), offers_to_run(), clock.wall());
+            let mut screen = screen(&accounts, form(), clock.wall());
             screen.push_all(freezes.lines(clock.wall()));
             ignore_broken_pipe(print_screen(&screen))?;
             note_each(scheduled_events(log, clock, &clusters).await);
@@ -313,9 +313,8 @@ fn state(update: &Overview, form: Form) -> String {
     parts.join(", ")
 }
 
-/// The table, and below it the updates that need attention. A terminal gets one step if control commands `offer` to run
-/// an update.
-pub(crate) fn screen(accounts: &[Account], form: Form, offer: bool, now: Timestamp) -> Screen {
+/// The table, and below it the updates that need attention.
+pub(crate) fn screen(accounts: &[Account], form: Form, now: Timestamp) -> Screen {
     let updates = accounts.iter().map(|account| &account.progress);
     let mut screen = match form {
         Form::Full => Screen::of_table(
@@ -329,7 +328,7 @@ pub(crate) fn screen(accounts: &[Account], form: Form, offer: bool, now: Timesta
     };
 
     for account in accounts {
-        for (n, line) in attention_lines(account, form, offer).into_iter().enumerate() {
+        for (n, line) in attention_lines(account, form).into_iter().enumerate() {
             // A pipe gets the id on every line, for `grep`.
             let label =
                 if n > 0 && form == Form::Short { "  ".into() } else { Text::id(account.progress.update).then(": ") };
@@ -340,7 +339,7 @@ pub(crate) fn screen(accounts: &[Account], form: Form, offer: bool, now: Timesta
 }
 
 /// An update's lines below the table: its start time, its task's failure, its alerts, and the next steps.
-fn attention_lines(account: &Account, form: Form, offer: bool) -> Vec<Text> {
+fn attention_lines(account: &Account, form: Form) -> Vec<Text> {
     let problem = account.problem();
     let mut lines = Vec::new();
     if account.progress.state() == UpdateState::Scheduled
@@ -357,7 +356,7 @@ fn attention_lines(account: &Account, form: Form, offer: bool) -> Vec<Text> {
         Some(gate) if form == Form::Short => lines.push(gate.into()),
         Some(_) | None => lines.extend(account.status.alert_lines(problem)),
     }
-    let steps = at_keyboard(account).step_lines(offer && form == Form::Short);
+    let steps = at_keyboard(account).step_lines();
     lines.extend(steps.into_iter().map(Text::from));
     lines
 }

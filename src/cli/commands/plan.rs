@@ -84,7 +84,7 @@ pub struct PlanArgs {
     #[command(flatten)]
     pub request: RequestArgs,
     /// Exit with code 3 if a check warns and is not waived. Warnings on stderr, such as those about this machine's
-    /// commands, do not count
+    /// hooks, do not count
     #[arg(long)]
     pub strict: bool,
     /// Output format
@@ -134,7 +134,10 @@ pub(crate) async fn show(
     commands.narrow_waivers(&mut submission);
     let request = &submission.request;
 
-    let no_worker = async { if standing_worker { unattended(log, &*clock, &request.cluster).await } else { None } };
+    let local_refusal = commands.local_refusal(&spec, &request.cluster, log, &*clock).await;
+    let warnings = if local_refusal.is_some() { Vec::new() } else { commands.local_warnings(&spec, &request.cluster) };
+    let no_worker =
+        async { if standing_worker { unattended(log, &*clock, &request.cluster).await } else { local_refusal } };
     let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
     let planning = std::pin::pin!(make_plan(&submission, &spec, &commands, target, log, &clock, refusal));
     let ((mut plan, sizes), (), first_writes) = tokio::join!(
@@ -143,7 +146,7 @@ pub(crate) async fn show(
         first_writes
     );
 
-    for warning in commands.local_warnings(&spec, &request.cluster) {
+    for warning in warnings {
         note(&warning);
     }
     plan.is_strict = args.strict;

@@ -20,13 +20,14 @@ use crate::app::waiting_requests::{queued_notices, unassigned_requests};
 use crate::cli::args::output::JSON_HELP;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::named::default_update;
+use crate::cli::output::display::ShownWait;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, note_screen, print, print_screen};
-use crate::cli::output::status::{show_next_steps, show_summary};
+use crate::cli::output::status::show_status;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::cli::queries::heard::{ObservedUpdate, observe, of_worker, scheduled_events};
-use crate::cli::queries::kept_nodes::note_kept_nodes;
+use crate::cli::queries::kept_nodes::kept_nodes_note;
 use crate::codec::Admissions;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
@@ -35,7 +36,7 @@ use crate::ports::{Clock, EventLog};
 use crate::update::state::FROZEN;
 use crate::views::article::status_document;
 use crate::views::notice::Notice;
-use crate::views::screen::{Screen, Text};
+use crate::views::screen::{Form, Screen, Text};
 use crate::views::status::Status;
 use crate::views::trouble::Account;
 
@@ -144,20 +145,19 @@ pub(crate) async fn execute(
 
     match args.output {
         StatusOutput::Table => {
-            ignore_broken_pipe(show_summary(&account, Output::Table))?;
             // If the freeze is blocking the update, the status already shows the freeze as the reason for waiting.
-            if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
-                for line in freezes.lines(clock.wall()) {
-                    ignore_broken_pipe(print(&line))?;
-                }
-            }
-            for line in &scheduled {
-                note(line);
-            }
+            let is_frozen = account.progress.waiting.as_ref().is_some_and(|why| why.code == FROZEN);
+            let freezes = Vec::from_iter(freezes.lines(clock.wall()).filter(|_| !is_frozen));
+            let mut notes = scheduled;
             if observed.is_led() {
-                note_kept_nodes(&observed.tracked, log, clock).await;
+                notes.extend(kept_nodes_note(&observed.tracked, log, clock).await);
             }
-            ignore_broken_pipe(show_next_steps(&account, Output::Table))?;
+
+            account.add_notes(freezes.clone());
+            ignore_broken_pipe(show_status(&account, notes, Output::Table))?;
+            if form() == Form::Full && !freezes.is_empty() {
+                ignore_broken_pipe(print(&freezes.join("\n")))?;
+            }
         }
         StatusOutput::Json => ignore_broken_pipe(print(&freezes.status_json(&account)?))?,
         StatusOutput::Article => {
@@ -296,7 +296,7 @@ impl Sources<'_> {
         Ok(Exit::Other)
     }
 
-    /// Prints the cluster's headline if it has no leader, because the event store may then take long to respond.
+    /// Shows the cluster's headline if it has no leader, because the event store may then take long to respond.
     async fn show_in_advance(&self, cluster: Option<&ClusterName>) -> std::convert::Infallible {
         tokio::time::sleep(SLOW_STORE).await;
         if let Some(name) = cluster
@@ -309,7 +309,8 @@ impl Sources<'_> {
                 && status.leader.is_none()
                 && let Some(headline) = status.headline
             {
-                note(&format!("{headline}; waiting for the event store"));
+                let _shown = ShownWait::new(&format!("{headline}; waiting for the event store"));
+                return std::future::pending().await;
             }
         }
         std::future::pending().await

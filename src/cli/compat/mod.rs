@@ -54,7 +54,7 @@ pub enum Command {
     Projections(projections::ProjectionsArgs),
     /// Pause an update before the next node
     Pause(steer::PauseArgs),
-    /// Resume a paused update
+    /// Continue a paused or interrupted update
     Resume(steer::ResumeArgs),
     /// Cancel an update, once its current node is back
     Cancel(steer::CancelArgs),

@@ -30,7 +30,7 @@ use crate::cli::commands::{
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::log_format::LogFormat;
 use crate::cli::output::print::{form, note};
-use crate::cli::output::status::expect_questions;
+use crate::cli::output::status::{expect_offers, expect_questions, run_command};
 use crate::cli::output::{console, log_lines};
 use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
@@ -105,25 +105,42 @@ pub(super) async fn execute(
         }
     }
 
+    // `status` also works without a quorum, which a node that the update has stopped may be needed for.
+    let is_resume = matches!(command, CliCommand::Resume(_));
+    let advise = |failure: Failure| match failure.exit() {
+        Exit::Unreachable if is_resume => failure.with_remedy("to see whether a node is down: esdb-rollout status"),
+        _ => failure,
+    };
+
     let short_id = short_id.or_else(|| selection::implied(&command, config));
     let selection = named::Selection::new(short_id, cluster.as_deref(), config);
     if let [only] = &selection.clusters[..]
         && !selection.has_id
-        && let Some(message) = unknown_cluster(log().await?, &clock, config, only).await?
+        && let Some(message) = unknown_cluster(log().await?, &clock, config, only).await.map_err(advise)?
     {
         return Err(Failure::usage(message));
     }
     if selection::applies_to(&selection, &command) {
-        Box::pin(selection::apply(&selection, &mut command, log().await?, &clock)).await?;
+        Box::pin(selection::apply(&selection, &mut command, log().await?, &clock)).await.map_err(advise)?;
     }
 
     if let Some(keyboard) = &keyboard
         && let Some(asked) = requester
     {
-        let control = Control { keyboard, yes, asked: &asked, settings: &settings, log: log().await?, clock: &clock };
-        let Some(accepted) = Box::pin(control::execute(&control, command, &selection)).await? else {
+        let log = log().await?;
+        let control = Control {
+            keyboard,
+            yes,
+            asked: &asked,
+            settings: &settings,
+            log,
+            clock: &clock,
+            holder: Default::default(),
+        };
+        let Some(accepted) = Box::pin(control::execute(&control, command, &selection)).await.map_err(advise)? else {
             return Ok(Exit::Completed);
         };
+        expect_offers(true);
         let keyboard = if yes { None } else { Some(keyboard.clone()) };
         return with_detached_output(run_accepted(accepted, asked, &settings, keyboard, clock)).await;
     }
@@ -362,7 +379,7 @@ async fn run_accepted(
     };
     let (args, adapters) = prepare.await.map_err(|failure: Failure| {
         let failure = failure.during("the command is stored, but this process cannot run the update");
-        failure.with_remedy(format!("then run: esdb-rollout apply --update {update}"))
+        failure.with_remedy(format!("then run: {}", run_command(update)))
     })?;
     run_apply(&args, settings, keyboard, adapters).await
 }

@@ -24,9 +24,9 @@ use crate::cli::follow::response::without_a_worker;
 use crate::cli::output::display::{UpdateDisplay, silence_line};
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, note_screen};
-use crate::cli::output::status::{show_next_steps, show_summary};
+use crate::cli::output::status::show_status;
 use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::cli::queries::kept_nodes::note_kept_nodes;
+use crate::cli::queries::kept_nodes::kept_nodes_note;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Incarnation, UpdateId};
@@ -112,16 +112,16 @@ pub(crate) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, ho
         follower.monitor.settle(log, clock, follower.tracked.state()).await;
     }
     let poll = polls.during(&follower.tracked).await;
-    let account = follower.finish(poll.as_ref(), false, log, clock).await?;
+    let (account, mut notes) = follower.finish(poll.as_ref(), false, log, clock).await;
 
     let unfinished = format!("the update has not ended; to watch it again: esdb-rollout watch {}", how.update);
     match ending {
-        Ending::Interrupted => note(&unfinished),
-        Ending::TimedOut => note(&format!("--timeout expired, and {unfinished}")),
-        Ending::Unreadable => note(UNREADABLE),
+        Ending::Interrupted => notes.push(unfinished),
+        Ending::TimedOut => notes.push(format!("--timeout expired, and {unfinished}")),
+        Ending::Unreadable => notes.push(UNREADABLE.to_owned()),
         _ => {}
     }
-    ignore_broken_pipe(show_next_steps(&account, how.output))?;
+    ignore_broken_pipe(show_status(&account, notes, how.output))?;
     Ok(Exit::of_ending(ending))
 }
 
@@ -145,9 +145,6 @@ pub(crate) fn store_lost(view: &View, clock: &dyn Clock) -> Failure {
 pub(crate) struct Follower {
     pub tracked: Tracked,
     pub display: UpdateDisplay,
-    /// Whether this process has said why it pauses the update.
-    pub is_pause_announced: bool,
-    output: Output,
     /// The number of events that have been displayed.
     shown: usize,
     /// Whether an outage of the event store has been reported, and its end has not.
@@ -168,6 +165,8 @@ struct LiveStatus {
     is_standby: bool,
     /// `None` with the live display, also while a question replaces it.
     reminder: Option<Reminder>,
+    /// What `apply` waits for.
+    waits: Option<watch::Receiver<Vec<String>>>,
 }
 
 impl LiveStatus {
@@ -197,7 +196,8 @@ impl LiveStatus {
         {
             note_screen(&Screen::of_lines([reminder::line(&account, outage_line.as_deref())]));
         }
-        display.draw_status(&account, outage_line, clock.wall());
+        let waits = self.waits.as_ref().map(|waits| waits.borrow().clone()).unwrap_or_default();
+        display.draw_status(&account, outage_line, &waits, clock.wall());
         account
     }
 
@@ -232,8 +232,6 @@ impl Follower {
         Self {
             tracked,
             display,
-            is_pause_announced: false,
-            output: how.output,
             shown: 0,
             has_outage: false,
             supersede: SupersedeWait::default(),
@@ -251,6 +249,11 @@ impl Follower {
         follower.shown = follower.tracked.history.recorded().len();
         follower.live.is_standby = true;
         follower
+    }
+
+    /// Adds these lines to the live display, while they last.
+    pub fn show_waits(&mut self, waits: watch::Receiver<Vec<String>>) {
+        self.live.waits = Some(waits);
     }
 
     /// Displays each change of `view`. Returns only if stdout fails.
@@ -345,14 +348,14 @@ impl Follower {
         self.has_outage = view.outage.is_some();
     }
 
-    /// Removes the live display, and prints and returns the final status. [`show_next_steps`] must follow.
+    /// Removes the live display, and returns the final status with its notes.
     pub async fn finish(
         &mut self,
         poll: Option<&ClusterPoll>,
         is_left_unattended: bool,
         log: &dyn EventLog,
         clock: &dyn Clock,
-    ) -> Result<Account, Failure> {
+    ) -> (Account, Vec<String>) {
         self.display.close();
 
         // The exit does not wait for an event store that is unavailable.
@@ -362,16 +365,8 @@ impl Follower {
             observe(&self.tracked, &mut self.supersede, &mut self.queue, &mut self.monitor, log, clock).await
         };
         let observed = if is_left_unattended { observed.after_exit() } else { observed };
-        let mut account = self.tracked.account_with(&observed, poll, clock);
-        if self.is_pause_announced {
-            account.set_pause_announced();
-        }
-
-        ignore_broken_pipe(show_summary(&account, self.output))?;
-        if !self.has_outage {
-            note_kept_nodes(&self.tracked, log, clock).await;
-        }
-        Ok(account)
+        let kept_nodes = if self.has_outage { None } else { kept_nodes_note(&self.tracked, log, clock).await };
+        (self.tracked.account_with(&observed, poll, clock), Vec::from_iter(kept_nodes))
     }
 }
 
@@ -400,8 +395,7 @@ impl Drop for Follower {
 
 /// Prints an update's status, including any problem that needs attention.
 pub fn show_account(account: &Account, output: Output) -> Result<(), Failure> {
-    show_summary(account, output)?;
-    show_next_steps(account, output)
+    show_status(account, Vec::new(), output)
 }
 
 /// The problems of the lease holder that have been printed.

@@ -9,8 +9,11 @@ use crate::app::queue::queue_wait;
 use crate::app::start::{await_response, rejection};
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{Replacement, unfinished_update};
+use crate::app::waiting_requests::update_ahead;
 use crate::cli::output::busy;
 use crate::cli::output::print::{form, note};
+use crate::cli::output::status::{at_keyboard, run_command};
+use crate::cli::output::terminal::shown_id;
 use crate::config::Config;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::{CLUSTER_BUSY, FAILURES_IN_A_ROW, NOT_BEFORE, NOT_BEGUN, WAITS_FOR_ROOM};
@@ -92,10 +95,37 @@ pub(crate) async fn report_response(
     if let Some(reasons) = rejection(tracked.state()) {
         return Err(rejected(&tracked, reasons, replacement, log, clock).await);
     }
+    if let Some(warning) = Box::pin(update_ahead_warning(&tracked, log, clock)).await {
+        note(&format!("update requested, but no worker has responded\n{warning}"));
+        return Ok(());
+    }
     delays.note(wait_reason.as_ref());
     let waiting = describe_wait(&tracked, wait_reason, clock);
     note(&describe_response(update, &tracked, waiting));
     Ok(())
+}
+
+/// Names the update for which a worker would reject a request that none has responded to.
+async fn update_ahead_warning(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Option<String> {
+    // The request is stored, so a failure to read other streams is not an error.
+    let ahead = update_ahead(tracked, log, clock).await.inspect_err(|error| {
+        tracing::debug!(target: LOG_TARGET, %error, "cannot determine whether another update is ahead");
+    });
+    let ahead = ahead.ok()??;
+
+    let other = ahead.update;
+    let progress = ahead.account(&Default::default(), clock).progress;
+    let owner = progress.by.as_ref().map_or("the".to_owned(), |by| format!("{by}'s"));
+    let lines = [
+        format!(
+            "WARNING: {owner} {} ({}) is ahead of it. Until that has ended, a worker would reject this request.",
+            progress.what(),
+            shown_id(other)
+        ),
+        format!("Next: esdb-rollout status {other}"),
+        format!("Or: to withdraw this request: esdb-rollout cancel {}", tracked.update),
+    ];
+    Some(lines.map(|line| plain(&line)).join("\n"))
 }
 
 /// What a request waits for according to other streams: the queue, or the update that it supersedes.
@@ -114,7 +144,7 @@ async fn wait_reason(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock, c
 
 /// Says what a request without a plan waits for. A `wait_reason` from other streams takes precedence over its own.
 fn describe_wait(tracked: &Tracked, wait_reason: Option<Why>, clock: &dyn Clock) -> Option<String> {
-    let overview = tracked.account(&Default::default(), clock).progress;
+    let overview = at_keyboard(&tracked.account(&Default::default(), clock)).progress;
     if tracked.state().plan.is_some() {
         return None;
     }
@@ -151,13 +181,12 @@ pub(crate) async fn announce_after_response(
     config: &Config,
     update: UpdateId,
 ) {
-    if delays.start.is_none() && delays.freeze.is_none() {
-        return;
-    }
-
     match await_response(log, clock, update, RESPONSE_TIMEOUT).await {
         Ok(tracked) if rejection(tracked.state()).is_some() => {}
-        Ok(tracked) => delays.note(wait_reason(&tracked, log, clock, config).await.as_ref()),
+        Ok(tracked) => match Box::pin(update_ahead_warning(&tracked, log, clock)).await {
+            Some(warning) => note(&warning),
+            None => delays.note(wait_reason(&tracked, log, clock, config).await.as_ref()),
+        },
         // Following the update reports a read error.
         Err(_) => delays.note(None),
     }
@@ -194,5 +223,5 @@ pub(crate) fn refusal(reasons: &[Reason], request: Option<&UpdateRequested>) -> 
 
 /// The hint to show when no worker has responded to a request or command.
 pub(crate) fn without_a_worker(update: UpdateId) -> String {
-    format!("Without a standing worker, run it with: esdb-rollout apply --update {update}")
+    format!("Without a standing worker, run it with: {}", run_command(update))
 }

@@ -1,5 +1,6 @@
 //! Explains that a request was refused because its cluster has an unfinished update.
 
+use super::status::run_command;
 use super::terminal::shown_id;
 use crate::app::failure::Failure;
 use crate::app::tracked::Tracked;
@@ -28,7 +29,7 @@ pub(crate) fn refusal(
 
     if only_needs_to_end(other) {
         lines.push("Nothing was changed.".to_owned());
-        lines.push(format!("Next: finish the cancellation: esdb-rollout apply --update {id}"));
+        lines.push(format!("Next: finish the cancellation: {}", run_command(other.update)));
     } else {
         lines.push(format!("Nothing was changed. {}", how_to_replace(other, &id, replacement)));
         lines.push(format!("Next: esdb-rollout status {id}"));

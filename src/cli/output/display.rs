@@ -8,16 +8,13 @@ use indicatif::ProgressDrawTarget;
 use crate::app::failure::Failure;
 use crate::app::tracked::Tracked;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{note_screen, print_screen};
+use crate::cli::output::print::{note, note_screen, print_screen};
 use crate::cli::output::status::at_keyboard;
 use crate::cli::output::{console, terminal};
-use crate::domain::reason;
-use crate::update::state::State;
 use crate::views::notice::{Notice, Severity};
 use crate::views::screen::{Screen, Text};
 use crate::views::trouble::Account;
 use crate::views::update_notices::OUTAGE;
-use crate::views::why::held_by_a_person;
 use crate::views::{short_seconds, steps};
 
 #[derive(Clone, Copy)]
@@ -46,9 +43,11 @@ impl UpdateDisplay {
         Ok(())
     }
 
-    pub fn draw_status(self, account: &Account, silence: Option<String>, now: jiff::Timestamp) {
+    /// Draws the status, and below it what this process `waits` for.
+    pub fn draw_status(self, account: &Account, silence: Option<String>, waits: &[String], now: jiff::Timestamp) {
         if let Self::Live = self {
-            let screen = live_screen(&at_keyboard(account), silence, now);
+            let mut screen = live_screen(&at_keyboard(account), silence, now);
+            screen.push_all(waits.iter().map(String::as_str));
             console::draw_live(terminal::fit_screen(&screen, &std::io::stderr()));
         }
     }
@@ -58,6 +57,26 @@ impl UpdateDisplay {
         if let Self::Live = self {
             console::clear_live();
         }
+    }
+}
+
+/// Says what a command without a live display waits for. A terminal shows that only until this is dropped.
+pub(crate) struct ShownWait(UpdateDisplay);
+
+impl ShownWait {
+    pub fn new(message: &str) -> Self {
+        let display = UpdateDisplay::new(Output::Table, false);
+        match display {
+            UpdateDisplay::Live => console::draw_live(terminal::fit(message, &std::io::stderr())),
+            UpdateDisplay::Lines { .. } => note(message),
+        }
+        Self(display)
+    }
+}
+
+impl Drop for ShownWait {
+    fn drop(&mut self) {
+        self.0.close();
     }
 }
 
@@ -94,7 +113,11 @@ pub(crate) fn live_screen(account: &Account, silence: Option<String>, now: jiff:
             details.push(Text::from(notice.advice(now)));
         }
     }
-    progress_screen(&shown, details.into_iter())
+    details.extend(account.progress.writes_warning.iter().map(|warning| Text::from(format!("WARNING: {warning}"))));
+
+    let mut screen = shown.live_table();
+    screen.push_all(details);
+    screen
 }
 
 /// The lines about the update's problem, or else about what it waits for.
@@ -123,29 +146,7 @@ fn step_or_problem(account: &Account) -> Vec<Text> {
     }
 }
 
-/// What a user should see before approving: the notices, the nodes and the gate.
-pub(crate) fn approval_screen(tracked: &Tracked, account: &Account, now: jiff::Timestamp) -> Screen {
-    let notices =
-        account.status.notices.iter().filter(is_shown_live).filter(|notice| notice.code != reason::APPROVAL_AWAITED);
-    let line = |notice: &Notice| if notice.code == reason::PAUSED { notice.message.clone() } else { notice.line(now) };
-    let mut screen = progress_screen(account, notices.map(line).map(Text::from));
-
-    let unpaused = State { paused: None, ..tracked.state().clone() };
-    if let Some(gate) = held_by_a_person(tracked.update, &unpaused) {
-        screen.push(gate.sentence());
-    }
-    screen
-}
-
 /// Whether a notice is shown while the update runs. The other informational ones can wait for the final status.
 fn is_shown_live(notice: &&Notice) -> bool {
     notice.severity != Severity::Info || notice.code == OUTAGE || notice.code.starts_with("canary")
-}
-
-/// The table of nodes, and below it the `details`.
-fn progress_screen(account: &Account, details: impl Iterator<Item = Text>) -> Screen {
-    let writes = account.progress.writes_warning.iter().map(|warning| Text::from(format!("WARNING: {warning}")));
-    let mut screen = account.live_table();
-    screen.push_all(details.chain(writes));
-    screen
 }

@@ -2,13 +2,11 @@
 
 use crate::app::kept_nodes::{advice, read};
 use crate::app::tracked::Tracked;
-use crate::cli::output::print::note;
 use crate::ports::{Clock, EventLog};
 
-pub(crate) async fn note_kept_nodes(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) {
+pub(crate) async fn kept_nodes_note(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Option<String> {
     match Box::pin(read(tracked, log, clock)).await {
-        Ok(Some(kept)) => note(&format!("\n{}", advice(&kept))),
-        Ok(None) => {}
-        Err(failure) => note(&format!("cannot check whether a node still has the undone type: {failure}")),
+        Ok(kept) => kept.map(|kept| format!("\n{}", advice(&kept))),
+        Err(failure) => Some(format!("cannot check whether a node still has the undone type: {failure}")),
     }
 }

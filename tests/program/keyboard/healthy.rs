@@ -84,7 +84,9 @@ fn the_first_apply_is_interrupted_refuses_another_request_and_continues() {
     let mut shown = terminal.types("yes\n").until(&["stopping"]);
     shown += &terminal.types(CTRL_C).exits(exit::INTERRUPTED);
     assert!(!shown.contains("nitialise"), "{shown}");
-    insta::assert_snapshot!("interrupted", screen(&render(&shown), "interrupted by Ctrl-C;"));
+    let wait = "Another Ctrl-C exits";
+    assert!(shown.contains(wait) && !render(&shown).contains(wait), "only the live display has it:\n{shown}");
+    insta::assert_snapshot!("interrupted", screen(&render(&shown), "Paused: "));
 
     // Another request is refused, and the same request offers to continue.
     let refused = terminal.runs("apply --strategy reboot --window '0 2 * * SAT/1h/UTC'").exits(exit::REFUSED);

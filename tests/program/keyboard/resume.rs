@@ -1,7 +1,7 @@
 //! What `resume` asks and stores, for an update that no process runs. `INSTA_UPDATE=always` rewrites the snapshots.
 
 use super::{CONFIRM, CTRL_C, CTRL_D, RESUME_HERE, RUN_HERE, STAGING, Terminal, assert_shows};
-use crate::fixture::screen::{masked, of_command};
+use crate::fixture::screen::{masked, of_command, render};
 use crate::fixture::{exit, wait_until};
 
 const TWO_NODES: [&str; 6] = ["apply", "--target-type", "m6i.xlarge", "--nodes", "esdb-1,esdb-4", "--yes"];
@@ -89,28 +89,69 @@ fn silence_and_what_may_be_a_script_resume_without_running() {
 
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn one_resume_completes_a_resize_that_was_killed_with_a_voter_down() {
+    let mut terminal = Terminal::open();
+    terminal.runs("apply --target-type m6i.xlarge --nodes esdb-1 --yes").until(&["stopping"]);
+    terminal.kills();
+    wait_until("the lease to expire", 90, || terminal.fixture.output_of(&["status"]).contains("noWorker"));
+    assert_shows(&terminal.runs("status").exits(0), &["Next: esdb-rollout resume", "Or: only", "apply --recover"]);
+    assert!(terminal.fixture.output_of(&["status"]).contains("Next: bring the node back"), "a pipe");
+
+    // Before a `yes`, nothing is recorded or started.
+    let before = terminal.fixture.run_ok(&["history", "--output", "json"]);
+    let declined = terminal.declines_resume(RESUME_HERE, exit::NOT_RECORDED);
+    assert_shows(&declined, &["esdb-1 is DOWN", "3 of 4 nodes", "nothing was changed; to bring esdb-1 back"]);
+    assert_eq!(terminal.fixture.run_ok(&["history", "--output", "json"]), before);
+    assert_eq!(terminal.fixture.world().with(|world| world.instance_state(0).to_string()), "stopped");
+
+    // Nothing about the takeover stays on the screen.
+    let result = render(&terminal.runs("resume").confirms(RESUME_HERE).exits(0));
+    assert!(result.starts_with("yes\nCompleted: "), "{result}");
+    assert_eq!(terminal.resized(), 1);
+    assert_eq!(terminal.resumptions() + terminal.events("CommandRefused").len(), 0);
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn resume_runs_a_queued_a_parked_and_a_cancelled_update_but_approves_nothing() {
+    let mut terminal = Terminal::open();
+    let drain = format!("['test', '-e', '{}']", terminal.fixture.path("drains"));
+    terminal.fixture.extend_config("[clusters.prod.hooks]\nbefore_node = 'drain'\n");
+    terminal.fixture.extend_config(&format!("[commands.drain]\ncommand = {drain}\nrestarts = 'nothing'\n"));
+    terminal.fixture.run_ok(&["init"]);
+    terminal.fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--gates", "afterFirst"]);
+    insta::assert_snapshot!("queued", masked(&of_command(&terminal.runs("status").exits(0))));
+
+    let parked = terminal.runs("resume").confirms(RESUME_HERE).exits(exit::NEEDS_OPERATOR);
+    assert_shows(&parked, &["Parked: ", "Next: fix the cause", "Then: esdb-rollout resume", "Or: to skip"]);
+
+    terminal.fixture.write("drains", "");
+    terminal.runs("resume").confirms(RESUME_HERE).asks("Approve?");
+    terminal.types("no\n").exits(exit::NEEDS_OPERATOR);
+    assert_shows(&terminal.runs("resume").exits(exit::NOT_RECORDED), &["nothing was changed", "esdb-rollout approve"]);
+
+    terminal.fixture.run_ok(&["cancel"]);
+    terminal.runs("resume").confirms(RESUME_HERE).exits(0);
+    assert_eq!(terminal.events("UpdateCancelled").len(), 1);
+    assert_eq!(terminal.resumptions() + terminal.events("CommandRefused").len(), 0);
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn after_a_kill_a_question_names_the_stopped_node_and_whether_the_update_is_paused() {
     let mut terminal = Terminal::open();
     terminal.stops_the_replica().kills();
     wait_until("the lease to expire", 90, || terminal.fixture.output_of(&["status"]).contains("noWorker"));
 
-    // The update is not paused, so `resume` only offers to run it.
-    let not_paused = terminal.declines_resume(RUN_HERE, 0);
-    insta::assert_snapshot!("not_paused", not_paused);
-
-    // Once it is paused, a declined `resume` says how to bring the node back.
+    // A `yes` does not lift a pause that it has not seen.
+    terminal.runs("resume").asks(RESUME_HERE);
     terminal.fixture.run_ok(&["pause"]);
+    assert_shows(&terminal.types("yes\n").exits(exit::NOT_RECORDED), &["changed during the question"]);
+
     let declined = terminal.declines_resume(RESUME_HERE, exit::NOT_RECORDED);
-    assert_shows(
-        &declined,
-        &[
-            "Paused: ",
-            "esdb-4 was out of service",
-            "stays paused",
-            "to bring esdb-4 back: esdb-rollout apply --recover",
-        ],
-    );
-    assert_eq!(terminal.resumptions(), 1);
+    let recovery = "to bring esdb-4 back: esdb-rollout apply --recover";
+    assert_shows(&declined, &["esdb-4 is DOWN", "paused by ", "stays paused", recovery]);
+    assert_eq!(terminal.resumptions(), 0);
 
     // With several clusters, `rollback` asks too. In a pasted block, its question stays unanswered.
     terminal.fixture.extend_config(STAGING);

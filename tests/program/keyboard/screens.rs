@@ -53,7 +53,7 @@ fn each_everyday_screen_fits_and_ends_with_its_next_step() {
     let approved = fits(&terminal.runs(&format!("approve --answers {gate}")).asks(RUN_HERE));
     assert!(approved.starts_with("Approved: resize of prod"), "{approved}");
     assert!(!approved.contains("Next:"), "{approved}");
-    assert!(terminal.types("no\n").exits(0).contains("apply --update"));
+    assert!(terminal.types("no\n").exits(0).contains("To run it: esdb-rollout resume"));
 
     // A pause, and the screens of a paused update.
     let id = terminal.latest();

@@ -51,7 +51,7 @@ fn a_rollback_that_is_interrupted_and_repeated_goes_back() {
     // Every later `rollback` refers to that update, instead of reversing it.
     assert_eq!(terminal.fixture.run_ok(&["rollback"]).trim(), undo, "a colleague's script");
     terminal.runs("rollback").asks(RUN_HERE);
-    assert!(terminal.types("no\n").exits(0).contains("apply --update"));
+    assert!(terminal.types("no\n").exits(0).contains("To run it: esdb-rollout resume"));
     terminal.runs("rollback").confirms(RUN_HERE).exits(0);
     assert_eq!(terminal.latest(), undo);
     assert_eq!(terminal.resized(), 0);

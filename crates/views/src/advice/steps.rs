@@ -67,16 +67,19 @@ pub struct Step {
     /// Whether it is an option in place of the previous step, because it skips a safeguard or undoes the update.
     #[serde(rename = "alternative", skip_serializing_if = "std::ops::Not::not")]
     pub is_alternative: bool,
+    /// The update for which the step provides a process, which `resume` can offer too.
+    #[serde(skip)]
+    pub(crate) runs: Option<UpdateId>,
 }
 
 impl Step {
     pub(super) fn run(action: Action, command: String) -> Self {
         let is_alternative = matches!(action, Action::Retry { .. } | Action::Rollback);
-        Self { action, text: None, command: Some(command), is_alternative }
+        Self { action, text: None, command: Some(command), is_alternative, runs: None }
     }
 
     pub(super) fn remedy(text: impl Into<String>) -> Self {
-        Self { action: Action::Remedy, text: Some(text.into()), command: None, is_alternative: false }
+        Self { action: Action::Remedy, text: Some(text.into()), command: None, is_alternative: false, runs: None }
     }
 
     pub(super) fn with_text(self, text: impl Into<String>) -> Self {
@@ -299,10 +302,16 @@ impl<'a> Situation<'a> {
         };
 
         let command = self.recover_command()?;
-        Some(Step::run(Action::Recover, command).with_text(text))
+        let runs = (self.runner() == Runner::Nobody).then_some(self.update);
+        Some(Step { runs, ..Step::run(Action::Recover, command).with_text(text) })
     }
 
+    /// `None` if that command could not bring the node back.
     fn recover_command(self) -> Option<String> {
+        if self.state.is_parked_for_forgotten_instance() {
+            return None;
+        }
+
         let request = self.state.request.as_ref()?;
         let cluster = quoted(request.cluster.as_str());
         Some(format!("esdb-rollout apply --recover --cluster {cluster}"))
@@ -430,7 +439,7 @@ impl<'a> Situation<'a> {
     fn apply(self) -> Option<Step> {
         let state = self.state;
         let is_paused = state.expected_pause().is_some() && state.cancelled.is_none();
-        let step = Step::run(Action::Apply, apply_command(self.update));
+        let step = Step { runs: Some(self.update), ..Step::run(Action::Apply, apply_command(self.update)) };
 
         match self.runner() {
             Runner::Nobody => Some(step),
@@ -443,11 +452,9 @@ impl<'a> Situation<'a> {
         }
     }
 
-    /// Whether no process runs the update, and `steps` ask for nothing else.
-    pub(crate) fn only_needs_apply(self, steps: &[Step]) -> bool {
-        matches!(steps, [Step { action: Action::Apply | Action::Recover, .. }])
-            && self.runner() == Runner::Nobody
-            && self.consents(None).is_empty()
+    /// Whether no process runs the update, and it waits for nobody's consent.
+    pub(crate) fn only_needs_apply(self) -> bool {
+        self.state.end.is_none() && self.runner() == Runner::Nobody && self.consents(None).is_empty()
     }
 
     /// Gives a problem's notice the command that resolves it. If the remedy depends on who runs the update, the steps

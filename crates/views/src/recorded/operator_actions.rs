@@ -25,9 +25,16 @@ pub struct OperatorAction {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) refused: bool,
     #[serde(skip)]
-    pub(crate) is_pause: bool,
+    pub(crate) kind: CommandKind,
     #[serde(skip)]
     pub(crate) skips_a_safeguard: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CommandKind {
+    Pause,
+    Resume,
+    Other,
 }
 
 pub fn gate_position(gate: Gate) -> &'static str {
@@ -85,7 +92,11 @@ impl OperatorAction {
             action,
             why: why.clone(),
             refused,
-            is_pause: matches!(**event, Event::PauseRequested(_)),
+            kind: match **event {
+                Event::PauseRequested(_) => CommandKind::Pause,
+                Event::ResumeRequested(_) => CommandKind::Resume,
+                _ => CommandKind::Other,
+            },
             skips_a_safeguard,
         })
     }

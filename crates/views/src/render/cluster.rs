@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::advice::cluster::Status;
 use crate::advice::notices::notice::Notice;
-use crate::advice::notices::problem::{AWAITS_APPROVAL, IS_PAUSED, is_covered};
+use crate::advice::notices::problem::{AWAITS_APPLY, AWAITS_APPROVAL, IS_PAUSED, is_covered};
 use crate::advice::steps;
 use crate::domain::reason;
 use crate::text::codes::is_of_the_cluster;
@@ -71,17 +71,22 @@ impl Status {
     }
 
     fn lines<'a>(&self, notices: impl Iterator<Item = &'a Notice>, problem: Option<&Notice>) -> Vec<Text> {
-        let with_remedy = |line: Text, notice: &Notice| match &notice.remedy {
-            Some(remedy) if !notice.in_steps => line.then(format!("; {remedy}")),
-            _ => line,
-        };
-        let notices = notices.map(|notice| with_remedy(notice.line(self.at).into(), notice));
-        notices.chain(problem.map(|problem| with_remedy(self.problem_line(problem), problem))).collect()
+        let mut lines = self.notice_lines(notices);
+        lines.extend(problem.map(|problem| self.own_problem_line(problem)));
+        lines
+    }
+
+    pub(crate) fn notice_lines<'a>(&self, notices: impl Iterator<Item = &'a Notice>) -> Vec<Text> {
+        notices.map(|notice| with_remedy(notice.line(self.at).into(), notice)).collect()
+    }
+
+    pub(crate) fn own_problem_line(&self, problem: &Notice) -> Text {
+        with_remedy(self.problem_line(problem), problem)
     }
 
     fn problem_line(&self, problem: &Notice) -> Text {
-        let is_title_implied =
-            matches!(problem.title.as_deref(), Some(AWAITS_APPROVAL | IS_PAUSED)) || self.has_title_of(problem);
+        let is_title_implied = matches!(problem.title.as_deref(), Some(AWAITS_APPLY | AWAITS_APPROVAL | IS_PAUSED))
+            || self.has_title_of(problem);
         let why = problem.why();
 
         if why.quotes_a_pause() {
@@ -103,5 +108,12 @@ impl Status {
     pub(crate) fn has_title_of(&self, problem: &Notice) -> bool {
         is_covered(problem, self)
             || self.alerts().any(|alert| is_of_the_cluster(&alert.code) && alert.title == problem.title)
+    }
+}
+
+fn with_remedy(line: Text, notice: &Notice) -> Text {
+    match &notice.remedy {
+        Some(remedy) if !notice.in_steps => line.then(format!("; {remedy}")),
+        _ => line,
     }
 }

@@ -24,7 +24,7 @@ impl FailureSummary {
         screen
     }
 
-    /// The stored prose. It follows the nodes, because it ends with what to do.
+    /// The stored prose, which ends with what to do.
     pub(super) fn remedy_line(&self) -> Option<String> {
         Some(format!("failed: {}: {}", self.code, self.remedy.as_ref()?))
     }

@@ -2,7 +2,7 @@
 //!
 //! Most are methods of the types of lower layers, which must not call them.
 
-mod account;
+pub(crate) mod account;
 pub mod article;
 mod cluster;
 mod failure;

@@ -120,8 +120,7 @@ impl StatusCheck {
         tracing::trace!(
             ?account,
             full = ?account.full_screen(),
-            short = ?account.short_screen(),
-            next = ?account.next_steps(true),
+            frame = ?account.frame(),
             live = ?account.live_table(),
         );
 

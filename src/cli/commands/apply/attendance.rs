@@ -14,11 +14,11 @@ use crate::app::tracked::Tracked;
 use crate::app::unfinished::recover_command;
 use crate::cli::commands::start::StartArgs;
 use crate::cli::commands::worker::worker_failure;
+use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::{Follow, Follower, UNREADABLE, store_lost};
-use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note};
-use crate::cli::output::status::{at_keyboard, show_next_steps};
+use crate::cli::output::status::{at_keyboard, show_status};
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal};
 use crate::views::current_node::last_known;
@@ -54,15 +54,20 @@ impl<'a> Attendance<'a> {
         let session = Session::new((update, tracked.history.clone()), ports, heartbeats, Some(runner));
 
         let StartArgs { timeout, stay, output, .. } = apply.args.start;
-        let follower =
+        let mut follower =
             Follower::standby(Follow { update, timeout, stay, output, events_are_data: false }, tracked, apply.config);
-        let is_brief = matches!(follower.display, UpdateDisplay::Live) && !apply.args.display.verbose;
-        Self { apply, view: session.view(), session, waits: WaitReporter::new(update, is_brief), follower }
+        let waits = WaitReporter::new(&mut follower, apply.args.display.verbose);
+        Self { apply, view: session.view(), session, waits, follower }
     }
 
     /// The update as it was last displayed.
     pub fn tracked(&self) -> &Tracked {
         &self.follower.tracked
+    }
+
+    /// Whether a live process other than this one runs the update.
+    pub fn is_watched_by_another(&self) -> bool {
+        self.view.borrow().is_watched_by_another
     }
 
     /// Pursues a goal, and shows the progress. A forced exit ends as interrupted.
@@ -185,28 +190,32 @@ impl<'a> Attendance<'a> {
         // A pipe's status of a completed update has no lines about the cluster.
         let poll = if ending == Ending::Completed && form() == Form::Full { None } else { self.session.poll() };
 
-        let mut shown = None;
-        self.follower.is_pause_announced = self.waits.has_announced_pause;
+        let mut account = None;
+        let mut notes = Vec::new();
         if shows_status {
-            match Box::pin(self.follower.finish(poll, !view.is_watched_by_another, log, clock)).await {
-                Ok(account) if self.apply.args.start.output == Output::Table => shown = Some(account),
-                Ok(_) => {}
-                // The terminal may be gone, which must not hide the update's exit code.
-                Err(error) => note(&format!("cannot print the final status: {error}")),
-            }
+            let (status, more) = Box::pin(self.follower.finish(poll, !view.is_watched_by_another, log, clock)).await;
+            account = Some(status);
+            notes = more;
         }
 
         match ending {
-            Ending::MembersUnknown => note(&members_unknown(poll)),
-            Ending::Unreadable => note(UNREADABLE),
+            Ending::MembersUnknown => notes.push(members_unknown(poll)),
+            Ending::Unreadable => notes.push(UNREADABLE.to_owned()),
             _ => {}
         }
-        self.warn_of_node_out_of_service(&view);
-        self.advise(shown.as_ref(), ending == Ending::NodeNotRunning);
-        if let Some(account) = &shown
-            && let Err(error) = show_next_steps(account, Output::Table)
-        {
-            note(&format!("cannot print the next step: {error}"));
+        let output = self.apply.args.start.output;
+        let shown = account.as_ref().filter(|_| output == Output::Table);
+        notes.extend(self.node_out_of_service_warning(&view));
+        notes.extend(self.advice(shown, ending == Ending::NodeNotRunning));
+
+        match &account {
+            Some(account) => {
+                // The terminal may be gone, which must not hide the update's exit code.
+                if let Err(error) = ignore_broken_pipe(show_status(account, notes, output)) {
+                    note(&format!("cannot print the final status: {error}"));
+                }
+            }
+            None => notes.iter().for_each(|line| note(line)),
         }
 
         match failure {
@@ -215,11 +224,11 @@ impl<'a> Attendance<'a> {
         }
     }
 
-    fn warn_of_node_out_of_service(&self, view: &View) {
-        let Some(node) = &view.node_out_of_service else { return };
+    fn node_out_of_service_warning(&self, view: &View) -> Option<String> {
+        let node = view.node_out_of_service.as_ref()?;
         let is_left_to_standing_worker = view.has_standing_worker && !view.holds_lease;
         if is_left_to_standing_worker {
-            return;
+            return None;
         }
 
         let known = last_known(view.history.update(), node);
@@ -229,21 +238,21 @@ impl<'a> Attendance<'a> {
         } else {
             format!(". Unless a worker is running, run: {}", recover_command(&self.apply.cluster))
         };
-        note(&plain(&format!("WARNING: {known} when the update was last read{advice}")));
+        Some(plain(&format!("WARNING: {known} when the update was last read{advice}")))
     }
 
     /// Says what to do about the update if it has not ended.
     pub fn note_next_step(&self) {
-        self.advise(None, false);
+        self.advice(None, false).iter().for_each(|line| note(line));
     }
 
     /// The same, without repeating the status that was `shown`.
-    fn advise(&self, shown: Option<&Account>, is_member_down: bool) {
+    fn advice(&self, shown: Option<&Account>, is_member_down: bool) -> Vec<String> {
         let tracked = self.tracked();
         let update = tracked.update;
-        let is_watched = self.view.borrow().is_watched_by_another;
+        let is_watched = self.is_watched_by_another();
         if tracked.state().end.is_some() {
-            return;
+            return Vec::new();
         }
 
         let not_ended = "the update has not ended";
@@ -256,7 +265,11 @@ impl<'a> Attendance<'a> {
             }
         } else {
             let heard = if is_watched { Heard::default() } else { Heard::default().after_exit() };
-            let account = at_keyboard(&tracked.account(&heard, self.apply.foreground.clock()));
+            let mut account = tracked.account(&heard, self.apply.foreground.clock());
+            // `resume` must first read the update.
+            if self.view.borrow().outage.is_none() {
+                account = at_keyboard(&account);
+            }
             lines.push(not_ended.to_owned());
             lines.extend(steps::lines(&account.status.steps));
         }
@@ -270,9 +283,6 @@ impl<'a> Attendance<'a> {
             lines.push(format!("A member is down. If it needs another type, request that with: --supersede {update}"));
             lines.push(format!("If it cannot be repaired, first run: esdb-rollout cancel {update}"));
         }
-
-        if !lines.is_empty() {
-            note(&lines.join("\n"));
-        }
+        lines
     }
 }

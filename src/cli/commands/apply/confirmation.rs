@@ -52,8 +52,10 @@ impl Apply<'_> {
 
         let target = PlanTarget { cluster: self.handle, neighbours: &neighbours(&worker.clusters, &self.cluster) };
         let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
-        let queued = futures::future::join(plan::note_queued(&self.cluster, log, clock), ahead).map(|_| None);
-        let planning = make_plan(submission, spec, known_commands, target, log, &worker.clock, queued);
+        let local_refusal = known_commands.local_refusal(spec, &self.cluster, log, clock);
+        let queued = plan::note_queued(&self.cluster, log, clock);
+        let refusal = futures::future::join3(queued, ahead, local_refusal).map(|((), (), refusal)| refusal);
+        let planning = make_plan(submission, spec, known_commands, target, log, &worker.clock, refusal);
         // This loads the credentials, which may take longer than the plan's checks allow.
         let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
         let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;

@@ -8,11 +8,12 @@ use tokio::sync::watch;
 use super::Apply;
 use crate::app::append::append_command;
 use crate::cli::follow::Follower;
-use crate::cli::output::display::{UpdateDisplay, approval_screen};
+use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{note, note_screen};
 use crate::domain::ids::Revision;
 use crate::update::event::ApprovalGranted;
+use crate::views::frame::Steps;
 use crate::views::trouble::Heard;
 use crate::worker::session::View;
 
@@ -59,7 +60,7 @@ impl Apply<'_> {
         let log = self.foreground.log();
         let clock = self.foreground.clock();
         let account = follower.tracked.account(&Heard::default(), clock);
-        note_screen(&approval_screen(&follower.tracked, &account, clock.wall()));
+        note_screen(&account.frame().screen(Steps::Omitted));
 
         let answer = async {
             tokio::select! {

@@ -43,7 +43,7 @@ use crate::cli::commands::plan;
 use crate::cli::commands::status::ClusterOnly;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::show_account;
-use crate::cli::output::display::UpdateDisplay;
+use crate::cli::output::display::{ShownWait, UpdateDisplay};
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{note, note_screen, print, print_screen};
@@ -54,6 +54,7 @@ use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
 use crate::update::state::State;
+use crate::views::frame::Steps;
 use crate::views::plain;
 use crate::views::plan::PlanView;
 use crate::views::screen::Screen;
@@ -228,7 +229,7 @@ impl Apply<'_> {
         };
 
         // The final status replaces the live lines, and starts with the id.
-        if !matches!(UpdateDisplay::new(self.args.start.output, false), UpdateDisplay::Live) {
+        if !self.has_live_display() {
             note(&format!("update {update}"));
         }
         Ok(update)
@@ -316,9 +317,9 @@ impl Apply<'_> {
             }
 
             let unchanged = format!("update {update} was not continued");
-            let question = Box::pin(self.show_nodes_and_health(attendance.tracked().clone()))
-                .then(|()| announce_risks)
-                .then(|()| self.confirm("Continue this update?", &unchanged));
+            let status = self.show_before_continuing(attendance.tracked().clone(), attendance.is_watched_by_another());
+            let question =
+                Box::pin(status).then(|()| announce_risks).then(|()| self.confirm("Continue this update?", &unchanged));
             let answer = tokio::select! {
                 biased;
                 answer = attendance.guard_during(question) => Some(answer),
@@ -341,13 +342,14 @@ impl Apply<'_> {
     }
 
     /// Shows what the user needs to know before continuing an update. Anything may have happened since it last ran.
-    async fn show_nodes_and_health(&self, tracked: Tracked) {
+    async fn show_before_continuing(&self, tracked: Tracked, is_watched: bool) {
         let clock = self.foreground.clock();
         let mut poller = ClusterPoller::of_handle(self.handle);
         let poll = poller.poll(tracked.members(), clock).await;
+        let heard = if is_watched { Heard::default() } else { Heard::default().after_exit() };
 
         let mut screen = Screen::of_lines([""]);
-        screen.append(tracked.account_with(&Heard::default(), Some(poll), clock).nodes_and_health());
+        screen.append(tracked.account_with(&heard, Some(poll), clock).frame().screen(Steps::Omitted));
         screen.push("");
         note_screen(&screen);
     }
@@ -368,7 +370,9 @@ impl Apply<'_> {
             return Ok(exit);
         };
 
-        note(&format!("recovering update {}: {}", tracked.update, self.headline(&tracked)));
+        if !self.has_live_display() {
+            note(&format!("recovering update {}: {}", tracked.update, self.headline(&tracked)));
+        }
         let mut attendance = Attendance::new(self, tracked);
         let ending = attendance.pursue(Goal::Recover).await;
         attendance.conclude(ending).await
@@ -409,6 +413,10 @@ impl Apply<'_> {
         } else {
             None
         }
+    }
+
+    fn has_live_display(&self) -> bool {
+        matches!(UpdateDisplay::new(self.args.start.output, false), UpdateDisplay::Live)
     }
 
     /// The keyboard, unless the options are those of a script.
@@ -485,13 +493,13 @@ async fn beside<T>(background: impl Future<Output = ()>, work: impl Future<Outpu
     }
 }
 
-/// Awaits `work`, and prints `message` if that is not brief.
+/// Awaits `work`, and shows `message` meanwhile if that is not brief.
 async fn note_if_slow<T>(work: impl Future<Output = T>, message: &str) -> T {
     let mut work = std::pin::pin!(work);
     if let Ok(result) = tokio::time::timeout(waits::BRIEF, &mut work).await {
         return result;
     }
-    note(message);
+    let _shown = ShownWait::new(message);
     work.await
 }
 

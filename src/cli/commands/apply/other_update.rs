@@ -8,17 +8,16 @@ use crate::app::request::Submission;
 use crate::app::request_differences::differences;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{Replacement, is_same_request, only_needs_to_end, recover_command};
-use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::busy;
 use crate::cli::output::keyboard::Consent;
 use crate::cli::output::print::{form, note};
-use crate::cli::output::status::show_next_steps;
+use crate::cli::output::status::{at_keyboard, run_command};
 use crate::exit::Exit;
 use crate::foreground::{Goal, is_paused_by_an_operator};
 use crate::update::event::UpdateRequested;
 use crate::views::current_node::last_known;
+use crate::views::frame::Steps;
 use crate::views::screen::{Form, Screen};
-use crate::views::steps::apply_command;
 use crate::views::trouble::Heard;
 
 impl Apply<'_> {
@@ -63,10 +62,7 @@ impl Apply<'_> {
         let account = attendance.tracked().account(&Heard::default(), self.foreground.clock());
         match form() {
             Form::Full => self.show(&account.full_screen())?,
-            Form::Short => {
-                self.show(&account.short_screen())?;
-                ignore_broken_pipe(show_next_steps(&account, self.args.start.output))?;
-            }
+            Form::Short => self.show(&at_keyboard(&account).frame().screen(Steps::Shown))?,
         }
         drop(attendance);
 
@@ -88,12 +84,12 @@ impl Apply<'_> {
             let command = if is_paused_by_an_operator(unfinished.state()) {
                 format!("esdb-rollout resume {}", unfinished.update)
             } else {
-                apply_command(unfinished.update)
+                run_command(unfinished.update)
             };
             details.push(format!("To continue the rollback{target}: {command}"));
         } else if is_same_change && unfinished.state().cancelled.is_none() {
             details.extend(differences(unfinished, request, spec).iter().map(|line| format!("  {line}")));
-            details.push(format!("To continue it with its own options: {}", apply_command(unfinished.update)));
+            details.push(format!("To continue it with its own options: {}", run_command(unfinished.update)));
         }
 
         let update = unfinished.history.update();

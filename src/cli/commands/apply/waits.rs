@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::cli::follow::Follower;
+use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::print::note;
 use crate::domain::ids::UpdateId;
 use crate::domain::time::Moment;
@@ -34,33 +36,44 @@ pub(super) struct WaitReporter {
     update: UpdateId,
     /// The current waits, each with the time at which it is due to be reported, until it has been.
     waits: Vec<(Wait, Option<Moment>)>,
-    /// Whether the messages go above the live display, and leave out how the program works.
+    /// The messages of the waits that are due, for the live display. `None` without that display.
+    live_lines: Option<watch::Sender<Vec<String>>>,
+    /// Whether the messages leave out how the program works.
     is_brief: bool,
     held_lease: bool,
     had_standing_worker: bool,
-    /// Whether it has reported a signal or a timeout, which pauses the update.
-    pub has_announced_pause: bool,
 }
 
 impl WaitReporter {
-    pub fn new(update: UpdateId, is_brief: bool) -> Self {
+    pub fn new(follower: &mut Follower, is_verbose: bool) -> Self {
+        let mut live_lines = None;
+        if let UpdateDisplay::Live = follower.display {
+            let (sender, receiver) = watch::channel(Vec::new());
+            follower.show_waits(receiver);
+            live_lines = Some(sender);
+        }
+
         Self {
-            update,
+            update: follower.tracked.update,
             waits: Vec::new(),
-            is_brief,
+            is_brief: live_lines.is_some() && !is_verbose,
+            live_lines,
             held_lease: false,
             had_standing_worker: false,
-            has_announced_pause: false,
         }
     }
 
-    /// Reports each wait once.
+    /// Shows each wait in the live display while it lasts, or else prints it once.
     pub async fn report(&mut self, mut view: watch::Receiver<View>, clock: &dyn Clock) -> Infallible {
         view.mark_unchanged();
         while view.changed().await.is_ok() {
             let view = view.borrow_and_update().clone();
             self.report_changes(&view);
-            self.report_waits(&view, clock.now());
+            let messages = self.newly_due(&view, clock.now());
+            match &self.live_lines {
+                Some(lines) => drop(lines.send_replace(self.lasting(&view))),
+                None => messages.iter().for_each(|message| note(message)),
+            }
         }
         std::future::pending().await
     }
@@ -88,7 +101,7 @@ impl WaitReporter {
                 continue;
             }
 
-            self.report_waits(&view, clock.now());
+            self.newly_due(&view, clock.now()).iter().for_each(|message| note(message));
             if view.waits.is_empty() {
                 is_recovering = false;
                 if view.holds_lease && view.history.state().end.is_none() {
@@ -100,24 +113,25 @@ impl WaitReporter {
         std::future::pending().await
     }
 
-    fn report_waits(&mut self, view: &View, now: Moment) {
-        // These waits are reported at once.
-        let is_interruption = |wait: &Wait| matches!(wait, Wait::Node(Reason::Interrupted(_) | Reason::TimedOut));
-        self.has_announced_pause |= view.waits.iter().any(is_interruption);
-
+    /// Returns the messages of the waits that have just become due.
+    fn newly_due(&mut self, view: &View, now: Moment) -> Vec<String> {
+        let mut messages = Vec::new();
         let mut waits = Vec::new();
         for wait in view.waits.iter().copied() {
             let mut report_at = self.report_time(wait, now);
-            if report_at.is_some_and(|at| at <= now) {
-                report_at = None;
-                let is_counted_down = self.is_brief && wait == Wait::Quiet;
-                if !is_counted_down {
-                    note(&plain(&self.message(wait, view)));
-                }
+            if report_at.take_if(|at| *at <= now).is_some() {
+                messages.push(plain(&self.message(wait, view)));
             }
             waits.push((wait, report_at));
         }
         self.waits = waits;
+        messages
+    }
+
+    /// The messages of all waits that are due. The headline counts down the quiet period.
+    fn lasting(&self, view: &View) -> Vec<String> {
+        let due = self.waits.iter().filter(|(wait, report_at)| report_at.is_none() && *wait != Wait::Quiet);
+        due.map(|(wait, _)| plain(&self.message(*wait, view))).collect()
     }
 
     /// When a wait is due to be reported, or `None` if it has been.
@@ -143,7 +157,7 @@ impl WaitReporter {
 
         let holder = view.history.state().holder.as_ref();
         let is_takeover = holder.is_some_and(|holder| holder.reason == AssignedBecause::Silent);
-        if !self.held_lease && view.holds_lease && is_takeover {
+        if !self.held_lease && view.holds_lease && is_takeover && self.live_lines.is_none() {
             note("this command took over the update");
         }
         self.held_lease = view.holds_lease;

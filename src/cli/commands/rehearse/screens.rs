@@ -8,6 +8,7 @@ use crate::cli::output::display::{live_screen, silence_line};
 use crate::exit::Exit;
 use crate::rehearsal::{Look, Options, Reading, Report, Stage, Wishes, Writes, first_answer_timeout};
 use crate::update::limits::FIRST_ANSWER_TIMEOUT;
+use crate::views::frame::Steps;
 use crate::views::screen::{Form, Screen};
 use crate::views::trouble::{Account, Heard};
 
@@ -78,7 +79,12 @@ pub(super) fn live(snapshot: &Look<'_>, Reading { tracked, outage }: &Reading) -
 
 /// The result of `apply`, the report's remarks, and the evidence on the writes.
 pub(super) fn result(status: &Account, report: &Report) -> Screen {
-    let mut screen = status.short_screen();
+    // Their lines in the frame end with remedies.
+    let mut shown = status.clone();
+    shown.progress.reasons.clear();
+    shown.progress.code = None;
+
+    let mut screen = shown.frame().screen(Steps::Omitted);
     for reason in &status.progress.reasons {
         screen.push(format!("rejected: {}: {}", reason.code, reason.found));
     }

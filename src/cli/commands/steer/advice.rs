@@ -5,7 +5,7 @@ use std::fmt;
 use crate::app::tracked::Tracked;
 use crate::cli::follow::response::without_a_worker;
 use crate::cli::output::print::{form, note};
-use crate::cli::output::status::{at_keyboard, offers_to_run};
+use crate::cli::output::status::at_keyboard;
 use crate::cli::queries::heard::of_worker;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
@@ -109,11 +109,11 @@ impl fmt::Display for Advice {
 }
 
 fn step_lines(account: &Account) -> Vec<String> {
-    at_keyboard(account).step_lines(form() == Form::Short && offers_to_run())
+    at_keyboard(account).step_lines()
 }
 
 fn if_killed(tracked: &Tracked, clock: &dyn Clock) -> Vec<String> {
-    let account = tracked.account(&Heard::default().after_exit(), clock);
+    let account = at_keyboard(&tracked.account(&Heard::default().after_exit(), clock));
     let mut lines = vec!["If the `apply` that runs the update has been killed:".to_owned()];
     lines.extend(steps::lines(&account.status.steps));
     lines

@@ -20,6 +20,7 @@ use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::response::{Delays, report_response};
 use crate::cli::named::{self, ShortId};
 use crate::cli::output::print::{form, note, note_screen, print};
+use crate::cli::output::status::run_command;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::{has_only_apply, of_worker};
 use crate::config::Config;
@@ -292,7 +293,7 @@ async fn report_follow_up(
     let subject = resolved.subject.state();
     if subject.end.is_some() && has_only_apply(log, clock, subject).await {
         delays.note(None);
-        note(&format!("to run it: esdb-rollout apply --update {update}"));
+        note(&format!("to run it: {}", run_command(update)));
     } else {
         report_response(&delays, Replacement::CancelFirst, log, clock, &Config::default(), update).await?;
     }

@@ -16,23 +16,10 @@ pub(crate) fn subject(tracked: &Tracked, clock: &dyn Clock) -> String {
 /// Prints what `command` does to the update, unless stdout is a pipe.
 pub(super) fn show(tracked: &Tracked, command: &Event, clock: &dyn Clock) {
     if form() == Form::Short {
-        note_screen(&with_state(effect(tracked, command), tracked, clock));
+        let state = effect(tracked, command);
+        let line = format!("{state}: {}{} (", subject(tracked, clock), remaining_work(tracked, clock));
+        note_screen(&Screen::of_lines([Text::from(line).then(Text::id(tracked.update)).then(")")]));
     }
-}
-
-/// The headline that starts with `state`, such as `Paused`.
-pub(super) fn with_state(state: &str, tracked: &Tracked, clock: &dyn Clock) -> Screen {
-    let remaining = remaining_work(tracked, clock);
-    let line = Text::from(format!("{state}: {}{remaining} (", subject(tracked, clock)));
-    Screen::of_lines([line.then(Text::id(tracked.update)).then(")")])
-}
-
-/// The line of `status` that says who paused the update, and why.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-pub(super) fn pause(tracked: &Tracked) -> Option<Text> {
-    let mut state = tracked.state().clone();
-    state.paused = Some(state.expected_pause()?);
-    crate::views::why::held_by_a_person(tracked.update, &state).map(|why| why.text())
 }
 
 fn effect(tracked: &Tracked, command: &Event) -> &'static str {

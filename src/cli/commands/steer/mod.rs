@@ -28,7 +28,7 @@ use crate::app::tracked::Tracked;
 pub use crate::cli::args::by_and_why::ByAndWhy;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::output::print::{form, note, note_screen, print};
+use crate::cli::output::print::{form, note, print};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
 use crate::config::Config;
@@ -118,8 +118,9 @@ rejects the command.
 --after-failures takes no ID. Workers that run with --stop-after-failures start no new updates after that many
 consecutive failures. Use this option to confirm that you have reviewed the failures.
 
-", offer_help!(), " For a paused update it asks first: if you
-decline, the update stays paused, and the exit code is 2.
+", offer_help!(), " It shows the status and asks first, also if the
+update is not paused, but parked, queued, or left by a killed `apply`. If you decline, nothing changes, and the exit
+code is 2.
 
 Examples:
   esdb-rollout resume ID
@@ -362,18 +363,9 @@ fn report_unread(
     }
 
     let is_left_by_apply = heard.has_exited() || is_apply_gone(heard);
-    // An update whose `apply` was killed is not paused, and `resume` is still the way to continue it.
-    let can_continue =
-        matches!(command, Event::ResumeRequested(_)) && !state.needs_a_person() && state.cancelled.is_none();
-    if is_left_by_apply && form() == Form::Short {
-        if refusal.is_none() {
-            headline::show(tracked, command, clock);
-            return Ok(advice);
-        }
-        if can_continue {
-            note_screen(&headline::with_state("Not paused", tracked, clock));
-            return Ok(advice);
-        }
+    if is_left_by_apply && form() == Form::Short && refusal.is_none() {
+        headline::show(tracked, command, clock);
+        return Ok(advice);
     }
 
     let outcome = match refusal {

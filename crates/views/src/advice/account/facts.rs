@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
+
 use crate::aggregate::History;
-use crate::foreground::BY_APPLY;
+use crate::domain::ids::UpdateId;
 use crate::recorded::events;
 use crate::recorded::leader::RecordedLeaders;
+use crate::recorded::why::{Why, held_by_a_person};
 use crate::update::event::{Event, Gate};
+use crate::update::state::State;
 
-/// What only the short screen needs from the history.
+/// What only the frame needs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ShortFacts {
     /// The requested gates that the update has not passed.
@@ -16,20 +20,25 @@ pub(crate) struct ShortFacts {
     /// Whether it waits for an approval that `approve` can ask for.
     pub awaits_a_requested_approval: bool,
     pub leaders: RecordedLeaders,
-    pub is_paused_by_apply: bool,
-    /// Whether this process has already said why it pauses the update.
-    pub is_pause_announced: bool,
+    /// The pause that is in effect, or that no worker has read yet.
+    pub pause: Option<Why>,
+    /// The request's start time.
+    pub not_before: Option<Timestamp>,
+    /// What the command knows from other streams, or from its own run.
+    pub notes: Vec<String>,
 }
 
 impl ShortFacts {
-    pub(super) fn of(history: &History) -> Self {
+    pub(super) fn of(update: UpdateId, history: &History) -> Self {
         let state = history.state();
+        let paused = state.expected_pause().map(|pause| State { paused: Some(pause), ..state.clone() });
         Self {
             gates: upcoming_gates(history),
             awaits_a_requested_approval: state.requested_approval().is_some(),
             leaders: RecordedLeaders::of(history),
-            is_paused_by_apply: state.paused.as_ref().is_some_and(|pause| pause.by.as_deref() == Some(BY_APPLY)),
-            is_pause_announced: false,
+            pause: paused.and_then(|paused| held_by_a_person(update, &paused)),
+            not_before: state.request.as_ref().and_then(|request| request.not_before).filter(|_| state.end.is_none()),
+            notes: Vec::new(),
         }
     }
 }

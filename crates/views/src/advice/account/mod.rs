@@ -1,6 +1,7 @@
 //! The full status of an update: its progress, its problem, and the status of its cluster.
 
 pub(crate) mod facts;
+mod keyboard;
 mod without_remedies;
 
 use jiff::Timestamp;
@@ -144,10 +145,10 @@ impl Account {
             worker_gaps: worker_gaps(&progress, history, now),
             operator_actions: operator_actions::latest(history.recorded()),
             steps_of_another: None,
-            only_needs_apply: situation.only_needs_apply(&status.steps),
+            only_needs_apply: situation.only_needs_apply(),
             if_killed: situation.if_killed(&status.steps),
             is_at_a_requested_gate: state.requested_approval().is_some() && !is_paused_externally,
-            short: ShortFacts::of(history),
+            short: ShortFacts::of(progress.update, history),
             live: LiveFacts::default(),
             progress,
             status,
@@ -176,10 +177,15 @@ impl Account {
             && !self.status.is_impaired()
     }
 
-    /// Whether its `apply` has gone, and running the update again is the only step that remains.
+    /// Whether its `apply` has gone, and it waits for no `resume` or `approve`.
     #[doc(hidden)]
     pub fn only_needs_apply(&self) -> bool {
         self.only_needs_apply
+    }
+
+    /// Adds lines to the notes of the frame.
+    pub fn add_notes(&mut self, notes: impl IntoIterator<Item = String>) {
+        self.short.notes.extend(notes);
     }
 
     /// Whether the steps replace the remedy of what the update waits for.

@@ -31,7 +31,8 @@ use crate::update::plan::LEAVING_CHECK;
 use crate::update::react::{describe_change, next_start_after};
 use crate::update::state::{FOREIGN_STOP, OTHER_OFF, Recorded, State, Step, TLS_FAILED};
 
-// These two titles say no more than their codes do.
+// These titles say no more than their messages do.
+pub(crate) const AWAITS_APPLY: &str = "the update is waiting for the next apply";
 pub(crate) const IS_PAUSED: &str = "the update is paused";
 pub(crate) const AWAITS_APPROVAL: &str = "the update is waiting for approval";
 
@@ -298,8 +299,9 @@ fn store_denial(situation: Situation<'_>, under_way: Option<CurrentNode<'_>>, er
     if let Some(current) = under_way.filter(is_stopped) {
         let node = current.node;
         let start = manual_start(&current, situation.state, situation.heard);
-        remedy +=
-            &format!(". The worker starts {node} automatically after a minute; if it is still not running, {start}");
+        remedy += &format!(
+            ". A running worker or `apply` starts {node} itself after a minute; if it is still not running, {start}"
+        );
     }
 
     Why::of(Code::STORE_AWAY, detail).remedy(remedy)
@@ -331,7 +333,7 @@ fn store_outage_with_nodes(situation: Situation<'_>, under_way: Option<CurrentNo
 
     let remedy = match under_way.filter(is_stopped) {
         Some(current) => format!(
-            "{repair}. The worker starts {} automatically after 10 s without a leader, or after a minute \
+            "{repair}. A running worker or `apply` starts {} itself after 10 s without a leader, or after a minute \
              without writes; if it is still not running, {}",
             current.node,
             manual_start(&current, state, heard)
@@ -476,7 +478,7 @@ fn title_without_outage(history: &History, heard: &Heard, node: Option<&NodeName
         STORE_AWAY if !heard.mute.is_empty() => not_responding(&heard.mute),
         STORE_AWAY if possibly_stopped(history, heard).is_some() => format!("{node} may be DOWN"),
         STORE_AWAY if has_no_response(heard) => "the cluster may be DOWN".to_owned(),
-        NO_WORKER if heard.has_exited => "the update is waiting for the next apply".to_owned(),
+        NO_WORKER if heard.has_exited => AWAITS_APPLY.to_owned(),
         NO_WORKER | WORKER_KEEPS_ENDING => "the update's worker is down".to_owned(),
         reason::APPROVAL_AWAITED => AWAITS_APPROVAL.to_owned(),
         reason::PAUSED => IS_PAUSED.to_owned(),

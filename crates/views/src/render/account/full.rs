@@ -94,14 +94,18 @@ impl Account {
     }
 
     /// The notices that no other line shows, and any time for which a node was out without a worker.
-    pub(super) fn other_notices(&self) -> Vec<String> {
+    fn other_notices(&self) -> Vec<String> {
+        self.other_notices_without(|_| false)
+    }
+
+    pub(super) fn other_notices_without(&self, is_omitted: impl Fn(&Notice) -> bool) -> Vec<String> {
         let waiting = self.progress.waiting.as_ref().map(|why| why.code.as_str());
         let is_shown = |notice: &&Notice| {
             let code = notice.code.as_str();
             let is_the_wait = notice.severity == Severity::Info && waiting == Some(code);
             let is_in_the_failure = self.failure.as_ref().is_some_and(|failure| failure.replaces(notice));
             let is_a_problem = notice.severity == Severity::Alert || is_of_the_cluster(code) || code == REQUEST_QUEUED;
-            is_a_problem || is_the_wait || is_in_the_failure
+            is_a_problem || is_the_wait || is_in_the_failure || is_omitted(notice)
         };
 
         let others = self.status.notices.iter().filter(|notice| !is_shown(notice));

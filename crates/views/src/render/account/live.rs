@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::short::Columns;
+use super::nodes::Columns;
 use crate::advice::account::Account;
 use crate::aggregate::Operation;
 use crate::domain::words::count;

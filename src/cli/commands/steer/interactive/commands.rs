@@ -1,4 +1,4 @@
-//! `resume`, `approve` and `cancel` at a keyboard. Each appends one command to an unfinished update.
+//! `resume`, `approve` and `cancel` at a keyboard. Each appends at most one command to an unfinished update.
 
 use super::recheck::changed_during_the_question;
 use super::{Control, Outcome, Question, Silence};
@@ -8,12 +8,35 @@ use crate::app::follow_up::Resolved;
 use crate::app::steer::{SteeringCommand, approval};
 use crate::app::tracked::Tracked;
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::commands::steer::{self, explain, headline};
-use crate::cli::output::display::approval_screen;
-use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::commands::steer::{self, explain};
+use crate::cli::output::status::expect_offers;
+use crate::cli::queries::freezes::ActiveFreezes;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::update::event::ResumeRequested;
+use crate::update::state::{FROZEN, State};
+use crate::views::frame::Steps;
+use crate::views::screen::Screen;
 use crate::views::trouble::Heard;
+use crate::views::why::held_by_a_person;
+
+/// What an answer to `resume` relies on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Course {
+    is_paused: bool,
+    is_cancelled: bool,
+    rolls_back: bool,
+    has_ended: bool,
+}
+
+impl Course {
+    fn of(state: &State) -> Self {
+        let is_cancelled = state.cancelled.is_some();
+        let has_ended = state.end.is_some();
+        // A cancelled update ignores its pause.
+        let is_paused = state.expected_pause().is_some() && !is_cancelled && !has_ended;
+        Self { is_paused, is_cancelled, rolls_back: state.rollback.is_some(), has_ended }
+    }
+}
 
 impl Control<'_> {
     /// Records a command without a question, and offers to run the update.
@@ -23,46 +46,89 @@ impl Control<'_> {
         Ok(self.offer(update, advice).await)
     }
 
-    /// Asks first if it would run a paused update, because a recorded `resume` lets any later worker continue.
+    /// Shows an update that nothing runs, and asks whether to run it here. Only a pause needs a command, and that is
+    /// recorded after the question, because it lets any later worker continue.
     pub async fn resume(&self, update: UpdateId) -> Outcome {
         // A script relies on the command being recorded.
         let may_be_a_script = !self.can_ask() || self.keyboard.leads_the_session();
-        let shown = match self.resumption(Tracked::read(self.log, self.clock, update).await?) {
-            Some(shown) if !may_be_a_script => shown,
-            Some(_) | None => return self.steer(update, SteeringCommand::Resume, None).await,
-        };
-        if self.cluster_to_run(&shown).await.is_none() {
-            // No offer may follow, because declining it would not restore the pause.
-            return self.record_only(&shown).await;
+        let shown = self.resumption(Tracked::read(self.log, self.clock, update).await?);
+        let course = Course::of(shown.subject.state());
+        if may_be_a_script || self.cluster_to_run(&shown).await.is_none() {
+            return self.resume_without_question(&shown, may_be_a_script).await;
         }
 
-        let mut screen = headline::with_state("Paused", &shown.subject, self.clock);
-        screen.push_all(headline::pause(&shown.subject));
+        let heard = self.holder_after_expiry(shown.subject.state()).await;
+        let (outcome, if_unanswered) = if course.is_paused {
+            ("the update stays paused", "it is resumed, but not run")
+        } else {
+            ("nothing was changed", "it is not run here")
+        };
         let question = Question {
-            screen,
+            screen: self.frame(&shown.subject, &heard).await,
+            shows_the_nodes: true,
             action: "Resume".to_owned(),
             runs_here: true,
-            not_confirmed: Failure::usage("not confirmed, so the update stays paused"),
-            if_unanswered: Silence::Record("it is resumed, but not run"),
+            not_confirmed: Failure::usage(format!("not confirmed, so {outcome}")),
+            if_unanswered: Silence::Record(if_unanswered),
         };
-        let resolve = async |tracked| self.resumption(tracked).ok_or_else(|| changed_during_the_question(update));
+        let resolve = async |tracked: Tracked| {
+            let is_unchanged = Course::of(tracked.state()) == course;
+            if is_unchanged { Ok(self.resumption(tracked)) } else { Err(changed_during_the_question(update)) }
+        };
         self.ask_and_record(&shown, question, resolve).await
     }
 
-    /// Resolves `resume`, if the update is paused. A cancelled update ignores its pause.
-    fn resumption(&self, tracked: Tracked) -> Option<Resolved> {
-        let state = tracked.state();
-        if state.expected_pause().is_none() || state.cancelled.is_some() || state.end.is_some() {
-            return None;
-        }
+    async fn resume_without_question(&self, shown: &Resolved, may_be_a_script: bool) -> Outcome {
+        // Repeating this command would not run the update either.
+        expect_offers(false);
 
+        let tracked = &shown.subject;
+        if may_be_a_script {
+            return self.steer(tracked.update, SteeringCommand::Resume, None).await;
+        }
+        if Course::of(tracked.state()).is_paused {
+            // No offer may follow, because declining it would not restore the pause.
+            return self.record_only(shown).await;
+        }
+        if let Some(gate) = held_by_a_person(tracked.update, tracked.state())
+            && let Some(cluster) = tracked.cluster()
+            && self.is_alone(cluster).await
+        {
+            let refusal = Failure::usage(format!("nothing was changed: {}", gate.sentence()));
+            return Err(refusal.with_remedy(gate.remedy.unwrap_or_default()));
+        }
+        self.steer(tracked.update, SteeringCommand::Resume, None).await
+    }
+
+    /// What `resume` means if it runs the update.
+    fn resumption(&self, tracked: Tracked) -> Resolved {
         let ByAndWhy { by, why } = self.asked.clone();
-        Some(Resolved::of_one(tracked, Meaning::Append(ResumeRequested { by, why }.into())))
+        let meaning = if Course::of(tracked.state()).is_paused {
+            Meaning::Append(ResumeRequested { by, why }.into())
+        } else {
+            Meaning::Continue { update: tracked.update, resume: None }
+        };
+        Resolved::of_one(tracked, meaning)
+    }
+
+    /// The screen of `status`, for a question. Its poll never prompts for credentials.
+    async fn frame(&self, tracked: &Tracked, heard: &Heard) -> Screen {
+        let polls = self.polls();
+        let poll = async { polls.poll(tracked.cluster()?, tracked.members()).await };
+        let (poll, freezes) = tokio::join!(poll, ActiveFreezes::read(tracked.cluster(), self.log, self.clock));
+
+        let mut account = tracked.account_with(heard, poll.as_ref(), self.clock);
+        if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
+            account.add_notes(freezes.lines(self.clock.wall()));
+        }
+        let mut screen = account.frame().screen(Steps::Omitted);
+        screen.push("");
+        screen
     }
 
     /// `approve` without `--answers`: shows the pending approval, and grants exactly that one.
     pub async fn approve(&self, update: UpdateId) -> Outcome {
-        let Self { log, clock, settings, .. } = *self;
+        let Self { log, clock, .. } = *self;
         let tracked = Tracked::read(log, clock, update).await?;
         let Some(gate) = tracked.state().requested_approval().map(|awaited| awaited.revision) else {
             // It fails, and says why.
@@ -75,12 +141,11 @@ impl Control<'_> {
         };
         let shown = resolve(tracked).await?;
 
-        let tracked = &shown.subject;
         let runs_here = self.cluster_to_run(&shown).await.is_some();
-        let poll = ClusterPolls { config: &settings.config, clients: Some(settings), clock }.during(tracked).await;
-        let account = tracked.account_with(&Heard::default(), poll.as_ref(), clock);
         let question = Question {
-            screen: approval_screen(tracked, &account, clock.wall()),
+            // A missing worker would take the place of the gate as the cause.
+            screen: self.frame(&shown.subject, &Heard::default()).await,
+            shows_the_nodes: true,
             action: "Approve".to_owned(),
             runs_here,
             not_confirmed: Failure::usage("not confirmed, so nothing was approved"),

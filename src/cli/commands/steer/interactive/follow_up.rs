@@ -102,6 +102,7 @@ impl Control<'_> {
         let cause = if self.yes { "--yes does not confirm that" } else { "not confirmed" };
         Ok(Question {
             screen: preview.screen,
+            shows_the_nodes: false,
             action,
             runs_here: cluster.is_some(),
             not_confirmed: Failure::usage(format!("{cause}, so nothing was changed")),

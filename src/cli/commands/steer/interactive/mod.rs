@@ -1,6 +1,6 @@
 //! The control commands at a keyboard. They have one flow: resolve, show, ask, check again, record, run.
 //!
-//! `approve`, `resume` of a paused update, and a `retry` or `rollback` that the user may not mean go through all of it,
+//! `approve`, `resume` of an update that nothing runs, and a `retry` or `rollback` that the user may not mean go through all of it,
 //! in [`Control::ask_and_record`]. The others record first, as they do for a script, and then [offer](Control::offer) to
 //! run the update. None asks more than one question.
 //!
@@ -12,6 +12,8 @@ mod plan;
 mod preview;
 mod recheck;
 mod runner;
+
+use tokio::sync::Mutex;
 
 use crate::aggregate::follow_up::Meaning;
 use crate::app::append::append_command;
@@ -25,12 +27,14 @@ use crate::cli::commands::steer::follow_up::{carry_out, submit_follow_up};
 use crate::cli::commands::steer::headline;
 use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, note_screen};
+use crate::cli::output::status::run_command;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::config::Settings;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Event;
 use crate::views::current_node::last_known;
+use crate::views::hearing::Hearing;
 use crate::views::plain;
 use crate::views::screen::Screen;
 
@@ -54,11 +58,15 @@ pub(crate) struct Control<'a> {
     pub settings: &'a Settings,
     pub log: &'a dyn EventLog,
     pub clock: &'a dyn Clock,
+    /// The last monitor of a lease holder. A new one would take seconds to confirm a missing heartbeat again.
+    pub holder: Mutex<Option<Hearing>>,
 }
 
 /// What a command asks before it records anything.
 struct Question {
     screen: Screen,
+    /// Whether the screen says which of the subject's nodes are down.
+    shows_the_nodes: bool,
     /// The start of the question, such as `Roll back prod`.
     action: String,
     /// Whether `yes` also runs the update in this process.
@@ -71,7 +79,7 @@ struct Question {
 enum Silence {
     /// Fail as if it was declined, with this remedy.
     Fail(String),
-    /// Record the command without running the update, as in a script. The text announces that.
+    /// Record the command, if there is one, without running the update. The text announces that.
     Record(&'static str),
 }
 
@@ -122,7 +130,9 @@ impl Control<'_> {
 
     async fn ask(&self, shown: &Resolved, question: &Question, active: &Tracked) -> Consent {
         let mut screen = question.screen.clone();
-        screen.push_all(node_left_down(active));
+        if !question.shows_the_nodes || active.update != shown.subject.update {
+            screen.push_all(node_left_down(active));
+        }
         if !self.can_ask() {
             note_screen(&screen);
             return Consent::Unanswered;
@@ -157,6 +167,7 @@ impl Control<'_> {
             Meaning::Append(command @ (Event::ApprovalGranted(_) | Event::ResumeRequested(_))) => {
                 append_command(log, clock, subject, command).await.map(|_| subject)
             }
+            Meaning::Continue { update, resume: None } => Ok(*update),
             // The update may refuse these, or the user has to be told what they do.
             _ => carry_out(resolved, log, &self.polls()).await.map(|(update, _)| update),
         }
@@ -196,7 +207,7 @@ impl Control<'_> {
             Consent::Declined => {}
             Consent::Unanswered => note("--yes accepts this offer without a question."),
         }
-        note(&format!("To run it: esdb-rollout apply --update {}", offered.update));
+        note(&format!("To run it: {}", run_command(offered.update)));
         if let Some(recovery) = self.recovery(active, true).await {
             note(&format!("Or, {recovery}"));
         }

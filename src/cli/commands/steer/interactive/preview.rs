@@ -10,7 +10,7 @@ use crate::app::tracked::Tracked;
 use crate::app::validation::KnownCommands;
 use crate::app::waiting_requests::queued_notices;
 use crate::cli::commands::steer::follow_up::{RetryStage, describe, start_without_waiting};
-use crate::cli::commands::steer::headline::{pause, subject};
+use crate::cli::commands::steer::headline::subject;
 use crate::cli::output::print::note_screen;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::freezes::ActiveFreezes;
@@ -52,7 +52,7 @@ pub(super) async fn of(control: &Control<'_>, resolved: &Resolved) -> Result<Pre
         }
         Meaning::Append(_) | Meaning::Refuse(_) => {}
     }
-    screen.push_all(pause(resolved.affected()));
+    screen.push_all(resolved.affected().account(&Heard::default(), control.clock).pause_line());
     Ok(Preview { screen, has_refusals: false })
 }
 

@@ -81,12 +81,14 @@ impl Control<'_> {
     }
 
     /// The state of the lease holder. If the lease of an `apply` is about to expire, waits for that or a heartbeat.
-    async fn holder_after_expiry(&self, state: &State) -> Heard {
+    pub(super) async fn holder_after_expiry(&self, state: &State) -> Heard {
         let Some(holder) = &state.holder else { return Heard::default() };
 
-        let mut monitor = Hearing::of(holder, self.clock.now());
+        let mut last = self.holder.lock().await;
+        last.take_if(|monitor| monitor.incarnation() != holder.incarnation);
+        let monitor = last.get_or_insert_with(|| Hearing::of(holder, self.clock.now()));
         loop {
-            listen(&mut monitor, self.log, self.clock).await;
+            listen(monitor, self.log, self.clock).await;
             let now = self.clock.now();
             let heard = monitor.heard(now);
             let expires_soon = monitor.silent(now.after(EXPIRY_WAIT)).is_some();

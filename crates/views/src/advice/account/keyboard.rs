@@ -1,0 +1,52 @@
+//! The steps as a person types them. Pipes, JSON and alerts keep the commands that ask nothing.
+
+use super::Account;
+use crate::advice::steps::{Action, Step};
+use crate::domain::reason;
+
+impl Account {
+    /// Removes `--answers` from the step that approves a requested gate, for a user whom `approve` can ask.
+    pub fn omit_answers(&mut self) {
+        for step in &mut self.status.steps {
+            if self.short.awaits_a_requested_approval && matches!(step.action, Action::Approve { .. }) {
+                step.command = Some(format!("esdb-rollout approve {}", self.progress.update));
+            }
+        }
+    }
+
+    /// Advises `resume` in place of `apply --update`, for a user to whom control commands offer to run the update.
+    pub fn advise_resume(&mut self) {
+        if self.awaits_its_first_worker() {
+            let remedy = format!("run it here: `esdb-rollout resume {}`", self.progress.update);
+            self.progress.waiting.iter_mut().for_each(|why| why.remedy = Some(remedy.clone()));
+        }
+
+        let mut steps: Vec<Step> = Vec::new();
+        for step in std::mem::take(&mut self.status.steps) {
+            let Some(update) = step.runs else {
+                steps.push(step);
+                continue;
+            };
+
+            let command = Some(format!("esdb-rollout resume {update}"));
+            let resume = Step { action: Action::Resume, command, runs: None, ..step.clone() };
+            match (step.action, steps.last().map(|previous| previous.action)) {
+                (Action::Recover, _) => {
+                    let text = step.text.as_ref().map(|text| format!("only {text}"));
+                    steps.extend([Step { text: None, ..resume }, Step { text, is_alternative: true, ..step }]);
+                }
+                // These commands make the same offer.
+                (_, Some(Action::Resume | Action::Approve { .. })) => {}
+                (_, Some(Action::Retry { .. })) => steps.insert(steps.len() - 1, resume),
+                _ => steps.push(resume),
+            }
+        }
+        self.status.steps = steps;
+    }
+
+    /// Whether the request is queued for no other reason than that no worker has picked it up.
+    pub(crate) fn awaits_its_first_worker(&self) -> bool {
+        let lacks_a_worker = self.progress.waiting.as_ref().is_some_and(|why| why.code == reason::NO_WORKER);
+        lacks_a_worker && self.progress.worker.is_none()
+    }
+}

@@ -1,0 +1,57 @@
+//! The first lines of an update's status in a terminal.
+
+use jiff::tz::TimeZone;
+
+use crate::advice::account::Account;
+use crate::recorded::update_state::UpdateState;
+use crate::text::screen::{Screen, Text, ago};
+use crate::text::short_seconds;
+use crate::update::window::date;
+
+impl Account {
+    /// The state and the request, and who made that request.
+    pub fn short_heading(&self) -> Screen {
+        let mut screen = Screen::of_lines([self.short_headline()]);
+        screen.push_all(self.requested_by());
+        screen
+    }
+
+    /// The state, unless it suggests that the update continues by itself although a node is stranded.
+    pub(super) fn heading_word(&self) -> &'static str {
+        let progress = &self.progress;
+        let seems_harmless =
+            matches!(progress.state(), UpdateState::Running | UpdateState::Waiting) || progress.is_pausing();
+        if seems_harmless && !self.stranded_nodes().is_empty() { "needs attention" } else { progress.state_word() }
+    }
+
+    fn short_headline(&self) -> Text {
+        let progress = &self.progress;
+        let mut line = format!("{}: {}", self.heading_word(), progress.subject(progress.spec.as_ref()));
+        line[..1].make_ascii_uppercase();
+
+        if !progress.is_unfinished() && progress.seconds > 0.0 {
+            line.push_str(&format!(", after {}", short_seconds(progress.seconds)));
+        } else if progress.is_rolling_back() {
+            line.push_str(", rolling back");
+        } else if progress.is_being_cancelled() && progress.state() != UpdateState::Cancelled {
+            line.push_str(", cancelling");
+        }
+
+        Text::from(line + &progress.other_types_text() + &progress.time_left())
+            .then(" (")
+            .then(Text::id(progress.update))
+            .then(")")
+    }
+
+    fn requested_by(&self) -> Option<Text> {
+        let progress = &self.progress;
+        let when = ago(progress.requested_at?, self.status.at);
+        let by = progress.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
+        let why = progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+        let start = self.short.not_before.filter(|start| *start > self.status.at);
+        let start = start.map(|start| format!(", for {}", date(&start.to_zoned(TimeZone::UTC), self.status.at)));
+
+        let requested = Text::from(format!("Requested {when}")).then(Text::quoted(&by));
+        Some(requested.then(start.unwrap_or_default()).then(Text::quoted(&why)))
+    }
+}
