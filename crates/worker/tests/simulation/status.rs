@@ -9,6 +9,7 @@ use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_sim::world::World;
+use esdb_rollout_views::frame::Steps;
 use esdb_rollout_views::notice::Notice;
 use esdb_rollout_views::trouble::{Account, Heard};
 use serde_json::{Value, json};
@@ -118,10 +119,10 @@ impl StatusCheck {
 
         // For `behaviour_hash`. The screens are only rendered if this level is enabled.
         tracing::trace!(
-            ?account,
-            full = ?account.full_screen(),
-            frame = ?account.frame(),
-            live = ?account.live_table(),
+            account = %json!(account),
+            full = %account.full_screen(),
+            frame = %account.frame().screen(Steps::Shown),
+            live = %account.live_table(),
         );
 
         let mut untrue = untrue_of_members(checker, w, &account).or_else(|| untrue_of_quorum(checker, w, &account));

@@ -1,6 +1,8 @@
 //! Streams written by earlier releases (`tests/fixtures/streams/`) decode completely, and the current worker finishes
 //! them.
 
+#[path = "upgrade/pinned.rs"]
+mod pinned;
 #[path = "upgrade/replay.rs"]
 pub mod replay;
 #[path = "upgrade/wording.rs"]
@@ -112,7 +114,7 @@ fn recorded(name: &str) -> (Vec<StoredEvent>, Vec<String>) {
             is_json: true,
             created: text(&line["metadata"]["at"]).parse().unwrap(),
         });
-        summaries.push(text(&line["folded"]));
+        summaries.extend(line.get("folded").map(text));
     }
     (events, summaries)
 }

@@ -1,0 +1,64 @@
+//! What every prefix of every stored stream shows, as one hash for each release.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_core::domain::ids::UpdateId;
+use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_views::screen::Form;
+use esdb_rollout_views::timeline;
+use esdb_rollout_views::trouble::{Account, Heard};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use super::recorded;
+
+/// A refactoring must not change these. After an intended change of the status or the history, copy the new values.
+const HASHES: [(&str, &str); 12] = [
+    ("041cec58", "0d737ca8f2012e32"),
+    ("4791637c", "3835f5b0c37e7d89"),
+    ("4c36f8f3", "4fae5c6b78ca223d"),
+    ("725c8da", "dbd7272b359f84a8"),
+    ("87b04854", "f7efbe4ea4878de9"),
+    ("bccac7c", "c5d0ec30d249be87"),
+    ("bd844a1f", "3b8ec9d72d5551b3"),
+    ("e44472f4", "6de9c10ec8c94df0"),
+    ("ef7d87f9", "795c589d3b973b47"),
+    ("f4eb78fc", "332a95fedc73eb52"),
+    ("f561746", "25a50f3d5167c8c7"),
+    ("f9683269", "b043ba5b38147275"),
+];
+
+fn sorted_names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let mut names = Vec::from_iter(entries.filter(|name| name != "README.md"));
+    names.sort();
+    names
+}
+
+#[test]
+fn the_status_of_every_prefix_and_each_history_stay_the_same() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/streams");
+    let mut hashes = BTreeMap::new();
+    for release in sorted_names(&root) {
+        let mut hash = Sha256::new();
+        for file in sorted_names(&root.join(&release)) {
+            let (events, _) = recorded(&format!("{release}/{}", file.trim_end_matches(".jsonl")));
+            let update = UpdateId::from_stream(&events[0].stream).unwrap();
+
+            let mut history = History::default();
+            for event in &events {
+                history.push(Entry::decode(event, Moment::default()));
+                hash.update(json!(Account::in_history(update, &history, &Heard::default(), event.created)).to_string());
+            }
+            assert_eq!(history.state().broken, None, "{release}/{file}");
+            hash.update(timeline::screen(&history, Form::Full).to_string());
+        }
+        hashes.insert(release, String::from_iter(hash.finalize()[..8].iter().map(|byte| format!("{byte:02x}"))));
+    }
+
+    let found = Vec::from_iter(hashes.iter().map(|(release, hash)| (release.as_str(), hash.as_str())));
+    assert_eq!(found, HASHES);
+}
