@@ -57,7 +57,6 @@ pub const HELP: &str = help!("the update continues");
 pub(crate) const APPLY_HELP: &str = help!("the update is paused");
 
 /// The table of exit codes for `rehearse --help`.
-#[cfg(feature = "store")]
 pub(crate) const REHEARSAL_HELP: &str = help!("the rehearsal ends");
 
 impl Exit {

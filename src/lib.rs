@@ -72,7 +72,6 @@ use esdb_rollout_core::{aggregate, foreground};
 pub use esdb_rollout_core::{codec, domain, lease, ports, update};
 #[cfg(feature = "ec2")]
 pub use esdb_rollout_ec2 as ec2;
-#[cfg(feature = "store")]
 pub use esdb_rollout_esdb as esdb;
 pub use esdb_rollout_views as views;
 pub use esdb_rollout_worker as worker;
@@ -80,22 +79,20 @@ pub use esdb_rollout_worker as worker;
 /// A simulated EventStoreDB cluster on a simulated EC2.
 pub mod sim {
     pub use esdb_rollout_sim::*;
-    #[cfg(feature = "store")]
     pub use esdb_rollout_wire as wire;
 }
 
 mod app;
 pub mod cli;
 pub mod config;
+#[cfg(not(feature = "ec2"))]
+#[path = "without_ec2.rs"]
+pub mod ec2;
 pub mod exit;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 mod iam;
-#[cfg(feature = "store")]
 pub mod notify;
-#[cfg(feature = "store")]
 pub mod rehearsal;
-#[cfg(feature = "store")]
 pub mod report;
 mod runner;
-#[cfg(feature = "store")]
 pub mod serve;

@@ -1,18 +1,16 @@
 //! The `esdb-rollout` binary: starts the async runtime, runs the command, and maps its result to an exit code.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
-#[cfg(feature = "store")]
+use esdb_rollout::cli::failure::Failure;
+use esdb_rollout::cli::{log_lines, note};
+use esdb_rollout::exit::Exit;
+
 fn main() -> ExitCode {
-    use std::time::Duration;
-
-    use esdb_rollout::cli::failure::Failure;
-    use esdb_rollout::cli::{log_lines, note};
-    use esdb_rollout::exit::Exit;
-
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     let work = esdb_rollout::cli::wire::interactive_program();
-    #[cfg(not(all(feature = "esdb", feature = "ec2")))]
+    #[cfg(not(feature = "esdb"))]
     let work = esdb_rollout::cli::first_look::FirstLook::read().run();
 
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -34,12 +32,4 @@ fn main() -> ExitCode {
             failure.exit().into()
         }
     }
-}
-
-#[cfg(not(feature = "store"))]
-fn main() -> ExitCode {
-    use esdb_rollout::exit::Exit;
-
-    esdb_rollout::cli::note("error: this build has no event store client; rebuild with the default features");
-    Exit::Usage.into()
 }

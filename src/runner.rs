@@ -16,10 +16,10 @@ use regex_lite::Regex;
 
 use self::aws::AwsEnvironment;
 pub(crate) use self::programs::{Launcher, is_executable, lacks_interpreter};
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) use self::programs::{find_program, missing_interpreter};
 pub(crate) use self::ssm::WithheldSecret;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) use self::ssm::is_used_by as uses_ssm;
 use crate::aggregate::OnRestartTimeout;
 use crate::config::Settings;
@@ -78,7 +78,7 @@ impl Configured {
     }
 
     /// Records the user's consent to the first write to a cluster.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub(crate) fn allow_writes_to(&self, cluster: &ClusterName) {
         self.writable.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.clone());
     }

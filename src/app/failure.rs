@@ -62,7 +62,6 @@ impl Failure {
     }
 
     /// The chain of causes and the remedy, if one was added with [`Self::with_remedy`].
-    #[cfg(feature = "store")]
     pub(crate) fn causes_and_remedy(&self) -> Option<(String, &str)> {
         let Self::Error { error, .. } = self else { return None };
         let WithRemedy { cause, remedy } = error.downcast_ref()?;

@@ -10,7 +10,7 @@ pub(crate) mod append;
 pub(crate) mod failure;
 pub(crate) mod first_write;
 pub(crate) mod follow_up;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) mod follow_up_plan;
 pub(crate) mod freeze;
 pub(crate) mod holder_monitor;

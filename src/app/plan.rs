@@ -40,7 +40,7 @@ pub(crate) async fn make_plan(
 }
 
 /// Builds the plan that `rollback` and `retry` show.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) async fn plan_follow_up(
     follow_up: &crate::aggregate::follow_up::FollowUp,
     commands: &KnownCommands,

@@ -12,7 +12,6 @@ use crate::update::state::State;
 /// An operator's command to an existing update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[cfg_attr(not(feature = "store"), allow(dead_code, reason = "only the API names `retry` and `rollback` this way"))]
 pub(crate) enum SteeringCommand {
     Pause,
     Resume,
@@ -23,7 +22,6 @@ pub(crate) enum SteeringCommand {
 }
 
 impl SteeringCommand {
-    #[cfg(feature = "store")]
     pub const ALL: [SteeringCommand; 6] = [
         SteeringCommand::Approve,
         SteeringCommand::Retry,

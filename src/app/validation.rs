@@ -40,14 +40,13 @@ impl Default for KnownCommands {
 
 impl KnownCommands {
     /// Uses a worker's own configuration, which is authoritative.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub fn of_worker(settings: &Settings, commands: Arc<Configured>) -> Self {
         let clusters = settings.config.clusters.keys().cloned().collect();
         Self { commands, clusters, expects_a_worker: settings.standing_worker }
     }
 
     /// The configuration that a worker would use.
-    #[cfg(feature = "store")]
     pub fn configured(&self) -> &dyn Commands {
         &*self.commands
     }

@@ -12,15 +12,14 @@ use crate::cli::args::operation::TaskArgs;
 use crate::cli::args::worker::WorkerArgs;
 use crate::cli::args::{help, hints, operation, parsing, yes};
 use crate::cli::commands::steer::follow_up::{AgainArgs, RollbackArgs};
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 use crate::cli::commands::{apply, completions, doctor, nodes, policy, projections, setup, sim};
 use crate::cli::commands::{freeze, history, init, list, plan, start, status, steer, watch};
-#[cfg(feature = "store")]
 use crate::cli::commands::{notify, probe, rehearse, report};
 use crate::cli::named::{self, ShortId};
 use crate::cli::output::print::note;
 use crate::cli::output::printed_commands;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 use crate::serve;
 
 pub(super) const AFTER_HELP: &str = "\
@@ -52,7 +51,7 @@ pub(crate) struct CommandLine {
     pub cluster: Option<String>,
     /// Whether a control command has `--yes`.
     #[arg(skip)]
-    #[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only the full program asks"))]
+    #[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only the full program asks"))]
     pub yes: bool,
 }
 
@@ -61,13 +60,13 @@ pub(crate) struct CommandLine {
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub(crate) enum CliCommand {
     /// Discover a cluster and write its configuration
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Setup(setup::SetupArgs),
     /// Check the configuration, connections and permissions
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Doctor(doctor::DoctorArgs),
     /// Print the least IAM policy for the configured clusters
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Policy(policy::PolicyArgs),
     /// Run the preflight checks and show what an update would do
     #[command(mut_arg("strategy", operation::with_every_strategy))]
@@ -81,7 +80,7 @@ pub(crate) enum CliCommand {
         operation: TaskArgs,
     },
     /// Show the plan, confirm it, and run the update in the foreground
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     #[command(mut_arg("strategy", operation::with_every_strategy))]
     #[command(mut_arg("threshold", operation::with_all_chunks))]
     Apply(apply::ApplyArgs),
@@ -95,7 +94,7 @@ pub(crate) enum CliCommand {
         operation: TaskArgs,
     },
     /// List each cluster's nodes, with their roles, types and versions
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Nodes(nodes::NodesArgs),
     /// Show the status of an update
     Status(status::StatusArgs),
@@ -106,7 +105,7 @@ pub(crate) enum CliCommand {
     /// List each cluster's updates, newest first
     List(list::ListArgs),
     /// Manage the optional EventStoreDB projections of update state
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Projections(projections::ProjectionsArgs),
     /// Pause an update before the next node
     ///
@@ -148,17 +147,16 @@ pub(crate) enum CliCommand {
     Worker {
         #[command(flatten)]
         args: WorkerArgs,
-        #[cfg(all(feature = "esdb", feature = "ec2"))]
+        #[cfg(feature = "esdb")]
         #[command(flatten)]
         serve: serve::ServeArgs,
     },
     /// Initialise the event store
     Init(init::InitArgs),
     /// Allow a database user to run updates; may change the default ACL
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Grant(crate::cli::commands::admin_commands::GrantArgs),
     /// Rehearse an update on a simulated cluster and EC2
-    #[cfg(feature = "store")]
     #[command(mut_arg("strategy", rehearse::with_every_strategy))]
     Rehearse {
         #[command(flatten)]
@@ -167,7 +165,7 @@ pub(crate) enum CliCommand {
         extras: rehearse::RehearsalExtras,
     },
     /// Run a simulated cluster and EC2 to try commands against
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Sim {
         #[command(flatten)]
         args: sim::SimArgs,
@@ -183,16 +181,13 @@ pub(crate) enum CliCommand {
     /// End a cluster's change freeze
     Thaw(freeze::ThawArgs),
     /// Test notification channels
-    #[cfg(feature = "store")]
     Notify(notify::NotifyArgs),
     /// Write an HTML report of an update
-    #[cfg(feature = "store")]
     Report(report::ReportArgs),
     /// Measure the write availability of a cluster
-    #[cfg(feature = "store")]
     Probe(probe::ProbeArgs),
     /// Print a shell completion script
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Completions(completions::CompletionsArgs),
 }
 
@@ -251,18 +246,17 @@ impl CommandLine {
 
 impl CliCommand {
     /// Replaces the command's abbreviated or omitted id with `update`.
-    #[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
+    #[cfg(any(test, feature = "esdb"))]
     pub(super) fn set_update(&mut self, update: crate::domain::ids::UpdateId) {
         match self {
             Self::Start { args, .. } => args.request.supersede = Some(update),
             Self::Plan { args, .. } => args.request.supersede = Some(update),
-            #[cfg(all(feature = "esdb", feature = "ec2"))]
+            #[cfg(feature = "esdb")]
             Self::Apply(args) => args.resolve_id(update),
             Self::Status(args) => args.id = Some(update),
             Self::Resume(args) => args.id = Some(update),
             Self::Watch(args) => args.id = update,
             Self::History(args) => args.id = update,
-            #[cfg(feature = "store")]
             Self::Report(args) => args.id = update,
             Self::Pause(args) => args.id = update,
             Self::Cancel(args) => args.id = update,
@@ -277,9 +271,8 @@ impl CliCommand {
         let Some((_, options)) = matches.subcommand() else { return Ok(()) };
         match self {
             Self::Plan { operation, .. } | Self::Start { operation, .. } => operation.read_strategy(options)?,
-            #[cfg(all(feature = "esdb", feature = "ec2"))]
+            #[cfg(feature = "esdb")]
             Self::Apply(args) => args.operation.read_strategy(options)?,
-            #[cfg(feature = "store")]
             Self::Rehearse { extras, .. } => extras.read_strategy(options),
             _ => {}
         }

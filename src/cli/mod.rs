@@ -22,10 +22,9 @@ mod args;
 mod command_line;
 mod commands;
 mod compat;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 mod dispatch;
 pub mod failure;
-#[cfg(all(feature = "store", not(all(feature = "esdb", feature = "ec2"))))]
 pub mod first_look;
 pub mod follow;
 pub mod named;
@@ -33,9 +32,9 @@ mod output;
 mod queries;
 #[cfg(test)]
 mod screen_tests;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 mod service;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub mod wire;
 
 // The released paths.
@@ -43,13 +42,11 @@ pub use self::args::duration::duration;
 pub use self::args::global::Global;
 pub use self::args::request;
 pub use self::commands::{apply, freeze, history, init, list, plan, start, status, steer as command, watch, worker};
-#[cfg(feature = "store")]
 pub use self::commands::{notify, probe, rehearse, report};
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub use self::commands::{projections, sim};
 pub use self::compat::{Cli, Command, configuration, today};
 pub use self::output::format::Output;
-#[cfg(feature = "store")]
 pub use self::output::log_lines;
 pub use self::output::print::{note, print};
 pub use self::queries::{heard, store, waiting_requests};

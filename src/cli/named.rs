@@ -126,7 +126,7 @@ pub(super) fn cluster(line: &ArgMatches) -> Option<String> {
 }
 
 /// What the command line says about its update.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) struct Selection {
     /// Whether it has an id, or a prefix of one.
     pub has_id: bool,
@@ -136,7 +136,7 @@ pub(crate) struct Selection {
     pub(super) named_cluster: Option<ClusterName>,
 }
 
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 impl Selection {
     pub(super) fn new(short_id: Option<ShortId>, cluster: Option<&str>, config: &Config) -> Self {
         let named_cluster = cluster.map(|typed| crate::app::names::cluster_named(typed, config));
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     fn apply_resolves_the_option_that_has_the_abbreviated_id() {
         let update = UpdateId(Uuid::from_u128(7));
         for (option, field) in [("--update", "update"), ("--supersede", "supersede")] {
@@ -397,9 +397,7 @@ mod tests {
     #[test]
     fn every_command_receives_the_resolved_id() {
         let update = UpdateId(Uuid::from_u128(7));
-        for subcommand in
-            COMMANDS_WITH_ID.into_iter().filter(|subcommand| *subcommand != "report" || cfg!(feature = "store"))
-        {
+        for subcommand in COMMANDS_WITH_ID {
             let mut command = CommandLine::read_from(["esdb-rollout", subcommand, "6f1c2a34"]).unwrap().command;
             command.set_update(update);
             let found = format!("{command:?}");

@@ -396,6 +396,7 @@ mod tests {
         assert_eq!(crate::worker::neighbours(&worker.clusters, &"prod".into()), expected);
     }
 
+    #[cfg(feature = "ec2")]
     #[tokio::test]
     async fn instance_detection_is_skipped_with_a_custom_endpoint_or_own_instance() {
         let aws = AwsConfig {

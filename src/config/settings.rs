@@ -32,22 +32,13 @@ pub(crate) struct Settings {
     /// `auto_scaling_groups` of each cluster.
     pub group_access: BTreeMap<ClusterName, GroupAccess>,
     /// `cluster_dns` of each cluster that has one.
-    #[cfg_attr(
-        not(all(feature = "esdb", feature = "ec2")),
-        allow(dead_code, reason = "only the full program reads it")
-    )]
+    #[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only the full program reads it"))]
     pub cluster_dns: BTreeMap<ClusterName, String>,
     /// `aws_account` of each cluster that has one.
-    #[cfg_attr(
-        not(all(feature = "esdb", feature = "ec2")),
-        allow(dead_code, reason = "only the full program reads it")
-    )]
+    #[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only the full program reads it"))]
     pub aws_accounts: BTreeMap<ClusterName, String>,
     /// `standing_worker`: whether a worker is expected to run as a service.
-    #[cfg_attr(
-        not(all(feature = "esdb", feature = "ec2")),
-        allow(dead_code, reason = "only the full program reads it")
-    )]
+    #[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only the full program reads it"))]
     pub standing_worker: bool,
 }
 
@@ -88,7 +79,7 @@ impl Settings {
     }
 
     /// The name that the certificates of a cluster's nodes may cover instead of their addresses.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub fn cluster_dns(&self, cluster: &ClusterName) -> Option<&str> {
         self.cluster_dns.get(cluster).map(String::as_str)
     }

@@ -26,7 +26,6 @@ pub(super) fn store_at(connection: &str, configured: Option<Store>) -> Store {
 }
 
 /// Whether `connection` leads to the configured store, with no less protection.
-#[cfg(feature = "store")]
 fn is_as_safe(connection: &str, configured: &Store) -> bool {
     use crate::esdb::ConnectionString;
 
@@ -45,12 +44,7 @@ fn is_as_safe(connection: &str, configured: &Store) -> bool {
 }
 
 /// This build connects to no event store.
-#[cfg(not(feature = "store"))]
-fn is_as_safe(_: &str, _: &Store) -> bool {
-    false
-}
-
-#[cfg(all(test, feature = "store"))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::LoginSource;

@@ -69,7 +69,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(60);
 pub(crate) enum Successor {
     Expected,
     /// An alert is then sent at the end without its usual delay, and retried until the caller stops waiting.
-    #[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only `apply` has none"))]
+    #[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only `apply` has none"))]
     None {
         /// Set before the end if nobody may read the command's last output. An unfinished update is then a problem.
         is_exit_unattended: Arc<AtomicBool>,

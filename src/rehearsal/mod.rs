@@ -30,12 +30,12 @@ use uuid::Uuid;
 pub use commands::UPGRADE;
 pub use compat::{run, run_with};
 pub use credentials::{Folder, Renewal, Secrets, WORKER};
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) use external_ec2::ExternalEc2;
 pub use minimum_waits::Waits;
 pub use report::{NodeReport, RehearsalVerdict, Report, Writes};
 pub use side_events::{Aside, Asides};
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) use simulated_cluster::Ec2Source;
 pub(crate) use simulated_cluster::known_faults;
 pub use simulated_cluster::{

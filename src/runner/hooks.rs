@@ -7,7 +7,6 @@ use crate::update::task::Run;
 use crate::worker::{AroundNode, RunResult};
 
 /// The timeout of an HTTP health check.
-#[cfg(feature = "store")]
 const HEALTH_CHECK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// Returns the hook that is configured for `when`, if any.
@@ -23,7 +22,6 @@ pub(super) fn select(hooks: &Hooks, when: AroundNode) -> Option<Run> {
 
 /// Sends a GET request to a health check URL. Any response other than 2xx is a failure. So is a redirect, which may lead
 /// to a login page, and would disclose the URL's secret there.
-#[cfg(feature = "store")]
 pub(super) async fn check_health(address: &str) -> RunResult {
     let no_redirects = reqwest::redirect::Policy::none();
     let client = reqwest::Client::builder().timeout(HEALTH_CHECK_TIMEOUT).redirect(no_redirects).build();
@@ -39,7 +37,6 @@ pub(super) async fn check_health(address: &str) -> RunResult {
     }
 }
 
-#[cfg(feature = "store")]
 fn describe_failure(response: &reqwest::Response) -> String {
     let status = response.status();
     match redirect_host(response) {
@@ -48,7 +45,6 @@ fn describe_failure(response: &reqwest::Response) -> String {
     }
 }
 
-#[cfg(feature = "store")]
 fn redirect_host(response: &reqwest::Response) -> Option<String> {
     if !response.status().is_redirection() {
         return None;
@@ -58,12 +54,7 @@ fn redirect_host(response: &reqwest::Response) -> Option<String> {
     target.host_str().map(str::to_owned)
 }
 
-#[cfg(not(feature = "store"))]
-pub(super) async fn check_health(_: &str) -> RunResult {
-    RunResult::new(Some("this build has no HTTP client".into()), vec![])
-}
-
-#[cfg(all(test, feature = "store"))]
+#[cfg(test)]
 mod tests {
     use axum::Router;
     use axum::response::Redirect;

@@ -35,7 +35,6 @@ fn commands_outlive_the_worker() {
 }
 
 #[test]
-#[cfg(feature = "store")]
 fn the_manuals_link_opens_the_page_on_loopback_only() {
     let worker = service("worker");
     for setting in

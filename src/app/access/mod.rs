@@ -5,7 +5,7 @@ mod acl;
 pub(crate) mod check;
 pub(crate) mod grant;
 mod policy;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) mod restrict;
 mod rules;
 
@@ -111,7 +111,7 @@ impl Need {
     }
 
     /// Whether planning alone requires it: `plan` reads ordinary streams.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub fn is_used_by_plan(&self) -> bool {
         self.permission == Permission::Read && self.streams.prefix() != ALL
     }

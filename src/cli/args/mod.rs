@@ -11,7 +11,6 @@ pub(super) mod parsing;
 #[cfg(test)]
 mod printed;
 pub mod request;
-#[cfg(feature = "store")]
 pub(super) mod simulator;
 pub(super) mod worker;
 pub(super) mod yes;

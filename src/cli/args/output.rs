@@ -1,9 +1,9 @@
 //! The option `--output`, and the description of the JSON that several subcommands print.
 
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 use clap::Args;
 
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 use crate::cli::output::format::Output;
 
 /// The description of `--output json` in `--help`.
@@ -22,7 +22,7 @@ queued, scheduled, running, waiting, paused, parked, completed, failed, cancelle
 It accounts for a pause or resume that no worker has read yet, which the field paused does not.";
 
 /// The output options of the `projections` subcommands.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 #[derive(Args, Debug)]
 pub struct OutputArgs {
     /// Output format; json prints one projection per line

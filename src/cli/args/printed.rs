@@ -76,11 +76,11 @@ fn parse(command: &str) -> (UpdateRequested, Spec) {
     let words = String::from_utf8(shell.stdout).unwrap();
     let mut words = Vec::from_iter(words.split_terminator('\0'));
     // Without the AWS client there is no `apply`. `start` has the same options.
-    if !cfg!(all(feature = "esdb", feature = "ec2")) {
+    if !cfg!(feature = "esdb") {
         words[1] = "start";
     }
     let (args, operation) = match CommandLine::read_from(words).unwrap_or_else(|e| panic!("{command}\n{e}")).command {
-        #[cfg(all(feature = "esdb", feature = "ec2"))]
+        #[cfg(feature = "esdb")]
         CliCommand::Apply(args) => (args.start, args.operation),
         CliCommand::Start { args, operation } => (args, operation),
         other => panic!("{other:?}"),

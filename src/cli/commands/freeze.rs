@@ -1,6 +1,6 @@
 //! `freeze` and `thaw`: set and end a change freeze, which blocks every update of a cluster before its next node.
 
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) mod clock;
 
 use clap::Args;

@@ -120,7 +120,7 @@ fn selected_channels<'a>(names: &[&'a str], requested: &[String]) -> Result<Vec<
 type WorkerResponses = (BTreeSet<WorkerName>, Vec<TrialOutcome>);
 
 /// Requests that the running workers send the test message.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 async fn send_from_workers(settings: &Settings, clock: &dyn Clock, wanted: &[&str]) -> Result<WorkerResponses, String> {
     use crate::app::first_write::{candidates, to_store};
     use crate::codec::Writer;
@@ -142,7 +142,7 @@ async fn send_from_workers(settings: &Settings, clock: &dyn Clock, wanted: &[&st
 }
 
 /// A build without the EC2 adapter has no workers.
-#[cfg(not(all(feature = "esdb", feature = "ec2")))]
+#[cfg(not(feature = "esdb"))]
 async fn send_from_workers(_: &Settings, _: &dyn Clock, _: &[&str]) -> Result<WorkerResponses, String> {
     Ok(WorkerResponses::default())
 }

@@ -311,7 +311,7 @@ fn failure(error: RehearsalError) -> Failure {
     }
 }
 
-#[cfg(all(test, feature = "esdb", feature = "ec2"))]
+#[cfg(all(test, feature = "esdb"))]
 mod tests {
     use super::*;
     use crate::cli::command_line::{CliCommand, CommandLine};

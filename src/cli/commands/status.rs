@@ -1,6 +1,6 @@
 //! `status`: prints the state of a cluster as it is now, and then the status of an update.
 
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) mod clusters;
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Command;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 use super::{Cli, today::Today};
 use crate::app::access::Grantee;
 use crate::app::failure::Failure;
@@ -16,19 +16,18 @@ use crate::cli::commands::grant::Grant;
 use crate::cli::commands::init::{self, InitArgs};
 use crate::cli::commands::list::{self, ListArgs};
 use crate::cli::commands::plan::{self, AddedArgs, PlanArgs, PlanContext};
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 use crate::cli::commands::sim;
 use crate::cli::commands::start::{self, StartArgs};
 use crate::cli::commands::status::spans_clusters;
 use crate::cli::commands::steer::follow_up::{AgainArgs, RollbackArgs};
-#[cfg(feature = "store")]
 use crate::cli::commands::{notify, rehearse};
 use crate::cli::commands::{steer, worker};
 use crate::cli::named::ShortId;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::print;
 use crate::cli::queries::cluster_polls::ClusterPolls;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 use crate::cli::wire;
 use crate::config::{Config, Settings};
 use crate::domain::ids::UpdateId;
@@ -39,20 +38,20 @@ use crate::views::progress::Progress;
 use crate::worker::{ClusterHandle, Commands, Neighbours, Worker};
 
 /// Runs the subcommand of a [`Cli`].
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub async fn run_cli(cli: Cli) -> Result<Exit, Failure> {
     run_today(cli.into()).await
 }
 
 /// Runs the subcommand of a [`Today`].
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub async fn run_today(today: Today) -> Result<Exit, Failure> {
     crate::cli::dispatch::execute(today.into_command_line(), None).await
 }
 
 /// Builds a worker that manages every configured cluster. [`Config`] has no field for `cluster_dns`, so that key is
 /// read from `config.file`, if the file exists.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub async fn assemble(config: &Config, args: &WorkerArgs, clock: crate::ports::SystemClock) -> Result<Worker, Failure> {
     let from_file = match &config.file {
         Some(file) if file.is_file() => {
@@ -176,20 +175,17 @@ pub async fn run_worker_with(args: &WorkerArgs, worker: Worker, commands: Arc<dy
 }
 
 /// Tests the notification channels in the file that `config` was read from.
-#[cfg(feature = "store")]
 pub async fn run_notify(args: &notify::NotifyArgs, config: &Config, clock: &dyn Clock) -> Result<Exit, Failure> {
     let notify = crate::config::notify::Notify::load(config.file.as_deref())?;
     notify::execute(args, &Settings { config: config.clone(), notify, ..Settings::default() }, clock).await
 }
 
 /// Rehearses an update and prints the report.
-#[cfg(feature = "store")]
 pub async fn run_rehearse(args: &rehearse::RehearseArgs) -> Result<Exit, Failure> {
     rehearse::execute(args, &rehearse::RehearsalExtras::default()).await
 }
 
 /// Like [`run_rehearse`], with the operation, hook and freeze options in `added`.
-#[cfg(feature = "store")]
 pub async fn run_rehearse_with(
     args: &rehearse::RehearseArgs,
     added: &rehearse::RehearsalExtras,
@@ -198,13 +194,13 @@ pub async fn run_rehearse_with(
 }
 
 /// Serves a simulated cluster until SIGTERM or SIGINT.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub async fn run_sim(args: &sim::SimArgs) -> Result<Exit, Failure> {
     run_sim_with(args, sim::AddedSimArgs::default()).await
 }
 
 /// Like [`run_sim`], with optional node hardening.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub async fn run_sim_with(args: &sim::SimArgs, added: sim::AddedSimArgs) -> Result<Exit, Failure> {
     sim::execute(args, added, sim::AwsArgs::default(), sim::InstanceArgs::default()).await
 }

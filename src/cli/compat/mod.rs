@@ -17,7 +17,7 @@ use crate::cli::args::worker::WorkerArgs;
 use crate::cli::command_line::{AFTER_HELP, CommandLine};
 use crate::cli::commands::steer::follow_up::AgainArgs;
 use crate::cli::commands::{history, init, list, plan, start, status, steer, watch};
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 use crate::cli::commands::{projections, rehearse, sim};
 use crate::config::Config;
 
@@ -50,7 +50,7 @@ pub enum Command {
     /// List each cluster's updates, newest first
     List(list::ListArgs),
     /// Manage the optional EventStoreDB projections of update state
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Projections(projections::ProjectionsArgs),
     /// Pause an update before the next node
     Pause(steer::PauseArgs),
@@ -69,10 +69,10 @@ pub enum Command {
     /// Initialise the event store
     Init(init::InitArgs),
     /// Rehearse an update on a simulated cluster and EC2
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Rehearse(rehearse::RehearseArgs),
     /// Run a simulated cluster and EC2 to try commands against
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     Sim(sim::SimArgs),
 }
 

@@ -8,14 +8,13 @@ use super::{Cli, Command};
 use crate::cli::args::global::Global;
 use crate::cli::args::operation::TaskArgs;
 use crate::cli::command_line::{CliCommand, CommandLine};
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 use crate::cli::commands::sim;
 use crate::cli::commands::steer::follow_up::RollbackArgs;
 use crate::cli::commands::{freeze, plan};
-#[cfg(feature = "store")]
 use crate::cli::commands::{notify, probe, rehearse, report};
 use crate::cli::named::ShortId;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 use crate::serve;
 
 /// The parsed command line, including the subcommands and options that [`Cli`] cannot hold.
@@ -41,13 +40,10 @@ pub enum Verb {
     /// End a cluster's change freeze
     Thaw(freeze::ThawArgs),
     /// Test notification channels
-    #[cfg(feature = "store")]
     Notify(notify::NotifyArgs),
     /// Write an HTML report of an update
-    #[cfg(feature = "store")]
     Report(report::ReportArgs),
     /// Measure the write availability of a cluster
-    #[cfg(feature = "store")]
     Probe(probe::ProbeArgs),
 }
 
@@ -63,18 +59,17 @@ pub struct Added {
     /// The operation options of `start`.
     pub start: TaskArgs,
     /// The operation, hook and freeze options of `rehearse`.
-    #[cfg(feature = "store")]
     pub rehearse: rehearse::RehearsalExtras,
     /// The scheduling options of `rollback`.
     pub rollback: RollbackArgs,
     /// The HTTP server options of `worker`.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub worker: serve::ServeArgs,
     /// The node hardening options of `sim`.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub sim: sim::AddedSimArgs,
     /// The scheduled event options of `sim`.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub aws: sim::AwsArgs,
 }
 
@@ -120,24 +115,24 @@ impl Today {
                 added.rollback = when;
                 Verb::Released(Command::Rollback(args))
             }
-            #[cfg(all(feature = "esdb", feature = "ec2"))]
+            #[cfg(feature = "esdb")]
             CliCommand::Worker { args, serve } => {
                 added.worker = serve;
                 Verb::Released(Command::Worker(args))
             }
-            #[cfg(not(all(feature = "esdb", feature = "ec2")))]
+            #[cfg(not(feature = "esdb"))]
             CliCommand::Worker { args } => Verb::Released(Command::Worker(args)),
-            #[cfg(all(feature = "esdb", feature = "ec2"))]
+            #[cfg(feature = "esdb")]
             CliCommand::Rehearse { args, extras } => {
                 added.rehearse = extras;
                 Verb::Released(Command::Rehearse(args))
             }
-            #[cfg(all(feature = "store", not(all(feature = "esdb", feature = "ec2"))))]
+            #[cfg(not(feature = "esdb"))]
             CliCommand::Rehearse { .. } => {
                 let message = "in this build, `rehearse` is available only through `cli::first_look`";
                 return Err(Self::command().error(clap::error::ErrorKind::InvalidSubcommand, message));
             }
-            #[cfg(all(feature = "esdb", feature = "ec2"))]
+            #[cfg(feature = "esdb")]
             CliCommand::Sim { args, nodes, aws, instances } => {
                 if instances.ec2_instances.is_some() {
                     let message = "--ec2-instances is available only through `cli::wire::program`";
@@ -151,7 +146,7 @@ impl Today {
             CliCommand::Watch(args) => Verb::Released(Command::Watch(args)),
             CliCommand::History(args) => Verb::Released(Command::History(args)),
             CliCommand::List(args) => Verb::Released(Command::List(args)),
-            #[cfg(all(feature = "esdb", feature = "ec2"))]
+            #[cfg(feature = "esdb")]
             CliCommand::Projections(args) => Verb::Released(Command::Projections(args)),
             CliCommand::Pause(args) => Verb::Released(Command::Pause(args)),
             CliCommand::Resume(args) => Verb::Released(Command::Resume(args)),
@@ -161,13 +156,10 @@ impl Today {
             CliCommand::Init(args) => Verb::Released(Command::Init(args)),
             CliCommand::Freeze(args) => Verb::Freeze(args),
             CliCommand::Thaw(args) => Verb::Thaw(args),
-            #[cfg(feature = "store")]
             CliCommand::Notify(args) => Verb::Notify(args),
-            #[cfg(feature = "store")]
             CliCommand::Report(args) => Verb::Report(args),
-            #[cfg(feature = "store")]
             CliCommand::Probe(args) => Verb::Probe(args),
-            #[cfg(all(feature = "esdb", feature = "ec2"))]
+            #[cfg(feature = "esdb")]
             CliCommand::Setup(_)
             | CliCommand::Apply(_)
             | CliCommand::Doctor(_)
@@ -182,7 +174,7 @@ impl Today {
         Ok(Self { global, verb, added })
     }
 
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub(super) fn into_command_line(self) -> CommandLine {
         let Self { global, verb, added } = self;
         let command = match verb {
@@ -238,7 +230,7 @@ mod tests {
         assert!(!Today::try_parse_from(["esdb-rollout", "list"]).unwrap().added.plan.verbose);
     }
 
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     #[test]
     fn no_option_is_lost_in_the_conversions() {
         for line in [

@@ -7,9 +7,8 @@ pub(super) mod display;
 pub(super) mod format;
 pub(super) mod keyboard;
 pub(super) mod log_format;
-#[cfg(feature = "store")]
 pub mod log_lines;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(super) mod node_check;
 pub(super) mod print;
 pub(super) mod printed_commands;

@@ -1,15 +1,15 @@
 //! What several subcommands read from the event store and the nodes.
 
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(super) mod certificate;
 pub(super) mod cluster_polls;
 pub(super) mod first_write;
 pub(super) mod freezes;
 pub mod heard;
 pub(super) mod kept_nodes;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(super) mod membership;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(super) mod read_all;
 pub mod store;
 pub mod waiting_requests;

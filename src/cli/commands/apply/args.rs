@@ -140,7 +140,7 @@ impl FromArgMatches for OwnInstanceOption {
 
 impl ApplyArgs {
     /// The options with which a control command runs its update, including those from the environment.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub(crate) fn offered(update: UpdateId, asked: ByAndWhy) -> Result<Self, clap::Error> {
         let command = crate::cli::args::parsing::customise(Self::augment_args(Command::new("apply")));
         let matches = command.try_get_matches_from(["apply"])?;
@@ -153,13 +153,13 @@ impl ApplyArgs {
     }
 
     /// The id of `--update`.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub(crate) fn existing_update(&self) -> Option<UpdateId> {
         self.update
     }
 
     /// Replaces the abbreviated id of `--update` or `--supersede`, which exclude each other.
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     pub(crate) fn resolve_id(&mut self, update: UpdateId) {
         if self.update.is_some() {
             self.update = Some(update);

@@ -54,7 +54,7 @@ pub(super) fn if_interrupted(operation: &Operation, form: Form) -> String {
 
 /// The expiry of temporary AWS credentials that cannot be renewed, if it is known.
 #[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only the EC2 adapter reports it"))]
+#[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only the EC2 adapter reports it"))]
 pub(crate) struct Expiry(pub Option<Timestamp>);
 
 /// Estimates when an update ends, given each remaining node's predicted time out of service, in seconds.

@@ -310,7 +310,7 @@ async fn report_follow_up(
 /// How far the request of a retry has come.
 #[derive(Clone, Copy)]
 pub(super) enum RetryStage {
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "esdb")]
     NotStored,
     Stored(UpdateId),
     PickedUp(UpdateId),
@@ -326,7 +326,7 @@ pub(super) fn start_without_waiting(resolved: &Resolved, follow_up: &FollowUp, s
     match stage {
         RetryStage::PickedUp(update) => screen.push(format!("{apply} --supersede {update}")),
         RetryStage::Stored(update) => screen.push_all([format!("esdb-rollout cancel {update}"), apply]),
-        #[cfg(all(feature = "esdb", feature = "ec2"))]
+        #[cfg(feature = "esdb")]
         RetryStage::NotStored => screen.push(apply),
     }
     screen

@@ -6,7 +6,7 @@
 pub(crate) mod advice;
 pub(crate) mod follow_up;
 pub(crate) mod headline;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[cfg(feature = "esdb")]
 pub(crate) mod interactive;
 
 use std::io::IsTerminal;
