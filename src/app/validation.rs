@@ -19,8 +19,6 @@ use crate::update::task::Run;
 use crate::worker::session::Heartbeats;
 use crate::worker::{AroundNode, Commands, configured_hooks, resolve_spec, rollback_dropped};
 
-const DOCTOR_HAS_THE_FIX: &str = "for the fix: esdb-rollout doctor";
-
 /// The worker's commands and hooks, as far as this process knows them.
 #[derive(Clone)]
 pub(crate) struct KnownCommands {
@@ -80,7 +78,7 @@ impl KnownCommands {
             Reason::of(Code::COMMAND_UNKNOWN, undefined(command), "a configured command", remedy)
         } else {
             let found = format!("this machine cannot run the command `{command}`: {}", self.missing_program(command)?);
-            Reason::of(Code::COMMAND_REFUSED, found, "a program that exists", DOCTOR_HAS_THE_FIX)
+            Reason::of(Code::COMMAND_REFUSED, found, "a program that exists", "see what it needs: esdb-rollout doctor")
         };
         Heartbeats::new(Some(cluster.clone()), clock.now()).finds_none_recently(log).await.then_some(refusal)
     }
@@ -124,7 +122,7 @@ impl KnownCommands {
         let warning = |(kind, name): (&str, String)| {
             let why = self.missing_program(&name)?;
             Some(format!(
-                "warning: `apply` cannot run the {kind} `{name}` on this machine: {why}; {DOCTOR_HAS_THE_FIX}"
+                "warning: `apply` cannot run the {kind} `{name}` on this machine: {why}; for the fix: esdb-rollout doctor"
             ))
         };
         used.into_iter().filter_map(warning).collect()

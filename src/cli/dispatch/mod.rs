@@ -177,6 +177,8 @@ pub(super) async fn execute(
         }
         CliCommand::Pause(args) => steer::pause(args, log().await?, &clock).await,
         CliCommand::Resume(args) => {
+            // Repeating this command would make no offer either.
+            expect_offers(false);
             if args.after_failures {
                 require_consent(log().await?, config, &settings, keyboard.as_ref()).await?;
             }

@@ -106,7 +106,7 @@ pub(crate) async fn report_response(
 }
 
 /// Names the update for which a worker would reject a request that none has responded to.
-async fn update_ahead_warning(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Option<String> {
+pub(crate) async fn update_ahead_warning(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Option<String> {
     // The request is stored, so a failure to read other streams is not an error.
     let ahead = update_ahead(tracked, log, clock).await.inspect_err(|error| {
         tracing::debug!(target: LOG_TARGET, %error, "cannot determine whether another update is ahead");

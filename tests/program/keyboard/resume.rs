@@ -84,6 +84,10 @@ fn silence_and_what_may_be_a_script_resume_without_running() {
     assert_shows(&shown, &["Resumed: ", RUN_HERE]);
     terminal.types("no\n").exits(0);
     assert_eq!(terminal.resumptions(), 3);
+
+    // With `--yes`, it gets no offer, and so does not advise itself.
+    let shown = terminal.types("script -qec 'exec esdb-rollout resume --yes' /dev/null\n").exits(0);
+    assert_shows(&shown, &["Next: esdb-rollout apply --update"]);
     assert_eq!(terminal.resized(), 1);
 }
 
@@ -119,11 +123,19 @@ fn resume_runs_a_queued_a_parked_and_a_cancelled_update_but_approves_nothing() {
     terminal.fixture.extend_config("[clusters.prod.hooks]\nbefore_node = 'drain'\n");
     terminal.fixture.extend_config(&format!("[commands.drain]\ncommand = {drain}\nrestarts = 'nothing'\n"));
     terminal.fixture.run_ok(&["init"]);
-    terminal.fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--gates", "afterFirst"]);
+    let first = terminal.fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--gates", "afterFirst"]);
     insta::assert_snapshot!("queued", masked(&of_command(&terminal.runs("status").exits(0))));
 
     let parked = terminal.runs("resume").confirms(RESUME_HERE).exits(exit::NEEDS_OPERATOR);
     assert_shows(&parked, &["Parked: ", "Next: fix the cause", "Then: esdb-rollout resume", "Or: to skip"]);
+
+    // Each of two requests names the other.
+    let later = terminal.fixture.run_ok(&["start", "--target-type", "m6i.2xlarge"]);
+    let later = later.trim();
+    assert_shows(&terminal.runs(&format!("resume {later}")).exits(exit::NOT_RECORDED), &["is ahead of it"]);
+    assert_shows(&terminal.runs(&format!("resume {}", first.trim())).asks(RESUME_HERE), &["requestQueued"]);
+    terminal.types("no\n").exits(exit::NOT_RECORDED);
+    terminal.fixture.run_ok(&["cancel", later]);
 
     terminal.fixture.write("drains", "");
     terminal.runs("resume").confirms(RESUME_HERE).asks("Approve?");

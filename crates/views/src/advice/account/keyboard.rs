@@ -17,7 +17,7 @@ impl Account {
     /// Advises `resume` in place of `apply --update`, for a user to whom control commands offer to run the update.
     pub fn advise_resume(&mut self) {
         if self.awaits_its_first_worker() {
-            let remedy = format!("run it here: `esdb-rollout resume {}`", self.progress.update);
+            let remedy = format!("esdb-rollout resume {}", self.progress.update);
             self.progress.waiting.iter_mut().for_each(|why| why.remedy = Some(remedy.clone()));
         }
 

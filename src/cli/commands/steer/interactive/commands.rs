@@ -7,8 +7,11 @@ use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::app::steer::{SteeringCommand, approval};
 use crate::app::tracked::Tracked;
+use crate::app::waiting_requests::queued_requests;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::commands::steer::{self, explain};
+use crate::cli::follow::response::update_ahead_warning;
+use crate::cli::output::print::note;
 use crate::cli::output::status::expect_offers;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::domain::ids::{Revision, UpdateId};
@@ -90,14 +93,24 @@ impl Control<'_> {
             // No offer may follow, because declining it would not restore the pause.
             return self.record_only(shown).await;
         }
-        if let Some(gate) = held_by_a_person(tracked.update, tracked.state())
-            && let Some(cluster) = tracked.cluster()
+        if let Some(cluster) = tracked.cluster()
             && self.is_alone(cluster).await
+            && let Some(refusal) = self.obstacle(tracked).await
         {
-            let refusal = Failure::usage(format!("nothing was changed: {}", gate.sentence()));
-            return Err(refusal.with_remedy(gate.remedy.unwrap_or_default()));
+            return Err(refusal);
         }
         self.steer(tracked.update, SteeringCommand::Resume, None).await
+    }
+
+    /// What the update waits for, if `resume` cannot change that.
+    async fn obstacle(&self, tracked: &Tracked) -> Option<Failure> {
+        if let Some(gate) = held_by_a_person(tracked.update, tracked.state()) {
+            let refusal = Failure::usage(format!("nothing was changed: {}", gate.sentence()));
+            return Some(refusal.with_remedy(gate.remedy.unwrap_or_default()));
+        }
+
+        let warning = Box::pin(update_ahead_warning(tracked, self.log, self.clock)).await?;
+        Some(Failure::usage(format!("nothing was changed: the request cannot run yet\n{warning}")))
     }
 
     /// What `resume` means if it runs the update.
@@ -115,9 +128,15 @@ impl Control<'_> {
     async fn frame(&self, tracked: &Tracked, heard: &Heard) -> Screen {
         let polls = self.polls();
         let poll = async { polls.poll(tracked.cluster()?, tracked.members()).await };
-        let (poll, freezes) = tokio::join!(poll, ActiveFreezes::read(tracked.cluster(), self.log, self.clock));
+        let freezes = ActiveFreezes::read(tracked.cluster(), self.log, self.clock);
+        let queued = async {
+            let Some(cluster) = tracked.cluster() else { return Vec::new() };
+            queued_requests(self.log, self.clock, cluster, note).await
+        };
+        let (poll, freezes, queued) = tokio::join!(poll, freezes, queued);
 
         let mut account = tracked.account_with(heard, poll.as_ref(), self.clock);
+        account.status.add(queued);
         if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
             account.add_notes(freezes.lines(self.clock.wall()));
         }

@@ -205,6 +205,8 @@ impl Control<'_> {
         match consent {
             Consent::Given => return Some(offered),
             Consent::Declined => {}
+            // With `--yes`, a session leader is a script, and gets no offer.
+            Consent::Unanswered if self.keyboard.leads_the_session() => {}
             Consent::Unanswered => note("--yes accepts this offer without a question."),
         }
         note(&format!("To run it: {}", run_command(offered.update)));
