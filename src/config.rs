@@ -12,25 +12,23 @@ use std::time::Duration;
 
 use toml::{Table, Value};
 
+use self::commands::{ConfiguredCommand, Hooks};
+use self::notify::Notify;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, WorkerName};
 
 mod account;
 pub(crate) mod address;
 mod auto_scaling;
-pub mod capacity;
+mod capacity;
 pub(crate) mod cluster_dns;
 pub mod commands;
-mod compat;
 mod hooks;
+mod load;
 pub mod notify;
 pub(crate) mod secrets;
-mod settings;
 mod store_override;
 pub(crate) mod text;
-
-pub use self::compat::{load, parse};
-pub(crate) use self::settings::Settings;
 
 /// The configuration file that is read by default.
 pub const DEFAULT_FILE: &str = "esdb-rollout.toml";
@@ -201,14 +199,24 @@ pub struct Cluster {
     pub fence: bool,
     /// Whether this program may write its first events to the cluster, as its event store or with the write probe.
     pub allow_writes: bool,
+    /// The name that the nodes' certificates may cover instead of their addresses.
+    pub cluster_dns: Option<String>,
+    /// The maximum number of instances of one type for which capacity may be reserved at once.
+    pub max_reserved_places: u32,
+    /// Whether members of Auto Scaling groups may be updated in place.
+    pub group_access: GroupAccess,
+    /// The hooks around each node's update.
+    pub hooks: Hooks,
+    /// The AWS account that the credentials must belong to.
+    pub aws_account: Option<String>,
     /// How to call EC2 for this cluster.
     pub aws: Aws,
     /// The nodes that are mapped to instances explicitly.
     pub nodes: BTreeMap<NodeName, Node>,
 }
 
-/// The event store and cluster sections of the configuration.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The whole configuration.
+#[derive(Clone, Debug)]
 pub struct Config {
     /// The file that the configuration was read from, if any.
     pub file: Option<PathBuf>,
@@ -216,6 +224,25 @@ pub struct Config {
     pub store: Option<Store>,
     /// The clusters, by name.
     pub clusters: BTreeMap<ClusterName, Cluster>,
+    /// `[[notify]]` and `[heartbeat]`.
+    pub notify: Notify,
+    /// `[commands.NAME]`, by name.
+    pub commands: BTreeMap<String, ConfiguredCommand>,
+    /// Whether a worker is expected to run as a service.
+    pub standing_worker: bool,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            file: None,
+            store: None,
+            clusters: BTreeMap::new(),
+            notify: Notify::default(),
+            commands: BTreeMap::new(),
+            standing_worker: true,
+        }
+    }
 }
 
 /// A single configuration error.
@@ -369,20 +396,9 @@ fn store(reader: &mut ConfigReader, root: &mut Section) -> Option<Store> {
     })
 }
 
-/// The contents of all `[clusters.NAME]` sections, including the keys that [`Cluster`] cannot hold.
-#[derive(Default)]
-struct ClusterSections {
-    clusters: BTreeMap<ClusterName, Cluster>,
-    hooks: BTreeMap<ClusterName, commands::Hooks>,
-    places: capacity::Places,
-    group_access: BTreeMap<ClusterName, GroupAccess>,
-    cluster_dns: BTreeMap<ClusterName, String>,
-    aws_accounts: BTreeMap<ClusterName, String>,
-}
-
-fn clusters(reader: &mut ConfigReader, root: &mut Section) -> ClusterSections {
-    let mut sections = ClusterSections::default();
-    for (name, mut section) in root.named_sections(reader, "clusters") {
+fn clusters(reader: &mut ConfigReader, root: &mut Section) -> BTreeMap<ClusterName, Cluster> {
+    let mut clusters = BTreeMap::new();
+    for (name, section) in root.named_sections(reader, "clusters") {
         if name.is_empty() || name.contains(char::is_whitespace) || name.starts_with('$') {
             reader.problem(
                 &section.path,
@@ -391,22 +407,9 @@ fn clusters(reader: &mut ConfigReader, root: &mut Section) -> ClusterSections {
                 "rename it",
             );
         }
-        let name = ClusterName(name);
-
-        sections.hooks.insert(name.clone(), hooks::read(reader, &mut section));
-        sections.places.insert(name.clone(), capacity::places(reader, &mut section));
-        sections.group_access.insert(name.clone(), auto_scaling::group_access(reader, &mut section));
-        if let Some(dns_name) = cluster_dns::read(reader, &mut section) {
-            sections.cluster_dns.insert(name.clone(), dns_name);
-        }
-        if let Some(account) = account::read(reader, &mut section) {
-            sections.aws_accounts.insert(name.clone(), account);
-        }
-
-        // This comes last, because it reports every key that has not been read as unknown.
-        sections.clusters.insert(name, cluster(reader, section));
+        clusters.insert(ClusterName(name), cluster(reader, section));
     }
-    sections
+    clusters
 }
 
 fn seconds(value: &Value) -> Option<f64> {
@@ -414,6 +417,12 @@ fn seconds(value: &Value) -> Option<f64> {
 }
 
 fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
+    let hooks = hooks::read(reader, &mut section);
+    let max_reserved_places = capacity::places(reader, &mut section);
+    let group_access = auto_scaling::group_access(reader, &mut section);
+    let cluster_dns = cluster_dns::read(reader, &mut section);
+    let aws_account = account::read(reader, &mut section);
+
     let seeds = seeds(reader, &mut section);
     let voters = section.positive_integer(reader, "voters");
     let tls = section.boolean(reader, "tls").unwrap_or(true);
@@ -451,6 +460,11 @@ fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
         first_answer_timeout,
         fence,
         allow_writes,
+        cluster_dns,
+        max_reserved_places,
+        group_access,
+        hooks,
+        aws_account,
         aws,
         nodes,
     }
@@ -777,7 +791,7 @@ tls = false
 "#;
 
     fn problems(text: &str) -> Vec<String> {
-        match parse(Path::new("dir/x.toml"), text) {
+        match Config::parse(Path::new("dir/x.toml"), text) {
             Ok(config) => panic!("{config:?}"),
             Err(error) => error.problems.iter().map(ToString::to_string).collect(),
         }
@@ -785,7 +799,7 @@ tls = false
 
     #[test]
     fn parses_a_complete_file() {
-        let config = parse(Path::new("dir/x.toml"), WHOLE).unwrap();
+        let config = Config::parse(Path::new("dir/x.toml"), WHOLE).unwrap();
         let store = config.store.as_ref().unwrap();
         assert_eq!(store.ca_file, Some(PathBuf::from("dir/ca.pem")), "relative to the file");
         assert_eq!(store.max_concurrent_updates, 3);
@@ -877,7 +891,7 @@ tls = false
     #[test]
     fn seeds_accept_the_formats_of_the_server_configuration() {
         for seeds in ["[\"a:2113,b:2113\"]", "\"a:2113,b:2113\"", "[\"https://a:2113/\", \" b\"]"] {
-            let config = parse(Path::new("x.toml"), &format!("[clusters.p]\nseeds = {seeds}\n")).unwrap();
+            let config = Config::parse(Path::new("x.toml"), &format!("[clusters.p]\nseeds = {seeds}\n")).unwrap();
             let found = &config.clusters[&ClusterName::from("p")].seeds;
             assert_eq!(found, &[Address::new("a", 2113), Address::new("b", 2113)], "{seeds}");
         }
@@ -896,7 +910,7 @@ allowed_types = "M6I.*, r6i.large"
 aws = { region = " 'EU-WEST-1'" }
 nodes.n.instance_id = "I-0ABC"
 "#;
-        let config = parse(Path::new("x.toml"), text).unwrap();
+        let config = Config::parse(Path::new("x.toml"), text).unwrap();
         let (store, cluster) = (config.store.unwrap(), &config.clusters[&ClusterName::from("p")]);
         assert_eq!((store.connection.as_str(), store.max_concurrent_updates), ("esdb://a:2113?tls=false", 2));
         assert_eq!((cluster.seeds.as_slice(), cluster.tls), ([Address::new("a", 2113)].as_slice(), false));
@@ -943,7 +957,7 @@ nodes.n.instance_id = "I-0ABC"
 
     #[test]
     fn flags_and_environment_override_the_file() {
-        let mut config = parse(Path::new("x.toml"), WHOLE).unwrap();
+        let mut config = Config::parse(Path::new("x.toml"), WHOLE).unwrap();
         let login = |user: &str| Some(LoginSource::Given(Login { user: user.into(), password: "s3cret".into() }));
         let overrides = Overrides {
             store: Some("esdb://other:1".into()),
@@ -1011,9 +1025,9 @@ nodes.n.instance_id = "I-0ABC"
         let path = dir.path().join("x.toml");
         let overrides = Overrides { file: Some(path.clone()), ..Overrides::default() };
         std::fs::write(&path, format!("\u{feff}{}", WHOLE.replace('\n', "\r\n"))).unwrap();
-        assert_eq!(load(&overrides).unwrap().clusters.len(), 2);
+        assert_eq!(Config::load(&overrides).unwrap().clusters.len(), 2);
         std::fs::write(&path, b"# ok\n# Z\xfcrich\n").unwrap();
-        let error = load(&overrides).unwrap_err().to_string();
+        let error = Config::load(&overrides).unwrap_err().to_string();
         assert!(error.ends_with("found line 2 in another encoding; save it as UTF-8"), "{error}");
     }
 
@@ -1021,17 +1035,13 @@ nodes.n.instance_id = "I-0ABC"
     fn files_above_the_size_limit_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x.toml");
-        let load_from = |path: &Path| load(&Overrides { file: Some(path.to_owned()), ..Overrides::default() });
+        let load_from = |path: &Path| Config::load(&Overrides { file: Some(path.to_owned()), ..Overrides::default() });
         let padded = |size: usize| format!("{WHOLE}#{}", "x".repeat(size - WHOLE.len() - 1));
         std::fs::write(&path, padded(4 << 20)).unwrap();
         assert_eq!(load_from(&path).unwrap().clusters.len(), 2);
         std::fs::write(&path, padded((4 << 20) + 1)).unwrap();
         for path in [path.as_path(), Path::new("/dev/zero")] {
-            for error in [
-                load_from(path).unwrap_err(),
-                commands::load(Some(path)).unwrap_err(),
-                LoginSource::File(path.to_owned()).load().unwrap_err(),
-            ] {
+            for error in [load_from(path).unwrap_err(), LoginSource::File(path.to_owned()).load().unwrap_err()] {
                 assert!(error.to_string().contains("found more than 4 MiB"), "{error}");
             }
         }
@@ -1042,7 +1052,7 @@ nodes.n.instance_id = "I-0ABC"
         let dir = tempfile::tempdir().unwrap();
         let overrides = Overrides { file: Some(dir.path().join("none.toml")), ..Overrides::default() };
         assert!(
-            load(&overrides)
+            Config::load(&overrides)
                 .unwrap_err()
                 .to_string()
                 .contains("none.toml: the configuration file: expected a readable file")

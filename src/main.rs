@@ -9,9 +9,9 @@ use esdb_rollout::exit::Exit;
 
 fn main() -> ExitCode {
     #[cfg(feature = "esdb")]
-    let work = esdb_rollout::cli::wire::interactive_program();
+    let work = esdb_rollout::cli::program();
     #[cfg(not(feature = "esdb"))]
-    let work = esdb_rollout::cli::first_look::FirstLook::read().run();
+    let work = esdb_rollout::cli::FirstLook::read().run();
 
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,

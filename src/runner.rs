@@ -22,9 +22,9 @@ pub(crate) use self::ssm::WithheldSecret;
 #[cfg(feature = "esdb")]
 pub(crate) use self::ssm::is_used_by as uses_ssm;
 use crate::aggregate::OnRestartTimeout;
-use crate::config::Settings;
-use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
+use crate::config::commands::{ConfiguredCommand, RestartPolicy};
 use crate::config::secrets::Secrets;
+use crate::config::{Cluster, Config};
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
@@ -40,12 +40,8 @@ use crate::worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command
 pub struct Configured {
     /// The commands, by name.
     pub commands: BTreeMap<String, ConfiguredCommand>,
-    /// The hooks of each cluster.
-    pub hooks: BTreeMap<ClusterName, Hooks>,
-    /// Each cluster's limit on capacity reservations of one instance type.
-    pub places: BTreeMap<ClusterName, u32>,
-    /// What each cluster allows for members of Auto Scaling groups.
-    pub group_access: BTreeMap<ClusterName, GroupAccess>,
+    /// The clusters, for their hooks.
+    pub clusters: BTreeMap<ClusterName, Cluster>,
     /// An EventStoreDB client for each cluster.
     pub clients: BTreeMap<ClusterName, Arc<dyn EventLog>>,
     /// The AWS region, profile and role that each cluster's commands get.
@@ -60,17 +56,14 @@ fn refused(found: String, wanted: String, remedy: &str) -> Reason {
 
 impl Configured {
     /// The commands, hooks and limits of these settings, without clients.
-    pub fn of(settings: &Settings) -> Self {
-        let Settings { commands, hooks, places, group_access, .. } = settings.clone();
+    pub fn of(config: &Config) -> Self {
         let worker_variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let clusters = settings.config.clusters.iter();
+        let clusters = config.clusters.iter();
         let aws = clusters.map(|(name, cluster)| (name.clone(), AwsEnvironment::new(&cluster.aws, worker_variable)));
-        let writable = settings.config.clusters.iter().filter(|(_, cluster)| cluster.allow_writes);
+        let writable = config.clusters.iter().filter(|(_, cluster)| cluster.allow_writes);
         Self {
-            commands,
-            hooks,
-            places,
-            group_access,
+            commands: config.commands.clone(),
+            clusters: config.clusters.clone(),
             clients: BTreeMap::new(),
             aws: aws.collect(),
             writable: Mutex::new(writable.map(|(name, _)| name.clone()).collect()),
@@ -152,15 +145,15 @@ impl Commands for Configured {
     }
 
     fn around(&self, cluster: &ClusterName, when: AroundNode) -> Option<Run> {
-        hooks::select(self.hooks.get(cluster)?, when)
+        hooks::select(&self.clusters.get(cluster)?.hooks, when)
     }
 
     fn reserved_places(&self, cluster: &ClusterName) -> u32 {
-        self.places.get(cluster).copied().unwrap_or(RESERVED_PLACES)
+        self.clusters.get(cluster).map_or(RESERVED_PLACES, |cluster| cluster.max_reserved_places)
     }
 
     fn group_access(&self, cluster: &ClusterName) -> GroupAccess {
-        self.group_access.get(cluster).copied().unwrap_or_default()
+        self.clusters.get(cluster).map(|cluster| cluster.group_access).unwrap_or_default()
     }
 
     fn client(&self, cluster: &ClusterName) -> Option<Arc<dyn EventLog>> {
@@ -178,7 +171,7 @@ impl Commands for Configured {
     async fn run(&self, job: Job) -> RunResult {
         match self.find(&job.cluster, &job.run) {
             // Only URLs from the configuration are requested. A request cannot supply its own.
-            Err(_) if self.hooks.get(&job.cluster).is_some_and(|hooks| hooks.asks(&job.run.command)) => {
+            Err(_) if self.clusters.get(&job.cluster).is_some_and(|cluster| cluster.hooks.asks(&job.run.command)) => {
                 hooks::check_health(&job.run.command).await
             }
             Ok(command) => {
@@ -296,7 +289,7 @@ command = ["sh", "-c", "echo $AWS_REGION $AWS_PROFILE $ESDB_ROLLOUT_AWS_ROLE_ARN
 restarts = "nothing"
 arguments = { version = '.*' }
 "#;
-        let result = run_configured(Configured::of(&Settings::parse(Path::new("x.toml"), text).unwrap())).await;
+        let result = run_configured(Configured::of(&Config::parse(Path::new("x.toml"), text).unwrap())).await;
         assert_eq!(result.said, ["eu-west-1 prod arn:aws:iam::1:role/x 1800"]);
     }
 
@@ -424,9 +417,8 @@ arguments = { version = '.*' }
     #[test]
     fn the_restart_keys_reach_the_worker() {
         let of = |keys: &str| {
-            let settings =
-                Settings::parse(Path::new("x.toml"), &format!("[commands.x]\ncommand = 'x'\n{keys}")).unwrap();
-            Configured::of(&settings).terms(&"prod".into(), &Run::of("x")).unwrap()
+            let config = Config::parse(Path::new("x.toml"), &format!("[commands.x]\ncommand = 'x'\n{keys}")).unwrap();
+            Configured::of(&config).terms(&"prod".into(), &Run::of("x")).unwrap()
         };
         let restarting =
             |restarts| Terms::new(Duration::from_secs(1800), restarts).with_restart_wait(Duration::from_secs(600));

@@ -1,8 +1,6 @@
 //! Takes the place of the EC2 adapter in a build without the AWS crates, so that the rest of the program compiles and
 //! can be tested. Every connection fails.
 
-#![expect(missing_docs, reason = "the adapter documents these items")]
-
 use std::convert::Infallible;
 
 use jiff::Timestamp;

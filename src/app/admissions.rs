@@ -6,7 +6,7 @@ use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{Clock, EventLog};
 use crate::update::state::State;
-use crate::views::why::{Why, awaiting_predecessor, why_in};
+use crate::views::why::{Why, awaiting_predecessor, why};
 use crate::worker::{is_deleted, read_all, read_recent_admissions};
 
 /// Reads a cluster's admission stream, which lists its past updates and the active one.
@@ -102,7 +102,7 @@ pub(crate) async fn supersede_status(
     let active = active.as_ref().map(|active| (active.update, active.state(), &active.history));
     let predecessor = active.map(|(update, state, history)| PredecessorStatus {
         is_cancelled: state.cancelled.is_some(),
-        waits_for: why_in(update, state, history, now).map(|why| why.code),
+        waits_for: why(update, state, history, now).map(|why| why.code),
     });
     Ok(awaiting_predecessor(state, active, now).map(|why| SupersedeStatus { why, predecessor }))
 }

@@ -47,7 +47,7 @@ pub(crate) fn candidates<'a>(config: &'a Config, clients: &dyn ClusterClients) -
     let clusters = config.clusters.iter().map(|(name, cluster)| Candidate {
         name,
         seeds: &cluster.seeds,
-        admin: clients.admin(name, cluster).ok(),
+        admin: clients.admin(cluster).ok(),
         allows_writes: cluster.allow_writes,
     });
     clusters.collect()

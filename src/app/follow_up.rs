@@ -62,7 +62,7 @@ impl Resolved {
 
         if let Meaning::Submit(new) = &alone.resolution.meaning
             && subject.state().end.is_some()
-            && new.spec.operation.is_reversible()
+            && new.request.spec.operation.is_reversible()
         {
             return Err(Failure::refused(format!(
                 "cannot check whether this would overwrite a later resize: {failure}"
@@ -137,7 +137,7 @@ impl Resolved {
     }
 
     fn rolls_back_subject(&self, follow_up: &FollowUp) -> bool {
-        follow_up.spec.rolls_back == Some(self.subject.update)
+        follow_up.request.spec.rolls_back == Some(self.subject.update)
     }
 
     fn is_rolled_back(&self) -> bool {
@@ -162,7 +162,7 @@ impl Resolved {
             let nodes = request.nodes.get_or_insert(members);
             nodes.retain(|node| !follow_up.request.resumed(node).is_some_and(|resumed| resumed.done));
         }
-        follow_up.spec.apply_command(&request)
+        request.apply_command()
     }
 
     /// Says that the subject has nothing to roll back, and which nodes have its new type nevertheless.

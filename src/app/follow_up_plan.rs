@@ -7,9 +7,10 @@ use crate::aggregate::follow_up::FollowUp;
 use crate::app::supersede::{is_lasting, is_planned_later};
 use crate::app::tracked::Tracked;
 use crate::domain::reason;
+use crate::domain::reason::AUTO_SCALING_GROUP;
 use crate::ports::Clock;
 use crate::update::event::Reason;
-use crate::update::plan::{GROUP_CHECK, Theme, find};
+use crate::update::plan::{Theme, find};
 use crate::views::plan::PlanView;
 
 /// Each variant has the refusals that lead to it.
@@ -78,7 +79,7 @@ impl PlannedFollowUp<'_> {
             return self.unfinished.is_some_and(|other| self.follow_up.withdraws == Some(other.update));
         }
         let Some(check) = find(&refusal.code) else { return false };
-        let is_of_the_request = check.theme == Theme::Request || check.code == GROUP_CHECK;
+        let is_of_the_request = check.theme == Theme::Request || check.code == AUTO_SCALING_GROUP;
         is_planned_later && !is_of_the_request && !is_lasting(refusal) && !is_about_access(refusal)
     }
 
@@ -98,7 +99,7 @@ impl PlannedFollowUp<'_> {
         let request = &self.follow_up.request;
         let mut supersedes = request.supersedes;
         let mut needs_a_waiver = false;
-        let is_retry = self.follow_up.spec.rolls_back.is_none();
+        let is_retry = self.follow_up.request.spec.rolls_back.is_none();
         for refusal in refusals {
             let advises_a_waiver = ADVISES_A_WAIVER.contains(&refusal.code.as_str());
             if refusal.code == reason::CLUSTER_BUSY {
@@ -154,11 +155,19 @@ mod tests {
         let waiting = Tracked::empty(UpdateId(Uuid::max()));
         let withdraws = replaces.then_some(waiting.update);
         let request = serde_json::from_value(json!({ "cluster": "prod", "supersedes": withdraws })).unwrap();
-        let follow_up = FollowUp { request, spec: Default::default(), withdraws };
+        let follow_up = FollowUp { request, withdraws };
         let reasons = vec![Reason { code: code.into(), found: "".into(), wanted: "".into(), remedy: "".into() }];
         let found =
             Assessment { checks: vec![], reasons, missing: vec![], plan: None, steps: vec![], cluster_id: "".into() };
-        let mut plan = PlanView::of(&follow_up.request, &found, vec![]);
+        let mut plan = PlanView::new(
+            &follow_up.request,
+            Default::default(),
+            &found,
+            vec![],
+            Default::default(),
+            None,
+            jiff::Timestamp::UNIX_EPOCH,
+        );
         plan.voters = voters;
         let planned = PlannedFollowUp { follow_up: &follow_up, plan: &plan, unfinished: Some(&waiting) };
         match planned.judge(is_alone, &SystemClock::start()) {

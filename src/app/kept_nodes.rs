@@ -44,7 +44,7 @@ pub(crate) fn advice_in_advance(kept: &KeptNodes) -> String {
 
 fn command(kept: &KeptNodes, when: &str) -> String {
     let nodes = if kept.types.len() == 1 { "it" } else { "them" };
-    format!("{nodes}{when}:\n{}", plain(&kept.spec.apply_command(&kept.request)))
+    format!("{nodes}{when}:\n{}", plain(&kept.request.apply_command()))
 }
 
 fn nodes_by_type(kept: &KeptNodes, singular: &str, plural: &str) -> String {

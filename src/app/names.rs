@@ -55,12 +55,12 @@ pub fn fresh_id() -> Uuid {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Settings;
+    use crate::config::Config;
 
     #[test]
     fn the_only_cluster_need_not_be_named() {
         let text = "[clusters.prod]\nseeds = [\"a:1\"]\n";
-        let mut config = Settings::parse("x.toml".as_ref(), text).unwrap().config;
+        let mut config = Config::parse("x.toml".as_ref(), text).unwrap();
         assert_eq!(cluster_or_only(None, &config).unwrap(), "prod".into());
         assert_eq!(cluster_or_only(Some("other"), &config).unwrap(), "other".into());
         assert_eq!(cluster_or_only(Some(" PROD"), &config).unwrap(), "prod".into());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::aggregate::{Operation, Spec};
+use crate::aggregate::Operation;
 use crate::app::request::Submission;
 use crate::app::sizes;
 use crate::app::tracked::Tracked;
@@ -13,8 +13,8 @@ use crate::domain::reason::{self, Code};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Reason;
 use crate::update::plan::{Waiver, waiver_refusal};
-use crate::views::plan::{OperationPlan, PlannedFreeze};
-use crate::worker::{ClusterHandle, Neighbours, frozen, preview_for};
+use crate::views::plan::{PlanView, PlannedFreeze};
+use crate::worker::{ClusterHandle, Neighbours, frozen, preview};
 
 /// The cluster to plan for, and the other configured clusters, which it must not overlap.
 #[derive(Clone, Copy)]
@@ -28,15 +28,13 @@ pub(crate) struct PlanTarget<'a> {
 /// `extra_check` runs while the cluster is observed, and can add one more reason to refuse the plan.
 pub(crate) async fn make_plan(
     submission: &Submission,
-    spec: &Spec,
     commands: &KnownCommands,
     target: PlanTarget<'_>,
     log: &dyn EventLog,
     clock: &Arc<dyn Clock>,
     extra_check: impl Future<Output = Option<Reason>>,
-) -> (OperationPlan, Vec<sizes::Size>) {
-    let subject = PlanSubject { submission, spec, replacement: Replacement::Supersede };
-    build_plan(subject, commands, target, log, clock, extra_check).await
+) -> (PlanView, Vec<sizes::Size>) {
+    build_plan(submission, Replacement::Supersede, commands, target, log, clock, extra_check).await
 }
 
 /// Builds the plan that `rollback` and `retry` show.
@@ -47,34 +45,29 @@ pub(crate) async fn plan_follow_up(
     target: PlanTarget<'_>,
     log: &dyn EventLog,
     clock: &Arc<dyn Clock>,
-) -> OperationPlan {
+) -> PlanView {
     let submission = Submission { request: follow_up.request.clone(), waivers: Vec::new() };
-    let subject = PlanSubject { submission: &submission, spec: &follow_up.spec, replacement: Replacement::CancelFirst };
-    let (plan, _) = build_plan(subject, commands, target, log, clock, async { None }).await;
+    let (plan, _) =
+        build_plan(&submission, Replacement::CancelFirst, commands, target, log, clock, async { None }).await;
     plan
 }
 
-struct PlanSubject<'a> {
-    submission: &'a Submission,
-    spec: &'a Spec,
-    replacement: Replacement,
-}
-
 async fn build_plan(
-    PlanSubject { submission, spec, replacement }: PlanSubject<'_>,
+    submission: &Submission,
+    replacement: Replacement,
     commands: &KnownCommands,
     target: PlanTarget<'_>,
     log: &dyn EventLog,
     clock: &Arc<dyn Clock>,
     extra_check: impl Future<Output = Option<Reason>>,
-) -> (OperationPlan, Vec<sizes::Size>) {
+) -> (PlanView, Vec<sizes::Size>) {
     let Submission { request, waivers } = submission;
     let PlanTarget { cluster, neighbours } = target;
     let name = &request.cluster;
-    let spec = commands.resolve(spec, name);
+    let spec = commands.resolve(&request.spec, name);
     let accepted: Vec<Waiver> = waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect();
     let (preview, freeze, extra_refusal) = tokio::join!(
-        preview_for(cluster, neighbours, log, clock, &spec, request, &accepted),
+        preview(cluster, neighbours, log, clock, &spec, request, &accepted),
         frozen(log, name, clock.wall()),
         extra_check
     );
@@ -91,7 +84,7 @@ async fn build_plan(
                     busy.remedy = remedy_for_cancelled(other.update);
                 } else if replacement == Replacement::CancelFirst {
                     busy.remedy = remedy_without_supersede(other.update);
-                } else if is_same_request(&other, request, spec.spec()) {
+                } else if is_same_request(&other, request) {
                     busy.remedy = remedy_for_same_request(other.update, spec.operation());
                 }
             }
@@ -115,7 +108,7 @@ async fn build_plan(
         }
     };
 
-    let mut plan = OperationPlan::new((request, spec), &preview.assessment, refused, commands.hooks(name), freeze, now);
+    let mut plan = PlanView::new(request, spec, &preview.assessment, refused, commands.hooks(name), freeze, now);
     if let Some(old) = request.supersedes {
         match Box::pin(Tracked::read_if_any(log, &**clock, old)).await {
             Ok(tracked) => plan.note_superseded(old, tracked.history.update()),
@@ -123,7 +116,7 @@ async fn build_plan(
         }
     }
 
-    let sizes = sizes::sizes(plan.view(), &preview.survey, &*cluster.admin).await;
+    let sizes = sizes::sizes(&plan, &preview.survey, &*cluster.admin).await;
     (plan, sizes)
 }
 
@@ -198,10 +191,9 @@ mod tests {
         let request = UpdateRequested { supersedes: Some(rig.update), ..request("m6i.xlarge") };
         let handle = rig.worker(0).clusters[&request.cluster].clone();
         let submission = Submission { request, waivers: Vec::new() };
-        let spec = Spec::new(Operation::Resize);
         let commands = KnownCommands::default();
         let target = PlanTarget { cluster: &handle, neighbours: &Neighbours::new() };
-        let plan = || Box::pin(make_plan(&submission, &spec, &commands, target, &*rig.log, &rig.clock, async { None }));
+        let plan = || Box::pin(make_plan(&submission, &commands, target, &*rig.log, &rig.clock, async { None }));
         let text = plan().await.0.text(false);
         assert!(text.contains("can start"), "{text}");
 

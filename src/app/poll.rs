@@ -6,14 +6,13 @@ use async_trait::async_trait;
 
 use crate::app::failure::Failure;
 use crate::config::Cluster;
-use crate::domain::ids::ClusterName;
 use crate::ports::{ClusterAdmin, Fleet};
 use crate::worker::ClusterPoller;
 
 /// Creates the clients with which a configured cluster is polled.
 #[async_trait]
-pub(crate) trait ClusterClients: Sync {
-    fn admin(&self, name: &ClusterName, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure>;
+pub trait ClusterClients: Sync {
+    fn admin(&self, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure>;
 
     /// `None` if EC2 cannot be asked without a prompt.
     async fn fleet(&self, cluster: &Cluster) -> Option<Box<dyn Fleet>>;

@@ -2,7 +2,6 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
 use crate::codec::{ParsedRequest, read_meant};
@@ -98,7 +97,7 @@ pub(crate) fn from_document(
     mut document: Value,
     other_fields: &[&str],
     config: &Config,
-) -> Result<(UpdateRequested, Spec), Failure> {
+) -> Result<UpdateRequested, Failure> {
     let named = match &document["cluster"] {
         Value::String(name) => Some(name.as_str()),
         Value::Null => None,
@@ -119,20 +118,19 @@ pub(crate) fn from_document(
     if let Some(fields) = document.as_object_mut() {
         fields.insert("cluster".into(), json!(cluster));
     }
-    let ParsedRequest { request, spec, mut unused } =
-        ParsedRequest::read(document).map_err(invalid(INVALID_DOCUMENT))?;
+    let ParsedRequest { request, mut unused } = ParsedRequest::read(document).map_err(invalid(INVALID_DOCUMENT))?;
 
     unused.extend(unused_in_nodes);
     require_no_unused_fields(&unused, other_fields)?;
 
     // `rollbackOf` exempts an update from a change freeze, so a copied request must not carry it.
-    if let Some(undone) = spec.rolls_back {
+    if let Some(undone) = request.spec.rolls_back {
         return Err(refuse_document(
             "only a rollback sets `rollbackOf`".into(),
             format!("remove it, or run: `esdb-rollout rollback {undone}`"),
         ));
     }
-    Ok((request, spec))
+    Ok(request)
 }
 
 /// Reports every recognised mistake, or else the first unknown field.
@@ -181,13 +179,12 @@ fn convert_article_fields(document: &mut Value) -> Result<(), String> {
     }
     let input: article::Input = read_meant(article_fields.into())?;
 
-    let converted = json!(input.into_request("".into()));
+    let converted = json!(input.into_request("".into(), spec));
     for (name, value) in converted.as_object().into_iter().flatten() {
         if document[name].is_null() {
             document[name] = value.clone();
         }
     }
-    spec.put(document);
     Ok(())
 }
 

@@ -10,10 +10,10 @@ use crate::update::event::UpdateRequested;
 use crate::views::short_seconds;
 
 /// One line for each option that differs. Every field is compared, so a new one needs no change here.
-pub(crate) fn differences(unfinished: &Tracked, request: &UpdateRequested, spec: &Spec) -> Vec<String> {
+pub(crate) fn differences(unfinished: &Tracked, request: &UpdateRequested) -> Vec<String> {
     let Some(stored) = &unfinished.state().request else { return Vec::new() };
-    let old = fields(stored, unfinished.history.update().spec());
-    let new = fields(request, spec);
+    let old = fields(stored);
+    let new = fields(request);
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
 
     let mut lines = Vec::new();
@@ -29,11 +29,11 @@ pub(crate) fn differences(unfinished: &Tracked, request: &UpdateRequested, spec:
 }
 
 /// Flattens a request and its spec to one field for each option.
-fn fields(request: &UpdateRequested, spec: &Spec) -> BTreeMap<String, Value> {
-    let mut request = json!(request.comparable());
+fn fields(request: &UpdateRequested) -> BTreeMap<String, Value> {
+    let mut spec = json!(request.spec);
+    let mut request = json!(UpdateRequested { spec: Spec::default(), ..request.comparable() });
     request["strategy"] = Value::Null;
 
-    let mut spec = json!(spec);
     let operation = spec["operation"].take();
     let probe = spec["probe"].take();
     spec["maxWriteGapSeconds"] = probe["maxWriteGapSeconds"].clone();

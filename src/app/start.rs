@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::aggregate::Spec;
 use crate::app::append::append_request;
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
@@ -47,23 +46,18 @@ pub(crate) fn record_members(events: &mut [NewEvent], members: &[Address]) {
 pub(crate) fn encode_request(
     update: UpdateId,
     submission: &Submission,
-    spec: &Spec,
     clock: &dyn Clock,
 ) -> Result<Vec<NewEvent>, Failure> {
     let waivers = submission.waivers.iter().cloned().map(Event::from);
     let events: Vec<Event> = std::iter::once(submission.request.clone().into()).chain(waivers).collect();
-    let mut data = events.iter().map(event_data).collect::<Result<Vec<Value>, _>>().map_err(Failure::other)?;
-    if let Some(request) = data.first_mut() {
-        spec.put(request);
-    }
+    let data = events.iter().map(event_data).collect::<Result<Vec<Value>, _>>().map_err(Failure::other)?;
 
     let metadata = command_metadata(update, clock.wall());
     let whole_submission = json!(data);
     let mut encoded = Vec::new();
-    for (position, (event, data)) in events.iter().zip(data).enumerate() {
+    for (position, event) in events.iter().enumerate() {
         let id = Uuid::new_v5(&update.0, format!("{position}\n{whole_submission}").as_bytes());
-        let event = encode_command(event, id, metadata.clone()).map_err(Failure::other)?;
-        encoded.push(NewEvent { data, ..event });
+        encoded.push(encode_command(event, id, metadata.clone()).map_err(Failure::other)?);
     }
     Ok(encoded)
 }
@@ -71,13 +65,12 @@ pub(crate) fn encode_request(
 /// Requests an update under a new id, and returns the id.
 pub(crate) async fn submit(
     submission: &Submission,
-    spec: &Spec,
     members: &[Address],
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<UpdateId, Failure> {
     let update = UpdateId(fresh_id());
-    let mut events = encode_request(update, submission, spec, clock)?;
+    let mut events = encode_request(update, submission, clock)?;
     record_members(&mut events, members);
     append_request(log, update, &events).await?;
     Ok(update)

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::aggregate::Spec;
 use crate::app::request::Submission;
 use crate::app::validation::KnownCommands;
 use crate::domain::reason;
+use crate::domain::reason::AUTO_SCALING_GROUP;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::{Reason, UpdateRequested};
-use crate::update::plan::{GROUP_CHECK, Theme, Waiver, find};
+use crate::update::plan::{Theme, Waiver, find};
 use crate::worker::{ClusterHandle, Neighbours, Preview, preview_within};
 
 /// Enough for one survey of a cluster in which a node hangs.
@@ -26,13 +26,12 @@ pub(crate) fn is_planned_later(request: &UpdateRequested, clock: &dyn Clock) -> 
 /// Describes why the cluster could not be surveyed from here.
 pub(crate) async fn lasting_refusals(
     Submission { request, waivers }: &Submission,
-    spec: &Spec,
     commands: &KnownCommands,
     cluster: &ClusterHandle,
     log: &dyn EventLog,
     clock: &Arc<dyn Clock>,
 ) -> Result<Vec<Reason>, String> {
-    let spec = commands.resolve(spec, &request.cluster);
+    let spec = commands.resolve(&request.spec, &request.cluster);
     let neighbours = Neighbours::new();
     let waivers: Vec<Waiver> = waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect();
     let preview = preview_within(Duration::ZERO, (cluster, &neighbours), log, clock, &spec, request, &waivers);
@@ -63,7 +62,7 @@ pub(super) fn is_lasting(reason: &Reason) -> bool {
         | reason::NO_INSTANCE
         | reason::TOO_FEW_VOTERS
         | reason::CAPACITY_NOT_HELD => true,
-        reason::FENCE | GROUP_CHECK => false,
+        reason::FENCE | AUTO_SCALING_GROUP => false,
         code => find(code).is_some_and(|check| check.digested && check.theme != Theme::Cluster),
     }
 }

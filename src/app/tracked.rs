@@ -23,7 +23,7 @@ const CONCURRENT_READS: usize = 16;
 
 /// The events of an update that have been read so far.
 #[derive(Clone, Debug)]
-pub(crate) struct Tracked {
+pub struct Tracked {
     pub update: UpdateId,
     pub history: History,
 }
@@ -84,7 +84,7 @@ impl Tracked {
 
     /// The progress that the stream alone shows.
     pub fn progress(&self, clock: &dyn Clock) -> Progress {
-        self.account(&Heard::default(), clock).progress.progress
+        self.account(&Heard::default(), clock).progress
     }
 
     /// When the update starts, such as `Sat 2 Jan 02:00 (UTC), in 22 hours`, if it waits only for its start time or

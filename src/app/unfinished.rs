@@ -2,7 +2,6 @@
 
 use futures::StreamExt;
 
-use crate::aggregate::Spec;
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many};
@@ -121,8 +120,8 @@ pub(crate) fn only_needs_to_end(tracked: &Tracked) -> bool {
 }
 
 /// Whether an update does what `request` and `spec` ask for, or retries that.
-pub(crate) fn is_same_request(tracked: &Tracked, request: &UpdateRequested, spec: &Spec) -> bool {
-    tracked.history.update().spec() == spec
+pub(crate) fn is_same_request(tracked: &Tracked, request: &UpdateRequested) -> bool {
+    tracked.history.update().spec() == &request.spec
         && tracked.history.update().request_mistakes().is_empty()
         && tracked.state().request.as_ref().is_some_and(|stored| stored.comparable() == request.comparable())
 }
@@ -134,7 +133,6 @@ pub(crate) async fn abandoned_request(
     log: &dyn EventLog,
     clock: &dyn Clock,
     request: &UpdateRequested,
-    spec: &Spec,
 ) -> Result<Option<UpdateId>, Failure> {
     let candidates = recent_updates(log).await?;
     let mut reads = read_many(log, clock, candidates);
@@ -146,7 +144,7 @@ pub(crate) async fn abandoned_request(
         let is_untouched = state.holder.is_none() && state.end.is_none() && state.cancelled.is_none();
         let digest = state.request.as_ref().and_then(|stored| stored.plan_digest.as_ref());
         let has_same_plan = digest.is_none() || digest == request.plan_digest.as_ref();
-        let is_equal = is_untouched && has_same_plan && is_same_request(&tracked, request, spec);
+        let is_equal = is_untouched && has_same_plan && is_same_request(&tracked, request);
         if is_equal && Trust::read(log).await?.covers(log, update, &request.cluster).await? {
             return Ok(Some(update));
         }

@@ -6,22 +6,21 @@ use std::sync::Arc;
 use crate::aggregate::{HookNames, Operation, ResolvedSpec, Spec};
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::ClusterName;
-use crate::domain::reason::Code;
+use crate::domain::reason::{AUTO_SCALING_GROUP, AUTO_SCALING_VOLUME, Code};
 use crate::ports::{Clock, EventLog};
 use crate::runner::{Configured, Launcher, WithheldSecret, is_executable, lacks_interpreter};
 use crate::update::event::Reason;
 use crate::update::plan::waiver_refusal;
-use crate::update::plan::{GROUP_CHECK, VOLUME_CHECK};
 use crate::update::task::Run;
 use crate::worker::session::Heartbeats;
 use crate::worker::{AroundNode, Commands, configured_hooks, resolve_spec, rollback_dropped};
 
 /// The worker's commands and hooks, as far as this process knows them.
 #[derive(Clone)]
-pub(crate) struct KnownCommands {
+pub struct KnownCommands {
     commands: Arc<Configured>,
     /// The clusters for which commands can be validated.
     clusters: BTreeSet<ClusterName>,
@@ -32,16 +31,16 @@ pub(crate) struct KnownCommands {
 /// Knows no commands, and therefore validates none.
 impl Default for KnownCommands {
     fn default() -> Self {
-        Self::of_client(&Settings::default())
+        Self::of_client(&Config::default())
     }
 }
 
 impl KnownCommands {
     /// Uses a worker's own configuration, which is authoritative.
     #[cfg(feature = "esdb")]
-    pub fn of_worker(settings: &Settings, commands: Arc<Configured>) -> Self {
-        let clusters = settings.config.clusters.keys().cloned().collect();
-        Self { commands, clusters, expects_a_worker: settings.standing_worker }
+    pub fn of_worker(config: &Config, commands: Arc<Configured>) -> Self {
+        let clusters = config.clusters.keys().cloned().collect();
+        Self { commands, clusters, expects_a_worker: config.standing_worker }
     }
 
     /// The configuration that a worker would use.
@@ -51,13 +50,10 @@ impl KnownCommands {
 
     /// Uses a client's configuration. If that configuration has no `[commands]` section, the worker's commands count as
     /// unknown.
-    pub fn of_client(settings: &Settings) -> Self {
-        let clusters = if settings.commands.is_empty() {
-            BTreeSet::new()
-        } else {
-            settings.config.clusters.keys().cloned().collect()
-        };
-        Self { commands: Arc::new(Configured::of(settings)), clusters, expects_a_worker: settings.standing_worker }
+    pub fn of_client(config: &Config) -> Self {
+        let clusters =
+            if config.commands.is_empty() { BTreeSet::new() } else { config.clusters.keys().cloned().collect() };
+        Self { commands: Arc::new(Configured::of(config)), clusters, expects_a_worker: config.standing_worker }
     }
 
     /// Why `apply` cannot run the spec's command, unless a standing worker may run it.
@@ -172,8 +168,8 @@ impl KnownCommands {
             return;
         }
         for waiver in &mut submission.waivers {
-            if waiver.check.as_deref() == Some(GROUP_CHECK) {
-                waiver.check = Some(VOLUME_CHECK.into());
+            if waiver.check.as_deref() == Some(AUTO_SCALING_GROUP) {
+                waiver.check = Some(AUTO_SCALING_VOLUME.into());
             }
         }
     }
@@ -201,11 +197,11 @@ fn page_of(command: &str) -> &'static str {
 /// Returns the reasons why a worker would reject the request. Reasons that require observing the cluster are omitted.
 pub(crate) async fn validate(
     submission: &Submission,
-    spec: &Spec,
     commands: &KnownCommands,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Vec<Reason> {
+    let spec = &submission.request.spec;
     let Submission { request, waivers } = submission;
     let spec = commands.resolve(spec, &request.cluster);
     let mut reasons = spec.validate(request, &[]);
@@ -235,7 +231,7 @@ mod tests {
                 "standing_worker = {standing_worker}\n[clusters.prod]\nseeds = ['a:1']\n\
                  [commands.patch]\ncommand = '{program}'\nrestarts = 'nothing'"
             );
-            let commands = KnownCommands::of_client(&Settings::parse("x.toml".as_ref(), &text).unwrap());
+            let commands = KnownCommands::of_client(&Config::parse("x.toml".as_ref(), &text).unwrap());
             let mut spec = Spec::default();
             spec.operation = Operation::Run(Run::of("patch"));
             assert_eq!(commands.local_warnings(&spec, &"prod".into()).len(), usize::from(warns), "{text}");
@@ -247,7 +243,7 @@ mod tests {
         for (standing_worker, command, page) in
             [(false, "patch", Some("patch.md")), (false, "tune", Some("run-a-command.md")), (true, "patch", None)]
         {
-            let commands = KnownCommands::of_client(&Settings { standing_worker, ..Settings::default() });
+            let commands = KnownCommands::of_client(&Config { standing_worker, ..Config::default() });
             let mut spec = Spec::default();
             spec.operation = Operation::Run(Run::of(command));
             let warnings = commands.local_warnings(&spec, &"prod".into());
@@ -258,12 +254,13 @@ mod tests {
 
     #[test]
     fn a_request_that_relies_on_a_suspension_has_no_waiver_that_an_older_worker_accepts() {
-        for (access, recorded) in [(GroupAccess::Refuse, GROUP_CHECK), (GroupAccess::Suspend, VOLUME_CHECK)] {
-            let settings = Settings { group_access: [("prod".into(), access)].into(), ..Settings::default() };
+        for (access, recorded) in [("refuse", AUTO_SCALING_GROUP), ("suspend", AUTO_SCALING_VOLUME)] {
+            let text = format!("[clusters.prod]\nseeds = ['a:1']\nauto_scaling_groups = '{access}'");
+            let config = Config::parse("x.toml".as_ref(), &text).unwrap();
             let request = serde_json::from_value(serde_json::json!({ "cluster": "prod" })).unwrap();
             let waivers = vec![parse_waiver("autoScalingGroup@esdb-1").unwrap().event(None, None, None)];
             let mut submission = Submission { request, waivers };
-            KnownCommands::of_client(&settings).narrow_waivers(&mut submission);
+            KnownCommands::of_client(&config).narrow_waivers(&mut submission);
             assert_eq!(submission.waivers[0].check.as_deref(), Some(recorded));
         }
     }

@@ -89,7 +89,7 @@ pub(crate) fn can_end_unassigned(event_type: &str) -> bool {
 const REJECTED: &str = "rejected requests";
 
 /// Returns up to `most` recent requests that were rejected or cancelled before a worker was assigned, newest first.
-pub(crate) async fn rejected_requests(
+pub async fn rejected_requests(
     log: &dyn EventLog,
     clock: &dyn Clock,
     clusters: &[ClusterName],
@@ -180,7 +180,7 @@ pub(super) async fn listen_for_workers(
 /// Returns the reason why no worker would pick up a request for `cluster` now.
 ///
 /// Returns `None` if a worker that serves the cluster sends a heartbeat, or if heartbeats cannot be read.
-pub(crate) async fn missing_worker(
+pub async fn missing_worker(
     log: &dyn EventLog,
     clock: &dyn Clock,
     cluster: &ClusterName,

@@ -1,6 +1,4 @@
 //! The command line's definition: every subcommand with its options, and the parser that reads it.
-//!
-//! It is parsed once, into private types, because the released ones cannot grow.
 
 use std::ffi::OsString;
 
@@ -8,14 +6,14 @@ use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::args::global::Global;
-use crate::cli::args::operation::TaskArgs;
 use crate::cli::args::worker::WorkerArgs;
-use crate::cli::args::{help, hints, operation, parsing, yes};
-use crate::cli::commands::steer::follow_up::{AgainArgs, RollbackArgs};
+use crate::cli::args::{help, hints, parsing, yes};
+use crate::cli::commands::steer::follow_up::{RetryArgs, RollbackArgs};
 #[cfg(feature = "esdb")]
 use crate::cli::commands::{apply, completions, doctor, nodes, policy, projections, setup, sim};
-use crate::cli::commands::{freeze, history, init, list, plan, start, status, steer, watch};
-use crate::cli::commands::{notify, probe, rehearse, report};
+use crate::cli::commands::{
+    freeze, history, init, list, notify, plan, probe, rehearse, report, start, status, steer, watch,
+};
 use crate::cli::named::{self, ShortId};
 use crate::cli::output::print::note;
 use crate::cli::output::printed_commands;
@@ -38,7 +36,7 @@ Examples:
 #[derive(Debug, Parser)]
 #[command(name = "esdb-rollout", version, max_term_width = 120, after_help = AFTER_HELP)]
 #[command(after_long_help = format!("{AFTER_HELP}\n\n{EXAMPLES}"))]
-pub(crate) struct CommandLine {
+pub struct CommandLine {
     #[command(flatten)]
     pub global: Global,
     #[command(subcommand)]
@@ -55,10 +53,10 @@ pub(crate) struct CommandLine {
     pub yes: bool,
 }
 
-/// Every subcommand. A new option is a field of its variant, or of a non-exhaustive struct that the variant flattens.
+/// Every subcommand.
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
-pub(crate) enum CliCommand {
+pub enum CliCommand {
     /// Discover a cluster and write its configuration
     #[cfg(feature = "esdb")]
     Setup(setup::SetupArgs),
@@ -69,30 +67,12 @@ pub(crate) enum CliCommand {
     #[cfg(feature = "esdb")]
     Policy(policy::PolicyArgs),
     /// Run the preflight checks and show what an update would do
-    #[command(mut_arg("strategy", operation::with_every_strategy))]
-    #[command(mut_arg("threshold", operation::with_all_chunks))]
-    Plan {
-        #[command(flatten)]
-        args: plan::PlanArgs,
-        #[command(flatten)]
-        display: plan::AddedArgs,
-        #[command(flatten)]
-        operation: TaskArgs,
-    },
+    Plan(plan::PlanArgs),
     /// Show the plan, confirm it, and run the update in the foreground
     #[cfg(feature = "esdb")]
-    #[command(mut_arg("strategy", operation::with_every_strategy))]
-    #[command(mut_arg("threshold", operation::with_all_chunks))]
     Apply(apply::ApplyArgs),
     /// Request an update, for a standing worker to run
-    #[command(mut_arg("strategy", operation::with_every_strategy))]
-    #[command(mut_arg("threshold", operation::with_all_chunks))]
-    Start {
-        #[command(flatten)]
-        args: start::StartArgs,
-        #[command(flatten)]
-        operation: TaskArgs,
-    },
+    Start(start::StartArgs),
     /// List each cluster's nodes, with their roles, types and versions
     #[cfg(feature = "esdb")]
     Nodes(nodes::NodesArgs),
@@ -125,22 +105,12 @@ pub(crate) enum CliCommand {
     ///
     /// Fix the cause of the failure first. If the update is paused, use `resume`. To abandon it, use `cancel` or
     /// `rollback`.
-    #[command(after_help = steer::follow_up::RETRY_HELP)]
-    Retry {
-        #[command(flatten)]
-        args: AgainArgs,
-    },
+    Retry(RetryArgs),
     /// Roll back updated nodes to their previous instance type
     ///
     /// Works while the update is running and after it has ended. To end an update and keep the changes made so far,
     /// use `cancel`.
-    #[command(after_help = steer::follow_up::ROLLBACK_HELP)]
-    Rollback {
-        #[command(flatten)]
-        args: AgainArgs,
-        #[command(flatten)]
-        when: RollbackArgs,
-    },
+    Rollback(RollbackArgs),
     /// Approve an update that is waiting at an approval gate
     Approve(steer::ApproveArgs),
     /// Run a standing worker, which executes the requested updates
@@ -157,25 +127,10 @@ pub(crate) enum CliCommand {
     #[cfg(feature = "esdb")]
     Grant(crate::cli::commands::admin_commands::GrantArgs),
     /// Rehearse an update on a simulated cluster and EC2
-    #[command(mut_arg("strategy", rehearse::with_every_strategy))]
-    Rehearse {
-        #[command(flatten)]
-        args: rehearse::RehearseArgs,
-        #[command(flatten)]
-        extras: rehearse::RehearsalExtras,
-    },
+    Rehearse(rehearse::RehearseArgs),
     /// Run a simulated cluster and EC2 to try commands against
     #[cfg(feature = "esdb")]
-    Sim {
-        #[command(flatten)]
-        args: sim::SimArgs,
-        #[command(flatten)]
-        nodes: sim::AddedSimArgs,
-        #[command(flatten)]
-        aws: sim::AwsArgs,
-        #[command(flatten)]
-        instances: sim::InstanceArgs,
-    },
+    Sim(sim::SimArgs),
     /// Block node updates on a cluster until a given time
     Freeze(freeze::FreezeArgs),
     /// End a cluster's change freeze
@@ -233,13 +188,13 @@ impl CommandLine {
     }
 
     fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let mut line = Self {
+        let line = Self {
             short_id: named::read(matches),
             cluster: named::cluster(matches),
             yes: yes::is_set(matches),
             ..Self::from_arg_matches(matches)?
         };
-        line.command.read_strategy(matches)?;
+        line.command.check()?;
         Ok(line)
     }
 }
@@ -249,8 +204,8 @@ impl CliCommand {
     #[cfg(any(test, feature = "esdb"))]
     pub(super) fn set_update(&mut self, update: crate::domain::ids::UpdateId) {
         match self {
-            Self::Start { args, .. } => args.request.supersede = Some(update),
-            Self::Plan { args, .. } => args.request.supersede = Some(update),
+            Self::Start(args) => args.request.supersede = Some(update),
+            Self::Plan(args) => args.request.supersede = Some(update),
             #[cfg(feature = "esdb")]
             Self::Apply(args) => args.resolve_id(update),
             Self::Status(args) => args.id = Some(update),
@@ -261,22 +216,21 @@ impl CliCommand {
             Self::Pause(args) => args.id = update,
             Self::Cancel(args) => args.id = update,
             Self::Approve(args) => args.id = update,
-            Self::Retry { args, .. } | Self::Rollback { args, .. } => args.id = update,
+            Self::Retry(args) => args.id = update,
+            Self::Rollback(args) => args.id = update,
             _ => {}
         }
     }
 
-    /// Reads the values of `--strategy` that do not fit into the released structs.
-    pub(super) fn read_strategy(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        let Some((_, options)) = matches.subcommand() else { return Ok(()) };
+    /// Checks the combinations of options that clap cannot express.
+    fn check(&self) -> Result<(), clap::Error> {
         match self {
-            Self::Plan { operation, .. } | Self::Start { operation, .. } => operation.read_strategy(options)?,
+            Self::Plan(args) => args.operation.check(&args.request),
+            Self::Start(args) => args.operation.check(&args.request),
             #[cfg(feature = "esdb")]
-            Self::Apply(args) => args.operation.read_strategy(options)?,
-            Self::Rehearse { extras, .. } => extras.read_strategy(options),
-            _ => {}
+            Self::Apply(args) => args.operation.check(&args.request),
+            _ => Ok(()),
         }
-        Ok(())
     }
 }
 
@@ -293,7 +247,7 @@ mod tests {
     fn capacity_is_held_only_for_instances_that_are_stopped() {
         let read = |more: [&str; 2]| CommandLine::read_from(["x", "start", "--hold-capacity"].into_iter().chain(more));
         let line = read(["--target-type", "t"]).unwrap();
-        assert!(matches!(line.command, CliCommand::Start { operation, .. } if operation.hold_capacity));
+        assert!(matches!(line.command, CliCommand::Start(args) if args.operation.safeguards.hold_capacity));
         for other in [["--strategy", "Scavenge"], ["--run", "upgrade"]] {
             assert!(read(other).is_err(), "{other:?}");
         }

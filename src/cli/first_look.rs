@@ -8,7 +8,7 @@ use crate::app::failure::Failure;
 use crate::cli::args::parsing;
 use crate::cli::command_line::CliCommand;
 use crate::cli::commands::rehearse;
-use crate::cli::commands::rehearse::{RehearsalExtras, RehearseArgs};
+use crate::cli::commands::rehearse::RehearseArgs;
 use crate::cli::output::log_format::LogFormat;
 use crate::cli::output::print::note;
 use crate::cli::output::{log_lines, printed_commands};
@@ -30,7 +30,7 @@ pub struct FirstLook {
 
 /// The `rehearse` variant of [`CliCommand`].
 #[derive(Debug)]
-struct OnlyRehearse(RehearseArgs, RehearsalExtras);
+struct OnlyRehearse(RehearseArgs);
 
 impl OnlyRehearse {
     const NAME: &str = "rehearse";
@@ -53,10 +53,8 @@ impl Subcommand for OnlyRehearse {
 
 impl FromArgMatches for OnlyRehearse {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let mut command = CliCommand::from_arg_matches(matches)?;
-        command.read_strategy(matches)?;
-        match command {
-            CliCommand::Rehearse { args, extras } => Ok(Self(args, extras)),
+        match CliCommand::from_arg_matches(matches)? {
+            CliCommand::Rehearse(args) => Ok(Self(args)),
             _ => Err(clap::Error::new(ErrorKind::InvalidSubcommand)),
         }
     }
@@ -81,12 +79,12 @@ impl FirstLook {
     /// # Errors
     /// Fails if an option is invalid or the rehearsal cannot produce a report.
     pub async fn run(self) -> Result<Exit, Failure> {
-        let OnlyRehearse(args, extras) = self.command;
-        if extras.form(args.output) == Form::Full {
+        let OnlyRehearse(args) = self.command;
+        if args.form() == Form::Full {
             note(WITHOUT_AWS_NOTE);
         }
-        log_lines::begin(LogFormat::Text, extras.log_filter(args.output))?;
-        rehearse::execute(&args, &extras).await
+        log_lines::begin(LogFormat::Text, args.log_filter())?;
+        rehearse::execute(&args).await
     }
 }
 
@@ -96,7 +94,8 @@ mod tests {
 
     #[test]
     fn only_rehearse_is_offered_and_it_accepts_every_strategy() {
-        let parse = |line: &[&str]| FirstLook::try_parse_from(["x"].iter().chain(line)).map(|line| line.command.1);
+        let parse =
+            |line: &[&str]| FirstLook::try_parse_from(["x"].iter().chain(line)).map(|line| line.command.0.strategy);
         assert_ne!(parse(&["rehearse", "--strategy", "scavenge"]).unwrap(), parse(&["rehearse"]).unwrap());
         assert_eq!(parse(&["start", "--help"]).unwrap_err().kind(), ErrorKind::InvalidSubcommand);
     }

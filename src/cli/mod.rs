@@ -15,19 +15,16 @@
 //! output                 the terminal and the log
 //! failure                the error type
 //! ```
-//!
-//! `compat` has what remains only for compatibility. It may import anything, and nothing imports it.
 
 mod args;
 mod command_line;
 mod commands;
-mod compat;
 #[cfg(feature = "esdb")]
 mod dispatch;
 pub mod failure;
-pub mod first_look;
-pub mod follow;
-pub mod named;
+mod first_look;
+mod follow;
+mod named;
 mod output;
 mod queries;
 #[cfg(test)]
@@ -35,24 +32,22 @@ mod screen_tests;
 #[cfg(feature = "esdb")]
 mod service;
 #[cfg(feature = "esdb")]
-pub mod wire;
+mod wire;
 
-// The released paths.
-pub use self::args::duration::duration;
-pub use self::args::global::Global;
-pub use self::args::request;
-pub use self::commands::{apply, freeze, history, init, list, plan, start, status, steer as command, watch, worker};
-pub use self::commands::{notify, probe, rehearse, report};
+// For `main`.
 #[cfg(feature = "esdb")]
-pub use self::commands::{projections, sim};
-pub use self::compat::{Cli, Command, configuration, today};
-pub use self::output::format::Output;
+pub use self::dispatch::program;
+pub use self::first_look::FirstLook;
 pub use self::output::log_lines;
-pub use self::output::print::{note, print};
-pub use self::queries::{heard, store, waiting_requests};
-pub use crate::app::names::{cluster_or_only, fresh_id, update_id};
-#[doc(hidden)]
-pub use crate::cli::output::console::capture_output;
-/// The former name of [`waiting_requests`].
-#[doc(hidden)]
-pub use crate::cli::queries::waiting_requests as untaken;
+pub use self::output::print::note;
+
+// For the tests.
+pub use self::args::by_and_why::ByAndWhy;
+pub use self::args::request;
+pub use self::command_line::{CliCommand, CommandLine};
+pub use self::commands::{apply, freeze, init, list, start, status, steer, watch};
+pub use self::named::ShortId;
+pub use self::output::console::capture_output;
+pub use self::output::format::Output;
+pub use self::queries::cluster_polls::ClusterPolls;
+pub use self::queries::heard;

@@ -11,7 +11,6 @@ use crate::app::failure::Failure;
 use crate::app::names::update_id;
 use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::{recent_updates, unassigned_requests};
-pub use crate::cli::compat::entry_points::{about, of_several_clusters};
 use crate::cli::output::print::note;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
@@ -34,7 +33,6 @@ const MIN_PREFIX_LEN: usize = 4;
 
 /// An abbreviated or omitted update id, which must be looked up in the event store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ShortId {
     /// A prefix of the id.
     Begins(String),

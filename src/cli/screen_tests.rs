@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::commands::list;
 use super::output::display::live_screen;
 use super::output::terminal::Layout;
-use crate::aggregate::{Entry, History, ResolvedSpec, Spec};
+use crate::aggregate::{CanarySpec, Entry, History, ResolvedSpec, Spec};
 use crate::domain::availability::{ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Revision, UpdateId};
@@ -28,7 +28,7 @@ use crate::update::event::{Gate, Role, UpdatePlanned};
 use crate::update::plan::{Assessment, ForetoldStep};
 use crate::views::frame::Steps;
 use crate::views::hearing::Hearing;
-use crate::views::plan::OperationPlan;
+use crate::views::plan::PlanView;
 use crate::views::screen::{Form, Screen};
 use crate::views::timeline;
 use crate::views::trouble::{Account, Heard};
@@ -165,7 +165,7 @@ fn everyday(screen: &Screen) -> String {
 }
 
 /// The plan of the resize with this spec, after a `change`.
-fn plan(spec: Spec, change: impl FnOnce(&mut UpdatePlanned)) -> OperationPlan {
+fn plan(spec: Spec, change: impl FnOnce(&mut UpdatePlanned)) -> PlanView {
     let history = history(&resize_until("UpdatePlanned"));
     let mut request = history.state().request.clone().unwrap();
     request.gates = Some(vec![Gate::BeforeLeader]);
@@ -186,7 +186,7 @@ fn plan(spec: Spec, change: impl FnOnce(&mut UpdatePlanned)) -> OperationPlan {
         plan: Some(plan),
         cluster_id: String::new(),
     };
-    OperationPlan::new((&request, ResolvedSpec::from(spec)), &assessment, Vec::new(), Default::default(), None, START)
+    PlanView::new(&request, ResolvedSpec::from(spec), &assessment, Vec::new(), Default::default(), None, START)
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn the_plan() {
 
 #[test]
 fn the_plan_says_that_a_canary_of_low_priority_stays_the_leader() {
-    let canary = || Spec::take(&mut json!({ "canary": { "seconds": 60 } })).unwrap();
+    let canary = || Spec::default().with_canary(Some(CanarySpec { seconds: 60.0 })).unwrap();
 
     // The order is esdb-4, esdb-1, esdb-3 and esdb-2. Each row has the node with a low priority, the node that has
     // the target type already, and whether the plan mentions the priority.
@@ -221,7 +221,7 @@ fn the_plan_says_that_a_canary_of_low_priority_stays_the_leader() {
 
         let text = plan.text(false);
         assert_eq!(text.contains("priority (-10)"), is_noted, "{text}");
-        assert_eq!(plan.view().verdict, "ready", "{text}");
+        assert_eq!(plan.verdict, "ready", "{text}");
         if is_noted && resized.is_empty() {
             insta::assert_snapshot!("plan_of_a_canary", TERMINAL.screen(&plan.short_screen(&Default::default())));
         }

@@ -14,15 +14,11 @@ use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
 use crate::app::poll::ClusterClients;
 use crate::cli::args::worker::{WorkerArgs, own_instance_from_environment};
-pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
-#[doc(hidden)]
-pub use crate::cli::dispatch::interactive_program;
-pub use crate::cli::dispatch::program;
 use crate::cli::output::print::note;
 use crate::cli::service;
 use crate::codec::Writer;
 use crate::config::notify::Notify;
-use crate::config::{Cluster, Config, Login, LoginSource, Node, Settings};
+use crate::config::{Cluster, Config, Login, LoginSource, Node};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId};
 use crate::domain::quorum::Voters;
 use crate::ec2::{AwsConfig, CredentialsExpiry, Ec2Fleet, OwnMachine, own_machine};
@@ -118,12 +114,12 @@ pub(super) fn store_projections(config: &Config) -> Result<Projections, Failure>
 
 /// Builds a worker that manages every configured cluster. Also returns its EC2 clients.
 pub(super) async fn build_worker(
-    settings: &Settings,
+    config: &Config,
     args: &WorkerArgs,
     clock: SystemClock,
 ) -> Result<(Worker, Fleets), Failure> {
-    let mut worker = worker_without_clusters(&settings.config, args, clock)?;
-    let fleets = add_clusters(&mut worker, settings, args.own_instance.clone(), |_| true).await?;
+    let mut worker = worker_without_clusters(&config, args, clock)?;
+    let fleets = add_clusters(&mut worker, config, args.own_instance.clone(), |_| true).await?;
     Ok((worker, fleets))
 }
 
@@ -147,6 +143,7 @@ pub(super) fn worker_without_clusters(
         log: Arc::new(log),
         clock: Arc::new(clock),
         limits: args.limits(config),
+        random_id: Arc::new(fresh_id),
     })
 }
 
@@ -154,29 +151,28 @@ pub(super) fn worker_without_clusters(
 /// cluster that it `manages` needs credentials.
 pub(super) async fn add_clusters(
     worker: &mut Worker,
-    settings: &Settings,
+    config: &Config,
     own_instance: Option<InstanceId>,
     manages: impl Fn(&ClusterName) -> bool,
 ) -> Result<Fleets, Failure> {
     let own_instance = OwnInstance { configured: own_instance, ..OwnInstance::default() };
     let mut clusters = BTreeMap::new();
     let mut fleets = BTreeMap::new();
-    for (cluster, configured) in &settings.config.clusters {
+    for (cluster, configured) in &config.clusters {
         if !manages(cluster) {
-            clusters.insert(cluster.clone(), unmanaged_handle(cluster, configured, settings));
+            clusters.insert(cluster.clone(), unmanaged_handle(cluster, configured));
             continue;
         }
 
         let during = |e: Failure| e.during(format!("cluster {cluster}"));
-        let fleet = fleet(configured, settings).await.map_err(fleet_failure).map_err(during)?;
+        let fleet = fleet(configured).await.map_err(fleet_failure).map_err(during)?;
         // This check only warns, so it runs in the background. Startup must not wait for it, because a previous worker
         // may have left a node down.
         tokio::spawn(warn_if_denied(cluster.clone(), fleet.clone()));
         fleets.insert(cluster.clone(), fleet.clone());
 
         let own_machine = own_instance.identify(&fleet).await;
-        let handle =
-            handle(configured, settings.cluster_dns(cluster), fleet.running_on(own_machine)).map_err(during)?;
+        let handle = handle(configured, fleet.running_on(own_machine)).map_err(during)?;
         clusters.insert(cluster.clone(), handle);
     }
 
@@ -185,9 +181,9 @@ pub(super) async fn add_clusters(
 }
 
 /// The handle of a cluster that this worker does not manage. It has no access to EC2.
-fn unmanaged_handle(cluster: &ClusterName, configured: &Cluster, settings: &Settings) -> ClusterHandle {
+fn unmanaged_handle(cluster: &ClusterName, configured: &Cluster) -> ClusterHandle {
     // Its gossip shows whether it is the event store.
-    let admin = match settings.admin(cluster, configured) {
+    let admin = match Adapters.admin(configured) {
         Ok(admin) => admin,
         Err(error) => {
             tracing::debug!(%cluster, %error, "cannot create the client for another cluster's nodes");
@@ -250,25 +246,24 @@ async fn detect_own_machine() -> OwnMachine {
 }
 
 /// Creates the EC2 client for a cluster. This validates its settings and resolves the region, without calling EC2.
-pub(super) async fn fleet(cluster: &Cluster, settings: &Settings) -> Result<Ec2Fleet, FleetError> {
-    let account = settings.aws_accounts.iter().find(|(name, _)| settings.config.clusters.get(*name) == Some(cluster));
+pub(super) async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
     let fleet = Ec2Fleet::connect(aws_settings(cluster)).await?;
-    Ok(fleet.in_account(account.map(|(_, id)| id.clone())))
+    Ok(fleet.in_account(cluster.aws_account.clone()))
 }
 
 /// A cluster's settings and its EC2 client, for a command that can do without them and so must never prompt.
 pub(super) async fn fleet_without_prompt<'a>(
     name: &ClusterName,
-    settings: &'a Settings,
+    config: &'a Config,
 ) -> Result<(&'a Cluster, Ec2Fleet), Failure> {
-    let Some(cluster) = settings.config.clusters.get(name) else {
+    let Some(cluster) = config.clusters.get(name) else {
         return Err(Failure::usage(format!("cluster {name} is not in this configuration")));
     };
     if crate::ec2::may_prompt(&aws_settings(cluster)).await {
         return Err(Failure::usage("the AWS profile may prompt for credentials"));
     }
 
-    let fleet = fleet(cluster, settings).await.map_err(fleet_failure)?;
+    let fleet = fleet(cluster).await.map_err(fleet_failure)?;
     Ok((cluster, fleet))
 }
 
@@ -323,23 +318,26 @@ pub(super) fn neighbours(config: &Config, of: &ClusterName) -> Neighbours {
     others.map(|(name, cluster)| (name.clone(), addresses(cluster))).collect()
 }
 
-fn admin(cluster: &Cluster, cluster_dns: Option<&str>) -> Result<HttpAdmin, Failure> {
+fn admin(cluster: &Cluster) -> Result<HttpAdmin, Failure> {
     let credentials = credentials(cluster.login.as_ref())?;
     let config = AdminConfig { tls: cluster.tls, ca_file: cluster.ca_file.clone(), credentials };
-    HttpAdmin::with_cluster_dns(config, cluster_dns).map_err(Failure::usage)
+    HttpAdmin::with_cluster_dns(config, cluster.cluster_dns.as_deref()).map_err(Failure::usage)
 }
 
+/// Creates the production adapters for a cluster.
+pub(super) struct Adapters;
+
 #[async_trait::async_trait]
-impl ClusterClients for Settings {
-    fn admin(&self, name: &ClusterName, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure> {
-        Ok(Arc::new(admin(cluster, self.cluster_dns(name))?))
+impl ClusterClients for Adapters {
+    fn admin(&self, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure> {
+        Ok(Arc::new(admin(cluster)?))
     }
 
     async fn fleet(&self, cluster: &Cluster) -> Option<Box<dyn Fleet>> {
         if crate::ec2::may_prompt(&aws_settings(cluster)).await {
             return None;
         }
-        match fleet(cluster, self).await {
+        match fleet(cluster).await {
             Ok(fleet) => Some(Box::new(fleet)),
             Err(error) => {
                 tracing::debug!(%error, "cannot create the EC2 client");
@@ -349,8 +347,8 @@ impl ClusterClients for Settings {
     }
 }
 
-pub(super) fn handle(cluster: &Cluster, cluster_dns: Option<&str>, fleet: Ec2Fleet) -> Result<ClusterHandle, Failure> {
-    let admin = admin(cluster, cluster_dns)?;
+pub(super) fn handle(cluster: &Cluster, fleet: Ec2Fleet) -> Result<ClusterHandle, Failure> {
+    let admin = admin(cluster)?;
     Ok(with_clients(cluster, Arc::new(admin), Arc::new(fleet)))
 }
 
@@ -388,10 +386,10 @@ mod tests {
         }
         let text = "[store]\nconnection = 'esdb://127.0.0.1:1?tls=false'\n\
                     [clusters.dev]\nseeds = ['127.0.0.1:2']\nca_file = 'missing.pem'\n";
-        let settings = Settings::parse("x.toml".as_ref(), text).unwrap();
+        let config = Config::parse("x.toml".as_ref(), text).unwrap();
         let Line { args } = clap::Parser::parse_from(["worker"]);
-        let mut worker = worker_without_clusters(&settings.config, &args, SystemClock::start()).unwrap();
-        add_clusters(&mut worker, &settings, None, |_| false).await.unwrap();
+        let mut worker = worker_without_clusters(&config, &args, SystemClock::start()).unwrap();
+        add_clusters(&mut worker, &config, None, |_| false).await.unwrap();
         let expected = Neighbours::from([("dev".into(), ["127.0.0.1:2".parse().unwrap()].into())]);
         assert_eq!(crate::worker::neighbours(&worker.clusters, &"prod".into()), expected);
     }

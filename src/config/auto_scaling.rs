@@ -19,14 +19,14 @@ pub(super) fn group_access(reader: &mut ConfigReader, cluster: &mut Section) -> 
 mod tests {
     use std::path::Path;
 
-    use super::super::Settings;
+    use super::super::Config;
     use super::*;
 
     #[test]
     fn members_of_groups_are_refused_unless_the_cluster_allows_them() {
         let access = |line: &str| {
             let text = format!("[clusters.prod]\nseeds = [\"a:1\"]\n{line}\n");
-            Settings::parse(Path::new("x.toml"), &text).map(|settings| settings.group_access[&"prod".into()])
+            Config::parse(Path::new("x.toml"), &text).map(|config| config.clusters[&"prod".into()].group_access)
         };
         assert_eq!(access("").unwrap(), GroupAccess::Refuse);
         assert_eq!(access("auto_scaling_groups = 'read-only'").unwrap(), GroupAccess::ReadOnly);

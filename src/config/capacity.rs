@@ -1,14 +1,7 @@
 //! The limit on a cluster's capacity reservations: `max_reserved_places`.
 
-use std::collections::BTreeMap;
-
-pub use super::compat::load_places as load;
 use super::{ConfigReader, Section};
 use crate::domain::capacity::RESERVED_PLACES;
-use crate::domain::ids::ClusterName;
-
-/// For each cluster, the maximum number of instances of one type for which capacity may be reserved at once.
-pub type Places = BTreeMap<ClusterName, u32>;
 
 /// Reads `max_reserved_places` from a cluster's section.
 pub(super) fn places(reader: &mut ConfigReader, cluster: &mut Section) -> u32 {
@@ -19,14 +12,14 @@ pub(super) fn places(reader: &mut ConfigReader, cluster: &mut Section) -> u32 {
 mod tests {
     use std::path::Path;
 
-    use super::super::Settings;
+    use super::super::Config;
     use super::*;
 
     #[test]
     fn a_cluster_has_its_own_limit_or_the_default() {
         let places = |line: &str| {
             let text = format!("[clusters.prod]\nseeds = [\"a:1\"]\n{line}\n");
-            Settings::parse(Path::new("x.toml"), &text).map(|settings| settings.places[&"prod".into()])
+            Config::parse(Path::new("x.toml"), &text).map(|config| config.clusters[&"prod".into()].max_reserved_places)
         };
         assert_eq!((places("").unwrap(), places("max_reserved_places = 3").unwrap()), (RESERVED_PLACES, 3));
         let error = places("max_reserved_places = 0").unwrap_err().to_string();

@@ -38,13 +38,14 @@ pub(crate) fn of_host(host: &str) -> Option<String> {
 mod tests {
     use std::path::Path;
 
-    use super::super::Settings;
+    use super::super::Config;
 
     #[test]
     fn only_one_dns_name_is_accepted() {
         let read = |value: &str| {
             let text = format!("[clusters.prod]\nseeds = [\"a:1\"]\ncluster_dns = \"{value}\"\n");
-            Settings::parse(Path::new("x.toml"), &text).map(|settings| settings.cluster_dns[&"prod".into()].clone())
+            Config::parse(Path::new("x.toml"), &text)
+                .map(|config| config.clusters[&"prod".into()].cluster_dns.clone().unwrap())
         };
         for value in ["db.example.com", "DB.Example.com.", "https://db.example.com:2113/"] {
             assert_eq!(read(value).unwrap(), "db.example.com");

@@ -6,7 +6,6 @@ use std::time::Duration;
 use regex_lite::Regex;
 use toml::Value;
 
-pub use super::compat::{CommandsConfig, load_commands as load};
 pub use super::hooks::Hooks;
 use super::{ConfigReader, Section, non_empty_string, seconds};
 use crate::domain::ids::ClusterName;
@@ -24,7 +23,6 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// A `[commands.NAME]` section.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ConfiguredCommand {
     /// The program, then its arguments.
     pub line: Vec<String>,
@@ -202,7 +200,7 @@ fn restarts(reader: &mut ConfigReader, section: &mut Section) -> Option<Declared
 mod tests {
     use std::path::Path;
 
-    use super::super::Settings;
+    use super::super::Config;
     use super::*;
 
     const CLUSTER: &str = "[clusters.prod]\nseeds = [\"a:1\"]\n";
@@ -227,11 +225,11 @@ restarts = "nothing"
 before_node = "check"
 while_out = "https://example.com/ready"
 "#;
-        let settings = Settings::parse(Path::new("x.toml"), &format!("{CLUSTER}{text}")).unwrap();
-        let hooks = &settings.hooks[&"prod".into()];
+        let config = Config::parse(Path::new("x.toml"), &format!("{CLUSTER}{text}")).unwrap();
+        let hooks = &config.clusters[&"prod".into()].hooks;
         assert_eq!(hooks.before_node.as_deref(), Some("check"));
         assert!(hooks.asks("https://example.com/ready") && !hooks.asks("check") && !hooks.asks("https://example.com"));
-        let commands = settings.commands;
+        let commands = config.commands;
         let upgrade = &commands["upgrade"];
         assert_eq!((upgrade.line.len(), upgrade.restarts, upgrade.timeout.as_secs()), (2, true, 60));
         assert!(
@@ -248,10 +246,10 @@ while_out = "https://example.com/ready"
     #[test]
     fn every_error_names_its_key() {
         let hooks = "[clusters.prod.hooks]\nafter_node = 'y'\n";
-        let error = Settings::parse(Path::new("x.toml"), &format!("{CLUSTER}{hooks}")).err().unwrap().to_string();
+        let error = Config::parse(Path::new("x.toml"), &format!("{CLUSTER}{hooks}")).err().unwrap().to_string();
         assert!(error.contains("clusters.prod.hooks.after_node: expected the name of a command"), "{error}");
         let text = "[commands.x]\narguments = { v = '(' }\nclusters = [\"test\"]\ntimeout = 3\n";
-        let error = Settings::parse(Path::new("x.toml"), &format!("{CLUSTER}{text}")).err().unwrap().to_string();
+        let error = Config::parse(Path::new("x.toml"), &format!("{CLUSTER}{text}")).err().unwrap().to_string();
         for key in ["command", "restarts", "arguments.v", "clusters", "timeout"] {
             assert!(error.contains(&format!("x.toml: commands.x.{key}: expected")), "{key}\n{error}");
         }
@@ -264,7 +262,7 @@ while_out = "https://example.com/ready"
             ("nothing", "on_restart_timeout", "'park'"),
         ] {
             let text = format!("[commands.x]\ncommand = 'x'\nrestarts = '{restarts}'\n{key} = {value}\n");
-            let error = Settings::parse(Path::new("x.toml"), &text).unwrap_err().to_string();
+            let error = Config::parse(Path::new("x.toml"), &text).unwrap_err().to_string();
             assert!(error.starts_with(&format!("x.toml: commands.x.{key}: expected")), "{text}\n{error}");
         }
     }

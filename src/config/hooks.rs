@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use super::commands::ConfiguredCommand;
 use super::notify::is_address;
-use super::{ConfigReader, Section};
+use super::{Cluster, ConfigReader, Section};
 use crate::domain::ids::ClusterName;
 
 /// The `[clusters.NAME.hooks]` section: commands or health check URLs that run around each node update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Hooks {
     /// Runs before a node is updated.
     pub before_node: Option<String>,
@@ -42,10 +41,10 @@ pub(super) fn read(reader: &mut ConfigReader, cluster: &mut Section) -> Hooks {
 /// Checks that each hook is a health check URL, or a command that takes no arguments and may run on its cluster.
 pub(super) fn validate(
     reader: &mut ConfigReader,
-    hooks: &BTreeMap<ClusterName, Hooks>,
+    clusters: &BTreeMap<ClusterName, Cluster>,
     commands: &BTreeMap<String, ConfiguredCommand>,
 ) {
-    for (cluster, hooks) in hooks {
+    for (cluster, Cluster { hooks, .. }) in clusters {
         let Hooks { before_node, after_node, while_out } = hooks;
         for (key, name) in [("before_node", before_node), ("after_node", after_node), ("while_out", while_out)] {
             let Some(name) = name else { continue };

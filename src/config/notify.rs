@@ -9,12 +9,10 @@ use super::{ConfigReader, Section};
 use crate::domain::ids::ClusterName;
 
 // The released name.
-#[doc(hidden)]
 pub use self::ReceiverConfig as Receiver;
 
 /// A type of notification that a channel can subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Occasion {
     /// The update was planned, and is about to select its first node.
     Started,
@@ -43,7 +41,6 @@ impl Occasion {
 
 /// The transport of a notification channel. Secrets are kept in files, which are read again for each delivery.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Way {
     /// Runs a program with these arguments.
     Command(Vec<String>),
@@ -90,7 +87,6 @@ impl fmt::Debug for Way {
 
 /// A `[[notify]]` section: one notification channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReceiverConfig {
     /// The channel's unique name, which also identifies its notification checkpoint in the event store.
     pub name: String,
@@ -104,7 +100,6 @@ pub struct ReceiverConfig {
 
 /// A worker's notification channels and heartbeat.
 #[derive(Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Notify {
     /// The notification channels.
     pub receivers: Vec<ReceiverConfig>,
@@ -287,14 +282,14 @@ fn way(reader: &mut ConfigReader, section: &mut Section) -> Option<Way> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Settings;
+    use super::super::Config;
     use super::*;
 
     const CLUSTERS: &str = "[clusters.prod]\nseeds = [\"a:1\"]\n[clusters.test]\nseeds = [\"b:1\"]\n";
 
     fn notify(text: &str) -> Result<Notify, Vec<String>> {
-        let read = Settings::parse(Path::new("dir/x.toml"), &format!("{CLUSTERS}{text}"));
-        read.map(|settings| settings.notify).map_err(|e| e.problems.iter().map(ToString::to_string).collect())
+        let read = Config::parse(Path::new("dir/x.toml"), &format!("{CLUSTERS}{text}"));
+        read.map(|config| config.notify).map_err(|e| e.problems.iter().map(ToString::to_string).collect())
     }
 
     #[test]
@@ -347,7 +342,6 @@ url = "https://hc-ping.com/1234"
     #[test]
     fn channels_and_heartbeat_are_optional() {
         assert_eq!(notify(""), Ok(Notify::default()));
-        assert_eq!(Notify::load(None), Ok(Notify::default()));
     }
 
     #[test]

@@ -54,7 +54,6 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(45);
 /// The result of one test message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TrialOutcome {
     /// The channel's name.
     pub receiver: String,

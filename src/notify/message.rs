@@ -9,6 +9,7 @@ use super::snapshot::{Down, Snapshot};
 use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
 use crate::domain::reason;
+use crate::domain::reason::STORE_AWAY;
 use crate::domain::words::count;
 use crate::update::state::round_ms;
 use crate::views::drift::Drift;
@@ -17,7 +18,6 @@ use crate::views::notice::{Notice, Severity};
 use crate::views::status::is_of_the_cluster;
 use crate::views::steps::{self, Step};
 use crate::views::task_failure::TaskFailure;
-use crate::views::trouble::STORE_AWAY;
 use crate::views::update_state::UpdateState;
 use crate::views::{plain, short_seconds};
 use crate::worker::AwsEvent;
@@ -47,7 +47,6 @@ pub enum Incident {
 /// A notification.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Message {
     /// The idempotency key. It is unique to this message, and stays the same when the message is redelivered.
     pub id: Uuid,
@@ -80,11 +79,9 @@ pub struct Message {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
     /// Everything that `status` reports about the cluster and the update, most urgent first.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<Notice>,
     /// What to do, in order.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<Step>,
     /// What to change in infrastructure code or a launch template. Only an `ended` message has it.

@@ -162,7 +162,6 @@ impl Notifier {
 
     /// Like [`Self::run`], and also polls the nodes of these clusters, so that an outage is alerted without the event
     /// store.
-    #[doc(hidden)]
     pub async fn run_with(self, handles: Arc<BTreeMap<ClusterName, ClusterHandle>>, ending: watch::Receiver<bool>) {
         self.run_until(handles, ending, Successor::Expected).await;
     }

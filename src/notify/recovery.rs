@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
+use crate::domain::reason::{QUORUM_LOST, STORE_AWAY, VOTER_DOWN};
 use crate::domain::time::Moment;
 use crate::views::members::Member;
-use crate::views::status::{QUORUM_LOST, VOTER_DOWN};
-use crate::views::trouble::STORE_AWAY;
 
 /// How long a problem must have been over before its incident is resolved.
 pub(super) const RECOVERY_DELAY: Duration = Duration::from_secs(30);

@@ -23,12 +23,13 @@ use super::snapshot::{Snapshot, WorkerProcess};
 use super::{Successor, retry};
 use crate::config::notify::Occasion;
 use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::reason::{QUORUM_LOST, STORE_AWAY, VOTER_DOWN};
 use crate::domain::time::Moment;
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::views::notice::Notice;
-use crate::views::status::{QUORUM_LOST, VOTER_DOWN, is_of_the_cluster};
-use crate::views::trouble::{Heard, STORE_AWAY};
+use crate::views::status::is_of_the_cluster;
+use crate::views::trouble::Heard;
 use crate::worker::{ClusterHandle, ClusterPoller, read_history};
 
 /// The interval between checks for a due notification. A notification can become due without a new event.

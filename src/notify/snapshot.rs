@@ -11,7 +11,7 @@ use crate::update::state::{Body, Recorded};
 use crate::views::final_incident::Findings;
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::with_arguments;
-use crate::views::overview::Overview;
+use crate::views::progress::Progress;
 use crate::views::steps::Step;
 use crate::views::trouble::{Account, Heard};
 
@@ -82,7 +82,7 @@ pub(super) struct Snapshot {
     pub findings: Findings,
     /// The operation as a phrase, such as `the resize to m6i.xlarge`.
     pub what: String,
-    pub progress: Overview,
+    pub progress: Progress,
     pub evidence: Evidence,
 }
 
@@ -148,7 +148,7 @@ impl Snapshot {
     }
 }
 
-fn operation_phrase(progress: &Overview) -> String {
+fn operation_phrase(progress: &Progress) -> String {
     match (progress.operation(), &progress.target_instance_type) {
         (Some(Operation::Resize), Some(_)) if progress.is_rolling_back() => {
             format!("the rollback of the {}", progress.what())
@@ -234,7 +234,7 @@ mod tests {
                 break;
             }
         }
-        assert_eq!(Line::of(history.recorded().last().unwrap()).type_name, last);
+        assert_eq!(Line::in_history(history.recorded().last().unwrap(), &history).type_name, last);
         history
     }
 

@@ -7,10 +7,11 @@ use super::CLUSTER;
 use super::side_events::Asides;
 use crate::app::freeze::{lift_freeze, set_freeze};
 use crate::domain::ids::{ClusterName, NodeName};
+use crate::domain::reason::FROZEN;
 use crate::domain::time::Moment;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Event;
-use crate::update::state::{Body, FROZEN, Recorded, State};
+use crate::update::state::{Body, Recorded, State};
 use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw};
 
 /// The author recorded in the freeze and thaw events.

@@ -6,7 +6,6 @@
 
 mod auto_scaling;
 mod commands;
-mod compat;
 mod credentials;
 mod external_ec2;
 mod fleet;
@@ -28,7 +27,6 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 pub use commands::UPGRADE;
-pub use compat::{run, run_with};
 pub use credentials::{Folder, Renewal, Secrets, WORKER};
 #[cfg(feature = "esdb")]
 pub(crate) use external_ec2::ExternalEc2;
@@ -44,11 +42,13 @@ pub use simulated_cluster::{
 };
 
 use crate::aggregate::{Operation, Spec};
+use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
 use crate::codec::{CHECKPOINT, CheckpointMoved, EncodeError, Writer, encode_command, encode_record};
 use crate::config::DEFAULT_MAX_REPLICATION_DELAY;
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, NodeName, StreamName, UpdateId, WorkerName};
 use crate::domain::quorum::Voters;
+use crate::domain::reason::WRITE_GAP;
 use crate::esdb::{ClientConfigError, EventStoreLog, HttpAdmin, ProbeError, Seen};
 use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, Expected, FleetError, ReadError, SystemClock};
@@ -56,9 +56,8 @@ use crate::sim::model::{Fault, WorldConfig};
 use crate::update::event::{Event, OnFailure, OnSilentNode, UpdateRequested};
 use crate::update::limits::FIRST_ANSWER_TIMEOUT;
 use crate::update::observed::Policy;
-use crate::update::state::{Body, Recorded, State, WRITE_GAP};
-use crate::update::strategy::{Strategy, wanted_types};
-use crate::update::task::Task;
+use crate::update::operation::wanted_types;
+use crate::update::state::{Body, Recorded, State};
 use crate::views::canary;
 use crate::views::trouble::{Account, Heard};
 use crate::worker::{ClusterHandle, ClusterPoller, Commands, Limits, StartPoint, Stop, Worker, WorkerError};
@@ -68,11 +67,6 @@ use report::Measurements;
 use writes::Application;
 
 // The released name.
-#[doc(hidden)]
-pub use self::RehearsalProgress as Progress;
-
-// The released name.
-#[doc(hidden)]
 pub use self::RehearsalVerdict as Verdict;
 
 /// The interval between reads of the update's stream.
@@ -114,8 +108,8 @@ fn attention_timeout(faults: &[Fault]) -> Duration {
 pub struct Options {
     /// The simulated cluster.
     pub wishes: Wishes,
-    /// The operation to apply to each node.
-    pub strategy: Strategy,
+    /// The operation to apply to each node, and its options.
+    pub spec: Spec,
     /// The failure policy.
     pub on_failure: Option<OnFailure>,
     /// The policy for a node that stays unresponsive.
@@ -124,21 +118,10 @@ pub struct Options {
     pub kill_worker: bool,
     /// The timeout of the whole rehearsal.
     pub time_limit: Duration,
-}
-
-/// Additional rehearsal parameters that [`Options`] cannot hold.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Beside {
-    /// A reboot, command or scavenge to run instead of the strategy, or an option for the update: reserved capacity or
-    /// a write probe.
-    pub task: Option<Task>,
     /// Whether to run a hook before and after each node.
     pub hooks: bool,
     /// Freezes the cluster during the first node update, and thaws it after the update has waited this long.
     pub freeze: Option<Duration>,
-    /// The queue that receives the side events of the hooks and the freeze.
-    pub asides: Asides,
     /// Whether the nodes are members of an Auto Scaling group, which the worker suspends and resumes.
     pub auto_scaling_group: bool,
 }
@@ -170,7 +153,7 @@ pub struct Look<'a> {
 }
 
 /// What the released [`Look`] cannot hold.
-pub(crate) struct Reading {
+pub struct Reading {
     /// The full history, including the extension events.
     pub tracked: Tracked,
     /// How long the event store has been unreadable.
@@ -224,30 +207,28 @@ pub enum RehearsalError {
     Probe(#[from] ProbeError),
 }
 
-/// Rehearses an update with `spec`, which overrides `options.strategy` and `beside.task`.
-/// Returns the report and the update's final status.
+/// Rehearses an update, and returns the report and the update's final status. `asides` receives the side events of the
+/// hooks and the freeze.
 ///
 /// # Errors
 /// Fails if the rehearsal cannot produce a report. A failed update is not an error: it is described in the report.
-pub(crate) async fn rehearse(
+pub async fn rehearse(
     options: &Options,
-    spec: &Spec,
-    beside: &Beside,
+    asides: &Asides,
     progress: &mut (dyn FnMut(RehearsalProgress<'_>, &Reading) + Send),
 ) -> Result<(Report, Account), RehearsalError> {
     let stage = Stage::open(&options.wishes).await?;
-    if beside.auto_scaling_group {
+    if options.auto_scaling_group {
         stage.add_auto_scaling_group();
     }
-    let result = run_update(options, spec, beside, &stage, progress).await;
+    let result = run_update(options, asides, &stage, progress).await;
     stage.close().await;
     result
 }
 
 async fn run_update(
     options: &Options,
-    spec: &Spec,
-    beside: &Beside,
+    asides: &Asides,
     stage: &Stage,
     progress: &mut (dyn FnMut(RehearsalProgress<'_>, &Reading) + Send),
 ) -> Result<(Report, Account), RehearsalError> {
@@ -263,11 +244,8 @@ async fn run_update(
     };
     prepare(&log, stage.secrets().is_some(), &writer(1), clock.wall()).await?;
 
-    let proxy = beside.hooks.then(|| Proxy {
-        clock: Arc::clone(&clock),
-        asides: beside.asides.clone(),
-        state: Mutex::default(),
-    });
+    let proxy =
+        options.hooks.then(|| Proxy { clock: Arc::clone(&clock), asides: asides.clone(), state: Mutex::default() });
     let commands = Arc::new(SimulatedCommands { world: stage.world.clone(), proxy });
     let mut worker = RunningWorker::start(options, stage, writer(1), &clock, &commands).await?;
     worker.wait_until_ready(&log, &clock).await;
@@ -279,12 +257,12 @@ async fn run_update(
     let attention_timeout = attention_timeout(&stage.world.with(|w| w.config().faults.clone()));
     let elections_before = stage.world.with(|w| w.elections());
     let started = clock.now();
-    request(options, spec, &log, update).await?;
+    request(options, &log, update).await?;
 
     let mut needs_attention_since = None;
     let mut read_at = started;
     let mut killed = false;
-    let mut freezing = beside.freeze.map(|lasts| RehearsedFreeze::new(lasts, options.time_limit));
+    let mut freezing = options.freeze.map(|lasts| RehearsedFreeze::new(lasts, options.time_limit));
     let timed_out = loop {
         match reading.tracked.catch_up(&log, &*clock).await {
             Ok(_) => read_at = clock.now(),
@@ -301,7 +279,7 @@ async fn run_update(
         let look = Look { update, history: recorded, state, writes: application.seen(), at: clock.wall() };
         progress(RehearsalProgress::Looked(look), &reading);
         if let Some(freezing) = &mut freezing {
-            freezing.advance(recorded, state, &log, &*clock, &beside.asides).await;
+            freezing.advance(recorded, state, &log, &*clock, &asides).await;
         }
 
         let now = clock.now();
@@ -356,7 +334,7 @@ async fn run_update(
         speed: options.wishes.speed,
         elections,
         wall,
-        waits: Waits::of(&affected_world(options, spec, stage.world.with(|w| w.config().clone())), wall),
+        waits: Waits::of(&affected_world(options, stage.world.with(|w| w.config().clone())), wall),
         writes,
         timed_out,
     };
@@ -369,8 +347,8 @@ fn seeded_id(seed: u64, what: &str) -> Uuid {
 
 /// Adjusts `world` for the estimate of the update's minimum duration. If the operation stops no instance, the stop,
 /// start and boot times become zero. If a resize names specific nodes, only those are counted.
-fn affected_world(options: &Options, spec: &Spec, mut world: WorldConfig) -> WorldConfig {
-    if !spec.operation.stops_the_instance() {
+fn affected_world(options: &Options, mut world: WorldConfig) -> WorldConfig {
+    if !options.spec.operation.stops_the_instance() {
         world.ec2_stop = Duration::ZERO;
         world.ec2_start = Duration::ZERO;
         world.boot = Duration::ZERO;
@@ -380,7 +358,7 @@ fn affected_world(options: &Options, spec: &Spec, mut world: WorldConfig) -> Wor
     let named_nodes: Option<BTreeSet<NodeName>> =
         wanted_types(options.wishes.target_type.as_str()).into_iter().map(|(node, _)| node).collect();
     if let Some(nodes) = named_nodes
-        && spec.operation == Operation::Resize
+        && options.spec.operation == Operation::Resize
     {
         let (voters, replicas) = world.names.split_at(world.voters);
         let count =
@@ -422,11 +400,11 @@ async fn prepare(
 }
 
 /// Appends the request, as any client of the store would.
-async fn request(options: &Options, spec: &Spec, log: &EventStoreLog, update: UpdateId) -> Result<(), RehearsalError> {
-    let wishes = &options.wishes;
+async fn request(options: &Options, log: &EventStoreLog, update: UpdateId) -> Result<(), RehearsalError> {
+    let Options { wishes, spec, .. } = options;
     let request = UpdateRequested {
         cluster: CLUSTER.into(),
-        strategy: spec.operation.lifecycle_strategy(),
+        spec: spec.clone(),
         target_instance_type: (spec.operation == Operation::Resize).then(|| wishes.target_type.clone()),
         nodes: None,
         fallback_types: (!wishes.fallback_types.is_empty()).then(|| wishes.fallback_types.clone()),
@@ -449,8 +427,7 @@ async fn request(options: &Options, spec: &Spec, log: &EventStoreLog, update: Up
     };
 
     let id = seeded_id(wishes.seed, "request");
-    let mut event = encode_command(&request.into(), id, json!({ "$correlationId": update.0 }))?;
-    spec.put(&mut event.data);
+    let event = encode_command(&request.into(), id, json!({ "$correlationId": update.0 }))?;
     let sent = log.append(&update.stream(), Expected::NoStream, vec![event]).await;
     sent.map(drop).map_err(|source| RehearsalError::Append { what: "the request", source })
 }
@@ -502,6 +479,7 @@ impl RunningWorker {
         let handle = cluster_handle(options, stage).await?;
         let name = writer.worker.clone();
         let worker = Worker {
+            random_id: Arc::new(fresh_id),
             log: Arc::new(EventStoreLog::new(stage.store(writer.worker.as_str(), WORKER))?),
             writer,
             clusters: Arc::new(BTreeMap::from([(stage.cluster(), handle)])),

@@ -9,7 +9,6 @@ use crate::domain::ids::NodeName;
 
 /// A side event: something that happened during a rehearsal, outside the update's stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Aside {
     /// When it happened.
     pub at: Timestamp,

@@ -16,7 +16,7 @@ use crate::ports::{Clock, Fleet, FleetError, SystemClock};
 use crate::sim::model::{Fault, WorldConfig};
 use crate::sim::wire::{Hardening, Options, WireCluster, serve_nodes, serve_with};
 use crate::sim::world::{SimWorld, World};
-use crate::update::strategy::wanted_types;
+use crate::update::operation::wanted_types;
 use crate::worker::NodeMapping;
 
 /// The name of the simulated cluster.

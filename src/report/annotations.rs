@@ -13,20 +13,19 @@ use super::text::{capitalize, list, quotation, who};
 use crate::aggregate::{Activity, Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::reason;
+use crate::domain::reason::{CANCELLED, DWELLING, FROZEN, ROLLED_BACK, STORE_AWAY, WINDOW_CLOSED};
 use crate::update::event::{AssignedBecause, Event, Role, StepDelayed, UpdateRequested};
 use crate::update::measurement::Measurement;
-use crate::update::state::{CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
+use crate::update::state::{Recorded, State};
 use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
 use crate::views::operation::{on_node, with_arguments};
 use crate::views::operator_actions::gate_position;
-use crate::views::overview::Overview;
+use crate::views::progress::Progress;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
 use crate::views::trouble::Account;
-use crate::views::trouble::STORE_AWAY;
 use crate::views::update_notices::outage_in_words;
-use crate::views::why::PAUSED_BY_APPLY;
-use crate::views::why::blocker;
+use crate::views::why::{PAUSED_BY_APPLY, blocker};
 use crate::views::worker_gaps::WorkerGap;
 
 /// The reason why the update was waiting.
@@ -371,7 +370,7 @@ fn notes_of_waits(waits: &[Wait]) -> Vec<Note> {
 }
 
 /// The notes for events, except for refused commands and for repeated failures to start a node as the same type.
-fn notes_of_events(progress: &Overview, history: &History) -> Vec<Note> {
+fn notes_of_events(progress: &Progress, history: &History) -> Vec<Note> {
     let refused: BTreeSet<Revision> = events(history.recorded())
         .filter_map(|(_, event)| if let Event::CommandRefused(e) = event { Some(e.command.revision) } else { None })
         .collect();
@@ -391,7 +390,7 @@ fn notes_of_events(progress: &Overview, history: &History) -> Vec<Note> {
     notes
 }
 
-fn note_of_event(recorded: &Recorded, event: &Event, progress: &Overview, history: &History) -> Option<Note> {
+fn note_of_event(recorded: &Recorded, event: &Event, progress: &Progress, history: &History) -> Option<Note> {
     let description = match event {
         Event::UpdateRequested(e) if recorded.revision == Revision(0) => html! {
             (who(e.by.as_deref())) " requested " (request_summary(progress, e))
@@ -469,7 +468,7 @@ fn note_without_cause(recorded: &Recorded, history: &History) -> Option<Note> {
     Some(Note::trouble(recorded.at, description))
 }
 
-fn request_summary(progress: &Overview, request: &UpdateRequested) -> String {
+fn request_summary(progress: &Progress, request: &UpdateRequested) -> String {
     let nodes = match &request.nodes {
         Some(nodes) => Vec::from_iter(nodes.iter().map(NodeName::as_str)).join(", "),
         None => "each node".to_owned(),
@@ -482,7 +481,7 @@ fn request_summary(progress: &Overview, request: &UpdateRequested) -> String {
     }
 }
 
-fn end(progress: &Overview, at: Timestamp) -> Note {
+fn end(progress: &Progress, at: Timestamp) -> Note {
     let down: Vec<&str> = progress.not_running.iter().map(NodeName::as_str).collect();
     let how = capitalize(progress.state().word());
     let is_trouble = !down.is_empty();

@@ -12,7 +12,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::{Event, Role, StepDelayed};
 use crate::update::state::{Recorded, State};
-use crate::views::overview::Overview;
+use crate::views::progress::Progress;
 use crate::views::short_seconds;
 use crate::views::why::numbers;
 
@@ -87,7 +87,7 @@ pub fn voters_out_without_a_quorum<'a>(
 }
 
 pub fn elections(
-    progress: &Overview,
+    progress: &Progress,
     state: &State,
     history: &History,
     node_updates: &[NodeUpdate],

@@ -5,7 +5,6 @@
 
 mod annotations;
 mod checks;
-mod compat;
 mod elections;
 mod events;
 mod node_status;
@@ -25,7 +24,6 @@ use jiff::tz::TimeZone;
 use maud::{DOCTYPE, PreEscaped, html};
 use sha2::{Digest, Sha256};
 
-pub use self::compat::{html, html_of};
 pub(crate) use self::node_status::NodeStatus;
 use self::node_updates::NodeUpdates;
 pub(crate) use self::text::list;
@@ -36,7 +34,7 @@ use crate::views::trouble::Account;
 const STYLE: &str = concat!(include_str!("../serve/page/page.css"), include_str!("report.css"));
 
 /// Renders the report as of `at`. If the reader's time `zone` is known, the start and end are also shown in it.
-pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, zone: Option<&TimeZone>) -> String {
+pub fn render(account: &Account, full_history: &History, at: Timestamp, zone: Option<&TimeZone>) -> String {
     let progress = &account.progress;
     let history = full_history.recorded();
     let NodeUpdates { state, node_updates } = NodeUpdates::of(history, at);

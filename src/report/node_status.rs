@@ -8,10 +8,10 @@ use super::nodes::result;
 use super::steps::event_of;
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
+use crate::domain::reason::DATA_LOST;
 use crate::update::event::{Event, NodeResult};
-use crate::update::state::{DATA_LOST, Step};
-use crate::views::overview::Overview;
-use crate::views::progress::NodeProgress;
+use crate::update::state::Step;
+use crate::views::progress::{NodeProgress, Progress};
 use crate::views::unfinished::Unfinished;
 use crate::views::update_state::UpdateState;
 
@@ -23,7 +23,7 @@ pub(crate) struct NodeStatus {
 }
 
 impl NodeStatus {
-    pub fn of(node: &NodeProgress, progress: &Overview, history: &History) -> Self {
+    pub fn of(node: &NodeProgress, progress: &Progress, history: &History) -> Self {
         if let Some(returning) = progress.returning_type(&node.name) {
             return Self { label: format!("{returning}, {}", node.phase), state: UpdateState::Failed };
         }

@@ -9,15 +9,14 @@ use super::node_updates::{NodeUpdate, Outage, Phase};
 use super::text::{list, remedy, since};
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
+use crate::domain::reason::{CANCELLED, ROLLED_BACK};
 use crate::update::event::{NodeResult, Role};
-use crate::update::state::{CANCELLED, ROLLED_BACK, State};
-use crate::views::node_condition;
-use crate::views::overview::Overview;
+use crate::update::state::State;
 use crate::views::progress::{CHANGED_EXTERNALLY, NodeProgress, Progress};
-use crate::views::short_seconds;
 use crate::views::unfinished::Unfinished;
 use crate::views::update_notices::outage_in_words;
 use crate::views::worker_gaps::{WorkerGap, split, worker_gaps};
+use crate::views::{node_condition, short_seconds};
 
 pub fn role(role: Role) -> &'static str {
     match role {
@@ -63,7 +62,7 @@ fn phases(out: &Outage, gaps: &[WorkerGap]) -> Vec<String> {
 
 /// Data shared by all node rows.
 struct NodesContext<'a> {
-    progress: &'a Overview,
+    progress: &'a Progress,
     state: &'a State,
     history: &'a History,
     /// When the update started.
@@ -139,7 +138,7 @@ fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContex
 }
 
 pub fn nodes(
-    progress: &Overview,
+    progress: &Progress,
     state: &State,
     history: &History,
     node_updates: &[NodeUpdate],

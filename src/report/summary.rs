@@ -10,20 +10,18 @@ use super::nodes::result;
 use super::text::{capitalize, list, moment, quotation, remedy, span, who};
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
+use crate::domain::reason::SPACE_RECLAIMED;
 use crate::domain::words::count;
 use crate::update::event::{Event, NodeResult};
 use crate::update::state::{Body, End, Recorded, State};
-use crate::views::node_condition;
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::{noun, options, with_arguments};
-use crate::views::overview::Overview;
 use crate::views::progress::Progress;
-use crate::views::short_seconds;
 use crate::views::status::is_of_the_cluster;
 use crate::views::steps::marked_lines;
 use crate::views::trouble::Account;
-use crate::views::update_notices::SPACE_RECLAIMED;
 use crate::views::update_state::UpdateState;
+use crate::views::{node_condition, short_seconds};
 
 /// The request time is shown if the update started more than this many seconds later.
 const LATE_START_SECONDS: f64 = 60.0;
@@ -73,7 +71,7 @@ pub fn title(account: &Account, state: &State, at: Timestamp) -> String {
     }
 }
 
-fn completed(progress: &Overview, state: &State, cluster: &str) -> String {
+fn completed(progress: &Progress, state: &State, cluster: &str) -> String {
     let members = state.plan.as_ref().map_or(0, |plan| plan.members.len());
     let nodes = match progress.nodes.len() {
         1 => "One node".to_owned(),
@@ -95,7 +93,7 @@ fn completed(progress: &Overview, state: &State, cluster: &str) -> String {
 }
 
 /// Describes the request.
-fn request_summary(progress: &Overview, state: &State) -> Markup {
+fn request_summary(progress: &Progress, state: &State) -> Markup {
     let only = state.request.as_ref().and_then(|request| request.nodes.as_ref());
     let only: Option<Vec<&str>> = only.map(|nodes| nodes.iter().map(NodeName::as_str).collect());
     html! {
@@ -188,7 +186,7 @@ fn actions_while_running(account: &Account) -> Vec<Markup> {
 }
 
 /// The nodes that did not fail, but were left with an unexpected type or with side effects.
-fn nodes_to_check(progress: &Overview, history: &History) -> Vec<Markup> {
+fn nodes_to_check(progress: &Progress, history: &History) -> Vec<Markup> {
     let mut actions = Vec::new();
     for node in progress.nodes.iter().filter(|node| node.result != NodeResult::Failed) {
         let is_done = matches!(node.result, NodeResult::Updated | NodeResult::Skipped);
@@ -207,7 +205,7 @@ fn nodes_to_check(progress: &Overview, history: &History) -> Vec<Markup> {
 }
 
 /// The commands with which an operator can continue after this end.
-fn next_commands(end: &End, progress: &Overview, state: &State) -> Vec<Markup> {
+fn next_commands(end: &End, progress: &Progress, state: &State) -> Vec<Markup> {
     let update = progress.update;
     let changed = state.left_changed().count();
     let is_half_done = changed > 0 && changed < progress.nodes.len();
@@ -263,7 +261,7 @@ fn notice_lines(account: &Account, state: &State, at: Timestamp) -> Vec<String> 
 }
 
 /// The time of the request, if the update began much later.
-fn early_request(progress: &Overview, began: Timestamp) -> Option<Timestamp> {
+fn early_request(progress: &Progress, began: Timestamp) -> Option<Timestamp> {
     progress.requested_at.filter(|requested_at| began.duration_since(*requested_at).as_secs_f64() > LATE_START_SECONDS)
 }
 

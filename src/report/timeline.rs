@@ -23,8 +23,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::writes::at_most;
 use crate::update::event::Role;
 use crate::update::state::State;
-use crate::views::overview::Overview;
-use crate::views::progress::NodeProgress;
+use crate::views::progress::{NodeProgress, Progress};
 use crate::views::short_seconds;
 use crate::views::trouble::Account;
 use crate::views::update_notices::{began_unwatched, ended_unwatched};
@@ -58,7 +57,7 @@ const WRITES_LANE: Lane = Lane { y: 2, height: 8 };
 
 /// Data shared by all parts of the chart.
 struct ChartContext<'a> {
-    progress: &'a Overview,
+    progress: &'a Progress,
     state: &'a State,
     history: &'a History,
     node_updates: &'a [NodeUpdate],

@@ -24,7 +24,7 @@ pub(super) const SHARED_FILES: [(&str, &str); 2] =
 
 /// A cluster's region, profile and role, as environment variables. It never holds a key.
 #[derive(Clone, Default)]
-pub(crate) struct AwsEnvironment {
+pub struct AwsEnvironment {
     region: Option<String>,
     credentials: BTreeMap<String, String>,
     ssm: SsmEnvironment,

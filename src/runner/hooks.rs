@@ -15,7 +15,6 @@ pub(super) fn select(hooks: &Hooks, when: AroundNode) -> Option<Run> {
         AroundNode::BeforeNode => &hooks.before_node,
         AroundNode::AfterNode => &hooks.after_node,
         AroundNode::WhileOut => &hooks.while_out,
-        _ => return None,
     };
     name.clone().map(Run::of)
 }

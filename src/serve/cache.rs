@@ -24,7 +24,7 @@ use crate::domain::time::Moment;
 use crate::domain::words::count;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Reason;
-use crate::views::overview::Overview;
+use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
 use crate::worker::{
     AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, is_deleted, read_all, read_entries, read_without_leader,
@@ -85,23 +85,23 @@ impl Summary {
     pub fn of(cluster: &ClusterName, account: Account) -> Self {
         let overview = account.progress;
         Self {
-            update: overview.progress.update,
+            update: overview.update,
             cluster: cluster.clone(),
-            verdict: overview.progress.verdict,
+            verdict: overview.verdict,
             state: overview.state().word(),
             standing: overview.standing(),
             what: overview.what() + &other_types(&overview),
-            strategy: overview.strategy_name(),
+            strategy: overview.strategy,
             operation: overview.operation().cloned(),
             warnings: overview.warnings,
-            target_instance_type: overview.progress.target_instance_type,
-            by: overview.progress.by,
-            why: overview.progress.why,
-            requested_at: overview.progress.requested_at,
-            seconds: overview.progress.seconds,
-            elections: overview.progress.elections,
-            not_running: overview.progress.not_running,
-            reasons: overview.progress.reasons,
+            target_instance_type: overview.target_instance_type,
+            by: overview.by,
+            why: overview.why,
+            requested_at: overview.requested_at,
+            seconds: overview.seconds,
+            elections: overview.elections,
+            not_running: overview.not_running,
+            reasons: overview.reasons,
         }
     }
 
@@ -119,7 +119,7 @@ impl Summary {
 }
 
 /// A clause such as `, but 2 nodes got m6a.xlarge`. It is empty if every updated node has its target type.
-fn other_types(overview: &Overview) -> String {
+fn other_types(overview: &Progress) -> String {
     let counts = overview.other_types();
     if counts.is_empty() {
         return String::new();

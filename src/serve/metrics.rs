@@ -19,13 +19,13 @@ use super::call_metrics::CallMetrics;
 use super::view::{OutOfService, account, out_of_service};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, NodeName};
+use crate::domain::reason::{QUORUM_LOST, VOTER_DOWN};
 use crate::ports::Clock;
 use crate::report::summary::ended_at;
 use crate::update::state::State;
 use crate::views::final_alerts::final_alerts;
 use crate::views::notice::Notice;
-use crate::views::overview::Overview;
-use crate::views::status::{QUORUM_LOST, VOTER_DOWN};
+use crate::views::progress::Progress;
 use crate::views::trouble::Account;
 
 type Seconds = Gauge<f64, AtomicU64>;
@@ -295,7 +295,7 @@ impl ClusterMetrics {
         }
     }
 
-    fn set_progress(&self, labels: &ClusterLabel, progress: &Overview, state: &State) {
+    fn set_progress(&self, labels: &ClusterLabel, progress: &Progress, state: &State) {
         if let Some(operation) = progress.operation() {
             let labels = OperationLabels { cluster: labels.cluster.clone(), operation: operation.name() };
             self.operations.get_or_create(&labels).set(1);

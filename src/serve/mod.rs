@@ -7,7 +7,6 @@
 mod access;
 mod cache;
 mod call_metrics;
-mod compat;
 mod effects;
 mod events;
 mod freeze;
@@ -37,7 +36,6 @@ use clap::Args;
 use tokio::net::TcpListener;
 
 pub use access::Access;
-pub use compat::beside;
 
 use self::cache::{LoadedUpdate, Summary, UpdateCache};
 use self::call_metrics::CallMetrics;
@@ -46,7 +44,7 @@ use self::on_demand::OnDemand;
 use self::problem::ApiProblem;
 use crate::app::poll::poller;
 use crate::app::tracked::Tracked;
-use crate::app::validation::KnownCommands;
+pub use crate::app::validation::KnownCommands;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
@@ -100,13 +98,7 @@ pub struct Sights {
 ///
 /// If the address cannot be bound, binding is retried in the background. The worker does not wait for that, because it
 /// may have a stopped node to bring back.
-pub(crate) fn beside_with(
-    worker: Worker,
-    config: &Config,
-    commands: KnownCommands,
-    listen: SocketAddr,
-    access: Access,
-) -> Worker {
+pub fn beside(worker: Worker, config: &Config, commands: KnownCommands, listen: SocketAddr, access: Access) -> Worker {
     let (worker, calls) = CallMetrics::of(worker);
     let admins = worker.clusters.iter().map(|(name, handle)| (name.clone(), handle.admin.clone()));
     let sights = Sights {

@@ -20,7 +20,7 @@ use crate::update::event::{Reason, UpdateRequested, Window};
 use crate::update::plan::failed_check;
 use crate::update::window::{date, next_opening};
 use crate::views::notice::Notice;
-use crate::views::plan::{OperationPlan, not_yet, with_nearest_size};
+use crate::views::plan::{PlanView, not_yet, with_nearest_size};
 use crate::worker::neighbours;
 
 /// Number of upcoming maintenance windows in the response.
@@ -31,7 +31,7 @@ const OPENINGS: usize = 3;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Plan {
     #[serde(flatten)]
-    view: OperationPlan,
+    view: PlanView,
     sizes: Vec<Size>,
     /// The earliest time at which the first node can be updated, unless that is now.
     begins: Option<String>,
@@ -81,8 +81,8 @@ pub(super) async fn preview(
     body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Json<Plan>, ApiProblem> {
     let by = caller.require(Permission::Start)?;
-    let (submission, spec) = parse_body(body)?.into_submission(by, &server.config)?;
-    caller.authorize_operation(&spec)?;
+    let submission = parse_body(body)?.into_submission(by, &server.config)?;
+    caller.authorize_operation(&submission.request.spec)?;
 
     let cluster = &submission.request.cluster;
     require_configured(cluster, &server.config)?;
@@ -99,15 +99,14 @@ pub(super) async fn preview(
     let others = neighbours(&server.handles, cluster);
     let target = PlanTarget { cluster: handle, neighbours: &others };
     // This server is part of a running worker, so the check for a missing worker is unnecessary.
-    let refusal = probe_refusal(server, &spec, cluster);
-    let (view, sizes) =
-        make_plan(&submission, &spec, &server.commands, target, &*server.log, &server.clock, refusal).await;
+    let refusal = probe_refusal(server, &submission.request.spec, cluster);
+    let (view, sizes) = make_plan(&submission, &server.commands, target, &*server.log, &server.clock, refusal).await;
     Ok(Json(Plan {
         sizes,
         queued: updates_ahead(&*server.log, &*server.clock, &server.config, cluster).await,
         begins: not_yet(request, now),
         opens: request.window.as_ref().map(|window| openings(window, now)).unwrap_or_default(),
-        hint: size_hint(&view.view().reasons, request),
+        hint: size_hint(&view.reasons, request),
         view,
     }))
 }

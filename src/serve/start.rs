@@ -17,7 +17,6 @@ use super::ServerState;
 use super::links::link;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
-use crate::aggregate::Spec;
 use crate::aggregate::follow_up::FollowUp;
 use crate::app::failure::Failure;
 use crate::app::follow_up::prepare;
@@ -52,7 +51,7 @@ pub(super) struct StartBody {
 }
 
 impl StartBody {
-    pub fn into_submission(self, by: &str, config: &Config) -> Result<(Submission, Spec), ApiProblem> {
+    pub fn into_submission(self, by: &str, config: &Config) -> Result<Submission, ApiProblem> {
         let Self { waive, waive_until, why, document: UniqueFields(mut document) } = self;
         if !document.contains_key("cluster") && config.clusters.len() > 1 {
             let remedy = format!("add `cluster`; {}", cluster_list(config));
@@ -63,12 +62,12 @@ impl StartBody {
         document.remove("by");
         let waive = waive.iter().map(|text| parse_waiver(text)).collect::<Result<Vec<_>, _>>();
         let waive = waive.map_err(|remedy| ApiProblem::unprocessable("`waive` contains an invalid entry", remedy))?;
-        let (request, spec) = from_document(None, document.into(), WAIVER_FIELDS, config)?;
+        let request = from_document(None, document.into(), WAIVER_FIELDS, config)?;
 
         let by = Some(by.to_owned());
         let waivers = waive.iter().map(|waived| waived.event(waive_until, by.clone(), why.clone())).collect();
         let request = finalize(request, by, why)?;
-        Ok((Submission { request, waivers }, spec))
+        Ok(Submission { request, waivers })
     }
 }
 
@@ -93,8 +92,8 @@ pub(super) fn require_configured(cluster: &ClusterName, config: &Config) -> Resu
 }
 
 /// Checks the permissions that a request needs in addition to `start`.
-fn authorize_submission(caller: &Caller, submission: &Submission, spec: &Spec) -> Result<(), ApiProblem> {
-    caller.authorize_operation(spec)?;
+fn authorize_submission(caller: &Caller, submission: &Submission) -> Result<(), ApiProblem> {
+    caller.authorize_operation(&submission.request.spec)?;
     if !submission.waivers.is_empty() {
         caller.require(Permission::Waive)?;
     }
@@ -113,12 +112,12 @@ pub(super) async fn start(
     body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Response, ApiProblem> {
     let by = caller.require(Permission::Start)?;
-    let (mut submission, spec) = parse_body(body)?.into_submission(by, &server.config)?;
+    let mut submission = parse_body(body)?.into_submission(by, &server.config)?;
     server.commands.narrow_waivers(&mut submission);
-    authorize_submission(caller, &submission, &spec)?;
+    authorize_submission(caller, &submission)?;
 
     let cluster = &submission.request.cluster;
-    let events = encode_request(update, &submission, &spec, &*server.clock)?;
+    let events = encode_request(update, &submission, &*server.clock)?;
     // Check for a repeated request before validating it, because validation could now fail for an update that has
     // already started.
     let first = server.log.read(&update.stream(), Revision(0), 1).await?;
@@ -132,12 +131,12 @@ pub(super) async fn start(
     }
 
     require_configured(cluster, &server.config)?;
-    let mut reasons = validate(&submission, &spec, &server.commands, &*server.log, &*server.clock).await;
+    let mut reasons = validate(&submission, &server.commands, &*server.log, &*server.clock).await;
     if reasons.is_empty()
         && is_planned_later(&submission.request, &*server.clock)
         && let Some(handle) = server.handles.get(cluster)
     {
-        match lasting_refusals(&submission, &spec, &server.commands, handle, &*server.log, &server.clock).await {
+        match lasting_refusals(&submission, &server.commands, handle, &*server.log, &server.clock).await {
             Ok(refusals) => reasons = refusals,
             Err(error) => tracing::warn!(%error, "a request was not checked against the cluster"),
         }
@@ -153,7 +152,7 @@ pub(super) async fn start(
 pub(super) async fn start_follow_up(server: &ServerState, follow_up: &FollowUp) -> Result<Response, ApiProblem> {
     let submission = prepare(follow_up, &*server.log, &*server.clock).await?;
     let update = UpdateId(fresh_id());
-    let events = encode_request(update, &submission, &follow_up.spec, &*server.clock)?;
+    let events = encode_request(update, &submission, &*server.clock)?;
     append(server, update, &submission.request.cluster, events).await
 }
 

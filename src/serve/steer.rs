@@ -155,7 +155,7 @@ async fn resolve(
         }
         Meaning::Submit(follow_up) => {
             caller.require(Permission::Start)?;
-            caller.authorize_operation(&follow_up.spec)?;
+            caller.authorize_operation(&follow_up.request.spec)?;
             start::start_follow_up(server, follow_up).await
         }
         Meaning::Continue { update, resume } => {

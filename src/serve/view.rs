@@ -191,12 +191,7 @@ impl EventView {
             (Body::Unreadable { .. }, _) => None,
         };
         let workloads = history.workloads(revision).cloned();
-        let mut data = stored.and_then(|stored| stored.with_workloads(workloads).data().ok());
-
-        let is_request = revision == Revision(0) && history.state().request.is_some();
-        if is_request && let Some(request) = &mut data {
-            history.update().spec().put(request);
-        }
+        let data = stored.and_then(|stored| stored.with_workloads(workloads).data().ok());
         Self { revision, at, type_name, node, what: essence, data }
     }
 }

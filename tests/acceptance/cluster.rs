@@ -72,7 +72,7 @@ impl GossipEntry {
 impl Cluster {
     /// Refuses a cluster that is not named as disposable, and then waits for all of its nodes.
     pub async fn discover(file: &Path) -> Result<Self> {
-        let config = config::load(&Overrides { file: Some(file.to_owned()), ..Overrides::default() })?;
+        let config = config::Config::load(&Overrides { file: Some(file.to_owned()), ..Overrides::default() })?;
         let [(name, cluster)] = Vec::from_iter(&config.clusters)[..] else {
             bail!("{} must have exactly one cluster, because the test's workers would serve all", file.display());
         };

@@ -5,12 +5,9 @@ use std::io::Read;
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 
-use esdb_rollout::cli::wire::assemble;
-use esdb_rollout::cli::worker::{LogFormat, WorkerArgs};
-use esdb_rollout::config::{self, Overrides};
-use esdb_rollout::domain::ids::{Address, ClusterName};
+use esdb_rollout::domain::ids::Address;
 use esdb_rollout::esdb::{AdminConfig, Credentials, HttpAdmin};
-use esdb_rollout::ports::{ClusterAdmin, NodeError, SystemClock};
+use esdb_rollout::ports::{ClusterAdmin, NodeError};
 use esdb_rollout::sim::wire::Certificates;
 use esdb_rollout::sim::world::Shape;
 use esdb_rollout::sim::world::Spelling::{AbsoluteName, Name, Private};
@@ -179,34 +176,6 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
 
     assert_outcome(fixture.setup(&[&format!("esdb://{NAME}:{PORT}?tlsVerifyCert=false")]), 0, &[]);
     assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
-}
-
-#[test]
-fn a_worker_that_the_library_assembles_uses_the_name() {
-    let fixture = with_wildcard();
-    let node: &Address = &fixture.node(1).parse().unwrap();
-    let ec2 = fixture.ec2();
-    let text = format!(
-        "[store]\nconnection = 'esdb://{node}?tlsVerifyCert=false'\n[clusters.prod]\nseeds = ['{node}']\n\
-         cluster_dns = '{NAME}'\nca_file = 'ca.pem'\nallow_writes = true\n\
-         aws = {{ region = 'eu-west-1', endpoint = '{ec2}' }}\n"
-    );
-
-    fixture.write(FILE, text);
-    let config = config::load(&Overrides { file: Some(fixture.path(FILE).into()), ..Overrides::default() }).unwrap();
-    let args = WorkerArgs {
-        name: None,
-        max_concurrent_updates: 1,
-        stop_after_failures: None,
-        own_instance: None,
-        from_beginning: false,
-        log_format: LogFormat::Text,
-    };
-
-    fixture.runtime.block_on(async {
-        let worker = assemble(&config, &args, SystemClock::start()).await.unwrap();
-        worker.clusters[&ClusterName::from("prod")].admin.gossip(node).await.unwrap();
-    });
 }
 
 /// The node is a TLS server that records each request, and closes the connection without a response.

@@ -169,7 +169,7 @@ fn one_address_of_an_insecure_cluster_is_enough() {
     let text = fixture.read(FILE);
     assert!(text.contains("\nstanding_worker = false\n"), "{text}");
     assert!(!text.contains("changeit"), "{text}");
-    let config = config::parse("x".as_ref(), &text).unwrap();
+    let config = config::Config::parse("x".as_ref(), &text).unwrap();
     let cluster = &config.clusters[&ClusterName::from("esdb")];
     assert_eq!(&cluster.seeds, &stage.addresses);
     assert_eq!(cluster.voters, Some(3));
@@ -238,7 +238,7 @@ fn one_address_of_an_insecure_cluster_is_enough() {
     assert_outcome(fixture.outcome(&["setup", &fixture.node(1), "--config", "partial.toml"]), 0, &[&unmatched]);
     let completed = fixture.read("partial.toml").replace("\n#[", "\n[");
     let completed = completed.replace("\n#address", "\naddress").replace("\n#instance_id", "\ninstance_id");
-    let mapped = &config::parse("x".as_ref(), &completed).unwrap().clusters[&ClusterName::from("esdb")].nodes;
+    let mapped = &config::Config::parse("x".as_ref(), &completed).unwrap().clusters[&ClusterName::from("esdb")].nodes;
     assert_eq!(mapped.values().map(|node| node.address.as_ref()).collect::<Vec<_>>(), [stage.addresses.last()]);
 }
 

@@ -170,7 +170,7 @@ fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() 
 fn an_update_continues_after_the_store_loses_its_leader_twice_while_a_node_is_down() {
     let (fixture, calls) = start();
     let mut worker = fixture.worker();
-    let (update, current) = stops_a_voter(&fixture, &["--dwell-seconds", "15"]);
+    let (update, current) = stops_a_voter(&fixture, &["--dwell", "15"]);
 
     let mut former_leaders = Vec::new();
     let mut rebooted = Vec::new();

@@ -21,13 +21,14 @@ use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::{
     AppendError, ClusterAdmin, EventLog, Expected, Feed, Fleet, NewEvent, NodeError, ReadError, StartFrom,
 };
-use esdb_rollout::rehearsal::{Folder, Options, RehearsalProgress, RehearsalVerdict, Secrets, VERSION, Wishes, run};
+use esdb_rollout::rehearsal::{
+    Folder, Options, RehearsalError, RehearsalProgress, RehearsalVerdict, Report, Secrets, VERSION, Wishes, rehearse,
+};
 use esdb_rollout::sim::model::WorldConfig;
 use esdb_rollout::sim::wire::Hardening;
 use esdb_rollout::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout::update::observed::Policy;
-use esdb_rollout::update::strategy::Strategy;
-use esdb_rollout::worker::{ClusterHandle, NodeMapping, survey};
+use esdb_rollout::worker::{ClusterHandle, NodeMapping, survey_members};
 use esdb_rollout_core::aggregate::Activity;
 use serde_json::{Value, json};
 use support::{Cluster, config};
@@ -110,12 +111,23 @@ fn options(seed: u64) -> Options {
             tls: Some(Folder::Temporary),
             atom_pub: false,
         },
-        strategy: Strategy::Ec2InstanceTypeUpdate,
+        spec: Default::default(),
         on_failure: None,
         on_silent_node: None,
         kill_worker: false,
         time_limit: Duration::from_secs(300),
+        hooks: false,
+        freeze: None,
+        auto_scaling_group: false,
     }
+}
+
+async fn run(
+    options: &Options,
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
+) -> Result<Report, RehearsalError> {
+    let rehearsed = rehearse(options, &Default::default(), &mut |event, _| progress(event)).await;
+    rehearsed.map(|(report, _)| report)
 }
 
 /// The CA is replaced while the first node is down, and each node restarts with a certificate from the new CA.
@@ -250,7 +262,7 @@ impl Secure {
 
     /// Surveys the cluster and returns the code and the finding of each refusal.
     async fn refusals(&self, admin: HttpAdmin) -> Vec<(String, String)> {
-        let survey = survey(&self.handle(admin).await, None).await;
+        let survey = survey_members(&self.handle(admin).await, &Default::default()).await;
         assert_eq!(survey.missing, Vec::<String>::new());
         for reason in &survey.reasons {
             assert!(!reason.remedy.is_empty() && !reason.wanted.is_empty(), "{reason:?}");
@@ -333,7 +345,7 @@ async fn an_untrusted_certificate_is_reported_and_no_request_is_sent() {
         let refusals = secure.refusals(admin).await;
         assert_only_refusal(&refusals, "nodeNotTrusted", cause);
         let plain = HttpAdmin::new(AdminConfig { tls: false, ca_file: None, credentials: None }).expect("a client");
-        let reasons_without_tls = survey(&secure.handle(plain).await, None).await.reasons;
+        let reasons_without_tls = survey_members(&secure.handle(plain).await, &Default::default()).await.reasons;
         assert!(reasons_without_tls[0].remedy.starts_with("set `tls = true`"), "{reasons_without_tls:?}");
 
         // The event store adapter names the cause and the remedy.
@@ -391,7 +403,7 @@ async fn a_hardened_cluster_works_as_a_store_but_needs_http_gossip_to_be_updated
         assert_eq!(log.read_everywhere(&stream).await.len(), 3);
 
         let admin = secure.admin(secure.ca(), login("operator", "Op3rator-secret"));
-        let survey = survey(&secure.handle(admin).await, None).await;
+        let survey = survey_members(&secure.handle(admin).await, &Default::default()).await;
         let refused: Vec<&str> = survey.reasons.iter().map(|r| r.code.as_str()).collect();
         if no_gossip_on_http {
             assert_eq!(refused, ["gossipOff"]);
@@ -444,7 +456,7 @@ async fn a_node_is_contacted_by_host_name_and_matched_by_resolved_address() {
         fleet: ec2(&cluster).await,
     };
 
-    let surveyed = survey(&handle, None).await;
+    let surveyed = survey_members(&handle, &Default::default()).await;
     assert_eq!(surveyed.reasons.len(), 0, "{surveyed:?}");
     assert_eq!(surveyed.missing.len(), 0, "{surveyed:?}");
     assert_eq!(surveyed.voters, Some(Voters(1)), "{surveyed:?}");

@@ -125,7 +125,7 @@ impl File {
     }
 
     /// Returns the text that `crates/wire/README.md` shows for a recording.
-    pub fn told(&self, recording: &Recording) -> &'static str {
+    pub fn observe(&self, recording: &Recording) -> &'static str {
         let case = recording.get("case").and_then(Value::as_str).unwrap_or_default();
         let noted = || self.noted.iter().find(|(c, _)| *c == case).map(|(_, note)| *note);
         self.excuse(recording).or_else(noted).unwrap_or("same")

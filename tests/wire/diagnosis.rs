@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout::cli::heard::told;
+use esdb_rollout::cli::heard::observe;
+use esdb_rollout::config::Config;
 use esdb_rollout::config::notify::Occasion;
-use esdb_rollout::config::{Config, parse};
 use esdb_rollout::domain::ids::{Revision, StreamName};
 use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
 use esdb_rollout::ports::{Expected, NewEvent};
@@ -58,7 +58,7 @@ const NEED_ATTENTION: [&str; 10] = [
 
 fn configured() -> Config {
     let text = "[store]\nconnection = \"esdb://10.0.1.1:2113\"\n[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n";
-    parse("x.toml".as_ref(), text).unwrap()
+    Config::parse("x.toml".as_ref(), text).unwrap()
 }
 
 /// The parts of a diagnosis that all outputs must agree on.
@@ -86,8 +86,8 @@ impl Diagnosis {
 async fn status(rig: &Rig) -> (Revision, Account) {
     loop {
         // Retry, because the event store is occasionally without a leader.
-        if let Ok(loaded) = told(&*rig.log, &*rig.clock, &configured(), rig.update).await {
-            return (loaded.followed.history.last().unwrap().revision, loaded.account(&*rig.clock));
+        if let Ok(loaded) = observe(&*rig.log, &*rig.clock, &configured(), rig.update).await {
+            return (loaded.tracked.history.recorded().last().unwrap().revision, loaded.account(&*rig.clock));
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -273,7 +273,7 @@ async fn run_with_fault(name: &str) -> bool {
     let faults = Fault::by_name(name, &config, TARGET).into_iter().collect();
     let rig = Rig::new(WorldConfig { faults, ..config });
     let at: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
-    let worker = beside(rig.worker(0), &configured(), at, Access::new(at, None).unwrap());
+    let worker = beside(rig.worker(0), &configured(), Default::default(), at, Access::new(at, None).unwrap());
     let page = Page { at, client: reqwest::Client::new() };
 
     let alerts = Arc::new(Mutex::new(Vec::new()));

@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use esdb_rollout::exit::Exit;
 use esdb_rollout::rehearsal::{
-    Beside, Options, RehearsalProgress, RehearsalVerdict, Report, VERSION, Wishes, run, run_with,
+    Asides, Options, RehearsalError, RehearsalProgress, RehearsalVerdict, Report, VERSION, Wishes, rehearse,
 };
 use esdb_rollout::update::event::{NodeResult, Role};
-use esdb_rollout::update::probing::Probing;
-use esdb_rollout::update::strategy::Strategy;
-use esdb_rollout::update::task::Task;
+use esdb_rollout_core::aggregate::{ProbeSpec, Spec};
 
 /// Makes EC2 nearly instant, so that the safety checks take most of the time.
 fn options(seed: u64, faults: &[&str]) -> Options {
@@ -27,12 +25,23 @@ fn options(seed: u64, faults: &[&str]) -> Options {
             tls: None,
             atom_pub: false,
         },
-        strategy: Strategy::Ec2InstanceTypeUpdate,
+        spec: Default::default(),
         on_failure: None,
         on_silent_node: None,
         kill_worker: false,
         time_limit: Duration::from_secs(300),
+        hooks: false,
+        freeze: None,
+        auto_scaling_group: false,
     }
+}
+
+async fn run(
+    options: &Options,
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
+) -> Result<Report, RehearsalError> {
+    let rehearsed = rehearse(options, &Default::default(), &mut |event, _| progress(event)).await;
+    rehearsed.map(|(report, _)| report)
 }
 
 #[track_caller]
@@ -102,9 +111,8 @@ async fn a_type_that_no_zone_supports_fails_with_every_node_running() {
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_write_gap_parks_the_update_even_if_every_node_is_healthy() {
-    let mut probed = Beside::default();
-    probed.task = Some(Task::Probed(Probing::new(Some(Duration::from_secs(5)))));
-    let report = run_with(&options(4, &["store-stalls"]), &probed, &mut |_| ()).await.unwrap();
+    let spec = Spec { probe: Some(ProbeSpec::new(Some(Duration::from_secs(5)))), ..Spec::default() };
+    let report = run(&Options { spec, ..options(4, &["store-stalls"]) }, &mut |_| ()).await.unwrap();
 
     assert_ended(&report, RehearsalVerdict::Parked, Exit::Waiting);
     assert!(report.writes.longest_gap_ms > 5000, "{}", report.text());
@@ -124,18 +132,18 @@ async fn a_write_gap_parks_the_update_even_if_every_node_is_healthy() {
 async fn hooks_a_freeze_a_group_and_per_node_types_work_together() {
     let mut options = options(5, &[]);
     options.wishes.target_type = "m6i.xlarge,esdb-4=m6i.2xlarge".into();
-    let mut beside = Beside::default();
-    beside.hooks = true;
-    beside.freeze = Some(Duration::from_secs(1));
-    beside.auto_scaling_group = true;
+    options.hooks = true;
+    options.freeze = Some(Duration::from_secs(1));
+    options.auto_scaling_group = true;
 
-    let report = run_with(&options, &beside, &mut |_| ()).await.unwrap();
+    let asides = Asides::default();
+    let (report, _) = rehearse(&options, &asides, &mut |_, _| ()).await.unwrap();
     assert_eq!(report.exit, Exit::Completed, "{}", report.text());
     let types: Vec<_> = report.nodes.iter().filter_map(|n| n.to_type.as_ref().map(|t| t.as_str())).collect();
     assert_eq!(types, ["m6i.2xlarge", "m6i.xlarge", "m6i.xlarge", "m6i.xlarge"], "{}", report.text());
 
     // Both hooks run for every node. The freeze begins during the first node, and ends before the second.
-    let asides = beside.asides.take_until(jiff::Timestamp::MAX).into_iter();
+    let asides = asides.take_until(jiff::Timestamp::MAX).into_iter();
     let happened: Vec<String> = asides
         .map(|aside| match aside.node {
             Some(node) => format!("{} {node}", aside.name),

@@ -5,10 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use esdb_rollout::cli::capture_output;
-use esdb_rollout::cli::today::{Today, Verb};
-use esdb_rollout::cli::{Command, start};
-use esdb_rollout::config::{Config, parse};
+use esdb_rollout::cli::{CliCommand, ClusterPolls, CommandLine, capture_output, start};
+use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{Revision, StreamName};
 use esdb_rollout::ports::{AppendError, Appended, EventLog, Expected, NewEvent, ReadError, StoredEvent};
 use esdb_rollout::serve::{Access, beside};
@@ -98,9 +96,11 @@ impl Clients {
     async fn typed(&self, options: &[String]) -> Reading {
         capture_output();
         let line = ["x", "start", "--by=ada"].into_iter().chain(options.iter().map(String::as_str));
-        let Today { verb, added, .. } = Today::try_parse_from(line).map_err(|error| error.to_string())?;
-        let Verb::Released(Command::Start(args)) = verb else { panic!("expected the start subcommand") };
-        let result = start::run_with(args, added.start, &self.config, &*self.store, &*self.rig.clock).await;
+        let command = CommandLine::read_from(line).map_err(|error| error.to_string())?.command;
+        let CliCommand::Start(args) = command else { panic!("expected the start subcommand") };
+        let polls = ClusterPolls { config: &self.config, clients: None, clock: &*self.rig.clock };
+        let result =
+            start::execute(args, async |_| Err("no access to EC2".to_owned()), None, &*self.store, &polls).await;
         self.reading(result.unwrap_err().to_string())
     }
 
@@ -238,13 +238,13 @@ fn assert_names(reading: &Reading, names: &[&str], document: &Value) {
 async fn every_entry_point_reads_the_same_request_or_names_the_field() {
     let rig = Rig::new(quick_world(76));
     let store = Arc::new(Capture { inner: rig.log.clone(), request: Mutex::default() });
-    let config = parse("x.toml".as_ref(), "[clusters.prod]\nseeds = ['10.0.1.1:2113']").unwrap();
+    let config = Config::parse("x.toml".as_ref(), "[clusters.prod]\nseeds = ['10.0.1.1:2113']").unwrap();
     let api: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
     let mut worker = Rig { log: store.clone(), ..rig.share() }.worker(0);
 
     // Without its cluster, the server does not plan a superseding request first.
     worker.clusters = Arc::default();
-    let _worker = beside(worker, &config, api, Access::for_one("ada", TOKEN));
+    let _worker = beside(worker, &config, Default::default(), api, Access::for_one("ada", TOKEN));
     while tokio::net::TcpStream::connect(api).await.is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

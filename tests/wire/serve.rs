@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout::codec::{Writer, encode_admission, encode_command, encode_facts};
-use esdb_rollout::config::{Config, parse};
+use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{ClusterName, Incarnation, Revision, UpdateId, WorkerName};
 use esdb_rollout::ports::Expected;
 use esdb_rollout::serve::{Access, beside};
@@ -68,7 +68,7 @@ impl Served {
         let token_file = if tokens.is_some() { Some(file.as_path()) } else { None };
         let access = Access::new(at, token_file).unwrap();
 
-        let worker = beside(worker, &config(), at, access);
+        let worker = beside(worker, &config(), Default::default(), at, access);
         let token = if tokens.is_some() { Some(ADA) } else { None };
         (worker, Served { at, client: Client::new(), token })
     }
@@ -125,7 +125,7 @@ impl Served {
 
 fn config() -> Config {
     let text = "[store]\nconnection = \"esdb://10.0.1.1:2113\"\n[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n";
-    parse("x.toml".as_ref(), text).unwrap()
+    Config::parse("x.toml".as_ref(), text).unwrap()
 }
 
 /// Whether a response of `/api/updates` lists every update.

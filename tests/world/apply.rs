@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clap::Parser;
+use esdb_rollout::admissions;
 use esdb_rollout::cli::apply::{self, ApplyArgs, Foreground, Interrupt};
 use esdb_rollout::cli::capture_output;
-use esdb_rollout::cli::store::admissions;
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
@@ -28,6 +28,7 @@ use esdb_rollout::update::event::{CancelRequested, PauseRequested, Reason, Resum
 use esdb_rollout::update::state::State;
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, checkpoint};
+use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_rig::{Rig, Truth, quick_world, request};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -201,7 +202,10 @@ impl Fixture {
     #[cfg(feature = "esdb")]
     async fn status(&self) -> esdb_rollout::views::trouble::Account {
         let Rig { log, clock, update, .. } = &self.rig;
-        esdb_rollout::cli::heard::told(&**log, &**clock, &Config::default(), *update).await.unwrap().account(&**clock)
+        esdb_rollout::cli::heard::observe(&**log, &**clock, &Config::default(), *update)
+            .await
+            .unwrap()
+            .account(&**clock)
     }
 
     /// Asserts that the update is paused after one node, with nothing left behind.
@@ -483,7 +487,7 @@ async fn a_retry_that_waits_for_a_worker_is_run_instead_of_a_second_update() {
     let mut retry = request("m6i.xlarge");
     retry.resumes = serde_json::from_value(done).unwrap();
     retry.target_instance_type = None;
-    retry.strategy = serde_json::from_str(r#""Ec2InstanceRestart""#).unwrap();
+    retry.spec = Spec::new(Operation::Restart);
     fixture.rig.append(retry.into(), 1).await;
 
     assert_eq!(fixture.apply("--strategy Ec2InstanceRestart --yes").result().await, Ok(Exit::Completed));

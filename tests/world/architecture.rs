@@ -1,13 +1,12 @@
-//! Checks the source tree: the dependencies between layers, the use of `compat` modules, the independence of audits,
+//! Checks the source tree: the dependencies between layers, the independence of audits,
 //! the Docker build context, and that every test file is compiled.
 
 mod cli;
 mod views;
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 /// A top-level module of `esdb_rollout`, which may be a separate crate, and the layers that it may depend on.
 struct Layer {
@@ -38,6 +37,7 @@ const LAYERS: &[Layer] = &[
     layer("worker", &["domain", "update", "aggregate", "lease", "foreground", "views", "codec", "ports"]),
     layer("esdb", &["domain", "codec", "ports"]),
     layer("ec2", &["domain", "codec", "ports"]),
+    layer("without_ec2", &["domain", "ports"]),
     layer("sim", &["domain", "ports"]),
     layer("wire", &["domain", "sim"]),
     layer("exit", &["domain", "update", "aggregate", "foreground"]),
@@ -385,146 +385,9 @@ fn dependencies_point_inwards() {
     }
 }
 
-/// The code of a file without its unit tests, which may use whatever is released.
+/// The code of a file without its unit tests.
 fn product_code(source: &str) -> String {
     code_only(source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default())
-}
-
-/// The statements of a file that re-export items of a `compat` module, with their offsets.
-fn compat_exports(code: &str) -> Vec<(usize, &str)> {
-    let mut exports = Vec::new();
-    for at in occurrences(code, "pub use") {
-        let Some((statement, _)) = code[at..].split_once(';') else { continue };
-        if occurrences(statement, "compat").next().is_some() {
-            exports.push((at, statement));
-        }
-    }
-    exports
-}
-
-/// The module that a file defines, and the names under which it re-exports items of a `compat` module.
-fn released_names(file: &str, source: &str) -> Vec<(String, String)> {
-    let path = file.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib");
-    let module = path.rsplit('/').next().unwrap_or(path);
-
-    // The last word of an item is the name under which it is exported, with or without `as`.
-    let code = product_code(source);
-    let items = compat_exports(&code).into_iter().flat_map(|(_, statement)| statement.split(','));
-    let names = items.filter_map(|item| item.split(|c| !is_word(c)).rfind(|word| !word.is_empty()));
-    names.map(|name| (module.to_owned(), name.to_owned())).collect()
-}
-
-/// The type and name of each function in an inherent `impl` block of a `compat` module. These need no re-export.
-fn released_functions(file: &str, source: &str) -> Vec<(String, String)> {
-    if !is_compat(file) {
-        return Vec::new();
-    }
-
-    let code = product_code(source);
-    let mut functions = Vec::new();
-    for block in code.split("\nimpl ").skip(1).filter_map(|rest| rest.split("\n}").next()) {
-        let type_name = leading_word(block);
-        for keywords in ["pub fn ", "pub async fn "] {
-            for signature in block.split(keywords).skip(1) {
-                functions.push((type_name.to_owned(), leading_word(signature).to_owned()));
-            }
-        }
-    }
-    functions
-}
-
-fn is_compat(file: &str) -> bool {
-    file.split(['/', '.']).any(|part| part == "compat")
-}
-
-/// Uses of a `compat` module, directly or by a released path, in a file that is not part of one.
-fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<Violation> {
-    if is_compat(file) {
-        return Vec::new();
-    }
-
-    let code = product_code(source);
-
-    // The name `compat` itself, except in the module's declaration.
-    let direct = occurrences(&code, "compat").filter(|at| !code[..*at].ends_with("mod "));
-    let mut uses: Vec<(usize, String)> = direct.map(|at| (at, "compat".to_owned())).collect();
-
-    // A released path.
-    for (module, name) in released {
-        let prefix = format!("{module}::");
-        for at in occurrences(&code, &prefix) {
-            let used_paths = paths(&code[at + prefix.len()..]);
-            if used_paths.iter().any(|path| path.split("::").next() == Some(name.as_str())) {
-                uses.push((at, format!("{prefix}{name}")));
-            }
-        }
-    }
-
-    // In the file that re-exports it, a name needs no path.
-    for (_, name) in released_names(file, source) {
-        let is_also_a_module = code.contains(&format!("mod {name};"));
-        for at in occurrences(&code, &name) {
-            let before = &code[..at];
-            let after = &code[at + name.len()..];
-            let is_bare = !before.ends_with(['.', ':']) && !before.ends_with("fn ");
-            let is_used = after.starts_with('(') || (after.starts_with("::") && !is_also_a_module);
-            if is_bare && is_used {
-                uses.push((at, name.clone()));
-            }
-        }
-    }
-
-    // The re-exports themselves are allowed.
-    let exports = compat_exports(&code);
-    let mut violations = Vec::new();
-    for (at, name) in uses {
-        let is_export = exports.iter().any(|(start, statement)| (*start..start + statement.len()).contains(&at));
-        if !is_export {
-            let rule = format!("`{name}` remains only for compatibility: use what it delegates to");
-            violations.push(Violation { file: file.to_owned(), line: line_of(&code, at), rule });
-        }
-    }
-    violations
-}
-
-#[test]
-fn nothing_imports_a_compat_module() {
-    let read = |(file, path)| (file, fs::read_to_string(path).expect("a source"));
-    let files: Vec<(String, String)> = sources().into_iter().map(read).collect();
-    let mut released = Vec::new();
-    for (file, source) in &files {
-        released.extend(released_names(file, source));
-        released.extend(released_functions(file, source));
-    }
-
-    // A search that found no released names would also find no violations.
-    for (module, name) in [
-        ("cli", "Cli"),
-        ("cli", "today"),
-        ("start", "run_with"),
-        ("commands", "load"),
-        ("Notify", "load"),
-        ("Progress", "of"),
-        ("react", "react"),
-        ("worker", "survey"),
-    ] {
-        assert!(released.contains(&(module.into(), name.into())), "{module}::{name} is not found in {released:?}");
-    }
-
-    let violations = files.iter().flat_map(|(file, source)| compat_uses(file, source, &released));
-    let shown: Vec<String> = violations.map(|violation| violation.to_string()).collect();
-    assert!(shown.is_empty(), "\n{}\n", shown.join("\n"));
-
-    // The checker finds this many violations in each example.
-    for (source, count) in [
-        ("use super::compat::Cli;", 1),
-        ("use crate::cli::{note, today::Today};", 1),
-        ("fn f() { crate::config::commands::load(None) }", 1),
-        ("pub use super::compat::{a as run};\nfn f() { run() }", 1),
-        ("mod compat;\npub use self::compat::{a as run};\nfn f() { status::run(); x.run() }", 0),
-    ] {
-        assert_eq!(compat_uses("cli/x.rs", source, &released).len(), count, "{source}");
-    }
 }
 
 /// Whether a file of the aggregate takes part in its decision.

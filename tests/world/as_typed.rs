@@ -3,39 +3,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use esdb_rollout::cli::capture_output;
-use esdb_rollout::cli::today::{Today, Verb};
-use esdb_rollout::cli::{Command, list};
-use esdb_rollout::config::{Config, parse};
+use crate::commands::parse;
+use esdb_rollout::cli::{CliCommand, capture_output, list};
+use esdb_rollout::config::Config;
 use esdb_rollout::update::event::UpdateRequested;
-use esdb_rollout::views::plan::OperationPlan;
-use esdb_rollout::worker::preview;
-use esdb_rollout_core::aggregate::{HookNames, Spec};
+use esdb_rollout::views::plan::PlanView;
+use esdb_rollout_core::aggregate::{CanarySpec, HookNames, Spec};
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::json;
 
-fn command(line: &[&str]) -> Result<Command, String> {
-    match Today::try_parse_from(["x"].iter().chain(line)).map_err(|error| error.to_string())?.verb {
-        Verb::Released(command) => Ok(command),
-        _ => panic!("{line:?} is no released subcommand"),
-    }
-}
-
 fn request(options: &[&str]) -> Result<UpdateRequested, String> {
     let line = [&["start", "--cluster=prod", "--target-type=m6i.xlarge"], options].concat();
-    let Command::Start(args) = command(&line)? else { panic!("expected the start subcommand") };
-    args.request.wish(&Config::default()).map(|wish| wish.request).map_err(|failure| failure.to_string())
+    let CliCommand::Start(args) = parse(&line).map_err(|error| error.to_string())? else {
+        panic!("expected the start subcommand")
+    };
+    args.operation
+        .request(&args.request, &Config::default())
+        .map(|submission| submission.request)
+        .map_err(|failure| failure.to_string())
 }
 
 /// The plan on Thursday, 1 January 2026.
 async fn plan(options: &[&str], spec: Spec) -> String {
     let rig = Rig::new(quick_world(761));
-    let request = request(options).unwrap();
+    let request = UpdateRequested { spec: spec.clone(), ..request(options).unwrap() };
     let handle = rig.worker(0).clusters.values().next().unwrap().clone();
-    let assessment = preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment;
-    OperationPlan::new((&request, spec.into()), &assessment, vec![], HookNames::default(), None, rig.clock.wall())
-        .text(false)
+    let assessment = rig.preview(&handle, &request, &[]).await.assessment;
+    PlanView::new(&request, spec.into(), &assessment, vec![], HookNames::default(), None, rig.clock.wall()).text(false)
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -74,7 +69,7 @@ async fn one_line_of_the_plan_has_the_schedule_and_a_past_start_warns() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_plan_of_a_canary_does_not_promise_one_election() {
-    let text = plan(&[], Spec::take(&mut json!({ "canary": { "seconds": 60 } })).unwrap()).await;
+    let text = plan(&[], Spec::default().with_canary(Some(CanarySpec { seconds: 60.0 })).unwrap()).await;
     assert!(!text.contains("One leader election"), "{text}");
     assert!(text.contains("up to 6 leader elections"), "{text}");
 }
@@ -135,10 +130,10 @@ async fn list_reads_many_clusters_concurrently() {
     capture_output();
     let rig = tapped(&Rig::new(quick_world(762)), Arc::new(Distant));
     let text: String = (0..100).map(|n| format!("[clusters.c{n}]\nseeds = ['10.0.{n}.1:2113']\n")).collect();
-    let Ok(Command::List(args)) = command(&["list"]) else { panic!("expected the list subcommand") };
+    let Ok(CliCommand::List(args)) = parse(&["list"]) else { panic!("expected the list subcommand") };
 
     let started = rig.clock.now();
-    list::run(args, &parse("x.toml".as_ref(), &text).unwrap(), &*rig.log, None, &*rig.clock).await.unwrap();
+    list::execute(args, &Config::parse("x.toml".as_ref(), &text).unwrap(), None, &*rig.log, &*rig.clock).await.unwrap();
     let round_trips = rig.clock.now().since(started).as_secs();
     assert!(round_trips < 50, "{round_trips}");
 }

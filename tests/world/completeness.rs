@@ -10,6 +10,7 @@ use esdb_rollout::views::article::{status_document, take_spec};
 use esdb_rollout::views::operation::options;
 use esdb_rollout::views::timeline::Line;
 use esdb_rollout_core::aggregate::{Entry, Extension, History, Spec};
+use esdb_rollout_rig::put_spec;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -32,7 +33,7 @@ fn history_of(event_type: &str, data: Value) -> History {
 
 fn request_with(spec: &Spec) -> Value {
     let mut request = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });
-    spec.put(&mut request);
+    put_spec(&spec, &mut request);
     request
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use esdb_rollout::cli::list::{self, ListArgs};
 use esdb_rollout::cli::status::{self, StatusArgs, StatusOutput};
 use esdb_rollout::cli::{Output, capture_output};
-use esdb_rollout::config::{Config, parse};
+use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::UpdateId;
 use esdb_rollout::exit::Exit;
 use esdb_rollout::sim::model::Write;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 const LIMIT: Duration = Duration::from_secs(3600);
 
 fn config() -> Config {
-    parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
+    Config::parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
 }
 
 fn another(rig: &Rig, number: u128) -> Rig {
@@ -34,11 +34,11 @@ async fn exits(rig: &Rig) -> [Result<Exit, String>; 2] {
     capture_output();
     let log = &*rig.log;
     let clock = &*rig.clock;
-    let listed = ListArgs { cluster: None, limit: 20, no_projections: false, output: Output::Table };
+    let listed = ListArgs { cluster: None, limit: 20, output: Output::Table };
     let shown = StatusArgs { id: None, cluster: None, output: StatusOutput::Table, exit_code: true };
 
-    let list_exit = list::run(listed, &config(), log, None, clock).await;
-    let status_exit = status::run(shown, &config(), log, clock).await;
+    let list_exit = list::execute(listed, &config(), None, log, clock).await;
+    let status_exit = status::execute(shown, &config(), None, log, clock).await;
     [list_exit, status_exit].map(|exit| exit.map_err(|failure| failure.to_string()))
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout::cli::heard::told;
+use esdb_rollout::cli::heard::observe;
 use esdb_rollout::config::Config;
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::WorldConfig;
@@ -13,7 +13,7 @@ use esdb_rollout_core::aggregate::History;
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_views::status::Status;
-use esdb_rollout_worker::{ClusterHandle, ClusterPoller, preview, read_history};
+use esdb_rollout_worker::{ClusterHandle, ClusterPoller, read_history};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -108,8 +108,8 @@ async fn an_event_store_whose_leader_times_out_is_not_called_leaderless() {
     rig.append(request("m6i.xlarge").into(), 1).await;
     let rig = far(&rig, 100, rig.world.with(|w| w.leader()));
 
-    let read = told(&*rig.log, &*rig.clock, &Config::default(), rig.update).await.unwrap();
-    let error = read.says_whether_led().unwrap_err().to_string();
+    let read = observe(&*rig.log, &*rig.clock, &Config::default(), rig.update).await.unwrap();
+    let error = read.require_leader().unwrap_err().to_string();
     assert!(error.contains("no response"), "{error}");
     assert!(!error.contains("no leader"), "{error}");
 }
@@ -119,7 +119,7 @@ async fn an_event_store_whose_leader_times_out_is_not_called_leaderless() {
 async fn a_plan_reads_concurrently() {
     let rig = far(&Rig::new(quick_world(903)), 300, None);
     let started = Instant::now();
-    let previewed = preview(&handle(&rig), &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await;
+    let previewed = rig.preview(&handle(&rig), &request("m6i.xlarge"), &[]).await;
     let round_trips = started.elapsed().as_millis() / 300;
     assert!(previewed.assessment.missing.is_empty(), "{:?}", previewed.assessment.missing);
     assert!(round_trips <= 50, "{round_trips} round trips");

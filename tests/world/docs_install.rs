@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use esdb_rollout::config::{ConfigError, parse};
+use esdb_rollout::config::{Config, ConfigError};
 use esdb_rollout::domain::capacity::{DRY_RUN_RESERVATION, RESERVED_PLACES};
 use esdb_rollout::domain::ids::{ClusterName, NodeName};
 use esdb_rollout::domain::inspection::IamAction;
@@ -110,7 +110,7 @@ fn sources(below: &str) -> Vec<String> {
 /// The full path of every key that the parser accepts, taken from its errors for unknown keys. Excludes sections.
 fn known_keys() -> BTreeSet<String> {
     let ConfigError { problems } =
-        parse(Path::new("x.toml"), WITH_UNKNOWN_KEYS).expect_err("unknown keys are rejected");
+        Config::parse(Path::new("x.toml"), WITH_UNKNOWN_KEYS).expect_err("unknown keys are rejected");
     assert_eq!(problems.len(), WITH_UNKNOWN_KEYS.matches("unknown").count(), "{problems:?}");
 
     let mut known = BTreeSet::new();
@@ -134,7 +134,7 @@ fn documented_keys_match_the_parser() {
 
 #[test]
 fn required_keys_match_the_parser() {
-    let ConfigError { problems } = parse(Path::new("x.toml"), EMPTY).expect_err("required keys are missing");
+    let ConfigError { problems } = Config::parse(Path::new("x.toml"), EMPTY).expect_err("required keys are missing");
     let required: BTreeSet<&str> = problems.iter().map(|problem| problem.key.as_str()).collect();
 
     let rows = table(CONFIGURATION, KEYS);
@@ -146,7 +146,7 @@ fn required_keys_match_the_parser() {
 #[test]
 fn documented_defaults_match_the_source() {
     let minimal: String = WITH_UNKNOWN_KEYS.split_inclusive('\n').filter(|line| !line.starts_with("unknown")).collect();
-    let config = parse(Path::new("x.toml"), &minimal).expect("a minimal configuration");
+    let config = Config::parse(Path::new("x.toml"), &minimal).expect("a minimal configuration");
     let store = config.store.as_ref().expect("a store");
     let cluster = &config.clusters[&ClusterName::from("NAME")];
     let node = &cluster.nodes[&NodeName::from("NODE")];
@@ -182,14 +182,14 @@ fn configuration_examples_parse() {
     assert!(!parts.is_empty(), "no partial configuration");
 
     for block in &whole {
-        let config = parse(Path::new("x.toml"), block).unwrap_or_else(|e| panic!("{e}\n{block}"));
+        let config = Config::parse(Path::new("x.toml"), block).unwrap_or_else(|e| panic!("{e}\n{block}"));
         assert!(config.store.is_some(), "{block}");
         assert!(!config.clusters.is_empty(), "{block}");
     }
 
     for block in &parts {
         let block = format!("[clusters.prod]\nseeds = [\"a\"]\n{block}");
-        parse(Path::new("x.toml"), &block).unwrap_or_else(|e| panic!("{e}\n{block}"));
+        Config::parse(Path::new("x.toml"), &block).unwrap_or_else(|e| panic!("{e}\n{block}"));
     }
 }
 
@@ -200,11 +200,16 @@ fn the_uncommented_package_sample_matches_the_first_example() {
         |line: &'static str| line.strip_prefix('#').filter(|rest| rest.starts_with(|c: char| !c.is_whitespace()));
     let uncommented: Vec<&str> = SAMPLE.lines().filter_map(setting).collect();
 
-    let config = parse(Path::new("x.toml"), &uncommented.join("\n")).unwrap_or_else(|e| panic!("{e}"));
-    let example = parse(Path::new("x.toml"), &blocks(CONFIGURATION, "toml")[0]).unwrap_or_else(|e| panic!("{e}"));
-    assert_eq!(config, example, "the sample and the page's first example differ");
+    let config = Config::parse(Path::new("x.toml"), &uncommented.join("\n")).unwrap_or_else(|e| panic!("{e}"));
+    let example =
+        Config::parse(Path::new("x.toml"), &blocks(CONFIGURATION, "toml")[0]).unwrap_or_else(|e| panic!("{e}"));
+    assert_eq!(
+        (config.store, config.clusters),
+        (example.store, example.clusters),
+        "the sample and the page's first example differ"
+    );
 
-    assert!(parse(Path::new("x.toml"), SAMPLE).is_ok_and(|untouched| untouched.store.is_none()));
+    assert!(Config::parse(Path::new("x.toml"), SAMPLE).is_ok_and(|untouched| untouched.store.is_none()));
 }
 
 /// Strips comments and whitespace from a source.

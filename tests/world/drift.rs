@@ -10,13 +10,13 @@ use esdb_rollout::config::notify::Occasion;
 use esdb_rollout::domain::ids::{NodeName, Revision};
 use esdb_rollout::domain::instance::ACCEPTS_TAG;
 use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
-use esdb_rollout::report::html_of;
+use esdb_rollout::report::render;
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::update::event::{CancelRequested, CheckOutcome, Event, RollbackRequested, UpdateRequested};
 use esdb_rollout::views::plan::passed_parts;
 use esdb_rollout::views::timeline::Line;
 use esdb_rollout::views::trouble::{Account, Heard};
-use esdb_rollout::worker::{preview, read_all};
+use esdb_rollout::worker::read_all;
 use esdb_rollout_core::aggregate::{Entry, History};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::json;
@@ -95,7 +95,7 @@ async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> 
     let (account, history) = status(rig).await;
     let text = account.to_string();
     let json = json!(account);
-    let report = html_of(&account, stream.recorded(), rig.clock.wall(), None);
+    let report = render(&account, &stream, rig.clock.wall(), None);
     let instances: Vec<(String, String)> = rig
         .world
         .with(|w| (0..w.node_count()).map(|n| (w.instance_of(n).to_string(), w.instance_type(n).to_owned())).collect());
@@ -216,7 +216,7 @@ async fn the_plan_warns_of_a_client_token_without_changing_its_digest() {
         let cluster = rig.worker(0).clusters.values().next().unwrap().clone();
         let plan = async |token: &str| {
             rig.world.with(|w| [0, 3].map(|n| w.set_client_token(n, token)));
-            let plan = preview(&cluster, &*rig.log, &rig.clock, &request(TARGET), &[]).await.assessment.plan.unwrap();
+            let plan = rig.preview(&cluster, &request(TARGET), &[]).await.assessment.plan.unwrap();
             (plan.digest, plan.checks.into_iter().find(|check| check.code == "infrastructureAsCode").unwrap())
         };
 

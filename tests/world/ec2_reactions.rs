@@ -201,8 +201,8 @@ fn start_stopped_instance(rig: &Rig) {
 
 /// Everything that an operator can read: the raw events, their `history` rows, and the final `status`.
 fn rendered(rig: &Rig, stream: &Snapshot) -> String {
-    let events: String = stream.recorded().iter().map(|r| format!("{}\n", Line::of(r))).collect();
-    let status = Progress::of(rig.update, stream.state(), stream.recorded(), rig.clock.wall());
+    let events: String = stream.recorded().iter().map(|r| format!("{}\n", Line::in_history(r, &stream))).collect();
+    let status = Progress::of(rig.update, stream.state(), &stream, rig.clock.wall());
     format!("{}{events}{status}", stream.lines())
 }
 
@@ -463,7 +463,7 @@ async fn a_call_is_attempted_at_most_ten_times() {
     }
 }
 
-const MARKETPLACE: &str = "waiting: instanceWillNotStart: i-0000000000000000d cannot start as m6i.large: the account must accept the terms of the image's product (OptInRequired); EC2 error: \"In order to use this AWS Marketplace";
+const MARKETPLACE: &str = "parked: instanceWillNotStart: i-0000000000000000d cannot start as m6i.large: the account must accept the terms of the image's product (OptInRequired); EC2 error: \"In order to use this AWS Marketplace";
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]

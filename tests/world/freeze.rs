@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout::cli::capture_output;
-use esdb_rollout::cli::command::ByAndWhy;
 use esdb_rollout::cli::freeze::{FreezeArgs, ThawArgs, freeze, thaw};
-use esdb_rollout::config::{Config, parse};
+use esdb_rollout::cli::{ByAndWhy, capture_output};
+use esdb_rollout::config::Config;
 use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::update::event::{Event, RollbackRequested};
@@ -21,7 +20,7 @@ const TARGET: &str = "m6i.xlarge";
 const LIMIT: Duration = Duration::from_secs(8 * 3600);
 
 fn config() -> Config {
-    parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
+    Config::parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
 }
 
 fn ann(why: &str) -> ByAndWhy {
@@ -151,7 +150,7 @@ async fn refusal(rig: &Rig, config: &Config) -> Option<String> {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_freeze_is_refused_only_if_nothing_knows_the_cluster() {
-    let staging = parse("x.toml".as_ref(), "[clusters.staging]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap();
+    let staging = Config::parse("x.toml".as_ref(), "[clusters.staging]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap();
     let rig = Rig::new(quick_world(54));
     let refused = refusal(&rig, &staging).await.expect("a refusal");
     assert!(refused.contains("staging"), "{refused}");

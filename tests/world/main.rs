@@ -4,6 +4,7 @@
 mod apply;
 mod architecture;
 mod as_typed;
+mod commands;
 mod completeness;
 mod containers;
 mod deleted_streams;

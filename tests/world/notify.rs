@@ -28,7 +28,6 @@ use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::sim::world::World;
 use esdb_rollout::update::event::{CancelRequested, Reason, UpdateRequested, Window};
-use esdb_rollout::update::state::Recorded;
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{
     AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, events_of_aws, look_for_events_of_aws,
@@ -917,7 +916,7 @@ fn the_documented_configurations_are_valid() {
 
     for block in blocks {
         let text = format!("{block}\n[clusters.prod]\nseeds = [\"a\"]\n");
-        esdb_rollout::config::parse("x.toml".as_ref(), &text).unwrap_or_else(|e| panic!("{e}\n{block}"));
+        esdb_rollout::config::Config::parse("x.toml".as_ref(), &text).unwrap_or_else(|e| panic!("{e}\n{block}"));
     }
 }
 

@@ -8,6 +8,7 @@
 mod histories;
 mod malformed;
 mod operations;
+mod projected;
 mod resizes;
 mod server;
 mod status;
@@ -20,13 +21,14 @@ use esdb_rollout::domain::time::Moment;
 use esdb_rollout::ports::StoredEvent;
 use esdb_rollout::sim::model::Record;
 use esdb_rollout::sim::projections::{Run, Script};
-use esdb_rollout::update::event::Event;
-use esdb_rollout::update::state::{Body, Recorded};
+use esdb_rollout::update::state::Recorded;
 use esdb_rollout::views::progress::Progress;
-use esdb_rollout::views::projected::Projected;
+use esdb_rollout::views::spans;
 use esdb_rollout_core::aggregate::{Entry, History, Spec};
 use serde_json::{Value, json};
 use uuid::Uuid;
+
+use self::projected::Projected;
 
 const UPDATE_STATE: &str = include_str!("../../projections/update-state.js");
 const CLUSTER_UPDATES: &str = include_str!("../../projections/cluster-updates.js");
@@ -142,21 +144,44 @@ fn state_after(records: &[Record]) -> Value {
     run.state(STREAM).unwrap_or_default()
 }
 
+/// Compares what the JSON shows, except for `state`, which depends on pending commands that the projection lacks.
+#[derive(Debug)]
+struct Shown(Progress);
+
+impl PartialEq for Shown {
+    fn eq(&self, other: &Self) -> bool {
+        let json = |shown: &Self| {
+            let mut json = json!(shown.0);
+            json["state"] = shown.stuck.into();
+            json
+        };
+        json(self) == json(other)
+    }
+}
+
+impl std::ops::Deref for Shown {
+    type Target = Progress;
+
+    fn deref(&self) -> &Progress {
+        &self.0
+    }
+}
+
 /// The progress according to the projection and to the fold, or `None` if the projected state is not trusted.
-fn projected_and_folded(records: &[Record]) -> Option<(Progress, Progress)> {
+fn projected_and_folded(records: &[Record]) -> Option<(Shown, Shown)> {
     compared(&state_after(records), records)
 }
 
 /// Like [`projected_and_folded`], for a state that has already been projected. Also asserts that the spec, the warnings
 /// and the revision agree.
-fn compared(state: &Value, records: &[Record]) -> Option<(Progress, Progress)> {
+fn compared(state: &Value, records: &[Record]) -> Option<(Shown, Shown)> {
     let now: jiff::Timestamp = "2026-01-01T06:00:00Z".parse().unwrap();
     let mut projected = Projected::read(state)?;
     let full_history: History = records.iter().map(entry).collect();
     let aggregate = full_history.update();
     let history = full_history.recorded();
 
-    assert_eq!(projected.spec(), aggregate.spec());
+    assert_eq!(projected.spans, spans(history));
     assert_eq!(&serde_json::from_value::<Spec>(state["spec"].clone()).unwrap(), aggregate.spec());
 
     let warnings = aggregate.warnings().iter().map(|warning| json!({ "code": warning.code, "node": warning.node }));
@@ -167,26 +192,10 @@ fn compared(state: &Value, records: &[Record]) -> Option<(Progress, Progress)> {
         projected.requested(history[0].at);
     }
 
-    let folded = Progress::of(update(), full_history.state(), history, now);
-    Some((projected.progress(update(), now), without_ec2_messages(folded, history)))
-}
-
-/// Removes EC2's error messages, because the projection keeps only the error codes.
-fn without_ec2_messages(mut folded: Progress, history: &[Recorded]) -> Progress {
-    for recorded in history {
-        let Body::Event(event) = &recorded.body else { continue };
-        let Event::InstanceStartFailed(failed) = &**event else { continue };
-        let prefix = format!("{}: ", failed.code);
-        for evidence in failed.observed.iter().map(|e| &e.what) {
-            let Some(message) = evidence.strip_prefix(&prefix) else { continue };
-            let quote = format!("EC2 error: \"{message}\"");
-            for text in folded.waiting.iter_mut().map(|why| &mut why.detail).chain(&mut folded.remedy) {
-                *text = text.replace(&format!("; {quote}"), "").replace(&format!("{quote}; "), "");
-                *text = text.replace(evidence, &failed.code);
-            }
-        }
-    }
-    folded
+    // Without the later events, a view shows only what the state has.
+    let request: History = records[..1].iter().map(entry).collect();
+    let progress = |state| Shown(Progress::of(update(), state, &request, now));
+    Some((progress(projected.state()), progress(full_history.state())))
 }
 
 /// A stream that an earlier release wrote.

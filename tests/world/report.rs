@@ -9,16 +9,15 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use esdb_rollout::codec::{decode, written_at};
+use esdb_rollout::codec::written_at;
 use esdb_rollout::domain::ids::{Revision, StreamName, UpdateId};
 use esdb_rollout::domain::time::Moment;
 use esdb_rollout::ports::StoredEvent;
-use esdb_rollout::report::html;
-use esdb_rollout::update::state::{Recorded, fold};
+use esdb_rollout::report::render;
 use esdb_rollout::views::operation::cannot_roll_back;
-use esdb_rollout::views::progress::Progress;
 use esdb_rollout::views::timeline::Line;
 use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_views::trouble::{Account, Heard};
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -63,17 +62,13 @@ fn stored(events: &[Value]) -> Vec<StoredEvent> {
     stored
 }
 
-fn history(events: &[Value]) -> Vec<Recorded> {
-    stored(events).iter().map(|event| decode(event, Moment::default())).collect()
-}
-
-fn full_history(events: &[Value]) -> History {
+fn history(events: &[Value]) -> History {
     stored(events).iter().map(|event| Entry::decode(event, Moment::default())).collect()
 }
 
 /// The details of each `history` row of this event type.
 fn rows(events: &[Value], event_type: &str) -> Vec<String> {
-    let history = full_history(events);
+    let history = history(events);
     let lines = history.recorded().iter().map(|recorded| Line::in_history(recorded, &history));
     lines.filter(|line| line.type_name == event_type).map(|line| line.essence).collect()
 }
@@ -87,9 +82,13 @@ fn positions(events: &[Value], event_type: &str) -> Vec<usize> {
 fn report(events: &[Value]) -> String {
     let history = history(events);
     let update = UpdateId::from_stream(&StreamName::from(STREAM)).unwrap();
-    let at = history.last().unwrap().at + jiff::SignedDuration::from_secs(5);
-    let progress = Progress::of(update, &fold(&history), &history, at);
-    html(&progress, &history, at, Some(&TimeZone::get("Europe/Madrid").unwrap()))
+    let at = history.recorded().last().unwrap().at + jiff::SignedDuration::from_secs(5);
+    render(
+        &Account::in_history(update, &history, &Heard::default(), at),
+        &history,
+        at,
+        Some(&TimeZone::get("Europe/Madrid").unwrap()),
+    )
 }
 
 fn tags(html: &str) -> Vec<&str> {
@@ -213,9 +212,11 @@ fn the_report_lists_every_event() {
         let rows = between(&html, "<table class=\"events\">", "</table>").split("<tr><td>").skip(1);
         let rows: Vec<String> = rows.map(|row| read(&row.replace("</td>", "|</td>")).replace("|\n", "|")).collect();
         let history = history(&events);
-        assert_eq!(rows.len(), history.len(), "{name}");
+        assert_eq!(rows.len(), history.recorded().len(), "{name}");
 
-        for (row, line) in rows.iter().zip(history.iter().map(Line::of)) {
+        for (row, line) in
+            rows.iter().zip(history.recorded().iter().map(|recorded| Line::in_history(recorded, &history)))
+        {
             let at = line.at.strftime("%H:%M:%S");
             let node = line.node.map(|node| node.0).unwrap_or_default();
             assert!(row.starts_with(&format!("{at}|{}|", line.revision)), "{row}");
@@ -276,8 +277,7 @@ fn history_shows_whether_a_declared_restart_is_pending() {
 fn a_rollback_calls_a_node_changed_only_if_its_command_succeeded() {
     let mut events = recorded("command-with-hooks");
     let second = positions(&events, "TaskEnded")[1];
-    let nodes =
-        |events: &[Value]| cannot_roll_back(full_history(events).update()).split_once(": ").unwrap().1.to_owned();
+    let nodes = |events: &[Value]| cannot_roll_back(history(events).update()).split_once(": ").unwrap().1.to_owned();
     let uncertain = "it has already run on esdb-4; it may have run on esdb-1";
 
     assert_eq!(nodes(&events[..=second]), "it has already run on esdb-4, esdb-1");

@@ -4,41 +4,35 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Parser;
-use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::failure::Failure;
-use esdb_rollout::cli::named::ShortId;
-use esdb_rollout::cli::waiting_requests::{refused, unattended};
-use esdb_rollout::cli::{Cli, Command, init, start};
-use esdb_rollout::config::{Config, parse};
+use esdb_rollout::cli::{CliCommand, ShortId, capture_output, init};
+use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{ClusterName, UpdateId};
 use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::Expected;
 use esdb_rollout::update::event::{PauseRequested, UpdateRequested};
 use esdb_rollout::update::state::End;
 use esdb_rollout::worker::StartPoint;
+use esdb_rollout::{missing_worker, rejected_requests};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::json;
 use tokio::sync::watch;
 use uuid::Uuid;
 
 fn config() -> Config {
-    parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
+    Config::parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
 }
 
 async fn run_init(rig: &Rig) {
     capture_output();
-    let Command::Init(args) = Cli::parse_from(["x", "init"]).command else { panic!("expected the init subcommand") };
-    init::run(args, &*rig.log, &*rig.clock).await.unwrap();
+    let Ok(CliCommand::Init(args)) = crate::commands::parse(&["init"]) else { panic!("expected the init subcommand") };
+    init::execute(&args, &*rig.log, &*rig.clock).await.unwrap();
 }
 
 /// Runs the `start` subcommand.
 async fn start(rig: &Rig, line: &[&str]) -> Result<Exit, Failure> {
     capture_output();
-    let Command::Start(args) = Cli::parse_from(["x", "start"].iter().chain(line)).command else {
-        panic!("expected the start subcommand")
-    };
-    start::run(args, &config(), &*rig.log, &*rig.clock).await
+    crate::commands::start(line, &config(), &*rig.log, &*rig.clock).await
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -61,11 +55,11 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
 
     // It is listed among the refused requests of its own cluster only.
     let clusters = [ClusterName::from("prod")];
-    let requests = refused(&*rig.log, &*rig.clock, &clusters, 5).await.unwrap();
+    let requests = rejected_requests(&*rig.log, &*rig.clock, &clusters, 5, |_| ()).await.unwrap();
     let [rejected] = requests.as_slice() else { panic!("{requests:?}") };
     assert!(message.contains(&rejected.update.to_string()));
-    assert!(matches!(rejected.state.end, Some(End::Rejected(_))));
-    assert!(refused(&*rig.log, &*rig.clock, &["test".into()], 5).await.unwrap().is_empty());
+    assert!(matches!(rejected.state().end, Some(End::Rejected(_))));
+    assert!(rejected_requests(&*rig.log, &*rig.clock, &["test".into()], 5, |_| ()).await.unwrap().is_empty());
 
     // The id can be omitted while only one update runs, and abbreviated while the prefix is unique.
     let find = async |named: ShortId| named.find(&config(), &*rig.log, &*rig.clock).await.map_err(|e| e.to_string());
@@ -90,7 +84,8 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
 async fn a_missing_worker_is_reported_with_its_cause() {
     let rig = Rig::new(quick_world(82));
     let prod = ClusterName::from("prod");
-    let why = async || unattended(&*rig.log, &*rig.clock, &prod).await.map(|reason| (reason.code, reason.found));
+    let why =
+        async || missing_worker(&*rig.log, &*rig.clock, &prod, |_| ()).await.map(|reason| (reason.code, reason.found));
     assert_eq!(why().await.unwrap().0, "storeNotInitialised");
 
     run_init(&rig).await;

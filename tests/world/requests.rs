@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use esdb_rollout::cli::capture_output;
-use esdb_rollout::cli::command::{AgainArgs, ByAndWhy, RollbackArgs, retry, rollback, rollback_when};
+use crate::commands::{retry, rollback, rollback_when};
 use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::cli::freeze::{FreezeArgs, freeze};
-use esdb_rollout::cli::today::{Today, Verb};
-use esdb_rollout::cli::{Command, start};
+use esdb_rollout::cli::steer::follow_up::RetryArgs;
+use esdb_rollout::cli::{ByAndWhy, capture_output};
 use esdb_rollout::codec::{encode_admission, encode_facts};
-use esdb_rollout::config::{Config, parse};
+use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
 use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::{Expected, NewEvent};
@@ -30,11 +29,11 @@ use uuid::Uuid;
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 
 fn config() -> Config {
-    parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
+    Config::parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
 }
 
-fn same_update(rig: &Rig) -> AgainArgs {
-    AgainArgs { id: rig.update, asked: ByAndWhy::default() }
+fn same_update(rig: &Rig) -> RetryArgs {
+    RetryArgs { id: rig.update, asked: ByAndWhy::default() }
 }
 
 /// Appends a raw request, as any client of the event store can.
@@ -48,7 +47,7 @@ async fn append(rig: &Rig, mut data: Value) {
 
 /// The newest request in the store, and its update.
 async fn newest(rig: &Rig) -> (Rig, Value) {
-    let requests = esdb_rollout::cli::store::admissions(&*rig.log, &"prod".into()).await.unwrap().ever;
+    let requests = esdb_rollout::admissions(&*rig.log, &"prod".into()).await.unwrap().ever;
     let update: UpdateId = *requests.last().expect("an admitted update");
     let data = read_all(&*rig.log, &update.stream(), Revision(0)).await.unwrap().remove(0).data;
     (Rig { update, ..rig.share() }, data)
@@ -84,11 +83,8 @@ async fn start_from(rig: &Rig, document: &Value, options: &str) -> Result<Value,
     capture_output();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, document.to_string()).unwrap();
-    let line = ["x", "start", "--from", file.path().to_str().unwrap()].into_iter().chain(options.split_whitespace());
-    let Today { verb: Verb::Released(Command::Start(args)), added, .. } = Today::try_parse_from(line).unwrap() else {
-        panic!("expected the start subcommand")
-    };
-    start::run_with(args, added.start, &config(), &*rig.log, &*rig.clock).await?;
+    let line = Vec::from_iter(["--from", file.path().to_str().unwrap()].into_iter().chain(options.split_whitespace()));
+    crate::commands::start(&line, &config(), &*rig.log, &*rig.clock).await?;
 
     tokio::time::sleep(Duration::from_secs(2)).await;
     let (started, request) = newest(rig).await;
@@ -304,9 +300,7 @@ async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_sta
     );
 
     for in_window in [false, true] {
-        let mut when = RollbackArgs::default();
-        when.in_window = in_window;
-        let failure = rollback_when(same_update(&rig), when, &*rig.log, &*rig.clock).await.unwrap_err();
+        let failure = rollback_when(same_update(&rig), in_window, &*rig.log, &*rig.clock).await.unwrap_err();
         assert_eq!(failure.exit(), Exit::Refused, "{failure}");
         assert!(failure.to_string().ends_with(&expected), "{failure}");
     }
@@ -476,11 +470,9 @@ async fn an_old_resize_does_not_overwrite_a_later_one() {
     run(&rig, 4, resize("esdb-1", "m6i.2xlarge")).await;
 
     // Each refusal names the later resize, and a command that keeps the request's window if it was asked for.
-    let mut in_window = RollbackArgs::default();
-    in_window.in_window = true;
     for (refused, window) in [
         (rollback(same_update(&first), log, clock).await.unwrap_err(), ""),
-        (rollback_when(same_update(&first), in_window, log, clock).await.unwrap_err(), " --window '0 * * * */1h/UTC'"),
+        (rollback_when(same_update(&first), true, log, clock).await.unwrap_err(), " --window '0 * * * */1h/UTC'"),
         (retry(same_update(&rejected), log, clock).await.unwrap_err(), ""),
     ] {
         let text = refused.to_string();

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use esdb_rollout::cli::capture_output;
-use esdb_rollout::cli::command::{AgainArgs, ByAndWhy, RollbackArgs, retry, rollback, rollback_when};
+use crate::commands::{retry, rollback, rollback_when};
+use esdb_rollout::cli::steer::follow_up::RetryArgs;
+use esdb_rollout::cli::{ByAndWhy, capture_output};
 use esdb_rollout::domain::catch_up::DataKept;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
@@ -46,8 +47,8 @@ fn first_start_fails(node: usize) -> Fault {
 }
 
 /// The arguments with which an operator retries or rolls back an update.
-fn by_ann(update: UpdateId) -> AgainArgs {
-    AgainArgs { id: update, asked: ByAndWhy { by: Some("ann".into()), why: None } }
+fn by_ann(update: UpdateId) -> RetryArgs {
+    RetryArgs { id: update, asked: ByAndWhy { by: Some("ann".into()), why: None } }
 }
 
 fn retry_of(answers: Revision) -> RetryRequested {
@@ -223,7 +224,7 @@ async fn cancelling_an_automatic_rollback_leaves_updated_nodes_updated() {
     assert!(!results(&stream).contains(&NodeResult::Failed), "{stream}");
 
     // The updated nodes can still be rolled back.
-    let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: None, why: None } };
+    let asked = RetryArgs { id: rig.update, asked: ByAndWhy { by: None, why: None } };
     rollback(asked, &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{stream}"));
 
     stop.send(Stop::AtSafePoint).unwrap();
@@ -712,9 +713,7 @@ async fn a_rollback_starts_immediately_or_in_the_window_as_requested() {
         rig.until("NodeUpdated", 1).await;
         tokio::time::sleep(Duration::from_secs(1800)).await;
 
-        let mut when = RollbackArgs::default();
-        when.in_window = in_window;
-        rollback_when(by_ann(rig.update), when, &*rig.log, &*rig.clock).await.unwrap();
+        rollback_when(by_ann(rig.update), in_window, &*rig.log, &*rig.clock).await.unwrap();
 
         let stream = rig.until_end(LIMIT).await;
         let shown = stream.lines();
@@ -860,7 +859,7 @@ async fn a_rollback_restores_per_node_instance_types() {
 
     // Its rollback restores the mixed types.
     let (worker, stop) = all.spawn(3);
-    rollback_when(by_ann(all.update), RollbackArgs::default(), &*rig.log, &*rig.clock).await.unwrap();
+    rollback_when(by_ann(all.update), false, &*rig.log, &*rig.clock).await.unwrap();
     let back = Rig { update: admitted(&rig, 3).await, ..rig.share() };
 
     back.until_end(LIMIT).await.assert_completed();

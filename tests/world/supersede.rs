@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use esdb_rollout::cli::store::awaited_turn;
 use esdb_rollout::codec::{CHECKPOINT, CheckpointMoved};
 use esdb_rollout::domain::ids::{CHECKPOINT_STREAM, ClusterName, Revision, StreamName, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::ports::{Expected, NewEvent, Position};
 use esdb_rollout::sim::model::{ExpectedRevision, Fault, Write};
+use esdb_rollout::supersede_wait;
 use esdb_rollout::update::event::*;
 use esdb_rollout::update::state::{End, State};
 use esdb_rollout::views::why::Why;
-use esdb_rollout::worker::{StartPoint, Stop, WorkerError, heir, preview, read_all};
+use esdb_rollout::worker::{StartPoint, Stop, WorkerError, heir, read_all};
 use esdb_rollout_rig::bomb::{Bomb, When, mined};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use serde_json::json;
@@ -99,7 +99,7 @@ async fn admissions(rig: &Rig) -> Vec<(char, UpdateId)> {
 /// The wait reason that `status` shows for the update.
 async fn waiting(rig: &Rig) -> Option<Why> {
     let stream = rig.read().await;
-    awaited_turn(&*rig.log, &*rig.clock, rig.update, stream.state()).await.unwrap()
+    supersede_wait(&*rig.log, &*rig.clock, rig.update, stream.state()).await.unwrap()
 }
 
 async fn until_superseded(rig: &Rig, new: UpdateId) {
@@ -563,7 +563,7 @@ async fn an_invalid_superseding_request_is_rejected_and_cancels_nothing() {
 /// Previews a request as `plan` does. Returns the refusal codes and the outcomes of the fencing tag checks.
 async fn previewed(rig: &Rig, request: &UpdateRequested) -> (Vec<String>, Vec<CheckOutcome>) {
     let handle = rig.worker(99).clusters[&ClusterName::from("prod")].clone();
-    let previewed = preview(&handle, &*rig.log, &rig.clock, request, &[]).await;
+    let previewed = rig.preview(&handle, request, &[]).await;
     let fences = previewed.assessment.checks.iter().filter(|c| c.code == "fence").filter_map(|c| c.outcome);
     (previewed.refused.into_iter().map(|r| r.code).collect(), fences.collect())
 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use esdb_rollout::cli::capture_output;
-use esdb_rollout::cli::command::{AgainArgs, ByAndWhy, RollbackArgs, retry, rollback_when, run_instruction};
+use crate::commands::{instruct, retry, rollback_when};
 use esdb_rollout::cli::failure::Failure;
+use esdb_rollout::cli::steer::follow_up::RetryArgs;
+use esdb_rollout::cli::{ByAndWhy, capture_output};
 use esdb_rollout::domain::ids::{Revision, UPDATE_PREFIX, UpdateId};
 use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::{Expected, NewEvent};
@@ -57,15 +58,13 @@ async fn roll_back(rig: &Rig) -> Result<Exit, Failure> {
 }
 
 async fn roll_back_when(rig: &Rig, in_window: bool) -> Result<Exit, Failure> {
-    let mut when = RollbackArgs::default();
-    when.in_window = in_window;
-    rollback_when(AgainArgs { id: rig.update, asked: ByAndWhy::default() }, when, &*rig.log, &*rig.clock).await
+    rollback_when(RetryArgs { id: rig.update, asked: ByAndWhy::default() }, in_window, &*rig.log, &*rig.clock).await
 }
 
 /// A script's `rollback` without an id.
 async fn bare_rollback(rig: &Rig) -> Result<Exit, Failure> {
     let instruction = Instruction { verb: Verb::Rollback { of: None, in_window: false }, by: None, why: None };
-    run_instruction(&instruction, &["prod".into()], &*rig.log, &*rig.clock).await
+    instruct(&instruction, &["prod".into()], &*rig.log, &*rig.clock).await
 }
 
 async fn bare_refusal(rig: &Rig) -> String {
@@ -91,7 +90,7 @@ async fn undo(resize: &Rig) {
 
 /// Retries an update, and returns the newest request.
 async fn retried(rig: &Rig) -> Rig {
-    retry(AgainArgs { id: rig.update, asked: ByAndWhy::default() }, &*rig.log, &*rig.clock).await.unwrap();
+    retry(RetryArgs { id: rig.update, asked: ByAndWhy::default() }, &*rig.log, &*rig.clock).await.unwrap();
     follow_ups(rig).await.pop().unwrap()
 }
 

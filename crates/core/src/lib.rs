@@ -1,12 +1,9 @@
 //! The core logic of `esdb-rollout`, without I/O: the model of a cluster, the state of an update, the decision of its
 //! next step, and the ports through which a worker executes that step.
 
-#![expect(missing_docs, reason = "items whose name is self-explanatory have no comment")]
-
 pub mod aggregate;
 pub mod codec;
 pub mod domain;
-#[doc(hidden)]
 pub mod foreground;
 pub mod lease;
 pub mod ports;

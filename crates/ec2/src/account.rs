@@ -11,7 +11,6 @@ const SMALLEST_PAGE: i32 = 5;
 
 impl Ec2Fleet {
     /// Sets the ID of the only account whose instances and groups this client describes.
-    #[doc(hidden)]
     #[must_use]
     pub fn in_account(mut self, account: Option<String>) -> Self {
         self.configured_account = account;

@@ -222,9 +222,6 @@ impl Ec2Fleet {
                 });
                 Ok(states.collect())
             }
-            other => {
-                Err(fleet_error("DescribeTargetHealth", "UnsupportedOperation", format!("cannot read the {other}")))
-            }
         }
     }
 

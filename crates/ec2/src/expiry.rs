@@ -23,7 +23,6 @@ const LOG_IN: &str =
 
 /// When a set of AWS credentials stops working.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CredentialsExpiry {
     /// A long-term access key.
     Never,
@@ -64,7 +63,6 @@ pub async fn credentials_expiry(config: &AwsConfig) -> Option<CredentialsExpiry>
 
 impl Ec2Fleet {
     /// Like [`credentials_expiry`], for the credentials of this client, so that a helper does not run again.
-    #[doc(hidden)]
     pub async fn credentials_expiry(&self) -> Option<CredentialsExpiry> {
         let expiry = expiry_of(&self.clients.own).await?;
         if let CredentialsExpiry::Fixed(Some(at)) = expiry

@@ -87,7 +87,6 @@ impl Ec2Fleet {
     }
 
     /// Waits for the credentials, which can take longer than any call may. A later call reports a failure.
-    #[doc(hidden)]
     pub async fn load_credentials(&self) {
         if let Err(error) = self.clients.signing.get().await {
             tracing::debug!(%error, "cannot load the AWS credentials");

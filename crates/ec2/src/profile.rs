@@ -7,9 +7,8 @@ use aws_config::provider_config::ProviderConfig;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvider, future};
 
-use super::AwsConfig;
 use super::credentials_error::undefined_profile;
-use super::fleet;
+use super::{AwsConfig, fleet};
 
 /// The most profiles that are followed through `source_profile`, which may form a cycle.
 const CHAIN_MAX: usize = 16;
@@ -113,7 +112,6 @@ pub(super) async fn name_if_undefined(selected: Option<&str>) -> Option<String> 
 
 /// Whether the credentials come from a `credential_process`. Such a helper may ask for a password or an MFA code, on the
 /// terminal or in a window. The SDK itself never asks.
-#[doc(hidden)]
 pub async fn may_prompt(config: &AwsConfig) -> bool {
     kinds_in_use(config).await.iter().any(|source| source.kind == ProfileKind::Helper)
 }

@@ -133,7 +133,6 @@ impl HttpAdmin {
     ///
     /// # Errors
     /// Fails if the CA file is unusable, or if `cluster_dns` is not a DNS name.
-    #[doc(hidden)]
     pub fn with_cluster_dns(config: AdminConfig, cluster_dns: Option<&str>) -> Result<Self, ClientConfigError> {
         let AdminConfig { tls, ca_file, credentials } = config;
         let settings = HttpSettings {

@@ -46,7 +46,6 @@ impl ConnectionString {
     }
 
     /// Whether the scheme has `+discover`, which applies only to a single host.
-    #[doc(hidden)]
     pub fn discovers(&self) -> bool {
         self.0.discover
     }

@@ -71,7 +71,6 @@ impl StoreConfig {
     ///
     /// # Errors
     /// Fails if the connection string or the CA file is unusable.
-    #[doc(hidden)]
     pub async fn advertised_voters(&self) -> Result<Vec<Address>, ClientConfigError> {
         Ok(advertised_voters(&Seeds::new(Target::of(self)?)?).await)
     }

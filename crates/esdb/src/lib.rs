@@ -10,7 +10,6 @@
 mod admin;
 mod clients;
 mod cluster_admin;
-mod compat;
 mod config;
 mod connect_time;
 mod connection;
@@ -39,7 +38,6 @@ mod users;
 mod verifier;
 
 pub use admin::{AdminConfig, HttpAdmin};
-pub use compat::{PROBE_EVENT, ProbeEvent, WriteProbe, probe_id};
 pub use config::{ClientConfigError, Credentials};
 pub use connection::StoreConfig;
 pub use connection_string::ConnectionString;
@@ -47,9 +45,7 @@ pub use probe_result::{ProbeError, Seen};
 pub use projections::{ProjectionStatus, ProjectionText, Projections, ProjectionsError, ProjectionsLeader};
 pub use store::EventStoreLog;
 pub use transport::{CertificateRejection, Transport, TransportProbe};
-#[doc(hidden)]
 pub use users::Account;
 
 // The name under which this type was first released.
-#[doc(hidden)]
 pub use self::ClientConfigError as ConfigError;

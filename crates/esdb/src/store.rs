@@ -84,13 +84,11 @@ impl EventStoreLog {
     }
 
     /// Reads a user's account. Requires admin credentials. `None` if the event store does not reveal it.
-    #[doc(hidden)]
     pub async fn account(&self, name: &str) -> Option<users::Account> {
         users::account(self.calls.clients.seeds().nodes(), &self.calls.target.hosts, name).await
     }
 
     /// The present time according to the first host that responds.
-    #[doc(hidden)]
     pub async fn node_time(&self) -> Option<jiff::Timestamp> {
         let nodes = self.calls.clients.seeds().nodes();
         if let Err(error) = select_ok(self.calls.target.hosts.iter().map(|host| nodes.live(host))).await {
@@ -100,7 +98,6 @@ impl EventStoreLog {
     }
 
     /// False only if the server is known to be too old for stream policies.
-    #[doc(hidden)]
     pub async fn supports_policies(&self) -> bool {
         users::supports_policies(self.calls.clients.seeds().nodes(), &self.calls.target.hosts).await
     }
@@ -111,7 +108,6 @@ impl EventStoreLog {
     }
 
     /// Whether the user name or password is wrong. Reads and appends report that like a missing permission.
-    #[doc(hidden)]
     pub async fn rejects_credentials(&self) -> bool {
         users::rejects_credentials(self.calls.clients.seeds().nodes(), &self.calls.target.hosts).await
     }

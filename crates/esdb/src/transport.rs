@@ -20,20 +20,17 @@ const REQUEST_TIMEOUT_MS: u64 = 3000;
 
 /// How a node accepts connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Transport {
     /// The node's certificate in DER form, or `None` if the node does not use TLS.
     pub certificate: Option<Vec<u8>>,
     /// Why the certificate is rejected, if it is.
     pub rejection: Option<CertificateRejection>,
     /// Whether the certificate is accepted only because it covers the cluster's DNS name.
-    #[doc(hidden)]
     pub needs_cluster_dns: bool,
 }
 
 /// The reason why a node's certificate is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CertificateRejection {
     /// No trusted CA signed the certificate.
     UnknownIssuer,
@@ -69,7 +66,6 @@ impl TransportProbe {
     ///
     /// # Errors
     /// Fails if the CA file is unusable, or if `cluster_dns` is not a DNS name.
-    #[doc(hidden)]
     pub fn with_cluster_dns(ca_file: Option<&Path>, cluster_dns: Option<&str>) -> Result<Self, ClientConfigError> {
         let build = |builder: ClientBuilder| {
             let builder = builder.timeout(Duration::from_millis(REQUEST_TIMEOUT_MS)).http1_only().tls_info(true);

@@ -51,9 +51,7 @@ fn path_of(name: &str) -> String {
 }
 
 /// A user account of the event store.
-#[doc(hidden)]
 #[derive(Clone, Debug, Deserialize)]
-#[non_exhaustive]
 pub struct Account {
     /// The groups of which the user is a member.
     pub groups: Vec<String>,

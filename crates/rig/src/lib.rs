@@ -2,8 +2,6 @@
 //!
 //! A test fails if its worker stops or reboots the leader or a second voter. A failing test prints the timeline.
 
-#![expect(missing_docs, reason = "this crate is used only by tests")]
-
 pub mod access;
 pub mod bomb;
 pub mod logs;
@@ -16,8 +14,10 @@ mod truth;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::Spec;
 use esdb_rollout_core::codec::{Writer, encode_command};
 use esdb_rollout_core::domain::ids::{Address, ClusterName, Incarnation, UpdateId, WorkerName};
 use esdb_rollout_core::domain::quorum::Voters;
@@ -25,11 +25,15 @@ use esdb_rollout_core::ports::{Clock, ClusterAdmin, EventLog, Expected, Fleet, S
 use esdb_rollout_core::update::event::{Event, UpdateRequested};
 use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_core::update::observed::Policy;
+use esdb_rollout_core::update::plan::Waiver;
 use esdb_rollout_core::update::state::{Body, Recorded, State};
 use esdb_rollout_sim::model::{ExpectedRevision, Fault, WorldConfig, Write, WriteOutcome};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{Shape, SimWorld, World};
-use esdb_rollout_worker::{ClusterHandle, Commands, Limits, StartPoint, Stop, Worker, WorkerError};
+use esdb_rollout_worker::RandomId;
+use esdb_rollout_worker::{
+    ClusterHandle, Commands, Limits, Neighbours, Preview, StartPoint, Stop, Worker, WorkerError, preview,
+};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -78,6 +82,17 @@ pub fn quick_world(seed: u64) -> WorldConfig {
 
 pub fn request(target: &str) -> UpdateRequested {
     serde_json::from_value(json!({ "cluster": "prod", "targetInstanceType": target, "by": "test" })).unwrap()
+}
+
+/// A sequence of IDs that depends only on `seed`.
+pub fn seeded_ids(seed: Uuid) -> RandomId {
+    let count = AtomicU64::new(0);
+    Arc::new(move || Uuid::new_v5(&seed, &count.fetch_add(1, Ordering::Relaxed).to_be_bytes()))
+}
+
+/// Adds the fields of `spec` to a request's JSON.
+pub fn put_spec(spec: &Spec, request: &mut serde_json::Value) {
+    request.as_object_mut().expect("a request is an object").extend(spec.request_fields());
 }
 
 /// A worker's task, and the sender that asks it to stop.
@@ -143,7 +158,14 @@ impl Rig {
             log: self.log.clone(),
             clock: self.clock.clone(),
             limits: Limits::default(),
+            random_id: seeded_ids(Uuid::from_u128(0xf00 + number)),
         }
+    }
+
+    /// Previews a request for a cluster that has no neighbours.
+    pub async fn preview(&self, cluster: &ClusterHandle, request: &UpdateRequested, waivers: &[Waiver]) -> Preview {
+        let spec = request.spec.clone().into();
+        preview(cluster, &Neighbours::new(), &*self.log, &self.clock, &spec, request, waivers).await
     }
 
     pub async fn append(&self, event: Event, id: u128) {

@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use esdb_rollout_core::aggregate::{Extension, History};
 use esdb_rollout_core::update::event::{Event, UpdateCancelled, UpdateCompleted, UpdateFailed, UpdateRejected};
-use esdb_rollout_core::update::react::verdict_word;
+use esdb_rollout_core::update::lifecycle::verdict_word;
 use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold, node_of};
 use esdb_rollout_views::timeline::Line;
 use esdb_rollout_views::trouble::{Account, Heard};

@@ -5,8 +5,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::aggregate::{Entry, History};
 use crate::domain::ids::*;
 use crate::domain::time::Moment;
+use crate::summary::progress::Progress;
 use crate::update::event::*;
 use crate::update::state::{Body, Recorded};
 
@@ -78,6 +80,17 @@ impl HistoryBuilder {
     pub fn now(&self) -> jiff::Timestamp {
         let zero: jiff::Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
         zero + Duration::from_secs(self.seconds)
+    }
+
+    pub fn folded(&self) -> History {
+        self.history.iter().cloned().map(Entry::from).collect()
+    }
+
+    pub fn progress(&self) -> Progress {
+        let history = self.folded();
+        let mut progress = Progress::of(UPDATE, history.state(), &history, self.now());
+        progress.conclude(history.state(), &history);
+        progress
     }
 
     pub fn last(&self) -> Revision {

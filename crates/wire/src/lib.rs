@@ -175,7 +175,6 @@ impl WireCluster {
     }
 
     /// Delays every new connection to a node or to EC2, as if its client were this far away.
-    #[doc(hidden)]
     pub fn set_round_trip(&self, round_trip: Duration) {
         self.round_trip.send_replace(round_trip);
     }

@@ -80,7 +80,6 @@ impl Security {
     }
 
     /// Uses stream policies unless an event selects ACLs (`Authorization:DefaultPolicyType` is `streampolicy`).
-    #[doc(hidden)]
     pub fn with_policies_by_default(self) -> Security {
         Security { policies_by_default: true, ..self }
     }

@@ -17,7 +17,6 @@ use crate::update::task::Run;
 
 /// The configured timeout and restart behaviour of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Terms {
     /// The command is killed after this timeout.
     pub limit: Duration,
@@ -70,7 +69,6 @@ impl Terms {
 
 /// One run of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Job {
     /// The id of the run. It stays the same when the command is run again after a crash.
     pub id: Uuid,
@@ -107,7 +105,6 @@ impl Job {
 
 /// The result of running a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RunResult {
     /// A short reason for the failure, or `None` on success.
     pub failed: Option<String>,
@@ -118,7 +115,6 @@ pub struct RunResult {
     /// Whether the command signalled that no restart is pending.
     pub no_restart_pending: bool,
     /// Whether this attempt did not touch the node. An earlier attempt with the same id may have.
-    #[doc(hidden)]
     pub had_no_effect: bool,
 }
 
@@ -141,7 +137,6 @@ impl RunResult {
     }
 
     /// Notes that this attempt did not touch the node.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_effect(self) -> Self {
         Self { had_no_effect: true, ..self }
@@ -150,7 +145,6 @@ impl RunResult {
 
 /// The point in a node update at which a hook runs. Hooks run for every operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AroundNode {
     /// Before work on a node starts.
     BeforeNode,
@@ -196,7 +190,6 @@ pub trait Commands: Send + Sync {
     }
 
     /// The name of the machine that the worker runs on. `None` means that only the worker's name identifies it.
-    #[doc(hidden)]
     fn machine(&self) -> Option<String> {
         None
     }

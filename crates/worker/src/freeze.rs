@@ -18,7 +18,6 @@ pub const CLUSTER_THAWED: &str = "ClusterThawed";
 
 /// A change freeze: no further node of the cluster is selected until it ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Freeze {
     /// When the freeze expires.
     pub until: Timestamp,
@@ -32,7 +31,6 @@ pub struct Freeze {
 
 /// The early end of a change freeze.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Thaw {
     /// The user who ended the freeze.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -171,8 +171,9 @@ async fn changes_if_similar(
         Err(error) => return Err(error),
         Ok(first) => first,
     };
-    let spec = first.first().and_then(|request| Entry::decode(request, UNTIMED).spec);
-    if !spec.is_some_and(|spec| has_similar_duration(&spec.operation, operation)) {
+    let first = first.first().map(|first| Entry::decode(first, UNTIMED).recorded);
+    let request = first.as_ref().and_then(|first| first.request());
+    if !request.is_some_and(|request| has_similar_duration(&request.spec.operation, operation)) {
         return Ok(None);
     }
 

@@ -11,7 +11,6 @@ mod auto_scaling;
 mod backoff;
 mod cluster_poller;
 mod commands;
-mod compat;
 mod concurrent;
 mod data_losses;
 mod discovery;
@@ -39,7 +38,6 @@ mod reservations;
 mod resolve;
 mod scheduled_events;
 mod scope;
-#[doc(hidden)]
 pub mod session;
 mod shared_instances;
 mod sleep_watch;
@@ -64,19 +62,16 @@ use crate::ports::{Clock, ClusterAdmin, EventLog, Fleet, ReadError};
 use crate::scope::Scope;
 use crate::update::observed::Policy;
 
-#[doc(hidden)]
 pub use cluster_poller::ClusterPoller;
 pub use commands::{AroundNode, Commands, Job, RunResult, Terms, unknown as unknown_command};
-pub use compat::{hear_without_leader, preview, preview_among, survey, survey_among};
 pub use discovery::{StartPoint, advance_checkpoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;
-#[doc(hidden)]
 pub use inventory::read_inventory;
 pub use liveness::{listen, read_without_leader};
 pub use locks::{append_after_last, lacks_lock, lock, lock_if_restricted, restriction, restriction_if_readable};
 pub use next_reservation::offer_reservation;
-pub use preview::{Preview, preview_for, preview_within};
+pub use preview::{Preview, preview, preview_within};
 pub use probe::{Probe, WRITES_PREFIX};
 pub use probe_consent::probe_needs_consent;
 pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
@@ -85,16 +80,11 @@ pub use reservations::{is_reserved, list_reservation, reserve};
 pub use resolve::{configured_hooks, resolve_spec};
 pub use scheduled_events::{AwsEvent, aws_events_stream, events_of_aws, look_for_events_of_aws};
 pub use shared_instances::{Neighbours, neighbours};
-#[doc(hidden)]
-pub use store::{is_deleted, read_recent_admissions};
-pub use store::{read_all, read_entries, read_history, read_update};
+pub use store::{is_deleted, read_all, read_entries, read_history, read_recent_admissions, read_update};
 pub use supersede::{heir, rollback_dropped};
-pub use survey::{first_gossip, survey_members};
-#[doc(hidden)]
-pub use survey::{instance_at, read_membership, survey_with_stale_entries};
+pub use survey::{first_gossip, instance_at, read_membership, survey_members, survey_with_stale_entries};
 
 // The name under which this type was first released.
-#[doc(hidden)]
 pub use self::WhyQueued as Waits;
 
 /// The configuration and clients of one managed cluster.
@@ -138,7 +128,11 @@ pub struct Worker {
     pub clock: Arc<dyn Clock>,
     /// The concurrency and failure limits.
     pub limits: Limits,
+    pub random_id: RandomId,
 }
+
+/// The source of IDs that nobody can predict. A simulation seeds it.
+pub type RandomId = Arc<dyn Fn() -> uuid::Uuid + Send + Sync>;
 
 /// State shared by the tasks of one worker.
 #[derive(Clone)]
@@ -271,7 +265,11 @@ impl Worker {
                     position = discovery::start_position(&self, start) => position?,
                 };
                 let requested = Arc::new(Notify::new());
-                services.spawn(next_reservation::keep_on_offer(self.log.clone(), requested.clone()));
+                services.spawn(next_reservation::keep_on_offer(
+                    self.log.clone(),
+                    self.random_id.clone(),
+                    requested.clone(),
+                ));
                 services.spawn(discovery::subscribe(
                     worker(),
                     shared.commands.clone(),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use uuid::Uuid;
 
+use crate::RandomId;
 use crate::backoff::STORE_RETRY_DELAY;
 use crate::codec::access::{decode_reservation, encode_reservation};
 use crate::domain::ids::{NEXT_STREAM, StreamName, UpdateId};
@@ -18,10 +18,10 @@ use crate::reservations::{Contents, reserve};
 const DENIED_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Replaces the offer whenever it has been used. `requested` signals each new request. Never returns.
-pub(crate) async fn keep_on_offer<T>(log: Arc<dyn EventLog>, requested: Arc<Notify>) -> T {
+pub(crate) async fn keep_on_offer<T>(log: Arc<dyn EventLog>, random_id: RandomId, requested: Arc<Notify>) -> T {
     let mut last_error = LastError::default();
     loop {
-        match offer_reservation(&*log).await {
+        match offer_reservation(&*log, UpdateId(random_id())).await {
             Ok(()) => {
                 last_error.clear();
                 requested.notified().await;
@@ -41,7 +41,9 @@ pub(crate) async fn keep_on_offer<T>(log: Arc<dyn EventLog>, requested: Arc<Noti
 }
 
 /// Offers a new reservation, unless an unused one is on offer, or clients choose their own IDs.
-pub async fn offer_reservation(log: &dyn EventLog) -> Result<(), AppendError> {
+///
+/// `update` must be random, because whoever predicts it can begin an append before the lock.
+pub async fn offer_reservation(log: &dyn EventLog, update: UpdateId) -> Result<(), AppendError> {
     let next = StreamName::from(NEXT_STREAM);
     let offer = log.read_last(&next).await?;
     let is_due = match &offer {
@@ -56,8 +58,6 @@ pub async fn offer_reservation(log: &dyn EventLog) -> Result<(), AppendError> {
         return Ok(());
     }
 
-    #[expect(clippy::disallowed_methods, reason = "whoever predicts the ID can begin an append before the lock")]
-    let update = UpdateId(Uuid::new_v4());
     reserve(log, update).await?;
 
     let last = offer.map(|offer| offer.revision);

@@ -36,7 +36,7 @@ pub struct Preview {
 
 /// Observes the cluster until the checks have all their inputs, or until a worker would time out. Also checks for
 /// instances shared with the other clusters in `neighbours`.
-pub async fn preview_for(
+pub async fn preview(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,
     log: &dyn EventLog,
@@ -48,8 +48,7 @@ pub async fn preview_for(
     preview_within(SURVEY_TIMEOUT, (cluster, neighbours), log, clock, spec, request, waivers).await
 }
 
-/// Like [`preview_for`], but returns after the first survey that ends later than `limit`.
-#[doc(hidden)]
+/// Like [`preview`], but returns after the first survey that ends later than `limit`.
 pub async fn preview_within(
     limit: Duration,
     (cluster, neighbours): (&ClusterHandle, &Neighbours),

@@ -220,7 +220,6 @@ impl Probe {
     }
 
     /// When the last write was acknowledged.
-    #[doc(hidden)]
     pub fn last_acknowledged(&self) -> Option<jiff::Timestamp> {
         self.client.findings().last_acknowledged
     }
@@ -230,7 +229,6 @@ impl Probe {
     ///
     /// # Errors
     /// The stream cannot be read. The call can be repeated.
-    #[doc(hidden)]
     pub async fn finish(&mut self) -> Result<ProbedWrites, ReadError> {
         self.tasks.shutdown().await;
         let Client { log, clock, stream, .. } = &*self.client;

@@ -32,7 +32,6 @@ const PAGE: usize = 100;
 /// A probe's measurements since its previous report.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ProbeReport {
     /// The probe's name.
     pub probe: String,

@@ -9,8 +9,6 @@
 //! An undo without a window (`Update::is_exempt_from_limits`) takes no worker slot. No event records a wait in the
 //! queue, so clients derive its reason from the admissions and heartbeats (the program's `src/app/queue.rs`).
 
-mod compat;
-
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;

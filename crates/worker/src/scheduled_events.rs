@@ -23,7 +23,6 @@ const SEEN: &str = "AwsEventsSeen";
 /// An EC2 scheduled event for a node's instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct AwsEvent {
     /// The affected node.
     pub node: NodeName,

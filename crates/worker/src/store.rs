@@ -76,7 +76,6 @@ pub(crate) async fn recent_admissions(log: &dyn EventLog, cluster: &ClusterName)
 }
 
 /// Whether the stream of an admitted update has been deleted, softly or permanently.
-#[doc(hidden)]
 pub async fn is_deleted(log: &dyn EventLog, update: UpdateId) -> Result<bool, ReadError> {
     match log.read_last(&update.stream()).await {
         Ok(last) => Ok(last.is_none()),

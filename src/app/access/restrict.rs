@@ -14,10 +14,12 @@ use super::{Grantee, INTERNAL_PREFIX, Need, Permission, Streams, acl, per_cluste
 use crate::app::Warn;
 use crate::app::admissions::{admissions, recent_admissions};
 use crate::app::failure::Failure;
+use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 use crate::codec::access::{LOCKED_PERMISSIONS, Method, OPERATORS, Restriction, event_after};
 use crate::config::Config;
+use crate::domain::ids::UpdateId;
 use crate::domain::ids::{
     ACCESS_STREAM, CHECKPOINT_STREAM, ClusterName, NEXT_STREAM, RESERVED_STREAM, StreamName, UPDATE_PREFIX,
 };
@@ -158,7 +160,7 @@ impl<'a> Restricting<'a> {
 
         // Until now, a worker may have admitted another update without a reservation.
         self.lock_histories(1).await?;
-        match offer_reservation(self.admin).await {
+        match offer_reservation(self.admin, UpdateId(fresh_id())).await {
             // After a conflict, a worker has made the offer.
             Ok(()) | Err(AppendError::Conflict { .. }) => Ok(()),
             Err(error) => Err(error.into()),

@@ -8,7 +8,7 @@ use crate::app::failure::Failure;
 use crate::cli::output::print::note;
 use crate::cli::output::status::expect_offers;
 use crate::cli::output::terminal;
-use crate::config::{Overrides, Settings, text};
+use crate::config::{Config, Overrides, text};
 
 /// The heading of the global options in `--help`.
 const GLOBAL_HEADING: &str = "Global options";
@@ -33,12 +33,12 @@ impl std::fmt::Debug for Global {
     }
 }
 
-/// Loads the settings from the file and overrides that the options and the environment specify.
-pub(crate) fn settings(global: &Global) -> Result<Settings, Failure> {
-    let settings = Settings::load(&overrides(global))?;
-    terminal::abbreviate_ids(!settings.config.clusters.is_empty());
-    expect_offers(!settings.standing_worker);
-    Ok(settings)
+/// Loads the configuration from the file and overrides that the options and the environment specify.
+pub(crate) fn configuration(global: &Global) -> Result<Config, Failure> {
+    let config = Config::load(&overrides(global))?;
+    terminal::abbreviate_ids(!config.clusters.is_empty());
+    expect_offers(!config.standing_worker);
+    Ok(config)
 }
 
 /// Collects the options and environment variables that select or override the configuration file.

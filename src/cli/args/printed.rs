@@ -57,7 +57,7 @@ prop_compose! {
         on_silent_node in of(select(vec!["hold", "reboot"])),
         (accepts_downtime, why) in (of(Just(true)), of(select(vec!["Ann's sale: $5", "-x"]))),
         probe in of(of(seconds(0.25))),
-    ) -> (UpdateRequested, Spec) {
+    ) -> UpdateRequested {
         let options = json!({
             "cluster": cluster, "nodes": nodes, "gates": gates, "dwellSeconds": dwell, "nodeTimeoutSeconds": timeout,
             "window": window.map(|(cron, minutes, zone)| json!({ "cron": cron, "minutes": minutes, "timeZone": zone })),
@@ -65,13 +65,12 @@ prop_compose! {
             "probe": probe.map(|limit| json!({ "maxWriteGapSeconds": limit })),
         });
         data.as_object_mut().unwrap().extend(options.as_object().unwrap().clone());
-        let parsed = ParsedRequest::read(data).unwrap();
-        (parsed.request, parsed.spec)
+        ParsedRequest::read(data).unwrap().request
     }
 }
 
 /// Parses a command line as a shell passes it on.
-fn parse(command: &str) -> (UpdateRequested, Spec) {
+fn parse(command: &str) -> UpdateRequested {
     let shell = std::process::Command::new("sh").args(["-c", &format!(r"printf '%s\0' {command}")]).output().unwrap();
     let words = String::from_utf8(shell.stdout).unwrap();
     let mut words = Vec::from_iter(words.split_terminator('\0'));
@@ -79,30 +78,31 @@ fn parse(command: &str) -> (UpdateRequested, Spec) {
     if !cfg!(feature = "esdb") {
         words[1] = "start";
     }
-    let (args, operation) = match CommandLine::read_from(words).unwrap_or_else(|e| panic!("{command}\n{e}")).command {
+    let (request, operation) = match CommandLine::read_from(words).unwrap_or_else(|e| panic!("{command}\n{e}")).command
+    {
         #[cfg(feature = "esdb")]
-        CliCommand::Apply(args) => (args.start, args.operation),
-        CliCommand::Start { args, operation } => (args, operation),
+        CliCommand::Apply(args) => (args.request, args.operation),
+        CliCommand::Start(args) => (args.request, args.operation),
         other => panic!("{other:?}"),
     };
-    let (submission, spec) = operation.request(&args.request, &Config::default()).unwrap();
-    (UpdateRequested { by: None, ..submission.request }, spec)
+    let submission = operation.request(&request, &Config::default()).unwrap();
+    UpdateRequested { by: None, ..submission.request }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_printed_apply_gives_its_request_back((request, spec) in request()) {
-        let command = spec.apply_command(&request);
-        prop_assert_eq!(parse(&command), (request, spec), "{}", command);
+    fn a_printed_apply_gives_its_request_back(request in request()) {
+        let command = request.apply_command();
+        prop_assert_eq!(parse(&command), request, "{}", command);
     }
 }
 
 #[test]
 fn every_option_is_generated() {
     let mut runner = TestRunner::deterministic();
-    let specs = Vec::from_iter((0..150).map(|_| json!(request().new_tree(&mut runner).unwrap().current().1)));
+    let specs = Vec::from_iter((0..150).map(|_| json!(request().new_tree(&mut runner).unwrap().current().spec)));
 
     let sample = json!(Spec::with_every_option());
     // Only `rollback` sets it.
@@ -113,11 +113,14 @@ fn every_option_is_generated() {
 
 #[test]
 fn every_option_has_a_flag() {
-    let request = serde_json::from_value(json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" })).unwrap();
-    let mut spec = Spec::with_every_option();
     // Only `rollback` sets it.
-    spec.rolls_back = None;
-    assert_eq!(parse(&spec.apply_command(&request)).1, spec, "see `Spec::apply_command` and `TaskArgs::spec`");
+    let spec = Spec { rolls_back: None, ..Spec::with_every_option() };
+    let request = UpdateRequested { spec, ..esdb_rollout_rig::request("m6i.xlarge") };
+    assert_eq!(
+        parse(&request.apply_command()).spec,
+        request.spec,
+        "see `UpdateRequested::apply_command` and `OperationArgs::spec`"
+    );
 }
 
 #[test]

@@ -10,20 +10,19 @@ use clap::{Args, builder::TypedValueParser};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::aggregate::Spec;
+use crate::aggregate::Operation;
 use crate::app::failure::Failure;
 use crate::app::names::update_id;
-use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
-pub use crate::app::request::{Submission as Wish, Waived};
+use crate::app::request::{Submission, UniqueFields, Waived, finalize, from_document, parse_waiver};
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::duration::{duration, span};
+use crate::cli::args::operation::strategy_parser;
 use crate::config::{Config, text};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::words::list_items;
 use crate::ports::{Clock, SystemClock};
 use crate::update::event::{Gate, OnFailure, OnSilentNode, UpdateRequested, Window};
 use crate::update::plan::waiver_refusal;
-use crate::update::strategy::Strategy;
 use crate::update::window::{check, with_short_names};
 
 /// The description of `--from` in the help of `start` and `plan`.
@@ -52,9 +51,11 @@ pub struct RequestArgs {
     /// Name of the cluster [default: the only configured cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// Operation to run on each node: resize or restart [default: Ec2InstanceTypeUpdate]
-    #[arg(long, value_parser = word::<Strategy>(Strategy::NAMES))]
-    pub strategy: Option<Strategy>,
+    /// Operation to run on each node. A restart stops and starts the instance, which moves it to another host. The API
+    /// names are also accepted: Ec2InstanceTypeUpdate, Ec2InstanceRestart, Ec2InstanceReboot and Scavenge [default:
+    /// resize]
+    #[arg(long, value_parser = strategy_parser())]
+    pub strategy: Option<Operation>,
     /// Target instance type, such as m6i.xlarge. To override it for one node: m6i.xlarge,esdb-4=m6i.large
     #[arg(long, value_name = "TYPE")]
     pub target_type: Option<String>,
@@ -83,10 +84,10 @@ pub struct RequestArgs {
     #[arg(long, value_name = "TIME", value_parser = moment, help_heading = SCHEDULING)]
     pub not_before: Option<jiff::Timestamp>,
     /// Delay between nodes, such as 90s or 15m
-    #[arg(long = "dwell", alias = "dwell-seconds", value_name = "DURATION", value_parser = seconds, help_heading = SCHEDULING)]
+    #[arg(long = "dwell", value_name = "DURATION", value_parser = seconds, help_heading = SCHEDULING)]
     pub dwell_seconds: Option<f64>,
     /// Timeout for each node, such as 30m or 2h
-    #[arg(long = "node-timeout", alias = "node-timeout-seconds", value_name = "DURATION", value_parser = seconds, help_heading = FAILURES)]
+    #[arg(long = "node-timeout", value_name = "DURATION", value_parser = seconds, help_heading = FAILURES)]
     pub node_timeout_seconds: Option<f64>,
     /// Accept the downtime that updating a cluster with one or two voters causes
     #[arg(long, help_heading = CHECKS)]
@@ -234,20 +235,20 @@ pub(crate) fn word<T: DeserializeOwned + Clone + Send + Sync + 'static>(
 }
 
 impl RequestArgs {
-    /// Reads the `--from` document, and returns the combined request with the document's spec.
+    /// Reads the `--from` document, and combines it with these options.
     ///
     /// # Errors
     /// The document is unreadable or invalid, or a waiver names a check that cannot be waived.
-    pub(crate) fn read(&self, config: &Config) -> Result<(Submission, Spec), Failure> {
+    pub(crate) fn read(&self, config: &Config) -> Result<Submission, Failure> {
         let document = self.from.as_ref().map(read_document).transpose()?;
-        let (request, spec) = combine(self, document, config)?;
+        let request = with_document(self, document, config)?;
 
         let ByAndWhy { by, why } = &self.asked;
         let waivers = self.waive.iter().map(|waived| waived.event(self.waive_until, by.clone(), why.clone()));
         let submission = Submission { request, waivers: waivers.collect() };
         match submission.waivers.iter().find_map(waiver_refusal) {
             Some(reason) => Err(Failure::refused(reason).during("nothing was started")),
-            None => Ok((submission, spec)),
+            None => Ok(submission),
         }
     }
 }
@@ -280,25 +281,10 @@ fn read_document(path: &PathBuf) -> Result<Value, Failure> {
     Ok(value)
 }
 
-/// Builds a request from `document`, and overrides its fields with the options in `args`.
-///
-/// # Errors
-/// The document is invalid, or the cluster cannot be determined.
+/// Builds a request from `document`, and overrides its fields with the options in `args`, except for its spec.
 pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<UpdateRequested, Failure> {
-    let (request, spec) = combine(args, document, config)?;
-    if spec.task().is_some() {
-        return Err(Failure::usage(format!("the document specifies {}; pass it to `start::run`", json!(spec))));
-    }
-    Ok(request)
-}
+    let mut request = from_document(args.cluster.as_deref(), document.unwrap_or(json!({})), &[], config)?;
 
-/// The request of `document` and `args`, and the spec of `document`.
-fn combine(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<(UpdateRequested, Spec), Failure> {
-    let (mut request, spec) = from_document(args.cluster.as_deref(), document.unwrap_or(json!({})), &[], config)?;
-
-    if let Some(strategy) = args.strategy {
-        request.strategy = strategy;
-    }
     if let Some(target) = &args.target_type {
         request.target_instance_type = Some(InstanceType(target.clone()));
     }
@@ -326,8 +312,7 @@ fn combine(args: &RequestArgs, document: Option<Value>, config: &Config) -> Resu
     request.dwell_seconds = args.dwell_seconds.or(request.dwell_seconds);
     request.node_timeout_seconds = args.node_timeout_seconds.or(request.node_timeout_seconds);
 
-    let request = finalize(request, args.asked.by.clone(), args.asked.why.clone())?;
-    Ok((request, spec))
+    finalize(request, args.asked.by.clone(), args.asked.why.clone())
 }
 
 #[cfg(test)]
@@ -340,7 +325,7 @@ mod tests {
     fn args(line: &[&str]) -> RequestArgs {
         let line = ["esdb-rollout", "start"].iter().chain(line);
         let cli = CommandLine::read_from(line).unwrap_or_else(|e| panic!("{e}"));
-        let CliCommand::Start { args, .. } = cli.command else { panic!("expected the start subcommand") };
+        let CliCommand::Start(args) = cli.command else { panic!("expected the start subcommand") };
         args.request
     }
 
@@ -366,9 +351,9 @@ mod tests {
             "beforeLeader,eachNode",
             "--not-before",
             "2026-01-31T02:00:00Z",
-            "--dwell-seconds",
+            "--dwell",
             "5",
-            "--node-timeout-seconds",
+            "--node-timeout",
             "900",
             "--accept-downtime",
             "--plan-digest",
@@ -398,7 +383,7 @@ mod tests {
             |options: [&str; 3]| request_json(&[&["--cluster=p", "--target-type=t"][..], &options].concat(), None);
         assert_eq!(
             request(["--dwell=1.5m", "--node-timeout=2h", "--window=*/30 2 * * SAT/3h/Europe/Madrid"]),
-            request(["--dwell-seconds=90", "--node-timeout-seconds=7200", "--window=*/30 2 * * SAT/180/Europe/Madrid"])
+            request(["--dwell=90", "--node-timeout=7200", "--window=*/30 2 * * SAT/180/Europe/Madrid"])
         );
         for invalid in ["--dwell=soon", "--node-timeout=-1m", "--window=0 2 * * SAT/90s/UTC"] {
             assert!(CommandLine::read_from(["x", "start", invalid]).is_err(), "{invalid}");
@@ -440,8 +425,8 @@ mod tests {
 
     #[test]
     fn case_and_whitespace_are_normalized() {
-        let proper = request_json(&["--cluster", "sim", "--target-type", "m6i.xlarge", "--dwell-seconds", "5"], None);
-        let line = ["--cluster", " sim ", "--target-type", "M6I.XLARGE ", "--dwell-seconds", "5"];
+        let proper = request_json(&["--cluster", "sim", "--target-type", "m6i.xlarge", "--dwell", "5"], None);
+        let line = ["--cluster", " sim ", "--target-type", "M6I.XLARGE ", "--dwell", "5"];
         assert_eq!(request_json(&line, None), proper);
         let document = json!({ "cluster": " sim ", "targetInstanceType": " M6I.xlarge", "dwellSeconds": "5" });
         assert_eq!(request_json(&[], Some(document)), proper);
@@ -507,14 +492,14 @@ mod tests {
             "--by",
             "ada",
         ];
-        let submission = args(&line).wish(&Config::default()).unwrap();
+        let submission = args(&line).read(&Config::default()).unwrap();
         let shown: Vec<(Option<&str>, Option<&str>)> =
             submission.waivers.iter().map(|w| (w.check.as_deref(), w.node.as_ref().map(NodeName::as_str))).collect();
         assert_eq!(shown, [(Some("stopProtection"), Some("esdb-2")), (Some("placementGroup"), None)]);
         assert!(submission.waivers.iter().all(|w| w.answers == Revision(0) && w.why.as_deref() == Some("x")));
         for code in ["votersDiffer", "ownMachine", "nonsense"] {
             let failure =
-                args(&["--cluster", "p", "--waive", code, "--why", "x"]).wish(&Config::default()).unwrap_err();
+                args(&["--cluster", "p", "--waive", code, "--why", "x"]).read(&Config::default()).unwrap_err();
             assert_eq!(failure.exit(), Exit::Refused, "{code}");
         }
         assert!(CommandLine::read_from(["x", "start", "--waive", "stopProtection"]).is_err(), "--waive needs --why");

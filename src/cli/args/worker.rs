@@ -81,7 +81,7 @@ pub(crate) fn own_instance_from_environment() -> Result<Option<InstanceId>, Fail
 }
 
 /// EC2's ids are lower case. An id in another case would match no node, which would disable the check.
-fn instance_id(text: &str) -> Result<InstanceId, String> {
+pub(crate) fn instance_id(text: &str) -> Result<InstanceId, String> {
     let id = text.trim().to_ascii_lowercase();
     if id.len() > 2 && id.starts_with("i-") {
         Ok(InstanceId::from(id.as_str()))

@@ -16,8 +16,9 @@ use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::note;
 use crate::cli::queries::first_write::require_consent;
 use crate::cli::queries::read_all::{self, Access};
+use crate::cli::wire::Adapters;
 use crate::codec::access::Method;
-use crate::config::{Config, Settings};
+use crate::config::Config;
 use crate::esdb::EventStoreLog;
 use crate::exit::Exit;
 use crate::ports::Clock;
@@ -29,7 +30,7 @@ use crate::worker::restriction_if_readable;
 Adds the user wherever the event store denies it a permission that updates need, and keeps all existing entries. It
 requires admin credentials (--credentials-file) for this command only.
 
-Unlike `init --worker-user`, this command also changes the default ACL in $settings. Every update has a new stream, and
+Unlike `init --worker-user`, this command also changes the default ACL in $config. Every update has a new stream, and
 ACLs have no patterns. If the default ACL denies the user, it is therefore allowed to read and write every ordinary
 stream without its own ACL, including the streams of applications and their metadata. To avoid that, use a separate
 event store or stream policies.
@@ -39,7 +40,7 @@ With stream policies, the user gets access only to this program's streams, $all 
 Examples:
   esdb-rollout grant rollout --credentials-file admin.cred --dry-run
   esdb-rollout grant rollout --credentials-file admin.cred")]
-pub(crate) struct GrantArgs {
+pub struct GrantArgs {
     /// Login name of the user that runs updates
     #[arg(value_name = "USER")]
     user: String,
@@ -52,10 +53,9 @@ pub(crate) struct GrantArgs {
 }
 
 /// Runs `grant`.
-pub(crate) async fn grant(args: &GrantArgs, settings: &Settings, keyboard: Option<&Keyboard>) -> Result<Exit, Failure> {
-    let config = &settings.config;
+pub(crate) async fn grant(args: &GrantArgs, config: &Config, keyboard: Option<&Keyboard>) -> Result<Exit, Failure> {
     let admin = connect(config, args.credentials_file.as_deref())?;
-    check_first_write(args.dry_run, &admin, settings, keyboard).await?;
+    check_first_write(args.dry_run, &admin, config, keyboard).await?;
     let user = StoreUser::look_up(&args.user, &admin, config).await?;
     if restriction_if_readable(&admin).await?.is_some_and(|restriction| restriction.method != Method::DefaultAcl) {
         user.refuse_unless_operator()?;
@@ -67,15 +67,14 @@ pub(crate) async fn grant(args: &GrantArgs, settings: &Settings, keyboard: Optio
 /// Runs `init`.
 pub(crate) async fn init(
     args: &InitArgs,
-    settings: &Settings,
+    config: &Config,
     keyboard: Option<&Keyboard>,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let config = &settings.config;
     let log = connect(config, args.credentials_file.as_deref())?;
     let result = async {
-        check_first_write(args.dry_run, &log, settings, keyboard).await?;
-        initialise(args, &log, settings, clock).await
+        check_first_write(args.dry_run, &log, config, keyboard).await?;
+        initialise(args, &log, config, clock).await
     };
     let result = result.await;
     if args.credentials_file.is_some() || args.worker_user.is_some() {
@@ -96,13 +95,7 @@ pub(crate) async fn init(
 }
 
 /// Grants the worker's user its permissions, sets the checkpoint, and restricts write access if `log` is an admin's.
-async fn initialise(
-    args: &InitArgs,
-    log: &EventStoreLog,
-    settings: &Settings,
-    clock: &dyn Clock,
-) -> Result<Exit, Failure> {
-    let config = &settings.config;
+async fn initialise(args: &InitArgs, log: &EventStoreLog, config: &Config, clock: &dyn Clock) -> Result<Exit, Failure> {
     let scope = Scope { default_acl: false, dry_run: args.dry_run };
     if !can_restrict(log, config).await? {
         if let Some(name) = &args.worker_user {
@@ -136,7 +129,7 @@ async fn initialise(
     }
     restrict::check_user(&restricting, &user, args.dry_run, config).await?;
     let exit = init::execute(args, log, clock).await?;
-    restrict::execute(&restricting, args.dry_run, settings, clock).await?;
+    restrict::execute(&restricting, args.dry_run, config, clock).await?;
     Ok(exit)
 }
 
@@ -150,14 +143,13 @@ async fn can_restrict(log: &EventStoreLog, config: &Config) -> Result<bool, Fail
 async fn check_first_write(
     dry_run: bool,
     log: &EventStoreLog,
-    settings: &Settings,
+    config: &Config,
     keyboard: Option<&Keyboard>,
 ) -> Result<(), Failure> {
-    let config = &settings.config;
     if !dry_run {
-        return require_consent(log, config, settings, keyboard).await;
+        return require_consent(log, config, &Adapters, keyboard).await;
     }
-    if let Some(write) = to_store(log, &candidates(config, settings)).await? {
+    if let Some(write) = to_store(log, &candidates(config, &Adapters)).await? {
         note(&format!("warning: {}", write.notice(config)));
     }
     Ok(())

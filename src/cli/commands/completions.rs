@@ -16,7 +16,7 @@ startup file:
   source <(esdb-rollout completions bash)     # ~/.bashrc
   source <(esdb-rollout completions zsh)      # ~/.zshrc, after compinit
   esdb-rollout completions fish | source      # ~/.config/fish/config.fish")]
-pub(crate) struct CompletionsArgs {
+pub struct CompletionsArgs {
     /// Shell to print the script for
     #[arg(value_enum)]
     shell: Shell,

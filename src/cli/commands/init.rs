@@ -7,7 +7,6 @@ use clap::Args;
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
-pub use crate::cli::compat::entry_points::run_init as run;
 use crate::cli::output::advice::may_not_read_all;
 use crate::cli::output::print::{note, note_screen, print_screen};
 use crate::codec::{CHECKPOINT, CheckpointMoved, Writer, encode_record};
@@ -64,7 +63,7 @@ pub struct InitArgs {
 }
 
 /// Initialises the event store, unless it already has a checkpoint. Neither grants nor restricts access.
-pub(crate) async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+pub async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let is_new = set_checkpoint(args.dry_run, log, clock).await?;
     let outcome = match (is_new, args.dry_run) {
         (false, _) => "The event store is already initialised.",

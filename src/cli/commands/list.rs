@@ -14,7 +14,6 @@ use crate::app::queue::queue_waits;
 use crate::app::tracked::{Tracked, concurrently, read_many, skip_unreadable};
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
-pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, print, print_screen};
@@ -29,7 +28,7 @@ use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::State;
-use crate::views::overview::Overview;
+use crate::views::progress::Progress;
 use crate::views::screen::{Form, Screen, Text, ago};
 use crate::views::trouble::{Account, Heard};
 use crate::views::update_state::UpdateState;
@@ -61,16 +60,13 @@ pub struct ListArgs {
     /// Maximum number of updates per cluster
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub limit: usize,
-    /// No effect; the update streams are always read directly
-    #[arg(long, hide = true)]
-    pub no_projections: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
 
 /// Prints the updates of the clusters, newest first.
-pub(crate) async fn execute(
+pub async fn execute(
     args: ListArgs,
     config: &Config,
     clients: Option<&dyn ClusterClients>,
@@ -295,7 +291,7 @@ fn insert(update: Account, accounts: &mut Vec<Account>) {
 
 /// Formats the state column, which also shows an unfinished rollback or cancellation, and the number of warnings. A
 /// terminal also gets the use of a fallback type.
-fn state(update: &Overview, form: Form) -> String {
+fn state(update: &Progress, form: Form) -> String {
     let mut parts = vec![update.state_word().to_owned()];
     if update.state() != UpdateState::Cancelled && update.waiting.is_some() {
         if update.cancelling {
@@ -361,7 +357,7 @@ fn attention_lines(account: &Account, form: Form) -> Vec<Text> {
     lines
 }
 
-fn full_row(update: &Overview) -> Vec<Text> {
+fn full_row(update: &Progress) -> Vec<Text> {
     vec![
         Text::id(update.update),
         update.cluster.as_ref().map_or("", ClusterName::as_str).into(),
@@ -374,7 +370,7 @@ fn full_row(update: &Overview) -> Vec<Text> {
     ]
 }
 
-fn short_row(update: &Overview, now: Timestamp) -> Vec<Text> {
+fn short_row(update: &Progress, now: Timestamp) -> Vec<Text> {
     vec![
         Text::id(update.update),
         update.cluster.as_ref().map_or("", ClusterName::as_str).into(),

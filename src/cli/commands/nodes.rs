@@ -13,8 +13,8 @@ use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{print, print_screen};
 use crate::cli::service;
-use crate::cli::wire::{aws_settings, fleet, handle, load_credentials};
-use crate::config::{Cluster, Config, Settings};
+use crate::cli::wire::{Adapters, aws_settings, fleet, handle, load_credentials};
+use crate::config::{Cluster, Config};
 use crate::domain::ids::ClusterName;
 use crate::ec2::may_prompt;
 use crate::exit::Exit;
@@ -39,7 +39,7 @@ The exit code is 9 if a cluster has no node that responds.
 Examples:
   esdb-rollout nodes
   esdb-rollout nodes --cluster prod --output json")]
-pub(crate) struct NodesArgs {
+pub struct NodesArgs {
     /// Cluster to show [default: all configured clusters]
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
@@ -48,18 +48,18 @@ pub(crate) struct NodesArgs {
     output: Output,
 }
 
-pub(crate) async fn run(args: &NodesArgs, settings: &Settings, clock: &SystemClock) -> Result<Exit, Failure> {
-    let clusters = selected_clusters(args, &settings.config)?;
+pub(crate) async fn run(args: &NodesArgs, config: &Config, clock: &SystemClock) -> Result<Exit, Failure> {
+    let clusters = selected_clusters(args, &config)?;
 
-    let shared = Arc::new((settings.clone(), Mutex::new(()), clock.clone()));
+    let shared = Arc::new((Mutex::new(()), clock.clone()));
     // The clients of each cluster cost CPU time, so each has its own task.
     let reads = clusters.into_iter().map(|(name, cluster)| {
         let name = name.clone();
         let cluster = cluster.clone();
         let shared = shared.clone();
         let task = async move {
-            let (settings, prompt, clock) = &*shared;
-            read(&name, &cluster, settings, prompt, clock).await
+            let (prompt, clock) = &*shared;
+            read(&name, &cluster, prompt, clock).await
         };
         async { tokio::spawn(task).await }
     });
@@ -92,27 +92,21 @@ fn selected_clusters<'a>(args: &NodesArgs, config: &'a Config) -> Result<Vec<(&'
 }
 
 /// `prompt` lets only one credentials helper at a time use the terminal.
-async fn read(
-    name: &ClusterName,
-    cluster: &Cluster,
-    settings: &Settings,
-    prompt: &Mutex<()>,
-    clock: &dyn Clock,
-) -> Inventory {
-    let ec2 = match fleet(cluster, settings).await {
+async fn read(name: &ClusterName, cluster: &Cluster, prompt: &Mutex<()>, clock: &dyn Clock) -> Inventory {
+    let ec2 = match fleet(cluster).await {
         Ok(fleet) => {
             if may_prompt(&aws_settings(cluster)).await {
                 let _turn = prompt.lock().await;
                 load_credentials(&fleet).await;
             }
-            handle(cluster, settings.cluster_dns(name), fleet).map_err(|failure| failure.to_string())
+            handle(cluster, fleet).map_err(|failure| failure.to_string())
         }
         Err(error) => Err(error.message),
     };
 
     let admin = match &ec2 {
         Ok(handle) => handle.admin.clone(),
-        Err(_) => match settings.admin(name, cluster) {
+        Err(_) => match Adapters.admin(cluster) {
             Ok(admin) => admin,
             Err(failure) => return Inventory::unreadable(name, failure.to_string()),
         },

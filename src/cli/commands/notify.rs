@@ -6,11 +6,11 @@ use clap::{Args, Subcommand};
 use futures::future::join_all;
 
 use crate::app::failure::Failure;
-pub use crate::cli::compat::entry_points::run_notify as run;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, print, print_screen};
-use crate::config::Settings;
+use crate::cli::wire::Adapters;
+use crate::config::Config;
 use crate::domain::ids::{ClusterName, WorkerName};
 use crate::exit::Exit;
 use crate::notify::{HEARTBEAT, TrialOutcome, addressees, try_out};
@@ -59,9 +59,9 @@ pub struct TestArgs {
 }
 
 /// Tests the selected channels and prints the results.
-pub(crate) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn Clock) -> Result<Exit, Failure> {
+pub(crate) async fn execute(args: &NotifyArgs, config: &Config, clock: &dyn Clock) -> Result<Exit, Failure> {
     let NotifyVerb::Test(args) = &args.verb;
-    let Settings { config, notify, .. } = settings;
+    let notify = &config.notify;
     let channels = addressees(notify).map_err(Failure::other)?;
     let mut names: Vec<&str> = channels.iter().map(|channel| channel.name.as_str()).collect();
     if notify.heartbeat.is_some() {
@@ -69,7 +69,7 @@ pub(crate) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn 
     }
     let wanted = selected_channels(&names, &args.receivers)?;
 
-    let responses = send_from_workers(settings, clock, &wanted).await;
+    let responses = send_from_workers(config, clock, &wanted).await;
     let mut outcomes = responses.as_ref().map(|(_, outcomes)| outcomes.clone()).unwrap_or_default();
     let is_untested = |name: &str| wanted.contains(&name) && outcomes.iter().all(|outcome| outcome.receiver != name);
     let untested: Vec<_> = channels.iter().filter(|channel| is_untested(&channel.name)).collect();
@@ -121,15 +121,14 @@ type WorkerResponses = (BTreeSet<WorkerName>, Vec<TrialOutcome>);
 
 /// Requests that the running workers send the test message.
 #[cfg(feature = "esdb")]
-async fn send_from_workers(settings: &Settings, clock: &dyn Clock, wanted: &[&str]) -> Result<WorkerResponses, String> {
+async fn send_from_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) -> Result<WorkerResponses, String> {
     use crate::app::first_write::{candidates, to_store};
     use crate::codec::Writer;
     use crate::domain::ids::Incarnation;
 
-    let config = &settings.config;
     let log = crate::cli::wire::store(config, "esdb-rollout").map_err(|error| error.to_string())?;
     // An event store without any of our events has no worker, so a test is not worth the first write.
-    let first_write = to_store(&log, &candidates(config, settings)).await.map_err(|error| error.to_string())?;
+    let first_write = to_store(&log, &candidates(config, &Adapters)).await.map_err(|error| error.to_string())?;
     if first_write.is_some() {
         return Ok(WorkerResponses::default());
     }
@@ -143,7 +142,7 @@ async fn send_from_workers(settings: &Settings, clock: &dyn Clock, wanted: &[&st
 
 /// A build without the EC2 adapter has no workers.
 #[cfg(not(feature = "esdb"))]
-async fn send_from_workers(_: &Settings, _: &dyn Clock, _: &[&str]) -> Result<WorkerResponses, String> {
+async fn send_from_workers(_: &Config, _: &dyn Clock, _: &[&str]) -> Result<WorkerResponses, String> {
     Ok(WorkerResponses::default())
 }
 

@@ -7,27 +7,25 @@ use clap::Args;
 use futures::FutureExt;
 use serde::Serialize;
 
-use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::queue::updates_ahead;
 use crate::app::request::Submission;
 use crate::app::sizes;
 use crate::app::validation::KnownCommands;
-use crate::app::waiting_requests::queued_requests;
+use crate::app::waiting_requests::{missing_worker, queued_requests};
+use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::request::{FROM_HELP, RequestArgs};
-pub use crate::cli::compat::entry_points::{run_plan as run, run_plan_among as run_among};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, print, print_screen};
-use crate::cli::queries::waiting_requests::unattended;
 use crate::config::{Config, without_password};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Reason;
 use crate::update::limits::SURVEY_TIMEOUT;
-use crate::views::plan::{OperationPlan, Usage};
+use crate::views::plan::{PlanView, Usage};
 use crate::views::quoted;
 use crate::views::screen::{Form, Screen};
 use crate::views::verdict::PlanVerdict;
@@ -90,31 +88,26 @@ pub struct PlanArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
-}
-
-/// Options that control how much of a plan is shown.
-#[derive(Args, Debug, Default)]
-pub struct AddedArgs {
     /// Show every check, option and resource figure in the plan
     #[arg(long)]
     pub verbose: bool,
+    #[command(flatten)]
+    pub operation: OperationArgs,
 }
 
 /// The JSON output.
 #[derive(Serialize)]
 struct JsonPlan<'a> {
     #[serde(flatten)]
-    plan: &'a OperationPlan,
+    plan: &'a PlanView,
     sizes: Vec<sizes::Size>,
 }
 
-/// The inputs of `plan` that the released [`PlanArgs`] cannot hold.
+/// The inputs of `plan` other than its options.
 pub(crate) struct PlanContext<'a> {
     pub target: PlanTarget<'a>,
-    pub verbose: bool,
     /// The process arguments, from which the matching `start` command is built.
     pub typed: &'a [String],
-    pub spec: Spec,
     pub commands: KnownCommands,
     /// Whether a standing worker is expected to run the update. Otherwise `apply` will.
     pub standing_worker: bool,
@@ -124,7 +117,7 @@ pub(crate) struct PlanContext<'a> {
 /// warnings about writes that need consent, which refuse nothing.
 pub(crate) async fn show(
     args: &PlanArgs,
-    PlanContext { target, verbose, typed, spec, commands, standing_worker }: PlanContext<'_>,
+    PlanContext { target, typed, commands, standing_worker }: PlanContext<'_>,
     mut submission: Submission,
     log: &dyn EventLog,
     permissions: impl Future<Output = Option<Reason>>,
@@ -133,13 +126,16 @@ pub(crate) async fn show(
 ) -> Result<Exit, Failure> {
     commands.narrow_waivers(&mut submission);
     let request = &submission.request;
+    let spec = &request.spec;
+    let verbose = args.verbose;
 
     let local_refusal = commands.local_refusal(&spec, &request.cluster, log, &*clock).await;
     let warnings = if local_refusal.is_some() { Vec::new() } else { commands.local_warnings(&spec, &request.cluster) };
-    let no_worker =
-        async { if standing_worker { unattended(log, &*clock, &request.cluster).await } else { local_refusal } };
+    let no_worker = async {
+        if standing_worker { missing_worker(log, &*clock, &request.cluster, note).await } else { local_refusal }
+    };
     let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
-    let planning = std::pin::pin!(make_plan(&submission, &spec, &commands, target, log, &clock, refusal));
+    let planning = std::pin::pin!(make_plan(&submission, &commands, target, log, &clock, refusal));
     let ((mut plan, sizes), (), first_writes) = tokio::join!(
         with_progress(planning, &request.cluster, PROGRESS_INTERVAL, standing_worker),
         note_queued(&request.cluster, log, &*clock),
@@ -150,13 +146,12 @@ pub(crate) async fn show(
         note(&warning);
     }
     plan.is_strict = args.strict;
-    let view = plan.view();
     for warning in first_writes {
         let gap = if form() == Form::Short { "\n" } else { "" };
         note(&format!("warning: {warning}{gap}"));
     }
 
-    let is_ready = match view.verdict() {
+    let is_ready = match plan.verdict() {
         PlanVerdict::Ready => true,
         PlanVerdict::ReadyWithWarnings => !args.strict,
         PlanVerdict::Refused | PlanVerdict::Other => false,
@@ -166,8 +161,8 @@ pub(crate) async fn show(
             let mut screen = screen(&plan, &sizes, verbose);
             let next = if standing_worker { "start" } else { "apply" };
             if is_ready
-                && let Some(digest) = &view.digest
-                && view.has_work()
+                && let Some(digest) = &plan.digest
+                && plan.has_work()
             {
                 // An election before such a request is planned would change the digest, and get it rejected.
                 let (heading, digest) = if request.not_before.is_some() || request.supersedes.is_some() {
@@ -202,9 +197,8 @@ pub(crate) async fn note_ahead(cluster: &ClusterName, config: &Config, log: &dyn
 }
 
 /// Formats a plan with the nodes' sizes.
-pub(crate) fn screen(plan: &OperationPlan, sizes: &[sizes::Size], verbose: bool) -> Screen {
-    let view = plan.view();
-    let is_viable = !view.is_refused() || view.only_lacks_a_worker();
+pub(crate) fn screen(plan: &PlanView, sizes: &[sizes::Size], verbose: bool) -> Screen {
+    let is_viable = !plan.is_refused() || plan.only_lacks_a_worker();
     let compares_sizes = is_viable && sizes::scales_down(sizes);
     if form() == Form::Short && !verbose {
         let usage = if compares_sizes { sizes::usage(sizes) } else { Usage::default() };

@@ -8,7 +8,7 @@ use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
 use crate::cli::output::print::{note, print};
 use crate::cli::wire;
-use crate::config::{Cluster, Settings};
+use crate::config::{Cluster, Config};
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{ClusterName, InstanceId};
 use crate::domain::instance::{FENCE_TAG, Instance};
@@ -28,7 +28,7 @@ const INLINE_POLICY_MAX: usize = 10_240;
 
 /// The options of `policy`.
 #[derive(Args, Debug)]
-pub(crate) struct PolicyArgs {
+pub struct PolicyArgs {
     /// Cluster to cover. Can be repeated [default: all configured clusters]
     #[arg(long, value_name = "NAME")]
     cluster: Vec<String>,
@@ -111,8 +111,8 @@ impl PolicyArgs {
 }
 
 /// Prints the policy.
-pub(crate) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, Failure> {
-    let clusters = selected_clusters(args, settings)?;
+pub(crate) async fn run(args: &PolicyArgs, config: &Config) -> Result<Exit, Failure> {
+    let clusters = selected_clusters(args, config)?;
     let roles: BTreeSet<String> = clusters.iter().filter_map(|(_, cluster)| cluster.aws.role_arn.clone()).collect();
 
     let policy = if args.assume_roles {
@@ -128,13 +128,13 @@ pub(crate) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, 
 
         let mut all = Vec::new();
         for &(name, cluster) in &clusters {
-            let features = args.features(cluster, settings.group_access.get(name).copied().unwrap_or_default());
-            let access = access(args, name, cluster, settings, features).await;
+            let features = args.features(cluster, cluster.group_access);
+            let access = access(args, name, cluster, features).await;
             all.push(access.map_err(|e| e.during(format!("cluster {name}")))?);
         }
 
         if !args.ssm {
-            warn_if_ssm_is_needed(&clusters, settings);
+            warn_if_ssm_is_needed(&clusters, config);
         }
         for role in roles {
             note(&plain(&format!("attach this policy to {role}; `policy --assume-roles` prints the worker's own")));
@@ -167,16 +167,16 @@ fn require_one_identity(clusters: &[(&ClusterName, &Cluster)]) -> Result<(), Fai
 
 fn selected_clusters<'a>(
     args: &PolicyArgs,
-    settings: &'a Settings,
+    config: &'a Config,
 ) -> Result<Vec<(&'a ClusterName, &'a Cluster)>, Failure> {
-    let configured = &settings.config.clusters;
+    let configured = &config.clusters;
     if configured.is_empty() {
         return Err(Failure::usage("no cluster is configured; run `esdb-rollout setup`, or pass --config"));
     }
 
     let mut names = BTreeSet::new();
     for typed in &args.cluster {
-        let name = cluster_or_only(Some(typed), &settings.config)?;
+        let name = cluster_or_only(Some(typed), &config)?;
         if !configured.contains_key(&name) {
             return Err(Failure::usage(format!("cluster {name} is not configured; correct --cluster")));
         }
@@ -190,10 +190,9 @@ async fn access(
     args: &PolicyArgs,
     name: &ClusterName,
     cluster: &Cluster,
-    settings: &Settings,
     features: BTreeSet<Feature>,
 ) -> Result<ClusterAccess, Failure> {
-    let fleet = wire::fleet(cluster, settings).await.map_err(|error| Failure::usage(error.message))?;
+    let fleet = wire::fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
     let Some(region) = fleet.region().map(str::to_owned) else {
         return Err(Failure::usage("no AWS region is configured; set `aws.region`"));
     };
@@ -219,7 +218,7 @@ async fn access(
         });
     }
 
-    let members = discover(name, cluster, settings.cluster_dns(name), &fleet).await?;
+    let members = discover(name, cluster, &fleet).await?;
     let ids: BTreeSet<InstanceId> = members.iter().map(|instance| instance.id.clone()).collect();
     let first = ids.first().ok_or_else(|| Failure::refused(format!("no instance was found; {WITHOUT_DISCOVERY}")))?;
     let account = fleet.account_of(first).await.map_err(Failure::unreachable)?;
@@ -251,14 +250,9 @@ async fn access(
 }
 
 /// Finds the instances of a cluster's members, as a worker would.
-async fn discover(
-    name: &ClusterName,
-    cluster: &Cluster,
-    cluster_dns: Option<&str>,
-    fleet: &Ec2Fleet,
-) -> Result<Vec<Instance>, Failure> {
+async fn discover(name: &ClusterName, cluster: &Cluster, fleet: &Ec2Fleet) -> Result<Vec<Instance>, Failure> {
     wire::load_credentials(fleet).await;
-    let handle = wire::handle(cluster, cluster_dns, fleet.clone())?;
+    let handle = wire::handle(cluster, fleet.clone())?;
     let survey = survey_members(&handle, &Neighbours::new()).await;
 
     if let Some(reason) = survey.reasons.first() {
@@ -294,9 +288,9 @@ async fn volume_keys(fleet: &Ec2Fleet, ids: &BTreeSet<InstanceId>) -> Result<Vec
 }
 
 /// Names the clusters' commands that a policy without `--ssm` would break.
-fn warn_if_ssm_is_needed(clusters: &[(&ClusterName, &Cluster)], settings: &Settings) {
+fn warn_if_ssm_is_needed(clusters: &[(&ClusterName, &Cluster)], config: &Config) {
     let mut names = Vec::new();
-    for (name, command) in &settings.commands {
+    for (name, command) in &config.commands {
         let is_allowed =
             command.clusters.is_empty() || clusters.iter().any(|(cluster, _)| command.clusters.contains(*cluster));
         if is_allowed && uses_ssm(command) {

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::app::failure::Failure;
-pub use crate::cli::args::output::OutputArgs;
+use crate::cli::args::output::OutputArgs;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, print, print_screen};

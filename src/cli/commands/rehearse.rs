@@ -5,17 +5,15 @@ mod screens;
 
 use std::time::Duration;
 
-use clap::builder::Resettable;
-use clap::{Arg, ArgMatches, Args, FromArgMatches, Id, ValueEnum};
+use clap::Args;
 
 use self::display::RehearsalDisplay;
 use crate::aggregate::{Operation, Spec};
 use crate::app::failure::Failure;
 use crate::cli::args::duration::duration;
-use crate::cli::args::operation::{TaskArgs, named_operation, strategy_parser};
+use crate::cli::args::operation::{OperationArgs, SafeguardArgs, strategy_parser};
 use crate::cli::args::request::word;
 use crate::cli::args::simulator::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
-pub use crate::cli::compat::entry_points::{run_rehearse as run, run_rehearse_with as run_with};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::format::Output;
@@ -24,11 +22,10 @@ use crate::cli::output::{log_lines, terminal};
 use crate::domain::ids::InstanceType;
 use crate::exit::{self, Exit};
 use crate::rehearsal::{
-    Beside, Folder, Options, Reading, RehearsalError, RehearsalProgress, START_TYPE, StageError, UPGRADE, VERSION,
+    Asides, Folder, Options, Reading, RehearsalError, RehearsalProgress, START_TYPE, StageError, UPGRADE, VERSION,
     Wishes,
 };
 use crate::update::event::{OnFailure, OnSilentNode};
-use crate::update::strategy::Strategy;
 use crate::views::screen::Form;
 
 /// Options of `rehearse`.
@@ -48,8 +45,8 @@ pub struct RehearseArgs {
     #[arg(long, default_value_t = 1)]
     pub replicas: usize,
     /// Operation to apply to each node
-    #[arg(long, value_enum, default_value_t)]
-    pub strategy: StrategyName,
+    #[arg(long, value_parser = strategy_parser(), default_value = "resize")]
+    pub strategy: Operation,
     /// The target instance type, or several in the syntax of `start --target-type`.
     #[arg(long, default_value = "m6i.xlarge", help = format!("Target instance type, or per-node types such as m6i.xlarge,esdb-4=m6i.2xlarge; the nodes start as {START_TYPE}, except with --fault overload [default: m6i.xlarge]"), hide_default_value = true)]
     pub target_type: String,
@@ -80,35 +77,11 @@ pub struct RehearseArgs {
     /// Output format of the report
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
-}
-
-/// The two strategies that [`RehearseArgs`] can hold.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum StrategyName {
-    /// Resize: stop the instance, change its type, and start it.
-    #[default]
-    #[value(name = "Ec2InstanceTypeUpdate")]
-    InstanceType,
-    /// Restart: stop the instance and start it.
-    #[value(name = "Ec2InstanceRestart")]
-    Restart,
-}
-
-impl From<StrategyName> for Strategy {
-    fn from(name: StrategyName) -> Self {
-        match name {
-            StrategyName::InstanceType => Strategy::Ec2InstanceTypeUpdate,
-            StrategyName::Restart => Strategy::Ec2InstanceRestart,
-        }
-    }
-}
-
-/// The operation, hook, freeze and display options of `rehearse`.
-#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RehearsalExtras {
+    /// Run this configured command for each node, instead of a resize. It must be in the worker's configuration
+    #[arg(long, value_name = "NAME", value_parser = [UPGRADE], conflicts_with = "strategy")]
+    run: Option<String>,
     #[command(flatten)]
-    shared: SharedOptions,
+    safeguards: SafeguardArgs,
     /// Run hooks that drain each node from a simulated proxy before its update, and undrain it afterwards
     #[arg(long)]
     hooks: bool,
@@ -120,91 +93,30 @@ pub struct RehearsalExtras {
     /// Print every event, and the time of each phase [default: only in a pipe]
     #[arg(long)]
     verbose: bool,
-    /// The value of `--strategy`, where [`StrategyName`] cannot hold it.
-    #[arg(skip)]
-    named: Option<Operation>,
 }
 
-/// The options that `rehearse` shares with `start`.
-///
-/// Their declarations are copied from [`TaskArgs`] at run time. Flattening `TaskArgs` would add options that the
-/// simulator does not support, and splitting it would change its public fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct SharedOptions {
-    run: Option<String>,
-    hold_capacity: bool,
-    max_write_gap: Option<Duration>,
-    canary: Option<Duration>,
-}
-
-impl Args for SharedOptions {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        let start = TaskArgs::augment_args(clap::Command::new("start"));
-        let shared = start.get_arguments().filter_map(|option| match option.get_id().as_str() {
-            // A rehearsal has only one command, and accepts `--target-type` with it.
-            "run" => {
-                let run = option.clone().value_parser([UPGRADE]);
-                Some(run.conflicts_with(Resettable::<Id>::Reset).conflicts_with("strategy"))
-            }
-            "hold_capacity" | "max_write_gap" | "canary" => Some(option.clone()),
-            _ => None,
-        });
-        command.args(shared)
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        Self::augment_args(command)
-    }
-}
-
-impl FromArgMatches for SharedOptions {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let mut options = Self::default();
-        options.update_from_arg_matches(matches)?;
-        Ok(options)
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.run = matches.get_one("run").cloned().or(self.run.take());
-        self.hold_capacity |= matches.get_flag("hold_capacity");
-        self.max_write_gap = matches.get_one("max_write_gap").copied().or(self.max_write_gap);
-        self.canary = matches.get_one("canary").copied().or(self.canary);
-        Ok(())
-    }
-}
-
-impl RehearsalExtras {
-    pub(crate) fn read_strategy(&mut self, options: &ArgMatches) {
-        self.named = named_operation(options);
-    }
-
+impl RehearseArgs {
     /// The short form is the display and result of `apply`. The full form has the events and the timings.
-    pub(crate) fn form(&self, output: Output) -> Form {
-        match UpdateDisplay::new(output, true) {
+    pub(crate) fn form(&self) -> Form {
+        match UpdateDisplay::new(self.output, true) {
             UpdateDisplay::Live if !self.verbose => Form::Short,
             _ => Form::Full,
         }
     }
 
     /// The default log filter. The worker's log repeats the problems that the short form shows, with commands to run.
-    pub(crate) fn log_filter(&self, output: Output) -> &'static str {
-        match self.form(output) {
+    pub(crate) fn log_filter(&self) -> &'static str {
+        match self.form() {
             Form::Short => "esdb_rollout=error,esdb_rollout_worker=off",
             Form::Full => log_lines::OF_COMMANDS,
         }
     }
 
     /// Builds the spec that `start` would build from the same options.
-    fn spec(&self, strategy: StrategyName) -> Result<Spec, Failure> {
-        let Self { shared: SharedOptions { run, hold_capacity, max_write_gap, canary }, named, .. } = self.clone();
-        let options = TaskArgs { run, hold_capacity, max_write_gap, canary, named, ..TaskArgs::default() };
-        options.spec(Some(strategy.into()), Spec::default()).map_err(Failure::usage)
+    fn spec(&self) -> Result<Spec, Failure> {
+        let options = OperationArgs { run: self.run.clone(), safeguards: self.safeguards, ..OperationArgs::default() };
+        options.spec(Some(&self.strategy), Spec::default()).map_err(Failure::usage)
     }
-}
-
-/// Makes `--strategy` also accept the operations that [`StrategyName`] cannot hold.
-pub(crate) fn with_every_strategy(strategy: Arg) -> Arg {
-    strategy.value_parser(strategy_parser(StrategyName::InstanceType, StrategyName::Restart)).default_value("resize")
 }
 
 fn after_help() -> String {
@@ -248,30 +160,31 @@ Examples:
 }
 
 /// Rehearses an update and prints the report.
-pub(crate) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Result<Exit, Failure> {
+pub(crate) async fn execute(args: &RehearseArgs) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
         print_screen(&faults())?;
         return Ok(Exit::Completed);
     }
 
-    let spec = added.spec(args.strategy)?;
     let options = Options {
         wishes: wishes(args),
-        strategy: spec.operation.lifecycle_strategy(),
+        spec: args.spec()?,
         on_failure: args.on_failure,
         on_silent_node: args.on_silent_node,
         kill_worker: args.kill_worker,
         time_limit: args.timeout,
+        hooks: args.hooks,
+        freeze: args.freeze,
+        auto_scaling_group: args.group.auto_scaling_group,
     };
-    let GroupArgs { auto_scaling_group } = added.group;
-    let beside = Beside { hooks: added.hooks, freeze: added.freeze, auto_scaling_group, ..Beside::default() };
 
-    let form = added.form(args.output);
+    let form = args.form();
     terminal::abbreviate_ids(form == Form::Short);
-    let mut display = RehearsalDisplay::new(form, args.output, beside.asides.clone());
+    let asides = Asides::default();
+    let mut display = RehearsalDisplay::new(form, args.output, asides.clone());
     let mut show_progress =
         |progress: RehearsalProgress<'_>, reading: &Reading| display.show(progress, reading, &options);
-    let rehearsed = crate::rehearsal::rehearse(&options, &spec, &beside, &mut show_progress).await;
+    let rehearsed = crate::rehearsal::rehearse(&options, &asides, &mut show_progress).await;
     let displayed = display.finish();
 
     let (report, status) = rehearsed.map_err(failure)?;
@@ -318,8 +231,8 @@ mod tests {
 
     fn spec(subcommand: &str, options: &str) -> Option<Spec> {
         match CommandLine::read_from(["x", subcommand].into_iter().chain(options.split_whitespace())).ok()?.command {
-            CliCommand::Rehearse { args, extras } => extras.spec(args.strategy).ok(),
-            CliCommand::Start { args, operation } => operation.spec(args.request.strategy, Spec::default()).ok(),
+            CliCommand::Rehearse(args) => args.spec().ok(),
+            CliCommand::Start(args) => args.operation.spec(args.request.strategy.as_ref(), Spec::default()).ok(),
             other => panic!("{other:?}"),
         }
     }

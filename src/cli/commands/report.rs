@@ -11,10 +11,9 @@ use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::print::print;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::observe;
-use crate::config::Config;
 use crate::domain::ids::UpdateId;
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog};
+use crate::ports::EventLog;
 use crate::report::render;
 
 /// Options of `report`.
@@ -31,11 +30,6 @@ pub struct ReportArgs {
     /// Update id
     #[arg(value_name = "ID", value_parser = update_id)]
     pub id: UpdateId,
-}
-
-/// Prints the report of an update.
-pub async fn run(args: ReportArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    execute(args, &ClusterPolls { config, clients: None, clock }, log).await
 }
 
 pub(crate) async fn execute(args: ReportArgs, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Exit, Failure> {

@@ -8,13 +8,11 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::builder::Resettable;
 use clap::{ArgGroup, Args};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::app::failure::Failure;
 use crate::cli::args::simulator::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
-pub use crate::cli::compat::entry_points::{run_sim as run, run_sim_with as run_with};
 use crate::cli::output::print::{note, print, print_screen};
 use crate::domain::ids::{Address, InstanceId, InstanceType};
 use crate::domain::inspection::ScheduledEvent;
@@ -27,16 +25,13 @@ use crate::rehearsal::{
 use crate::sim::wire::Hardening;
 use crate::views::quoted;
 
-// The released name.
-#[doc(hidden)]
-pub use self::AddedSimArgs as AddedArgs;
-
 /// How far ahead a simulated instance retirement is scheduled.
 const RETIREMENT_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Options of `sim`.
 #[derive(Args, Debug)]
 #[command(after_help = after_help())]
+#[command(group = ArgGroup::new("external_ec2").args(["ec2_endpoint", "ec2_instances"]).multiple(true))]
 pub struct SimArgs {
     /// Seed for the simulator [default: random, and printed]
     #[arg(long)]
@@ -69,7 +64,7 @@ pub struct SimArgs {
     #[arg(long, value_name = "URL", conflicts_with_all = ["ec2_ip", "ec2_port"])]
     pub ec2_endpoint: Option<String>,
     /// Region of the instances of --ec2-endpoint or --ec2-instances
-    #[arg(long, value_name = "REGION", default_value = REGION, requires = "ec2_endpoint")]
+    #[arg(long, value_name = "REGION", default_value = REGION, requires = "external_ec2")]
     pub ec2_region: String,
     /// Fault to inject, or `list` to describe them all; repeatable
     #[arg(long, value_name = "NAME")]
@@ -92,20 +87,9 @@ pub struct SimArgs {
     /// Also write the generated configuration to this file
     #[arg(long, value_name = "FILE")]
     pub write_config: Option<PathBuf>,
-}
-
-/// The node hardening options of `sim`.
-#[derive(Args, Clone, Copy, Debug, Default)]
-pub struct AddedSimArgs {
     /// Harden the nodes: require authentication for gossip, and disable the admin UI
     #[arg(long, requires = "tls")]
     pub hardened: bool,
-}
-
-/// The options of `sim` for the initial state of the instances, and for a shell that uses them.
-#[derive(Args, Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct AwsArgs {
     /// Schedule an EC2 instance retirement, one week ahead, for the node with this number (from 1)
     #[arg(long, value_name = "NUMBER", conflicts_with = "ec2_endpoint")]
     pub retire: Option<usize>,
@@ -117,14 +101,6 @@ pub struct AwsArgs {
     /// Open Bash in a temporary directory, with the simulated AWS instead of your own settings
     #[arg(long, conflicts_with = "ec2_endpoint")]
     shell: bool,
-}
-
-/// The option of `sim` for instances that already exist.
-// The released `SimArgs` can be parsed without this struct, so its `--ec2-region` cannot refer to this option itself.
-#[derive(Args, Clone, Debug, Default)]
-#[command(group = ArgGroup::new("external_ec2").args(["ec2_endpoint", "ec2_instances"]).multiple(true))]
-#[command(mut_arg("ec2_region", |region| region.requires(Resettable::Reset).requires("external_ec2")))]
-pub(crate) struct InstanceArgs {
     /// Make the nodes follow these instances, one for each node, on AWS or at --ec2-endpoint. Updates really stop them
     #[arg(long, value_name = "ID,…", value_delimiter = ',', value_parser = instance_id)]
     #[arg(conflicts_with_all = ["ec2_ip", "ec2_port", "retire", "shell", "auto_scaling_group"])]
@@ -171,17 +147,12 @@ With TLS, and a worker with minimal permissions:
 }
 
 /// Serves a simulated cluster until SIGTERM or SIGINT, or until its shell exits.
-pub(crate) async fn execute(
-    args: &SimArgs,
-    added: AddedSimArgs,
-    aws: AwsArgs,
-    instances: InstanceArgs,
-) -> Result<Exit, Failure> {
+pub(crate) async fn execute(args: &SimArgs) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
         print_screen(&faults())?;
         return Ok(Exit::Completed);
     }
-    if aws.group.auto_scaling_group && args.ec2_endpoint.is_some() {
+    if args.group.auto_scaling_group && args.ec2_endpoint.is_some() {
         let remedy = "create the group in the emulator at --ec2-endpoint instead";
         return Err(Failure::usage(format!("--auto-scaling-group needs the built-in EC2; {remedy}")));
     }
@@ -189,27 +160,27 @@ pub(crate) async fn execute(
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
 
-    let wishes = wishes(args, aws);
+    let wishes = wishes(args);
     let addresses = addresses(args.base_ip, args.port, args.nodes.saturating_add(args.replicas))?;
-    let has_own_ec2 = args.ec2_endpoint.is_none() && instances.ec2_instances.is_none();
+    let has_own_ec2 = args.ec2_endpoint.is_none() && args.ec2_instances.is_none();
     let ec2 = if has_own_ec2 {
         Ec2Source::BuiltIn(Some(SocketAddr::from((args.ec2_ip, args.ec2_port))))
     } else {
-        Ec2Source::External(external_ec2(args, instances.ec2_instances, addresses.len()).await?)
+        Ec2Source::External(external_ec2(args, args.ec2_instances.clone(), addresses.len()).await?)
     };
     let hardening =
-        Hardening { gossip_for_users_alone: added.hardened, no_admin_page: added.hardened, no_gossip_on_http: false };
+        Hardening { gossip_for_users_alone: args.hardened, no_admin_page: args.hardened, no_gossip_on_http: false };
     let stage = Stage::open_with(&wishes, addresses.clone(), ec2, hardening)
         .await
         .map_err(|error| stage_failure(error, &addresses, has_own_ec2.then_some(args.ec2_ip)))?;
-    set_initial_state(&stage, aws)?;
+    set_initial_state(&stage, args)?;
 
     let config = stage.config_file(&args.tls_user);
     if let Some(path) = &args.write_config {
         write_config(path, &config)?;
     }
 
-    if aws.shell {
+    if args.shell {
         let mut hangup = listen(SignalKind::hangup())?;
         // Ctrl-C is meant for the shell's command, so `interrupt` is not read.
         let stop = async {
@@ -237,7 +208,7 @@ fn listen(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))
 }
 
-fn wishes(args: &SimArgs, aws: AwsArgs) -> Wishes {
+fn wishes(args: &SimArgs) -> Wishes {
     Wishes {
         seed: args.seed.unwrap_or_else(fresh_seed),
         speed: args.speed,
@@ -248,18 +219,18 @@ fn wishes(args: &SimArgs, aws: AwsArgs) -> Wishes {
         fallback_types: Vec::new(),
         faults: current_fault_names(&args.fault),
         tls: args.tls.then(|| args.tls_folder.clone().map_or(Folder::Temporary, Folder::Named)),
-        atom_pub: args.enable_atom_pub_over_http || aws.shell,
+        atom_pub: args.enable_atom_pub_over_http || args.shell,
     }
 }
 
-fn set_initial_state(stage: &Stage, aws: AwsArgs) -> Result<(), Failure> {
-    if aws.just_started {
+fn set_initial_state(stage: &Stage, args: &SimArgs) -> Result<(), Failure> {
+    if args.just_started {
         stage.world.with(|world| world.has_run_for(Duration::ZERO));
     }
-    if aws.group.auto_scaling_group {
+    if args.group.auto_scaling_group {
         stage.add_auto_scaling_group();
     }
-    if let Some(number) = aws.retire {
+    if let Some(number) = args.retire {
         retire(stage, number)?;
     }
     Ok(())

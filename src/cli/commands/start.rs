@@ -7,7 +7,6 @@ use clap::Args;
 use futures::FutureExt;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::start::submit;
@@ -15,22 +14,19 @@ use crate::app::supersede::{is_planned_later, lasting_refusals};
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{Replacement, is_same_request, unfinished_update};
 use crate::app::validation::{KnownCommands, validate};
-use crate::app::waiting_requests::is_initialized;
+use crate::app::waiting_requests::{is_initialized, missing_worker};
 use crate::cli::args::duration::duration;
-pub use crate::cli::args::operation::TaskArgs;
+use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::output::JSON_HELP;
 use crate::cli::args::request::{FROM_HELP, RequestArgs};
-pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::response::{Delays, announce_after_response, refusal, report_response};
-use crate::cli::follow::{Follow, follow_with, show_account};
+use crate::cli::follow::{Follow, follow, show_account};
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, print};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::require_consent;
-use crate::cli::queries::waiting_requests::unattended;
-use crate::config::Settings;
 use crate::domain::ids::ClusterName;
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
@@ -93,30 +89,30 @@ pub struct StartArgs {
     /// Output format: `table` prints the id, and `json` prints the update's status
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
+    #[command(flatten)]
+    pub operation: OperationArgs,
 }
 
 /// Validates and submits the request, then follows it or reports the worker's response. `connect` gives access to
 /// the cluster, which only a superseding or scheduled request needs.
-pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Clock>), String>>>(
+pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Clock>), String>>>(
     args: StartArgs,
-    operation: &TaskArgs,
-    settings: &Settings,
     connect: impl FnOnce(ClusterName) -> Access,
     keyboard: Option<&Keyboard>,
     log: &dyn EventLog,
     polls: &ClusterPolls<'_>,
 ) -> Result<Exit, Failure> {
     let ClusterPolls { config, clients, clock } = *polls;
-    let (mut submission, spec) = operation.request(&args.request, config)?;
-    let commands = KnownCommands::of_client(settings);
+    let mut submission = args.operation.request(&args.request, config)?;
+    let commands = KnownCommands::of_client(config);
     commands.narrow_waivers(&mut submission);
-    refuse_if_invalid(&submission, &spec, &commands, log, clock).await?;
+    refuse_if_invalid(&submission, &commands, log, clock).await?;
 
     let cluster = submission.request.cluster.clone();
     if is_planned_later(&submission.request, clock) {
         let risk = risk_if_unchecked(&submission.request);
         let checked = match connect(cluster.clone()).await {
-            Ok((handle, clock)) => lasting_refusals(&submission, &spec, &commands, &handle, log, &clock).await,
+            Ok((handle, clock)) => lasting_refusals(&submission, &commands, &handle, log, &clock).await,
             Err(error) => Err(error),
         };
         match checked {
@@ -132,7 +128,7 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
              that cluster in its configuration",
             known.join(", ")
         ));
-        if let Some(reason) = unattended(log, clock, &cluster).await {
+        if let Some(reason) = missing_worker(log, clock, &cluster, note).await {
             note(&format!("{}; {}", reason.found, reason.remedy));
         }
     }
@@ -147,13 +143,13 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     if let Some(start) = mistyped_start(&submission.request, clock.wall()) {
         // A job that is run again gets the worker's response, which names the update that it has already started.
         let unfinished = unfinished_update(log, clock, &cluster).await?;
-        if !unfinished.is_some_and(|tracked| is_same_request(&tracked, &submission.request, &spec)) {
+        if !unfinished.is_some_and(|tracked| is_same_request(&tracked, &submission.request)) {
             confirm_past_start(start, keyboard, clock.wall()).await?;
         }
     }
 
     let mut delays = Delays { start: not_yet(&submission.request, clock.wall()), freeze: None };
-    let update = submit(&submission, &spec, &polls.members(&cluster).await, log, clock).await?;
+    let update = submit(&submission, &polls.members(&cluster).await, log, clock).await?;
     if args.output == Output::Table {
         ignore_broken_pipe(print(&update.to_string()))?;
     }
@@ -168,7 +164,7 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
         return tokio::select! {
             biased;
             never = announcing.then(|()| std::future::pending()) => never,
-            exit = follow_with(&polls, log, Follow { update, timeout, stay, output, events_are_data: false }) => exit,
+            exit = follow(&polls, log, Follow { update, timeout, stay, output, events_are_data: false }) => exit,
         };
     }
 
@@ -220,12 +216,11 @@ pub(crate) async fn confirm_past_start(
 /// Fails if a worker would reject the request. Only the checks that need no observation of the cluster are run.
 pub(crate) async fn refuse_if_invalid(
     submission: &Submission,
-    spec: &Spec,
     commands: &KnownCommands,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<(), Failure> {
-    refuse(&validate(submission, spec, commands, log, clock).await, &submission.request)
+    refuse(&validate(submission, commands, log, clock).await, &submission.request)
 }
 
 fn refuse(reasons: &[Reason], request: &UpdateRequested) -> Result<(), Failure> {

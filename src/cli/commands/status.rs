@@ -31,9 +31,9 @@ use crate::cli::queries::kept_nodes::kept_nodes_note;
 use crate::codec::Admissions;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::reason::FROZEN;
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
-use crate::update::state::FROZEN;
 use crate::views::article::status_document;
 use crate::views::notice::Notice;
 use crate::views::screen::{Form, Screen, Text};
@@ -98,12 +98,8 @@ pub(crate) fn spans_clusters(args: &StatusArgs, config: &Config) -> bool {
     args.id.is_none() && args.cluster.is_none() && config.clusters.len() > 1
 }
 
-/// Prints the status of an update, from the event store alone.
-pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    execute(args, config, None, log, clock).await
-}
-
-pub(crate) async fn execute(
+/// Prints the status of an update. Without `clients`, it comes from the event store alone.
+pub async fn execute(
     args: StatusArgs,
     config: &Config,
     clients: Option<&dyn ClusterClients>,

@@ -7,14 +7,13 @@ use clap::Args;
 use crate::app::failure::Failure;
 use crate::app::names::update_id;
 use crate::cli::args::duration::duration;
-pub use crate::cli::args::output::JSON_HELP;
-use crate::cli::follow::{Follow, follow_with};
+use crate::cli::args::output::JSON_HELP;
+use crate::cli::follow::{Follow, follow};
 use crate::cli::output::format::Output;
 use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::config::Config;
 use crate::domain::ids::UpdateId;
 use crate::exit::{self, Exit};
-use crate::ports::{Clock, EventLog};
+use crate::ports::EventLog;
 
 /// Options of `watch`.
 #[derive(Args, Debug)]
@@ -47,11 +46,7 @@ pub struct WatchArgs {
 }
 
 /// Follows an update until it ends or needs attention, and returns its exit code.
-pub async fn run(args: WatchArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    execute(args, &ClusterPolls { config: &Config::default(), clients: None, clock }, log).await
-}
-
-pub(crate) async fn execute(args: WatchArgs, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Exit, Failure> {
+pub async fn execute(args: WatchArgs, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Exit, Failure> {
     let WatchArgs { id, timeout, stay, output } = args;
-    follow_with(polls, log, Follow { update: id, timeout, stay, output, events_are_data: true }).await
+    follow(polls, log, Follow { update: id, timeout, stay, output, events_are_data: true }).await
 }

@@ -9,15 +9,13 @@ use tokio::sync::watch;
 use crate::aggregate::{Activity, History};
 use crate::app::admissions::admissions;
 use crate::app::failure::Failure;
-pub use crate::cli::args::worker::WorkerArgs;
-pub use crate::cli::compat::entry_points::{run_worker as run, run_worker_with as run_with};
+use crate::cli::args::worker::WorkerArgs;
 use crate::cli::output::advice::may_not_read_all;
-pub use crate::cli::output::log_format::LogFormat;
 use crate::cli::output::print::note;
 use crate::domain::ids::{ClusterName, NodeName, WorkerName};
+use crate::domain::reason::NODE_NOT_REACHED;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::state::NODE_NOT_REACHED;
 use crate::worker::{Commands, StartPoint, Stop, Worker, WorkerError, read_history};
 
 /// Runs a worker. The first SIGTERM or SIGINT stops it at a safe point, and the second stops it immediately.

@@ -16,7 +16,8 @@ pub(super) fn requester(command: &CliCommand, yes: bool, keyboard: &Keyboard) ->
 
     match command {
         CliCommand::Resume(args) if !args.after_failures => Some(args.asked.clone()),
-        CliCommand::Retry { args } | CliCommand::Rollback { args, .. } => Some(args.asked.clone()),
+        CliCommand::Retry(args) => Some(args.asked.clone()),
+        CliCommand::Rollback(args) => Some(args.asked.clone()),
         CliCommand::Cancel(args) => Some(args.asked.clone()),
         CliCommand::Approve(args) => Some(args.asked.clone()),
         _ => None,
@@ -32,10 +33,8 @@ pub(super) async fn execute(control: &Control<'_>, command: CliCommand, selectio
         }
         CliCommand::Resume(ResumeArgs { id: Some(id), .. }) => control.resume(id).await,
         CliCommand::Cancel(CancelArgs { id, .. }) => control.steer(id, SteeringCommand::Cancel, None).await,
-        CliCommand::Retry { args } => control.follow_up(&args.retry(), selection).await,
-        CliCommand::Rollback { args, when } => {
-            control.follow_up(&args.rollback(when, selection.has_id), selection).await
-        }
+        CliCommand::Retry(args) => control.follow_up(&args.instruction(), selection).await,
+        CliCommand::Rollback(args) => control.follow_up(&args.instruction(selection.has_id), selection).await,
         _ => unreachable!("the caller checks `requester`"),
     }
 }

@@ -17,8 +17,7 @@ use crate::app::plan::PlanTarget;
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::validation::KnownCommands;
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::args::global::settings;
-use crate::cli::args::operation::TaskArgs;
+use crate::cli::args::global::configuration;
 use crate::cli::args::worker::WorkerArgs;
 use crate::cli::command_line::{CliCommand, CommandLine};
 use crate::cli::commands::apply::notice::Expiry;
@@ -38,12 +37,12 @@ use crate::cli::queries::first_write::{confirm, require_consent};
 use crate::cli::queries::read_all;
 use crate::cli::wire::write_guard::WriteGuard;
 use crate::cli::wire::{
-    Fleets, add_clusters, build_worker, client, clients, fleet, fleet_failure, fleet_without_prompt, handle,
+    Adapters, Fleets, add_clusters, build_worker, client, clients, fleet, fleet_failure, fleet_without_prompt, handle,
     identify_own_machine, load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary,
     worker_without_clusters,
 };
 use crate::cli::{named, service};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::ec2::{CredentialsExpiry, Ec2Fleet};
 use crate::esdb::EventStoreLog;
@@ -61,12 +60,6 @@ const NOTIFY_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Parses the process's arguments, and returns a future that runs the subcommand. On `--help` or a usage error, prints
 /// the message and exits.
 pub fn program() -> impl Future<Output = Result<Exit, Failure>> {
-    execute(CommandLine::read(), None)
-}
-
-/// Like [`program`], with the questions that only a person at a terminal gets.
-#[doc(hidden)]
-pub fn interactive_program() -> impl Future<Output = Result<Exit, Failure>> {
     execute(CommandLine::read(), Keyboard::detect())
 }
 
@@ -83,14 +76,13 @@ pub(super) async fn execute(
     if !matches!(command, CliCommand::Setup(_) | CliCommand::Worker { .. }) {
         global.config = service::fallback_file(&global).or(global.config);
     }
-    let settings = if runs_without_configuration(&command) { Settings::default() } else { settings(&global)? };
-    let config = &settings.config;
+    let config = &if runs_without_configuration(&command) { Config::default() } else { configuration(&global)? };
 
     let clock = SystemClock::start();
     // The connection is opened lazily, because some subcommands do not need it.
     let connection = OnceCell::new();
     let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
-    let polls = ClusterPolls { config, clients: Some(&settings), clock: &clock };
+    let polls = ClusterPolls { config, clients: Some(&Adapters), clock: &clock };
 
     if let CliCommand::Status(args) = &mut command
         && args.output == status::StatusOutput::Table
@@ -128,50 +120,40 @@ pub(super) async fn execute(
         && let Some(asked) = requester
     {
         let log = log().await?;
-        let control = Control {
-            keyboard,
-            yes,
-            asked: &asked,
-            settings: &settings,
-            log,
-            clock: &clock,
-            holder: Default::default(),
-        };
+        let control = Control { keyboard, yes, asked: &asked, config, log, clock: &clock, holder: Default::default() };
         let Some(accepted) = Box::pin(control::execute(&control, command, &selection)).await.map_err(advise)? else {
             return Ok(Exit::Completed);
         };
         expect_offers(true);
         let keyboard = if yes { None } else { Some(keyboard.clone()) };
-        return with_detached_output(run_accepted(accepted, asked, &settings, keyboard, clock)).await;
+        return with_detached_output(run_accepted(accepted, asked, &config, keyboard, clock)).await;
     }
 
     match command {
         CliCommand::Setup(args) => setup::run(&args, &global).await,
         CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
-        CliCommand::Policy(args) => policy::run(&args, &settings).await,
+        CliCommand::Policy(args) => policy::run(&args, &config).await,
         CliCommand::Completions(args) => completions::run(&args),
-        CliCommand::Plan { args, display, operation } => {
-            show_plan(args, &display, &operation, &settings, log().await?, clock).await
-        }
-        CliCommand::Start { args, operation } => {
+        CliCommand::Plan(args) => show_plan(args, &config, log().await?, clock).await,
+        CliCommand::Start(args) => {
             // A session leader, such as the command of `ssh -t`, may be a script.
             let keyboard = keyboard.as_ref().filter(|keyboard| !keyboard.leads_the_session());
-            let connect = |name| connect(name, &settings);
-            start::execute(args, &operation, &settings, connect, keyboard, log().await?, &polls).await
+            let connect = |name| connect(name, &config);
+            start::execute(args, connect, keyboard, log().await?, &polls).await
         }
         CliCommand::Apply(args) => {
-            let adapters = foreground_worker(&args, &settings, clock).await?;
-            with_detached_output(run_apply(&args, &settings, keyboard, adapters)).await
+            let adapters = foreground_worker(&args, &config, clock).await?;
+            with_detached_output(run_apply(&args, &config, keyboard, adapters)).await
         }
-        CliCommand::Nodes(args) => nodes::run(&args, &settings, &clock).await,
-        CliCommand::Status(args) => status::execute(args, config, Some(&settings), log().await?, &clock).await,
+        CliCommand::Nodes(args) => nodes::run(&args, &config, &clock).await,
+        CliCommand::Status(args) => status::execute(args, config, Some(&Adapters), log().await?, &clock).await,
         CliCommand::Watch(args) => watch::execute(args, &polls, log().await?).await,
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,
-        CliCommand::List(args) => list::execute(args, config, Some(&settings), log().await?, &clock).await,
+        CliCommand::List(args) => list::execute(args, config, Some(&Adapters), log().await?, &clock).await,
         CliCommand::Projections(args) => {
             let projections = store_projections(config)?;
             if matches!(args.command, projections::ProjectionsCommand::Deploy(_)) {
-                require_consent(log().await?, config, &settings, keyboard.as_ref()).await?;
+                require_consent(log().await?, config, &Adapters, keyboard.as_ref()).await?;
             }
             projections::run(&args, &projections).await
         }
@@ -180,30 +162,30 @@ pub(super) async fn execute(
             // Repeating this command would make no offer either.
             expect_offers(false);
             if args.after_failures {
-                require_consent(log().await?, config, &settings, keyboard.as_ref()).await?;
+                require_consent(log().await?, config, &Adapters, keyboard.as_ref()).await?;
             }
             steer::resume(args, log().await?, &clock).await
         }
         CliCommand::Cancel(args) => steer::cancel(args, log().await?, &clock).await,
-        CliCommand::Retry { args } => steer::follow_up::execute(&args.retry(), &[], log().await?, &polls).await,
-        CliCommand::Rollback { args, when } => {
-            let instruction = args.rollback(when, selection.has_id);
+        CliCommand::Retry(args) => steer::follow_up::execute(&args.instruction(), &[], log().await?, &polls).await,
+        CliCommand::Rollback(args) => {
+            let instruction = args.instruction(selection.has_id);
             steer::follow_up::execute(&instruction, &selection.clusters, log().await?, &polls).await
         }
         CliCommand::Approve(args) => steer::approve(args, log().await?, &clock).await,
-        CliCommand::Worker { args, serve } => run_worker(&args, &serve, &settings, clock).await,
-        CliCommand::Init(args) => admin_commands::init(&args, &settings, keyboard.as_ref(), &clock).await,
-        CliCommand::Grant(args) => admin_commands::grant(&args, &settings, keyboard.as_ref()).await,
-        CliCommand::Rehearse { args, extras } => rehearse::execute(&args, &extras).await,
-        CliCommand::Sim { args, nodes, aws, instances } => sim::execute(&args, nodes, aws, instances).await,
+        CliCommand::Worker { args, serve } => run_worker(&args, &serve, &config, clock).await,
+        CliCommand::Init(args) => admin_commands::init(&args, &config, keyboard.as_ref(), &clock).await,
+        CliCommand::Grant(args) => admin_commands::grant(&args, &config, keyboard.as_ref()).await,
+        CliCommand::Rehearse(args) => rehearse::execute(&args).await,
+        CliCommand::Sim(args) => sim::execute(&args).await,
         CliCommand::Freeze(args) => {
-            require_consent(log().await?, config, &settings, keyboard.as_ref()).await?;
-            freeze::clock::freeze_and_compare(args, &settings, log().await?, &clock).await
+            require_consent(log().await?, config, &Adapters, keyboard.as_ref()).await?;
+            freeze::clock::freeze_and_compare(args, &config, log().await?, &clock).await
         }
         CliCommand::Thaw(args) => freeze::thaw(args, config, log().await?, &clock).await,
-        CliCommand::Notify(args) => notify::execute(&args, &settings, &clock).await,
+        CliCommand::Notify(args) => notify::execute(&args, &config, &clock).await,
         CliCommand::Report(args) => report::execute(args, &polls, log().await?).await,
-        CliCommand::Probe(args) => probe_writes(&args, &settings, keyboard.as_ref(), clock).await,
+        CliCommand::Probe(args) => probe_writes(&args, &config, keyboard.as_ref(), clock).await,
     }
 }
 
@@ -212,8 +194,8 @@ fn start_logging(command: &CliCommand, is_control: bool) -> Result<(), Failure> 
     match command {
         CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS),
         CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY),
-        CliCommand::Rehearse { args, extras } => log_lines::begin(LogFormat::Text, extras.log_filter(args.output)),
-        CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn"),
+        CliCommand::Rehearse(args) => log_lines::begin(LogFormat::Text, args.log_filter()),
+        CliCommand::Sim(_) => log_lines::begin(LogFormat::Text, "warn"),
         _ if is_control => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY),
         _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS),
     }
@@ -223,8 +205,8 @@ fn start_logging(command: &CliCommand, is_control: bool) -> Result<(), Failure> 
 fn runs_without_configuration(command: &CliCommand) -> bool {
     matches!(
         command,
-        CliCommand::Rehearse { .. }
-            | CliCommand::Sim { .. }
+        CliCommand::Rehearse(_)
+            | CliCommand::Sim(_)
             | CliCommand::Setup(_)
             | CliCommand::Doctor(_)
             | CliCommand::Completions(_)
@@ -232,49 +214,45 @@ fn runs_without_configuration(command: &CliCommand) -> bool {
 }
 
 /// Gives `start` access to a cluster. `start` needs no AWS credentials, so it never prompts for them.
-async fn connect(name: ClusterName, settings: &Settings) -> Result<(ClusterHandle, Arc<dyn Clock>), String> {
-    let (cluster, fleet) = fleet_without_prompt(&name, settings).await.map_err(|error| error.to_string())?;
-    let handle = handle(cluster, settings.cluster_dns(&name), fleet).map_err(|error| error.to_string())?;
+async fn connect(name: ClusterName, config: &Config) -> Result<(ClusterHandle, Arc<dyn Clock>), String> {
+    let (cluster, fleet) = fleet_without_prompt(&name, config).await.map_err(|error| error.to_string())?;
+    let handle = handle(cluster, fleet).map_err(|error| error.to_string())?;
     Ok((handle, Arc::new(SystemClock::start())))
 }
 
 async fn show_plan(
     args: plan::PlanArgs,
-    display: &plan::AddedArgs,
-    operation: &TaskArgs,
-    settings: &Settings,
+    config: &Config,
     log: &EventStoreLog,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
-    let config = &settings.config;
-    let (submission, spec) = operation.request(&args.request, config)?;
+    let submission = args.operation.request(&args.request, config)?;
+    let spec = &submission.request.spec;
     let name = submission.request.cluster.clone();
     let cluster = plan::cluster_of(&submission, config)?;
 
-    let fleet = fleet(cluster, settings).await.map_err(|error| Failure::usage(error.message))?;
+    let fleet = fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
     load_credentials(&fleet).await;
     let own_machine = identify_own_machine(&fleet).await?;
 
     if spec.probe.is_some()
-        && let Some(warning) = probe_warning(settings, &name)
+        && let Some(warning) = probe_warning(config, &name)
     {
         note(&warning);
     }
     let probed = if spec.probe.is_some() { Some(&name) } else { None };
-    let first_writes = async { first_write::warnings(first_writes(log, settings, probed).await, config) };
-    let cluster = handle(cluster, settings.cluster_dns(&name), fleet.running_on(own_machine))?;
+    let first_writes = async { first_write::warnings(first_writes(log, config, probed).await, config) };
+    let cluster = handle(cluster, fleet.running_on(own_machine))?;
     let neighbours = neighbours(config, &name);
 
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     let context = plan::PlanContext {
         target: PlanTarget { cluster: &cluster, neighbours: &neighbours },
-        verbose: display.verbose,
         typed: &typed,
-        spec,
-        commands: KnownCommands::of_client(settings),
-        standing_worker: settings.standing_worker,
+        commands: KnownCommands::of_client(config),
+        standing_worker: config.standing_worker,
     };
-    let permission = read_all::check_for_plan(settings, log);
+    let permission = read_all::check_for_plan(config, log);
     let shown = plan::show(&args, context, submission, log, permission, first_writes, Arc::new(clock.clone()));
     let (exit, _) = tokio::join!(shown, plan::note_ahead(&name, config, log, &clock));
     exit
@@ -283,23 +261,22 @@ async fn show_plan(
 /// The first writes of a command that uses the event store, and may run a probe against the cluster `probed`.
 async fn first_writes(
     log: &EventStoreLog,
-    settings: &Settings,
+    config: &Config,
     probed: Option<&ClusterName>,
 ) -> Result<Vec<FirstWrite>, Failure> {
-    let config = &settings.config;
-    let mut commands = Configured::of(settings);
+    let mut commands = Configured::of(config);
     if let Some(name) = probed
         && let Some(cluster) = config.clusters.get(name)
     {
         commands.clients.insert(name.clone(), Arc::new(client(cluster)?));
     }
-    Ok(first_write::of_command(log, &candidates(config, settings), probed, &commands).await?)
+    Ok(first_write::of_command(log, &candidates(config, &Adapters), probed, &commands).await?)
 }
 
 /// The warning for an update with a write probe, if the probe may be unable to verify the cluster's certificates.
-fn probe_warning(settings: &Settings, cluster: &ClusterName) -> Option<String> {
-    let uses_tls = settings.config.clusters.get(cluster).is_some_and(|configured| configured.tls);
-    if !uses_tls || settings.cluster_dns(cluster).is_none() {
+fn probe_warning(config: &Config, cluster: &ClusterName) -> Option<String> {
+    let configured = config.clusters.get(cluster)?;
+    if !configured.tls || configured.cluster_dns.is_none() {
         return None;
     }
 
@@ -312,26 +289,25 @@ fn probe_warning(settings: &Settings, cluster: &ClusterName) -> Option<String> {
 async fn run_worker(
     args: &WorkerArgs,
     serve: &ServeArgs,
-    settings: &Settings,
+    config: &Config,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
-    let config = &settings.config;
     let served = serve.access().map_err(Failure::usage)?;
-    let (mut worker, fleets) = build_worker(settings, args, clock).await?;
+    let (mut worker, fleets) = build_worker(config, args, clock).await?;
     let guard = Arc::new(WriteGuard::new(worker.log.clone()));
     worker.log = guard.clone();
-    let commands = Arc::new(Configured { clients: clients(config, &fleets)?, ..Configured::of(settings) });
+    let commands = Arc::new(Configured { clients: clients(config, &fleets)?, ..Configured::of(config) });
     for (cluster, fleet) in fleets {
         tokio::spawn(warn_if_temporary(cluster, fleet));
     }
     if let Some((listen, access)) = served {
-        let known_commands = KnownCommands::of_worker(settings, commands.clone());
-        worker = crate::serve::beside_with(worker, config, known_commands, listen, access);
+        let known_commands = KnownCommands::of_worker(config, commands.clone());
+        worker = crate::serve::beside(worker, config, known_commands, listen, access);
     }
 
     // Notifications run in their own task, so that a slow channel never delays an update.
     let (end, ending) = tokio::sync::watch::channel(false);
-    let notifier = notifier(settings.notify.clone(), &worker)?;
+    let notifier = notifier(config.notify.clone(), &worker)?;
     tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
     let notifying = tokio::spawn(notifier.run_with(worker.clusters.clone(), ending));
 
@@ -340,7 +316,7 @@ async fn run_worker(
         biased;
         ended = worker::execute(args, worker, commands) => ended,
         // Otherwise the worker exits by itself, and names `init`. After a usage error, systemd does not restart it.
-        Some(write) = guard.check(settings).map(|write| if args.from_beginning { write } else { None }) => {
+        Some(write) = guard.check(config).map(|write| if args.from_beginning { write } else { None }) => {
             let refusal = Failure::usage(format!("nothing was written, because {}", write.consequences()));
             Err(refusal.with_remedy(format!("to allow it, {}", write.key(config))))
         }
@@ -366,13 +342,13 @@ async fn with_detached_output(running: impl Future<Output = Result<Exit, Failure
 async fn run_accepted(
     Accepted { update, cluster }: Accepted,
     asked: ByAndWhy,
-    settings: &Settings,
+    config: &Config,
     keyboard: Option<Keyboard>,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
     let prepare = async {
         let args = apply::ApplyArgs::offered(update, asked).map_err(Failure::usage)?;
-        let adapters = foreground_worker(&args, settings, clock).await?;
+        let adapters = foreground_worker(&args, config, clock).await?;
         if let Some(fleet) = adapters.fleets.get(&cluster) {
             load_credentials(fleet).await;
             fleet.check_credentials().await.map_err(fleet_failure)?;
@@ -383,7 +359,7 @@ async fn run_accepted(
         let failure = failure.during("the command is stored, but this process cannot run the update");
         failure.with_remedy(format!("then run: {}", run_command(update)))
     })?;
-    run_apply(&args, settings, keyboard, adapters).await
+    run_apply(&args, config, keyboard, adapters).await
 }
 
 /// A task of `apply`, and a worker that manages only that task's cluster.
@@ -393,48 +369,43 @@ struct Prepared {
     fleets: Fleets,
 }
 
-async fn foreground_worker(
-    args: &apply::ApplyArgs,
-    settings: &Settings,
-    clock: SystemClock,
-) -> Result<Prepared, Failure> {
+async fn foreground_worker(args: &apply::ApplyArgs, config: &Config, clock: SystemClock) -> Result<Prepared, Failure> {
     let worker_args = WorkerArgs {
         name: None,
         max_concurrent_updates: 1,
         stop_after_failures: None,
-        own_instance: args.own_instance.0.clone(),
+        own_instance: args.own_instance.clone(),
         from_beginning: false,
         log_format: LogFormat::Text,
     };
-    let mut worker = worker_without_clusters(&settings.config, &worker_args, clock)?;
-    let task = apply::Task::read(args, &settings.config, &worker).await?;
+    let mut worker = worker_without_clusters(&config, &worker_args, clock)?;
+    let task = apply::Task::read(args, &config, &worker).await?;
     let is_task_cluster = |cluster: &ClusterName| task.cluster() == Some(cluster);
-    let fleets = add_clusters(&mut worker, settings, worker_args.own_instance, is_task_cluster).await?;
+    let fleets = add_clusters(&mut worker, config, worker_args.own_instance, is_task_cluster).await?;
     Ok(Prepared { task, worker, fleets })
 }
 
 async fn run_apply(
     args: &apply::ApplyArgs,
-    settings: &Settings,
+    config: &Config,
     keyboard: Option<Keyboard>,
     Prepared { task, worker, fleets }: Prepared,
 ) -> Result<Exit, Failure> {
-    let config = &settings.config;
-    let commands = Arc::new(Configured { clients: clients(config, &fleets)?, ..Configured::of(settings) });
+    let commands = Arc::new(Configured { clients: clients(config, &fleets)?, ..Configured::of(config) });
     // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
     // workers are down.
-    let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
+    let template = Notifier { heartbeat: None, ..notifier(config.notify.clone(), &worker)? };
     let worker_starts = Arc::new(tokio::sync::Notify::new());
     let interrupts = apply::interrupts::listen_with_suspension(worker_starts.clone().notified_owned())?;
 
     let mut foreground = apply::Foreground::new(worker, commands.clone(), interrupts.clone());
     foreground.on_consent = Box::new(move |cluster| commands.allow_writes_to(cluster));
-    foreground.known_commands = KnownCommands::of_client(settings);
+    foreground.known_commands = KnownCommands::of_client(config);
     foreground.keyboard = keyboard;
-    foreground.expects_a_worker = settings.standing_worker;
+    foreground.expects_a_worker = config.standing_worker;
     foreground.store_user = read_all::store_user(config);
     for name in config.clusters.keys() {
-        if let Some(warning) = probe_warning(settings, name) {
+        if let Some(warning) = probe_warning(config, name) {
             foreground.probe_warnings.insert(name.clone(), warning);
         }
     }
@@ -477,11 +448,10 @@ async fn credentials_expiry(fleet: Option<Ec2Fleet>) -> Option<Expiry> {
 
 async fn probe_writes(
     args: &probe::ProbeArgs,
-    settings: &Settings,
+    config: &Config,
     keyboard: Option<&Keyboard>,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
-    let config = &settings.config;
     let name = cluster_or_only(args.cluster.as_deref(), config)?;
     let Some(cluster) = config.clusters.get(&name) else {
         return Err(Failure::usage(format!(
@@ -494,7 +464,7 @@ async fn probe_writes(
     // Reports in the event store show that a probe has written to the cluster before.
     let has_probed = !cluster.allow_writes && store.read_last(&probe_stream(&name)).await?.is_some();
     let probed = if has_probed { None } else { Some(&name) };
-    for write in first_writes(&store, settings, probed).await? {
+    for write in first_writes(&store, config, probed).await? {
         confirm(&write, config, keyboard).await?;
     }
     probe::run(args, name, client, store, Arc::new(clock)).await

@@ -19,7 +19,7 @@ pub(super) fn implied(command: &CliCommand, config: &Config) -> Option<ShortId> 
 
 /// Whether [`apply`] has anything to do. Without an id, `rollback` selects its update itself.
 pub(super) fn applies_to(selection: &Selection, command: &CliCommand) -> bool {
-    let selects_itself = matches!(command, CliCommand::Rollback { .. }) && !selection.has_id;
+    let selects_itself = matches!(command, CliCommand::Rollback(_)) && !selection.has_id;
     !selects_itself && (selection.short_id.is_some() || selection.named_cluster.is_some())
 }
 
@@ -59,8 +59,8 @@ fn is_named_at_a_terminal(command: &CliCommand, selection: &Selection) -> bool {
         | CliCommand::Resume(_)
         | CliCommand::Cancel(_)
         | CliCommand::Approve(_)
-        | CliCommand::Retry { .. }
-        | CliCommand::Rollback { .. } => selection.clusters.len() == 1,
+        | CliCommand::Retry(_)
+        | CliCommand::Rollback(_) => selection.clusters.len() == 1,
         _ => false,
     }
 }
@@ -77,7 +77,8 @@ fn update_of(command: &CliCommand) -> Option<UpdateId> {
         CliCommand::Pause(args) => Some(args.id),
         CliCommand::Cancel(args) => Some(args.id),
         CliCommand::Approve(args) => Some(args.id),
-        CliCommand::Retry { args, .. } | CliCommand::Rollback { args, .. } => Some(args.id),
+        CliCommand::Retry(args) => Some(args.id),
+        CliCommand::Rollback(args) => Some(args.id),
         _ => None,
     }
 }

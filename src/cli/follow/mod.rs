@@ -16,7 +16,6 @@ use crate::app::admissions::{PredecessorStatus, SupersedeStatus, supersede_statu
 use crate::app::failure::Failure;
 use crate::app::holder_monitor::HolderMonitor;
 use crate::app::tracked::Tracked;
-pub use crate::cli::compat::entry_points::show;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::queue::QueueWait;
 use crate::cli::follow::reminder::Reminder;
@@ -30,6 +29,7 @@ use crate::cli::queries::kept_nodes::kept_nodes_note;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Incarnation, UpdateId};
+use crate::domain::reason::{NO_WORKER, STORE_AWAY};
 use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, Reason, Wait};
@@ -40,14 +40,11 @@ use crate::update::state::Holder;
 use crate::views::plain;
 use crate::views::screen::Screen;
 use crate::views::timeline::log_line;
-use crate::views::trouble::{Account, Heard, STORE_AWAY, is_observed};
+use crate::views::trouble::{Account, Heard, is_observed};
 use crate::views::verdict::Verdict;
-use crate::views::why::{NO_WORKER, Why};
+use crate::views::why::Why;
 use crate::worker::read_without_leader;
 use crate::worker::session::{Heartbeats, Options, Session, View};
-
-/// The released target, which JSON logs show and `RUST_LOG` filters on.
-const LOG_TARGET: &str = "esdb_rollout::cli::commands::follow";
 
 /// How long to wait for a worker to pick up the update before printing a warning.
 const NO_WORKER_WARNING_DELAY: Duration = Duration::from_secs(10);
@@ -70,13 +67,9 @@ pub struct Follow {
     pub events_are_data: bool,
 }
 
-/// Follows an update until it ends or needs attention, prints its final status, and returns its exit code.
-pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Result<Exit, Failure> {
-    follow_with(&ClusterPolls { config: &Config::default(), clients: None, clock }, log, how).await
-}
-
-/// Like [`follow`]. The final status of an unfinished update includes a poll of its cluster.
-pub(crate) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, how: Follow) -> Result<Exit, Failure> {
+/// Follows an update until it ends or needs attention, prints its final status, and returns its exit code. The final
+/// status of an unfinished update includes a poll of its cluster.
+pub(crate) async fn follow(polls: &ClusterPolls<'_>, log: &dyn EventLog, how: Follow) -> Result<Exit, Failure> {
     let clock = polls.clock;
     let mut interrupt = signal(SignalKind::interrupt())
         .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
@@ -474,7 +467,7 @@ impl SupersedeWait {
         match polled {
             Ok(status) => self.seen = status,
             // The main loop reads the update's own stream, and reports the outage from there.
-            Err(error) => tracing::debug!(target: LOG_TARGET, %error, "cannot read what the update is waiting for"),
+            Err(error) => tracing::debug!(%error, "cannot read what the update is waiting for"),
         }
         self.seen.as_ref().map(|status| status.why.clone())
     }

@@ -84,7 +84,7 @@ mod tests {
         let update = admitted(&rig, "staging", 2).await;
 
         let file = "[store]\nconnection = 'esdb://10.0.1.1:2113'\n[clusters.prod]\nseeds = ['10.0.1.1:2113']\n";
-        let config = crate::config::parse("x.toml".as_ref(), file).unwrap();
+        let config = crate::config::Config::parse("x.toml".as_ref(), file).unwrap();
         let how = Follow { update, timeout: None, stay: false, output: Output::Table, events_are_data: false };
         let tracked = Tracked::read(&*rig.log, &*rig.clock, update).await.unwrap();
         let mut follower = Follower::standby(how, tracked, &config);

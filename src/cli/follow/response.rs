@@ -16,13 +16,13 @@ use crate::cli::output::status::{at_keyboard, run_command};
 use crate::cli::output::terminal::shown_id;
 use crate::config::Config;
 use crate::domain::ids::UpdateId;
-use crate::domain::reason::{CLUSTER_BUSY, FAILURES_IN_A_ROW, NOT_BEFORE, NOT_BEGUN, WAITS_FOR_ROOM};
+use crate::domain::reason::{CLUSTER_BUSY, FAILURES_IN_A_ROW, NO_WORKER, NOT_BEFORE, NOT_BEGUN, WAITS_FOR_ROOM};
 use crate::ports::{Clock, EventLog};
 use crate::update::event::{Reason, UpdateRequested};
 use crate::views::plain;
 use crate::views::plan::with_nearest_size;
 use crate::views::screen::Form;
-use crate::views::why::{NO_WORKER, Why};
+use crate::views::why::Why;
 
 /// Time to wait for a worker's response. A worker rejects a request immediately if another update is active, but the
 /// preflight checks take a few seconds.
@@ -30,9 +30,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time to wait for a response before checking whether the request is queued.
 const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The released target, which JSON logs show and `RUST_LOG` filters on.
-const LOG_TARGET: &str = "esdb_rollout::cli::commands::start";
 
 /// Why a new request will not start at once.
 pub(crate) struct Delays {
@@ -109,7 +106,7 @@ pub(crate) async fn report_response(
 pub(crate) async fn update_ahead_warning(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Option<String> {
     // The request is stored, so a failure to read other streams is not an error.
     let ahead = update_ahead(tracked, log, clock).await.inspect_err(|error| {
-        tracing::debug!(target: LOG_TARGET, %error, "cannot determine whether another update is ahead");
+        tracing::debug!(%error, "cannot determine whether another update is ahead");
     });
     let ahead = ahead.ok()??;
 
@@ -136,7 +133,7 @@ async fn wait_reason(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock, c
     };
     // The request is stored, so a failure to read other streams is not an error.
     let wait_reason = wait_reason.unwrap_or_else(|error| {
-        tracing::debug!(target: LOG_TARGET, %error, "cannot determine what the update is waiting for");
+        tracing::debug!(%error, "cannot determine what the update is waiting for");
         None
     });
     wait_reason.filter(|why| why.code != NO_WORKER && why.code != NOT_BEGUN)
@@ -151,7 +148,7 @@ fn describe_wait(tracked: &Tracked, wait_reason: Option<Why>, clock: &dyn Clock)
 
     let state = overview.state().word();
     let omits_code = form() == Form::Short && wait_reason.is_none() && overview.is_wait_routine();
-    let why = wait_reason.or(overview.progress.waiting)?;
+    let why = wait_reason.or(overview.waiting)?;
     let reason = plain(&if omits_code { why.sentence() } else { why.progress() });
     // The reason for a start time already names the state.
     if why.code == NOT_BEFORE { Some(reason) } else { Some(format!("{state}: {reason}")) }

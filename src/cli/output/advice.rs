@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::app::access::{Need, Streams, describe, join_the_operators};
 use crate::app::failure::Failure;
 use crate::codec::access::Method;
-use crate::config::{Config, DEFAULT_FILE, Overrides, Settings, without_password};
+use crate::config::{Config, DEFAULT_FILE, Overrides, without_password};
 use crate::ports::ReadError;
 use crate::views::{plain, quoted};
 
@@ -125,6 +125,6 @@ fn options(config: &Config) -> String {
 
 /// The event store's connection string that results from the same configuration file without any other option.
 fn connection_without_options(config: &Config) -> Option<String> {
-    let settings = Settings::load(&Overrides { file: config.file.clone(), ..Overrides::default() }).ok()?;
-    settings.config.store.map(|store| store.connection)
+    let config = Config::load(&Overrides { file: config.file.clone(), ..Overrides::default() }).ok()?;
+    config.store.map(|store| store.connection)
 }

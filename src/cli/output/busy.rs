@@ -7,8 +7,8 @@ use crate::app::tracked::Tracked;
 use crate::app::unfinished::{Replacement, only_needs_to_end};
 use crate::domain::ids::ClusterName;
 use crate::ports::Clock;
-use crate::views::overview::Overview;
 use crate::views::plain;
+use crate::views::progress::Progress;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 
@@ -52,7 +52,7 @@ fn how_to_replace(other: &Tracked, id: &str, replacement: Replacement) -> String
     format!("--supersede {id} would cancel that update.")
 }
 
-fn state(other: &Tracked, progress: &Overview) -> String {
+fn state(other: &Tracked, progress: &Progress) -> String {
     if other.state().cancelled.is_some() {
         return "is being cancelled".to_owned();
     }

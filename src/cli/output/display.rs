@@ -11,10 +11,10 @@ use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, note_screen, print_screen};
 use crate::cli::output::status::at_keyboard;
 use crate::cli::output::{console, terminal};
+use crate::domain::reason::OUTAGE;
 use crate::views::notice::{Notice, Severity};
 use crate::views::screen::{Screen, Text};
 use crate::views::trouble::Account;
-use crate::views::update_notices::OUTAGE;
 use crate::views::{short_seconds, steps};
 
 #[derive(Clone, Copy)]

@@ -54,7 +54,7 @@ impl Answer {
 
 /// The outcome of a question with a time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Consent {
+pub enum Consent {
     Given,
     Declined,
     /// Input was pending, so the question was not asked, or its time limit passed.
@@ -63,7 +63,7 @@ pub(crate) enum Consent {
 
 /// The controlling terminal of a command that a person has typed.
 #[derive(Clone)]
-pub(crate) struct Keyboard(Arc<File>);
+pub struct Keyboard(Arc<File>);
 
 impl Keyboard {
     /// Returns `None` in a script, a pipeline, a background job or CI.

@@ -19,7 +19,7 @@ use crate::worker::ClusterPoller;
 /// The time limit for asking EC2.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) struct ClusterPolls<'a> {
+pub struct ClusterPolls<'a> {
     pub config: &'a Config,
     pub clients: Option<&'a dyn ClusterClients>,
     pub clock: &'a dyn Clock,
@@ -30,14 +30,14 @@ impl ClusterPolls<'_> {
     pub fn poller(&self, name: &ClusterName) -> Option<Result<ClusterPoller, Failure>> {
         let cluster = self.config.clusters.get(name)?;
         let clients = self.clients?;
-        Some(clients.admin(name, cluster).map(|admin| poller(cluster, admin)))
+        Some(clients.admin(cluster).map(|admin| poller(cluster, admin)))
     }
 
     /// The addresses of a cluster's members. Empty if this machine cannot ask its nodes.
     pub async fn members(&self, name: &ClusterName) -> Vec<Address> {
         let Some(cluster) = self.config.clusters.get(name) else { return Vec::new() };
         let Some(clients) = self.clients else { return Vec::new() };
-        match clients.admin(name, cluster) {
+        match clients.admin(cluster) {
             Ok(admin) => gossiped_members(&*admin, &cluster.seeds).await,
             Err(error) => {
                 tracing::debug!(%error, "cannot create the client for the cluster's nodes");

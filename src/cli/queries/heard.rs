@@ -1,17 +1,13 @@
 //! Observations that a client adds to an update's history: whether the lease holder is alive, why the update has not
 //! started, and whether the event store is unavailable.
 
-mod compat;
-
 use std::time::Duration;
 
-pub use self::compat::{Pulse, silences};
 use crate::app::admissions::supersede_wait;
 use crate::app::failure::Failure;
 use crate::app::queue::queue_wait;
 use crate::app::tracked::{Tracked, concurrently};
 use crate::app::waiting_requests::why_ignored;
-pub use crate::cli::compat::followed::{HeardUpdate, told};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
@@ -46,7 +42,7 @@ pub(crate) async fn has_only_apply(log: &dyn EventLog, clock: &dyn Clock, state:
 }
 
 /// An update together with the observations made when it was read.
-pub(crate) struct ObservedUpdate {
+pub struct ObservedUpdate {
     pub tracked: Tracked,
     /// The observations that are not in the update's history.
     pub heard: Heard,
@@ -94,7 +90,7 @@ fn leader_problem(nodes: &StoreProbe, heard: &Heard, failure: &Failure) -> Strin
 
 /// Reads an update and its observations from the event store's leader. If there has been no leader for longer than an
 /// election takes, reads them from the remaining nodes.
-pub(crate) async fn observe(
+pub async fn observe(
     log: &dyn EventLog,
     clock: &dyn Clock,
     config: &Config,
@@ -163,11 +159,6 @@ pub(crate) async fn scheduled_events(
         }
     }
     lines
-}
-
-/// Returns how many seconds the lease holder has been unresponsive, if it is. Confirming that takes several seconds.
-pub async fn silence(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> Option<f64> {
-    of_worker(log, clock, state).await.silent
 }
 
 /// Like [`of_worker`], for several updates in one wait.

@@ -11,5 +11,3 @@ pub(super) mod kept_nodes;
 pub(super) mod membership;
 #[cfg(feature = "esdb")]
 pub(super) mod read_all;
-pub mod store;
-pub mod waiting_requests;

@@ -9,7 +9,7 @@ use crate::cli::output::print::note;
 use crate::cli::wire::credentials;
 use crate::codec::Admissions;
 use crate::codec::access::Method;
-use crate::config::{Config, Settings};
+use crate::config::Config;
 use crate::domain::ids::{ClusterName, NEXT_STREAM};
 use crate::domain::reason::Code;
 use crate::esdb::{ConnectionString, EventStoreLog};
@@ -135,11 +135,11 @@ pub(crate) async fn unrestricted_warning(config: &Config, log: &EventStoreLog) -
 
 /// Refuses a plan that `apply` could not run, and prints any lesser problem as a warning. A standing worker may have
 /// another user, so with one only the denials that affect `plan` count, and none refuses.
-pub(crate) async fn check_for_plan(settings: &Settings, log: &EventStoreLog) -> Option<Reason> {
-    let counts = |need: &Need| !settings.standing_worker || need.is_used_by_plan();
-    let problem = problem(&settings.config, log, counts).await?;
+pub(crate) async fn check_for_plan(config: &Config, log: &EventStoreLog) -> Option<Reason> {
+    let counts = |need: &Need| !config.standing_worker || need.is_used_by_plan();
+    let problem = problem(&config, log, counts).await?;
 
-    if problem.blocks_updates && !settings.standing_worker {
+    if problem.blocks_updates && !config.standing_worker {
         let wanted = "an event store user that may run updates".to_owned();
         return Some(Reason::of(Code::STORE_USER_DENIED, problem.found, wanted, problem.remedy));
     }

@@ -10,7 +10,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::app::first_write::{FirstWrite, candidates, to_store};
-use crate::config::Settings;
+use crate::cli::wire::Adapters;
+use crate::config::Config;
 use crate::domain::ids::StreamName;
 use crate::ports::wrapper::LogWrapper;
 use crate::ports::{AppendError, Appended, EventLog, Expected, NewEvent};
@@ -32,8 +33,8 @@ impl WriteGuard {
     }
 
     /// Checks until the event store responds. Then allows writes, or returns the write that lacks consent.
-    pub async fn check(&self, settings: &Settings) -> Option<FirstWrite> {
-        let clusters = candidates(&settings.config, settings);
+    pub async fn check(&self, config: &Config) -> Option<FirstWrite> {
+        let clusters = candidates(&config, &Adapters);
         loop {
             match to_store(&*self.log, &clusters).await {
                 Ok(write) => {

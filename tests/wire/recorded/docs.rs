@@ -20,7 +20,7 @@ fn section(file: &File) -> String {
     let mut same = 0;
     for recording in &lines {
         let case = recording["case"].as_str().unwrap_or_default();
-        let response = file.told(recording);
+        let response = file.observe(recording);
         if response == "same" {
             same += 1;
         } else if !others.contains(&(case, response)) {

@@ -5,7 +5,7 @@ mod outputs;
 
 use std::sync::Mutex;
 
-use esdb_rollout::cli::heard::told;
+use esdb_rollout::cli::heard::observe;
 use esdb_rollout::config::notify::Occasion;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::cluster::View;
@@ -142,7 +142,7 @@ impl Running {
     async fn status_at(&self, code: &str) -> Account {
         let mut last = String::new();
         for _ in 0..1200 {
-            if let Ok(read) = told(&*self.rig.log, &*self.rig.clock, &config(), self.rig.update).await {
+            if let Ok(read) = observe(&*self.rig.log, &*self.rig.clock, &config(), self.rig.update).await {
                 let status = read.account(&*self.rig.clock);
                 let current = status.progress.waiting.as_ref().map_or(status.progress.verdict, |why| &why.code);
                 if current == code {

@@ -1,8 +1,7 @@
 //! What the exit codes of `apply` and `watch` promise about the cluster.
 
-use esdb_rollout::cli::Output;
-use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::watch::{self as watch_command, WatchArgs};
+use esdb_rollout::cli::{ClusterPolls, Output, capture_output};
 use esdb_rollout::domain::ids::StreamName;
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::update::state::End;
@@ -190,7 +189,13 @@ async fn watch_waits_for_the_cancellation_of_a_parked_update() {
     let Rig { log, clock, update, .. } = &fixture.rig;
     let watch = async || {
         let args = WatchArgs { id: *update, timeout: None, stay: false, output: Output::Json };
-        watch_command::run(args, &**log, &**clock).await.unwrap()
+        watch_command::execute(
+            args,
+            &ClusterPolls { config: &Config::default(), clients: None, clock: &**clock },
+            &**log,
+        )
+        .await
+        .unwrap()
     };
     assert_eq!(watch().await, Exit::Waiting);
 

@@ -55,7 +55,7 @@ fn imports(module: &[&str], code: &str) -> Vec<(usize, String)> {
         imports.extend(expanded_paths(rest).into_iter().map(|path| (at, [parent, &[&path]].concat().join("::"))));
     }
 
-    imports.retain(|(at, path)| !code[..*at].ends_with("pub use crate::") && !path.starts_with("compat"));
+    imports.retain(|(at, _)| !code[..*at].ends_with("pub use crate::"));
     imports
 }
 
@@ -101,7 +101,7 @@ fn imports_point_to_lower_layers() {
     for (file, path) in sources() {
         let Some(file) = file.strip_prefix("cli/") else { continue };
         let has_only_tests = file.starts_with("screen_tests") || file.ends_with("/tests.rs");
-        if file != "mod.rs" && !is_compat(file) && !has_only_tests {
+        if file != "mod.rs" && !has_only_tests {
             shown.extend(violations(file, &fs::read_to_string(path).unwrap()).iter().map(ToString::to_string));
         }
     }

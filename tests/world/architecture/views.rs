@@ -7,8 +7,8 @@ use super::*;
 /// From bottom to top. A module may use its own folder and the earlier ones.
 const FOLDERS: [&str; 6] = ["text", "recorded", "observed", "summary", "advice", "render"];
 
-/// The modules of `core`, which the crate's root imports. `nothing_imports_a_compat_module` checks the use of `compat`.
-const OUTSIDE: [&str; 6] = ["aggregate", "domain", "foreground", "lease", "update", "compat"];
+/// The modules of `core`, which the crate's root imports.
+const OUTSIDE: [&str; 5] = ["aggregate", "domain", "foreground", "lease", "update"];
 
 /// The index in [`FOLDERS`] of a file's or a path's first segment.
 fn rank(path: &str) -> Option<usize> {
@@ -95,7 +95,7 @@ fn a_layer_uses_only_lower_ones() {
         }
 
         let Some(file) = file.strip_prefix("views/") else { continue };
-        if !["lib.rs", "test_history.rs"].contains(&file) && !is_compat(file) {
+        if !["lib.rs", "test_history.rs"].contains(&file) {
             files.push((file.to_owned(), fs::read_to_string(path).unwrap()));
         }
     }

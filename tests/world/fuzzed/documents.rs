@@ -4,21 +4,20 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use clap::Parser;
 use esdb_rollout::cli::request::{RequestArgs, with_document};
-use esdb_rollout::cli::{Cli, Command};
-use esdb_rollout::config::{Config, parse};
+use esdb_rollout::cli::{CliCommand, CommandLine};
+use esdb_rollout::config::Config;
 use esdb_rollout::update::event::UpdateRequested;
-use esdb_rollout::update::plan::check_request;
 use esdb_rollout::update::window;
+use esdb_rollout_core::aggregate::ResolvedSpec;
 use serde_json::Value;
 
 /// The arguments of a `start` command, which a document extends.
 fn args() -> &'static RequestArgs {
     static ARGS: OnceLock<RequestArgs> = OnceLock::new();
     ARGS.get_or_init(|| {
-        match Cli::try_parse_from(["esdb-rollout", "start", "--cluster", "prod"]).map(|cli| cli.command) {
-            Ok(Command::Start(args)) => args.request,
+        match CommandLine::read_from(["esdb-rollout", "start", "--cluster", "prod"]).map(|cli| cli.command) {
+            Ok(CliCommand::Start(args)) => args.request,
             Ok(_) | Err(_) => panic!("no start command"),
         }
     })
@@ -33,7 +32,7 @@ fn check_request_document(text: &str) {
     assert_eq!(parsed, request);
 
     // A window that passes the checks can be evaluated without a panic.
-    if check_request(&request, &[]).is_empty()
+    if ResolvedSpec::from(request.spec.clone()).validate(&request, &[]).is_empty()
         && let Some(window) = &request.window
     {
         window::is_open(window, jiff::Timestamp::UNIX_EPOCH);
@@ -45,7 +44,7 @@ pub fn read(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if text.starts_with('{') {
         check_request_document(text);
-    } else if let Err(error) = parse(Path::new("esdb-rollout.toml"), text) {
+    } else if let Err(error) = Config::parse(Path::new("esdb-rollout.toml"), text) {
         assert!(!error.to_string().is_empty());
     }
 }

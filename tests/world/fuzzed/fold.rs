@@ -6,12 +6,12 @@ mod unseen;
 
 use std::time::Duration;
 
-use esdb_rollout::codec::decode;
 use esdb_rollout::domain::ids::{Revision, StreamName};
 use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::domain::time::Moment;
 use esdb_rollout::ports::StoredEvent;
-use esdb_rollout::update::state::{Recorded, fold};
+use esdb_rollout::update::state::fold;
+use esdb_rollout_core::aggregate::{Entry, History};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -39,9 +39,10 @@ pub fn check_stream(bytes: &[u8]) {
     // The hash selects where the stream is split, and the state of the instances.
     let hash = bytes.iter().fold(0_u8, |sum, b| sum.wrapping_mul(31).wrapping_add(*b));
     let lines = bytes.split(|b| *b == b'\n').take(EVENTS_MAX);
-    let history: Vec<Recorded> =
-        lines.enumerate().map(|(n, line)| decode(&stored(n, line), Moment::default())).collect();
-    let whole = fold(&history);
+    let folded: History =
+        lines.enumerate().map(|(n, line)| Entry::decode(&stored(n, line), Moment::default())).collect();
+    let history = folded.recorded();
+    let whole = fold(history);
 
     let cut = usize::from(hash) % (history.len() + 1);
     let mut resumed = fold(&history[..cut]);
@@ -50,11 +51,11 @@ pub fn check_stream(bytes: &[u8]) {
     // Events that were already applied are ignored.
     history[..cut].iter().for_each(|recorded| resumed.evolve(recorded));
     assert_eq!(resumed, whole, "folded in two parts");
-    assert_eq!(fold(&history), whole, "folded again");
+    assert_eq!(fold(history), whole, "folded again");
 
     let instance_states =
         [None, Some(InstanceState::Running), Some(InstanceState::Stopped), Some(InstanceState::Terminated)];
     for now in [Duration::from_secs(1), Duration::from_secs(100_000_000)] {
-        unseen::look(&history, &whole, instance_states[usize::from(hash) % instance_states.len()], Moment(now));
+        unseen::look(&folded, instance_states[usize::from(hash) % instance_states.len()], Moment(now));
     }
 }

@@ -1,15 +1,15 @@
 //! Alerts about members that are down, although the update did not stop them.
 
-use esdb_rollout::cli::heard::told;
+use esdb_rollout::cli::heard::observe;
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::update::event::PauseRequested;
-use esdb_rollout::update::state::fold;
 use esdb_rollout::views::trouble::{Account, Heard};
 use tokio::time::sleep;
 
 use super::link::{Link, LinkFaults};
 use super::*;
+use esdb_rollout_core::aggregate::{Entry, History};
 
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
 
@@ -202,8 +202,9 @@ async fn a_stop_that_could_not_be_read_is_alerted_as_possible() {
     // `apply` and `watch` print this problem in a pipe. They have no poll of the nodes.
     let stream = rig.read().await;
     let tag_revision = stream.of_type("TagRequested").last().unwrap().revision;
-    let history: Vec<Recorded> = stream.recorded().iter().filter(|r| r.revision <= tag_revision).cloned().collect();
-    let account = Account::of(rig.update, &fold(&history), &history, &Heard::with_store_away(AT_ONCE), alert.at);
+    let history: History =
+        stream.recorded().iter().filter(|r| r.revision <= tag_revision).cloned().map(Entry::from).collect();
+    let account = Account::in_history(rig.update, &history, &Heard::with_store_away(AT_ONCE), alert.at);
     assert_eq!(account.trouble.map(|trouble| trouble.title), Some(title));
 }
 
@@ -218,8 +219,8 @@ async fn status_does_not_date_an_outage_by_the_last_heartbeat() {
     let lost = Instant::now();
     sleep(AT_ONCE).await;
 
-    let status = told(&*rig.log, &*rig.clock, &Config::default(), rig.update).await.unwrap();
-    let error = status.says_whether_led().unwrap_err();
+    let status = observe(&*rig.log, &*rig.clock, &Config::default(), rig.update).await.unwrap();
+    let error = status.require_leader().unwrap_err();
     assert!(status.heard.store_away.unwrap() <= lost.elapsed().as_secs_f64(), "{error}");
     assert_eq!(status.account(&*rig.clock).trouble.unwrap().why.code, "storeAway");
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use esdb_rollout::sim::model::Record;
-use esdb_rollout::update::react::verdict_word;
+use esdb_rollout::update::lifecycle::verdict_word;
 use esdb_rollout::update::state::{Step, fold};
 use esdb_rollout_core::aggregate::Extension;
 use serde_json::{Value, json};

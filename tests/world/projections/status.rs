@@ -53,7 +53,7 @@ fn a_superseding_request_reports_what_it_waits_for() {
     assert_eq!(projected, folded);
 
     let waiting = &state_after(&records)["waiting"];
-    assert_eq!(waiting["code"], json!(folded.waiting.unwrap().code));
+    assert_eq!(waiting["code"], json!(folded.waiting.as_ref().unwrap().code));
     assert!(waiting["detail"].as_str().unwrap().contains(&old.to_string()));
 }
 
@@ -130,7 +130,7 @@ fn pauses_and_approvals_are_reported_during_a_node_update_and_a_rollback() {
         let records = records(&[prefix.clone(), more].concat());
         let (projected, folded) = projected_and_folded(&records).expect("a trusted state");
         assert_eq!(projected, folded);
-        assert_eq!(folded.waiting.unwrap().code, code);
+        assert_eq!(folded.waiting.as_ref().unwrap().code, code);
 
         let reported = state_after(&records)["waiting"]["code"].clone();
         let is_left_to_the_current_node = reported.is_null() && projected.in_hand.is_some();

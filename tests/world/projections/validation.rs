@@ -14,12 +14,13 @@ use super::{
     HISTORIES, Line, STREAM, UPDATE_STATE, compared, engine, entry, event, file, record, recorded, records,
     released_stream, state_after,
 };
+use esdb_rollout_rig::put_spec;
 
 #[test]
 fn every_option_is_accepted_and_validated() {
     let spec = Spec::with_every_option();
     let mut request = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });
-    spec.put(&mut request);
+    put_spec(&spec, &mut request);
     let accepted = json!({ "clusterId": "", "request": request, "spec": spec });
     let state_with = |request: &Value, accepted: &Value| {
         let assigned = json!({ "worker": "w1", "incarnation": Uuid::nil(), "reason": "admitted" });

@@ -21,7 +21,7 @@ fn and(mut events: Vec<Value>, event_type: &str, data: Value) -> Vec<Value> {
 
 /// The status five seconds after the last event.
 fn status_with(events: &[Value], heard: &Heard) -> Account {
-    let history = full_history(events);
+    let history = history(events);
     let update = UpdateId::from_stream(&StreamName::from(STREAM)).unwrap();
     Account::in_history(update, &history, heard, history.state().last_at.unwrap() + Duration::from_secs(5))
 }
@@ -101,7 +101,7 @@ fn a_rollback_shows_the_types_in_its_own_direction() {
 #[test]
 fn an_observer_that_reaches_nothing_suspects_its_own_network() {
     let events = until("completed", "InstanceStopped");
-    let history = full_history(&events);
+    let history = history(&events);
     let mut poll = ClusterPoll::default();
     let members = &history.state().plan.as_ref().unwrap().members;
     poll.nodes = members.iter().map(|member| PolledNode::silent(member.address.clone())).collect();
@@ -119,7 +119,7 @@ fn an_outage_that_a_worker_found_at_its_first_poll_has_a_minimum_length() {
     let taken_over = and(watched.clone(), "WorkerAssigned", worker);
 
     for (events, is_minimum) in [(until("completed", "UpdatePlanned"), true), (taken_over, true), (watched, false)] {
-        let since = full_history(&events).state().last_at.unwrap();
+        let since = history(&events).state().last_at.unwrap();
         let down = and(events, "MemberDown", json!({ "node": "esdb-2", "since": since }));
         let up = and(down.clone(), "MemberUp", json!({ "node": "esdb-2", "until": since + Duration::from_secs(5) }));
 
@@ -163,7 +163,7 @@ fn a_projection_that_stopped_on_the_new_leader_is_a_warning_with_a_command() {
 
     // Insert the change after the last node has caught up.
     let rest = events.split_off(positions(&events, "CaughtUp").pop().unwrap() + 1);
-    let history = full_history(&events);
+    let history = history(&events);
     let member = |field: &str| history.state().member(&transfer[field].as_str().unwrap().into()).unwrap();
     let change = json!({
         "node": transfer["node"], "attempt": 1, "what": "projectionsStopped",

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::*;
+use esdb_rollout_views::trouble::{Account, Heard};
 
 /// Adds a takeover 47 s after the first event of this type. A command that is stored meanwhile shows no worker.
 fn killed_after(name: &str, event_type: &str) -> Vec<Value> {
@@ -49,12 +50,14 @@ fn the_time_without_a_worker_belongs_to_no_phase() {
 fn a_gap_is_shown_before_another_worker_takes_over() {
     let events = recorded("completed");
     let history = history(&events[..=positions(&events, "InstanceStopRequested")[0]]);
-    let at = history.last().unwrap().at + Duration::from_secs(47);
-    let mut progress = Progress::of(UpdateId(Uuid::nil()), &fold(&history), &history, at);
-    assert_eq!(first_phases(&html(&progress, &history, at, None)), "stop 47s\n");
-
-    progress.worker_silent_seconds = Some(45.0);
-    assert_eq!(first_phases(&html(&progress, &history, at, None)), "no worker for up to 47s\n");
+    let at = history.recorded().last().unwrap().at + Duration::from_secs(47);
+    let phases = |silent| {
+        let mut heard = Heard::default();
+        heard.silent = silent;
+        first_phases(&render(&Account::in_history(UpdateId(Uuid::nil()), &history, &heard, at), &history, at, None))
+    };
+    assert_eq!(phases(None), "stop 47s\n");
+    assert_eq!(phases(Some(45.0)), "no worker for up to 47s\n");
 }
 
 #[test]

@@ -8,12 +8,12 @@ use jiff::Timestamp;
 use super::{Operation, Outcome, Update};
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::reason;
+use crate::domain::reason::NODE_NOT_REACHED;
 use crate::domain::watch::ClusterWatch;
-use crate::update::state::{InHand, NODE_NOT_REACHED, State, Step};
+use crate::update::state::{InHand, State, Step};
 
 /// What the update is doing to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Activity {
     /// It checks and tags the node, and transfers its leadership.
     Preparing,
@@ -53,7 +53,6 @@ impl Activity {
 
 /// The state of the current node's process, according to the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Service {
     /// It has not been taken out of service, or it responds again.
     Up,
@@ -68,7 +67,6 @@ pub enum Service {
 
 /// The node that is being updated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CurrentNode<'a> {
     pub node: &'a NodeName,
     pub instance: &'a InstanceId,
@@ -85,7 +83,6 @@ pub fn means_down(code: &str) -> bool {
     [reason::NODE_SILENT, reason::INSTANCE_STOPPED, reason::INSTANCE_FORGOTTEN].contains(&code)
 }
 
-#[doc(hidden)]
 impl Update {
     pub fn current_node(&self) -> Option<CurrentNode<'_>> {
         CurrentNode::of(&self.state, self)

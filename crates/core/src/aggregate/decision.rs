@@ -20,20 +20,17 @@ use crate::update::task::Run;
 /// The next step, and the background polls that are needed meanwhile.
 #[derive(Clone, Debug)]
 #[must_use = "a decision that is not carried out is lost"]
-#[non_exhaustive]
 pub struct Directive {
     pub decision: Decision,
     pub polls: Polls,
     /// The node that this worker cannot handle, so that it should offer the update to other workers.
     pub needs_another_worker: Option<NodeName>,
     /// Whether this worker can handle no node, so that it should offer the update too.
-    #[doc(hidden)]
     pub is_in_wrong_account: bool,
 }
 
 /// The next step of an update.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Decision {
     /// Append these events, at exactly the revision that was folded.
     Record(Vec<NewEntry>),
@@ -74,7 +71,6 @@ impl From<Proposal> for Decision {
 
 /// A side effect, and the intent event that recorded it.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Execution {
     pub intent: Revision,
     /// The effect must not start after this moment.
@@ -86,7 +82,6 @@ pub struct Execution {
 /// A side effect of a task, a hook, a capacity reservation, an Auto Scaling group or a canary.
 // Each `match` that classifies or audits an effect names every variant, so that a new one cannot skip a safety rule.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum SideEffect {
     Reboot(InstanceId),
     RunTask(CommandJob),
@@ -111,9 +106,7 @@ pub enum SideEffect {
         group: String,
         processes: ProcessNames,
     },
-    #[doc(hidden)]
     SetPriority(Address, i32),
-    #[doc(hidden)]
     Resign(Address),
 }
 
@@ -155,7 +148,6 @@ impl fmt::Display for SideEffect {
 
 /// One run of a configured command for a node.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct CommandJob {
     /// The value of `ESDB_ROLLOUT_RUN_ID`.
     pub id: Uuid,
@@ -165,7 +157,6 @@ pub struct CommandJob {
 
 /// A read that the next decision needs.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Query {
     Freeze,
     Reservations,
@@ -182,16 +173,13 @@ pub enum Query {
     /// The Auto Scaling group with this name.
     Group(String),
     /// The load and memory of this node.
-    #[doc(hidden)]
     Usage(NodeName, Address),
     /// The `ClusterSize` of these processes.
-    #[doc(hidden)]
     ClusterSizes(Vec<(NodeName, Address, ProcessId)>),
 }
 
 /// The polls that the driver runs in the background.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Polls {
     /// Repeat the survey of the cluster if the latest survey was made before this moment.
     pub survey_older_than: Option<Moment>,
@@ -204,7 +192,6 @@ pub struct Polls {
     /// Poll Auto Scaling groups.
     pub groups: Option<GroupPoll>,
     /// Whether to read the leader's projections and subscriptions more often.
-    #[doc(hidden)]
     pub fresh_workloads: bool,
     /// Read from the nodes' metrics whether they have accepted a peer's call.
     pub peer_calls: Option<PeerCallsPoll>,
@@ -219,20 +206,17 @@ pub struct PeerCallsPoll {
 
 /// The Auto Scaling groups to poll.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct GroupPoll {
     pub groups: BTreeSet<String>,
     pub every: Duration,
     /// Whether to also find out if the members would pass the group's health checks.
     pub with_health: bool,
     /// The groups that may be suspended again without the event store.
-    #[doc(hidden)]
     pub permits: BTreeMap<String, SuspensionPermit>,
 }
 
 /// How often the probe writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ProbeRate {
     Normal,
     /// The update is parked, possibly for days.

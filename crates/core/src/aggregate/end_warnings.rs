@@ -5,7 +5,6 @@ use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 
 impl Warning {
-    #[doc(hidden)]
     pub fn new(code: Code, node: NodeName, message: String) -> Self {
         Self { code: code.as_str(), node, message }
     }

@@ -28,7 +28,6 @@ use crate::update::state::Recorded;
 
 stored! {
     /// How a side effect ended.
-    #[non_exhaustive]
     enum Outcome {
         /// The effect completed.
         Succeeded,
@@ -43,7 +42,6 @@ stored! {
     }
 
     /// A condition that blocks the update. `RetryRequested` overrides only the one for which the update is parked.
-    #[non_exhaustive]
     enum GateName {
         /// The cluster has a change freeze. Cannot be overridden.
         Freeze,
@@ -86,7 +84,6 @@ stored! {
     }
 
     /// Added to `UpdateAccepted`.
-    #[non_exhaustive]
     struct AcceptedFields {
         /// The operation and its options.
         spec: Spec,
@@ -94,7 +91,6 @@ stored! {
 
     /// Added to `UpdatePlanned`.
     #[derive(Default)]
-    #[non_exhaustive]
     struct PlannedFields {
         /// The hooks that a worker needs for this update.
         hooks: HookNames,
@@ -121,7 +117,6 @@ stored! {
     }
 
     /// A node's estimated time out of service.
-    #[non_exhaustive]
     struct NodeEstimate {
         /// The node.
         node: NodeName,
@@ -130,7 +125,6 @@ stored! {
     }
 
     /// What a node reports about its server license.
-    #[non_exhaustive]
     enum LicenseStatus {
         /// The node has a valid license.
         Valid,
@@ -141,7 +135,6 @@ stored! {
     }
 
     /// Added to `CaughtUp` of a node that the plan lists as licensed.
-    #[non_exhaustive]
     struct CheckedLicense {
         /// The node's server license after its update. Present only if the plan lists the node as licensed.
         license: LicenseStatus,
@@ -150,7 +143,6 @@ stored! {
     }
 
     /// A leader that this update left in place of one with a higher priority.
-    #[non_exhaustive]
     struct LowPriorityLeader {
         /// The leader.
         node: NodeName,
@@ -165,7 +157,6 @@ stored! {
     }
 
     /// Added to a final event if the leader has changed to one with a lower priority than another voter's.
-    #[non_exhaustive]
     struct EndFields {
         /// The leader at the end of the update.
         low_priority_leader: LowPriorityLeader,
@@ -173,7 +164,6 @@ stored! {
 
     /// Added to `InstanceStopRequested`.
     #[derive(Default)]
-    #[non_exhaustive]
     struct StopFields {
         /// The disk that holds the node's database, to detect a volume that is missing afterwards.
         disk?: Disk,
@@ -183,7 +173,6 @@ stored! {
 
     /// Added to `TaskStarted`.
     #[derive(Default)]
-    #[non_exhaustive]
     struct TaskFields {
         /// The command's timeout, in seconds.
         timeout_seconds?: f64,
@@ -194,7 +183,6 @@ stored! {
     }
 
     /// Added to `TaskEnded`.
-    #[non_exhaustive]
     struct TaskResult {
         /// How the run ended.
         outcome: Outcome,
@@ -212,7 +200,6 @@ stored! {
     }
 
     /// Added to `UpdateParked` at a gate.
-    #[non_exhaustive]
     struct ParkedFields {
         /// The gate.
         gate: GateName,
@@ -220,7 +207,6 @@ stored! {
 
     /// Added to `StepDelayed`.
     #[derive(Default)]
-    #[non_exhaustive]
     struct DelayedFields {
         /// The nodes that did not respond to the worker's last poll.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -230,14 +216,12 @@ stored! {
     }
 
     /// Added to an `UpdateParked` without a gate, while nodes are unresponsive.
-    #[non_exhaustive]
     struct UnresponsiveNodes {
         /// The nodes that did not respond to the worker's last poll.
         unresponsive: Vec<NodeName>,
     }
 
     /// Added to `InstanceStartFailed` and `InstanceRebooted` if EC2 explained the error.
-    #[non_exhaustive]
     struct Ec2Explanation {
         /// EC2's message for the error code.
         ec2_message: String,
@@ -254,7 +238,6 @@ macro_rules! extensions {
     ) => {
         /// The part of an event that the released [`Event`] cannot hold: added fields, or a whole added event type.
         #[derive(Clone, Debug, PartialEq)]
-        #[non_exhaustive]
         pub enum Extension {
             $($variant($fields),)*
             $($name($name),)*
@@ -374,19 +357,16 @@ extensions! {
 
 /// An event that a worker is about to append.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum NewEntry {
     /// An event of a released type, with its added fields.
     Released(Box<Event>, Option<Extension>),
     /// An event of an added type.
     Added(Extension),
     /// Either of those, with the field `workloads`.
-    #[doc(hidden)]
     WithWorkloads(Box<NewEntry>, Workloads),
 }
 
 impl NewEntry {
-    #[doc(hidden)]
     pub fn with_workloads(self, workloads: Option<Workloads>) -> Self {
         match workloads {
             Some(workloads) => Self::WithWorkloads(Box::new(self), workloads),
@@ -394,7 +374,6 @@ impl NewEntry {
         }
     }
 
-    #[doc(hidden)]
     pub fn event_mut(&mut self) -> Option<&mut Event> {
         match self {
             Self::Released(event, _) => Some(event),
@@ -452,21 +431,23 @@ impl From<Event> for NewEntry {
 
 /// An event as it was read from an update's stream.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Entry {
     /// The event as the released `decode` reads it. An added type appears as `Body::Newer`.
     pub recorded: Recorded,
     /// The added fields, or the event of an added type.
     pub extension: Option<Extension>,
-    /// The requested spec, if this is the request at revision 0.
-    pub spec: Option<Spec>,
-    /// The fields of that request that have no effect.
+    /// The fields that have no effect, if this is the request at revision 0.
     pub(crate) unused_fields: Vec<crate::update::fields::UnusedField>,
     /// The members in the metadata of that request.
     pub(crate) members: Vec<Address>,
     /// The field `workloads`.
-    #[doc(hidden)]
     pub workloads: Option<Workloads>,
+}
+
+impl From<Recorded> for Entry {
+    fn from(recorded: Recorded) -> Self {
+        Self { recorded, extension: None, unused_fields: Vec::new(), members: Vec::new(), workloads: None }
+    }
 }
 
 impl Extension {

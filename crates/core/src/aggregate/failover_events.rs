@@ -5,7 +5,6 @@ use crate::domain::stored::stored;
 
 stored! {
     /// A voter's server process before the leader resigns.
-    #[non_exhaustive]
     struct FollowerProcess {
         /// The voter.
         node: NodeName,
@@ -14,14 +13,12 @@ stored! {
     }
 
     /// Added to `ResignationRequested`.
-    #[non_exhaustive]
     struct ResignationFields {
         /// The other voters, to detect one that restarts after the election.
         followers: Vec<FollowerProcess>,
     }
 
     /// The leader that resigned was elected again, and another voter has restarted since the resignation.
-    #[non_exhaustive]
     struct FailoverFailed {
         /// The voter that restarted.
         node: NodeName,

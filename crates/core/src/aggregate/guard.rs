@@ -64,7 +64,6 @@ impl StoppedInstances {
     }
 
     /// Notes that a start which was due has not been attempted, so that it needs no further minute.
-    #[doc(hidden)]
     pub fn keep_due(&mut self, instance: &InstanceId) {
         // The instance then counts as stopped for as long as this process has run.
         let process_start = Moment::default();

@@ -61,7 +61,6 @@ impl History {
     }
 
     /// The field `workloads` of the event at this revision.
-    #[doc(hidden)]
     pub fn workloads(&self, revision: Revision) -> Option<&Workloads> {
         self.workloads.get(&revision)
     }

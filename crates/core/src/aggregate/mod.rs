@@ -8,8 +8,6 @@
 //! them.
 
 mod cluster_sizes;
-pub mod codes;
-mod compat;
 mod current_node;
 mod decide;
 mod decision;
@@ -18,7 +16,6 @@ mod events;
 mod failover_events;
 mod features;
 mod fold;
-#[doc(hidden)]
 pub mod follow_up;
 mod guard;
 mod history;
@@ -28,23 +25,15 @@ mod requested_members;
 mod signals;
 mod unused_fields;
 
-#[doc(hidden)]
 pub use crate::update::manual_resignation::resign_by_hand;
-#[doc(hidden)]
 pub use cluster_sizes::ClusterSizes;
-#[doc(hidden)]
 pub use current_node::{Activity, CurrentNode, Service, means_down};
 pub use decision::*;
 pub use events::*;
-#[doc(hidden)]
 pub use failover_events::*;
-pub use features::auto_scaling::GroupWatch;
 pub use features::auto_scaling::events::*;
-#[doc(hidden)]
-pub use features::auto_scaling::{RecoverySuspension, SuspensionPermit};
-#[doc(hidden)]
+pub use features::auto_scaling::{GroupWatch, RecoverySuspension, SuspensionPermit};
 pub use features::canary::events::*;
-#[doc(hidden)]
 pub use features::canary::{Canary, CanaryWatch};
 pub use features::capacity::ReservationWatch;
 pub use features::capacity::events::*;
@@ -52,7 +41,6 @@ pub use features::commands::events::*;
 pub use features::hooks::HealthWatch;
 pub use features::hooks::events::*;
 pub use features::outages::events::*;
-#[doc(hidden)]
 pub use features::outages::{Outage, OutageWatch};
 pub use features::peer_calls::events::*;
 pub use features::peer_calls::{AcceptedCalls, PeerCallsWatch};
@@ -60,26 +48,22 @@ pub use features::probe::events::*;
 pub use features::probe::{ProbeStatus, ProbeWatch};
 pub use features::scavenge::ScavengePoll;
 pub use features::scavenge::events::*;
-#[doc(hidden)]
 pub use features::workloads::events::*;
-#[doc(hidden)]
 pub use features::workloads::{WorkloadError, WorkloadList, WorkloadRead, WorkloadWatch};
-pub use guard::StoppedInstances;
-#[doc(hidden)]
-pub use guard::has_leftover_tag;
+pub use guard::{StoppedInstances, has_leftover_tag};
 pub use history::{History, describe_foreign_change};
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
 pub use signals::{ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, Signals, WorkerSetup};
 
 use crate::domain::ids::{Address, UpdateId};
-#[doc(hidden)]
 pub use crate::update::canary::CanarySpec;
 use crate::update::event::Event;
 use crate::update::fields::UnusedField;
+pub use crate::update::operation::Operation;
 pub use crate::update::plan::resolved::{Disruption, ResolvedSpec};
-pub use crate::update::spec::{Operation, ProbeSpec, Spec};
-use crate::update::state::{Body, State};
+pub use crate::update::spec::{ProbeSpec, Spec};
+use crate::update::state::State;
 
 /// The state of one update: the fold of its stream.
 #[derive(Clone, Debug, Default)]
@@ -119,19 +103,19 @@ pub struct Update {
 impl Update {
     /// Folds the next event. A duplicate is ignored.
     pub fn evolve(&mut self, entry: &Entry) {
-        let Entry { recorded, extension, spec, unused_fields, members, workloads } = entry;
+        let Entry { recorded, extension, unused_fields, members, workloads } = entry;
         if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
             return;
         }
 
         let changed_priority = self.changed_priority();
-        if let Some(spec) = spec {
-            self.spec = spec.clone();
+        let event = recorded.event();
+        if let Some(request) = recorded.request() {
+            self.spec = request.spec.clone();
             self.unused_fields = unused_fields.clone();
             self.requested_members = members.clone();
         }
 
-        let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         let folded = fold::Folded { recorded, event, extension: extension.as_ref() };
         let is_applied = fold::evolve_lifecycle(&mut self.state, folded);
         let retried = self.overrides.retried_gate(folded, &self.state);

@@ -22,7 +22,6 @@ const WARNINGS_MAX: usize = 1000;
 
 /// A problem that did not stop the update, but that an operator should check.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-#[non_exhaustive]
 pub struct Warning {
     /// Stable code.
     pub code: &'static str,
@@ -33,7 +32,6 @@ pub struct Warning {
 
 /// How the last run of a node's task ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LastRun {
     pub outcome: Outcome,
     /// Why the run did not succeed.
@@ -44,7 +42,6 @@ pub struct LastRun {
 
 /// The measurements of an update's write probes.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ProbeResult {
     pub writes: ProbedWrites,
     /// Seconds of node updates for which no measurement was recorded, for example after a worker's crash.
@@ -83,7 +80,6 @@ impl Update {
 
     /// Whether the update starts regardless of the limits on concurrent updates and consecutive failures. An undo
     /// without a window does, because it is urgent.
-    #[doc(hidden)]
     pub fn is_exempt_from_limits(&self) -> bool {
         self.spec.rolls_back.is_some() && self.state.request.as_ref().is_some_and(|request| request.window.is_none())
     }
@@ -110,7 +106,6 @@ impl Update {
     }
 
     /// A note if the current node's server restarted too early to count as the reboot that its command declares.
-    #[doc(hidden)]
     pub fn early_restart(&self) -> Option<&'static str> {
         let run = self.task.run.as_ref()?;
         let process_after = run.process_after?;
@@ -122,7 +117,6 @@ impl Update {
     }
 
     /// When the running command times out, and the restart that it declares.
-    #[doc(hidden)]
     pub fn command_deadline(&self) -> Option<(jiff::Timestamp, Option<DeclaredRestart>)> {
         let run = self.task.run.as_ref().filter(|run| run.ended.is_none())?;
         let terms = run.terms?;
@@ -173,7 +167,6 @@ impl Update {
     }
 
     /// The node for which capacity is reserved, and the reserved instance types.
-    #[doc(hidden)]
     pub fn reservations(&self) -> Option<(&NodeName, BTreeSet<&InstanceType>)> {
         let node = self.capacity.node.as_ref()?;
         let results = self.capacity.requests.iter().filter_map(|request| request.result.as_ref());

@@ -19,7 +19,6 @@ use crate::update::observed::{Observed, Survey};
 use crate::update::task::Run;
 
 /// Everything that [`Update::decide`] reads apart from the update itself.
-#[non_exhaustive]
 pub struct Inputs<'a> {
     /// The nodes, EC2 and the store.
     pub observed: Observed<'a>,
@@ -33,10 +32,8 @@ pub struct Inputs<'a> {
     /// The start and end of the last outage of the event store, if it ended while this worker was following the update.
     pub store_outage: Option<(Moment, Moment)>,
     /// When EC2 first rejected the credentials, unless it has described the instances since.
-    #[doc(hidden)]
     pub credentials_rejected_since: Option<Moment>,
     /// Whether the nodes use TLS, for URLs in recorded advice.
-    #[doc(hidden)]
     pub nodes_use_tls: bool,
 }
 
@@ -72,7 +69,6 @@ impl ActiveFreeze {
 
 /// The inputs of tasks, gates and cleanups.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Signals {
     pub setup: WorkerSetup,
     pub attempts: Attempts,
@@ -83,15 +79,10 @@ pub struct Signals {
     pub reservations: ReservationWatch,
     pub groups: GroupWatch,
     /// The groups that the superseded update left to this one, or the read error. `None` until a read is attempted.
-    #[doc(hidden)]
     pub groups_to_adopt: Option<Result<Vec<AdoptedGroup>, String>>,
-    #[doc(hidden)]
     pub outages: OutageWatch,
-    #[doc(hidden)]
     pub canary: CanaryWatch,
-    #[doc(hidden)]
     pub cluster_sizes: ClusterSizes,
-    #[doc(hidden)]
     pub workloads: WorkloadWatch,
     pub peer_calls: PeerCallsWatch,
     pub scavenge: Option<ScavengePoll>,
@@ -104,7 +95,6 @@ pub struct Signals {
 impl Signals {
     /// Drops the observations that a decision takes for the present state. The monotonic clock stands still during a
     /// machine suspend, so afterwards they look recent however old they are.
-    #[doc(hidden)]
     pub fn forget_observations(&mut self) {
         self.health = HealthWatch::default();
         self.reservations.listed = None;
@@ -124,7 +114,6 @@ impl Signals {
     ///
     /// The cause may also be a clock adjustment, which some virtual machines make every few seconds. Errors therefore
     /// keep their age: a call that hangs until the next adjustment would otherwise be repeated for ever.
-    #[doc(hidden)]
     pub fn age_polls(&mut self, by: Duration) {
         if let Some((asked, _)) = &mut self.reservations.listed {
             *asked = asked.before(by);
@@ -152,7 +141,6 @@ impl Signals {
 
 /// The parts of the worker's configuration that apply to this update.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct WorkerSetup {
     /// The update's spec, as the plan and its checks need it.
     pub spec: ResolvedSpec,
@@ -163,7 +151,6 @@ pub struct WorkerSetup {
     /// How many reservations of one type may exist at a time.
     pub max_reservations: u32,
     /// Identifies the machine that this worker runs on.
-    #[doc(hidden)]
     pub machine: String,
 }
 
@@ -205,7 +192,6 @@ impl Attempts {
     /// An effect may start only shortly after its intent was sent, because the worker may be replaced later. That time
     /// is measured on the monotonic clock, which stands still during a machine suspend, so an old intent would still
     /// look due.
-    #[doc(hidden)]
     pub fn expire(&mut self) {
         for attempt in self.0.values_mut().filter(|attempt| !attempt.executed) {
             attempt.first_sent = backdated(attempt.first_sent);
@@ -227,7 +213,6 @@ impl Attempts {
 
 /// The result of a side effect.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum EffectReport {
     /// A call to EC2 or to a node.
     Call(CallOutcome),
@@ -238,7 +223,6 @@ pub enum EffectReport {
 
 /// The result of a command or hook.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct CommandReport {
     /// Why the command failed.
     pub failure: Option<String>,
@@ -247,7 +231,6 @@ pub struct CommandReport {
     pub output: Vec<String>,
     pub no_restart_pending: bool,
     /// Whether this attempt did not touch the node. An earlier attempt may have.
-    #[doc(hidden)]
     pub had_no_effect: bool,
 }
 

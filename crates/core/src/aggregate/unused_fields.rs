@@ -4,7 +4,6 @@ use super::Update;
 use crate::update::event::{Reason, UpdateRejected};
 use crate::update::fields::UnusedField;
 
-#[doc(hidden)]
 impl Update {
     /// The fields that the update runs without.
     pub fn ignored_fields(&self) -> &[UnusedField] {

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::members::read_members;
 use super::{EncodeError, ParsedRequest, Writer, decode, encode_chain, event_data};
-use crate::aggregate::{Entry, Extension, NewEntry, Spec, WorkloadFields};
+use crate::aggregate::{Entry, Extension, NewEntry, WorkloadFields};
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::{NewEvent, StoredEvent};
@@ -16,14 +16,8 @@ impl Entry {
     /// cannot be decoded.
     pub fn decode(stored: &StoredEvent, seen: Moment) -> Self {
         let recorded = decode(stored, seen);
-        let mut entry = Self {
-            recorded,
-            extension: None,
-            spec: None,
-            unused_fields: Vec::new(),
-            members: Vec::new(),
-            workloads: None,
-        };
+        let mut entry =
+            Self { recorded, extension: None, unused_fields: Vec::new(), members: Vec::new(), workloads: None };
         if matches!(entry.recorded.body, Body::Unreadable { .. }) {
             return entry;
         }
@@ -43,7 +37,6 @@ impl Entry {
         if is_request && stored.revision == Revision(0) {
             // This cannot fail, because `decode` has already parsed the same data.
             if let Ok(parsed) = ParsedRequest::read(data.clone()) {
-                entry.spec = Some(parsed.spec);
                 entry.unused_fields = parsed.unused;
                 entry.members = read_members(&stored.metadata);
             }
@@ -63,7 +56,6 @@ impl Entry {
         Self {
             recorded: Recorded { revision, id, at, seen, body },
             extension,
-            spec: None,
             unused_fields: Vec::new(),
             members: Vec::new(),
             workloads: None,
@@ -90,9 +82,6 @@ impl NewEntry {
         let added = extension.data().map_err(failed)?;
         if let (Value::Object(data), Value::Object(added)) = (&mut data, added) {
             data.extend(added);
-        }
-        if let Extension::Accepted(accepted) = extension {
-            Spec::new(accepted.spec.operation.clone()).put(&mut data["request"]);
         }
         Ok(data)
     }

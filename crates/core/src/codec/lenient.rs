@@ -5,11 +5,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::domain::ids::UPDATE_PREFIX;
-use crate::domain::words::{comma_list, json_error, json_type, list_items};
+use crate::domain::words::{comma_list, json_error, json_type, list_items, quoted_json, trimmed};
 use crate::update::event::Event;
-use crate::update::spec::Operation;
-use crate::update::strategy::Strategy;
-use crate::update::task::Task;
 
 /// Fields that are not normalized: free text, and node names, which come from EC2 tags and may contain anything.
 const VERBATIM_FIELDS: [&str; 5] = ["by", "why", "node", "nodes", "resumes"];
@@ -20,9 +17,6 @@ const INSTANCE_TYPE_FIELDS: [&str; 3] = ["targetInstanceType", "fallbackTypes", 
 /// The enumerated values of all fields other than `strategy`.
 const ENUM_VALUES: [&str; 7] =
     ["rollBackNode", "rollBackAll", "hold", "reboot", "beforeLeader", "afterFirst", "eachNode"];
-
-/// The most characters of a value that an error quotes.
-const QUOTED_MAX: usize = 60;
 
 /// Parses a command's JSON document leniently.
 ///
@@ -59,7 +53,7 @@ fn read<T>(document: Value, parse: impl Fn(Value) -> Result<T, serde_json::Error
         let Some(problem) = field_error(name, value) else { continue };
         match alternatives(value).into_iter().find(|alternative| field_error(name, alternative).is_none()) {
             Some(alternative) => *value = alternative,
-            None => return Err(format!("`{name}` is {}: {}", quoted(value), expected(name, &problem))),
+            None => return Err(format!("`{name}` is {}: {}", quoted_json(value), expected(name, &problem))),
         }
     }
     parse(Value::Object(fields)).map_err(|_| first_error)
@@ -71,8 +65,7 @@ fn normalize(name: &str, value: &mut Value) {
     }
     match value {
         Value::String(text) => {
-            // Text copied from a web page can contain these invisible characters, which are not whitespace.
-            let trimmed = text.trim_matches(|c: char| c.is_whitespace() || ['\u{feff}', '\u{200b}'].contains(&c));
+            let trimmed = trimmed(text);
             let is_instance_type = INSTANCE_TYPE_FIELDS.contains(&name);
             *text = if is_instance_type { lowercase_types(trimmed) } else { trimmed.to_owned() };
             if is_instance_type && text.is_empty() {
@@ -128,27 +121,12 @@ fn as_list(text: &str) -> Option<Value> {
 /// Finds the enumerated value that matches `text`, ignoring case and separators.
 fn enum_value(text: &str) -> Option<Value> {
     let plain = |text: &str| text.replace(['-', '_', ' '], "").to_lowercase();
-    let mut values = Strategy::NAMES.iter().chain(&ENUM_VALUES);
+    let mut values = ENUM_VALUES.iter();
     values.find(|enum_value| plain(enum_value) == plain(text)).map(|enum_value| Value::from(*enum_value))
-}
-
-fn quoted(value: &Value) -> String {
-    super::truncate(&value.to_string(), QUOTED_MAX)
 }
 
 /// What a field must contain. serde reports that only as a message with Rust type names, which are translated here.
 fn expected(field: &str, error: &str) -> String {
-    // The released type knows only two strategies. The others are converted before it is decoded.
-    if field == "strategy" {
-        let resize = Operation::Resize.strategy_name();
-        let restart = Operation::Restart.strategy_name();
-        return format!(
-            "expected `{resize}`, `{restart}`, `{}`, `{}` or `{}`",
-            Task::REBOOT,
-            Task::COMMAND,
-            Task::SCAVENGE
-        );
-    }
     if ["notBefore", "until"].contains(&field) {
         return "expected a valid date and time with a UTC offset, such as 2026-01-31T02:00:00Z".into();
     }

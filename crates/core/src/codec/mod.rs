@@ -1,14 +1,13 @@
 //! Converts between events and their stored form: type, JSON data, JSON metadata and a derived ID.
 
 pub mod access;
-mod compat;
 mod entry;
 mod lenient;
 mod limits;
 mod members;
 mod request;
 #[cfg(test)]
-mod schema;
+pub(crate) mod schema;
 mod shorten;
 
 use serde::{Deserialize, Serialize};
@@ -18,18 +17,15 @@ use uuid::Uuid;
 
 use crate::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName};
 use crate::domain::time::Moment;
+use crate::domain::words::truncate;
 use crate::ports::{NewEvent, Position, StoredEvent};
 use crate::update::event::{AdmissionEvent, CancelRequested, Event, Kind};
 use crate::update::fields::intended_command;
-use crate::update::spec::Spec;
 use crate::update::state::{Body, Recorded};
 
-pub use compat::task_of;
 pub use lenient::read_meant;
-#[doc(hidden)]
 pub use limits::{check_readable, parse_data, parse_metadata};
 pub use members::put_members;
-#[doc(hidden)]
 pub use request::ParsedRequest;
 
 /// The UUIDv5 namespace of derived event IDs.
@@ -208,13 +204,11 @@ pub fn encode_command(command: &Event, id: Uuid, metadata: Value) -> Result<NewE
 }
 
 /// Builds the metadata of an operator's event. Unlike a worker's event, an operator's event has no incarnation.
-#[doc(hidden)]
 pub fn command_metadata(update: UpdateId, at: jiff::Timestamp) -> Value {
     json!({ "$correlationId": update.0, "toolVersion": env!("CARGO_PKG_VERSION"), "at": round_to_ms(at) })
 }
 
 /// Encodes a command that is appended after revision `last`. Its ID is derived, so a repeated append is idempotent.
-#[doc(hidden)]
 pub fn encode_command_after(
     update: UpdateId,
     command: &Event,
@@ -273,15 +267,7 @@ const REQUEST_MAX: usize = 64 * 1024;
 /// The size limit of any later command. A command names at most a check and a node, and thousands may be in memory.
 const COMMAND_MAX: usize = 4 * 1024;
 
-fn truncate(text: &str, max: usize) -> String {
-    match text.char_indices().nth(max) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
-}
-
 /// Limits the length of a `by` or `why`.
-#[doc(hidden)]
 pub fn free_text(text: &str) -> String {
     truncate(text, FREE_TEXT_MAX)
 }
@@ -326,7 +312,7 @@ fn body(stored: &StoredEvent) -> Body {
 
     let event = match kind {
         Kind::Command => read_command(stored),
-        Kind::Fact => read_fact(stored),
+        Kind::Fact => Event::read(&stored.event_type, stored.data.clone()).map_err(|error| error.to_string()),
     };
     match event {
         Ok(event) => Body::Event(Box::new(event)),
@@ -362,17 +348,6 @@ fn complete_by_and_why(fields: &mut Map<String, Value>, metadata: &Value) {
             *text = free_text(text);
         }
     }
-}
-
-fn read_fact(stored: &StoredEvent) -> Result<Event, String> {
-    let mut data = stored.data.clone();
-    if stored.event_type == "UpdateAccepted"
-        && let Some(request) = data.get_mut("request")
-    {
-        // This copy of the spec is only removed, because the one at revision 0 counts.
-        _ = Spec::take(request);
-    }
-    Event::read(&stored.event_type, data).map_err(|e| e.to_string())
 }
 
 /// Encodes an admission event for the revision after `last`.

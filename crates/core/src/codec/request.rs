@@ -11,7 +11,6 @@ use crate::update::spec::Spec;
 #[derive(Debug)]
 pub struct ParsedRequest {
     pub request: UpdateRequested,
-    pub spec: Spec,
     /// These are no error here, because an update that was accepted with them must stay readable.
     pub unused: Vec<UnusedField>,
 }
@@ -27,18 +26,12 @@ impl ParsedRequest {
         }
         remove_nulls(&mut data);
 
-        let spec = Spec::take(&mut data);
-        if spec.is_err()
-            && let Some(fields) = data.as_object_mut()
-        {
-            // The options of the operation may not have been taken yet, so they are not known to be unused.
-            fields.retain(|name, _| name != "run" && name != "scavenge");
-        }
+        let spec = data.as_object_mut().map_or(Ok(Spec::default()), Spec::take);
         let unused = UnusedField::all_in(&data);
 
         let spec = spec.map_err(|problem| with_mistakes(&problem, &unused))?;
         let request = read_meant(data).map_err(|problem| with_mistakes(&problem, &unused))?;
-        Ok(Self { request, spec, unused })
+        Ok(Self { request: UpdateRequested { spec, ..request }, unused })
     }
 }
 

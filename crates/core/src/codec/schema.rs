@@ -9,9 +9,9 @@ use std::path::Path;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
+pub(crate) use self::added::SpecFields;
 use crate::aggregate::{Extension, Spec};
 use crate::update::event::{AdmissionEvent, Event, Kind};
-use crate::update::strategy::Strategy;
 
 const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo test -p esdb-rollout-core codec::schema";
 const SCHEMA: &str = "docs/events.schema.json";
@@ -214,10 +214,9 @@ fn event_fixtures_match_their_schemas() {
             let reads = if Extension::TYPES.contains(&name) {
                 Extension::read(name, &without).map(drop)
             } else if Event::TYPES.contains(&name) {
-                // The released type can only parse a resize or a restart.
-                without.get_mut("request").map(Spec::take).transpose().expect("a request");
+                // A strategy can require further fields, which the schema does not express.
                 if name == "UpdateRequested" {
-                    without["strategy"] = json!(Strategy::default());
+                    without["strategy"] = Value::Null;
                 }
                 Event::read(name, without).map(drop)
             } else {
@@ -255,8 +254,8 @@ fn the_sample_sets_every_option() {
 fn a_request_for_each_operation_and_option_is_valid_and_a_wrong_one_is_not() {
     let definitions = definitions();
     for spec in added::specs().into_iter().chain([Spec::with_every_option()]) {
-        let mut request = json!({ "cluster": "prod" });
-        spec.put(&mut request);
+        let mut request = Value::Object(spec.request_fields());
+        request["cluster"] = "prod".into();
         assert_valid(&definitions, "UpdateRequested", &request, "a spec");
         assert_valid(
             &definitions,
@@ -284,7 +283,7 @@ fn the_requests_in_the_manual_are_valid_and_show_every_operation() {
             let mut request =
                 request.and_then(Result::ok).unwrap_or_else(|| panic!("{page} has a request that is not valid JSON"));
             assert_valid(&definitions, "UpdateRequested", &request, &page);
-            operations.insert(Spec::take(&mut request).expect(&page).operation.name());
+            operations.insert(Spec::take(request.as_object_mut().unwrap()).expect(&page).operation.name());
         }
     }
     assert_eq!(operations, added::specs().iter().map(|spec| spec.operation.name()).collect());

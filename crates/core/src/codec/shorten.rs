@@ -14,7 +14,6 @@ const MESSAGES: [&str; 7] = ["detail", "found", "leftIn", "output", "reason", "r
 
 impl NewEntry {
     /// The entry with as much of its optional detail as every release can read.
-    #[doc(hidden)]
     pub fn within_limits(self) -> Self {
         self.shortened().unwrap_or(self)
     }

@@ -38,10 +38,6 @@ pub enum Doubt {
     NamesSeveral(NodeName),
     /// The follower's epoch differs from the leader's.
     NamesAnother(NodeName),
-    /// No longer produced. Kept for API compatibility.
-    SecondRefreshAwaited(NodeName),
-    /// No longer produced. Kept for API compatibility.
-    LeaderNotExpected(ProcessId),
     /// No voter claims to be the leader, and the named voter reports that it is a follower.
     LeaderDenies(NodeName),
 }
@@ -54,8 +50,6 @@ impl fmt::Display for Doubt {
             Doubt::NamesNobody(n) => write!(f, "{n} is not yet a leader or follower"),
             Doubt::NamesSeveral(n) => write!(f, "{n} is one of several nodes that claim to be the leader"),
             Doubt::NamesAnother(n) => write!(f, "{n} is not in the leader's epoch yet"),
-            Doubt::SecondRefreshAwaited(n) => write!(f, "{n} has yet to confirm the leader"),
-            Doubt::LeaderNotExpected(p) => write!(f, "the leader {p} is not an expected member"),
             Doubt::LeaderDenies(n) => write!(f, "{n} does not report itself as the leader"),
         }
     }

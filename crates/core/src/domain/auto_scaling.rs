@@ -40,7 +40,6 @@ pub(crate) fn processes_command(
 
 /// What a cluster's configuration allows for members of Auto Scaling groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum GroupAccess {
     /// The plan refuses members of a group, unless the check is waived.
     #[default]
@@ -76,7 +75,6 @@ impl fmt::Display for ProcessNames {
 
 /// A group, as `DescribeAutoScalingGroups` reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Group {
     pub name: String,
     /// The names of the suspended processes.
@@ -127,7 +125,6 @@ impl Group {
     }
 
     /// Like [`Self::health_problems`], with the member that has each problem.
-    #[doc(hidden)]
     pub fn problems_by_member(
         &self,
         status: &StatusByInstance,
@@ -191,7 +188,6 @@ impl Group {
 }
 
 /// A reason not to resume a group.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct HealthProblem {
     /// The member that would be replaced. `None` if it could be any.
@@ -207,7 +203,6 @@ impl HealthProblem {
 
 /// The reason for the state `unused` if no load balancer uses the target group, or the target's zone. Such a target is
 /// not checked, so it cannot fail. [`TargetStates`] has this instead of `unused`, which a stopped instance has too.
-#[doc(hidden)]
 pub const TARGET_NOT_IN_USE: &str = "Target.NotInUse";
 
 fn target_problem(id: &InstanceId, balancer: &LoadBalancer, states: &TargetStates) -> Option<String> {
@@ -223,7 +218,6 @@ fn target_problem(id: &InstanceId, balancer: &LoadBalancer, states: &TargetState
 
 /// An instance in a group's list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupMember {
     pub instance: InstanceId,
     /// `LifecycleState`, such as `InService`, `Standby` or `Terminating:Wait`.
@@ -251,7 +245,6 @@ impl GroupMember {
 
 /// A source of load balancer health checks.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum LoadBalancer {
     /// A target group, by its ARN.
     TargetGroup(String),
@@ -276,7 +269,6 @@ pub type TargetStates = Vec<(InstanceId, String)>;
 
 /// The source of the instance type of a group's new members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LaunchSource {
     /// A version of a launch template: a number, `$Latest` or `$Default`.
     Template { id: String, version: String },
@@ -298,7 +290,6 @@ impl fmt::Display for LaunchSource {
 
 /// An instance refresh, as `DescribeInstanceRefreshes` reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct InstanceRefresh {
     pub id: String,
     /// `Pending`, `InProgress`, `Successful` and so on.
@@ -319,7 +310,6 @@ impl InstanceRefresh {
 
 /// A scheduled scaling action, as `DescribeScheduledActions` reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ScheduledAction {
     pub name: String,
     /// `StartTime`: when the action runs next.
@@ -336,7 +326,6 @@ impl ScheduledAction {
 /// An instance's state and status checks, as `DescribeInstanceStatus` reports them. Each check is `ok`, `impaired`,
 /// `initializing`, `insufficient-data` or `not-applicable`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StatusChecks {
     pub state: InstanceState,
     /// `InstanceStatus`.
@@ -346,7 +335,6 @@ pub struct StatusChecks {
     /// `AttachedEbsStatus`, which only Nitro instances report.
     pub ebs: Option<String>,
     /// `ApplicationStatus`, if the instance has such a check.
-    #[doc(hidden)]
     pub application: Option<String>,
 }
 
@@ -355,7 +343,6 @@ pub type StatusByInstance = BTreeMap<InstanceId, StatusChecks>;
 
 /// An EBS volume, with the settings of its attachment to an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AttachedVolume {
     pub id: String,
     pub instance: InstanceId,
@@ -367,7 +354,6 @@ pub struct AttachedVolume {
 
 /// The responses on which the preflight checks of one group are based. `None` means that the query was not made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupInspection {
     pub group: Option<Ec2Answer<Group>>,
     pub refreshes: Option<Ec2Answer<Vec<InstanceRefresh>>>,

@@ -10,7 +10,6 @@ use super::verdict::MemberVerdict;
 /// Whether a member's process is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Availability {
     /// It responds.
     Up,
@@ -45,25 +44,21 @@ pub fn peers_report_alive<'a>(address: &Address, views: impl IntoIterator<Item =
 
 /// One poll of a cluster's nodes, by a client that runs no update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClusterPoll {
     /// The members that gossip lists. If no node responds, the addresses that were tried.
     pub nodes: Vec<PolledNode>,
     /// If gossip lacks a voter: the seeds, and the configured and planned nodes, that it does not list.
-    #[doc(hidden)]
     pub absent: Vec<PolledNode>,
     /// The configured number of voters.
     pub voters: Option<u32>,
     /// The AWS region, for suggested commands.
     pub region: Option<String>,
     /// Whether the nodes are called with TLS, for suggested commands.
-    #[doc(hidden)]
     pub uses_tls: bool,
 }
 
 /// One member in a [`ClusterPoll`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PolledNode {
     pub address: Address,
     /// Its name and instance in the configuration.
@@ -74,7 +69,6 @@ pub struct PolledNode {
     /// The state that it reports, or `None` if it does not respond.
     pub state: Option<NodeState>,
     /// Its server version in gossip. If it does not respond, the one that its peers last saw.
-    #[doc(hidden)]
     pub version: Option<String>,
     /// The result of [`peers_report_alive`].
     pub by_peers: Option<bool>,
@@ -83,7 +77,6 @@ pub struct PolledNode {
     /// The TLS error, if that is why it does not respond.
     pub tls_error: Option<String>,
     /// Whether the request timed out, which a slow network can cause.
-    #[doc(hidden)]
     pub has_timed_out: bool,
     /// Since when it has been silent, if that is known.
     pub silent_since: Option<jiff::Timestamp>,
@@ -131,7 +124,6 @@ impl ClusterPoll {
     }
 
     /// The members and absent nodes that do not respond.
-    #[doc(hidden)]
     pub fn unresponsive(&self) -> impl Iterator<Item = &PolledNode> {
         self.nodes.iter().chain(&self.absent).filter(|node| node.state.is_none())
     }

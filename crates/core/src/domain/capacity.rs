@@ -13,7 +13,6 @@ pub const RESERVED_PLACES: u32 = 10;
 
 /// A request for a capacity reservation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WantedPlace {
     /// The instance that needs the capacity. The reservation uses its zone, platform and tenancy.
     pub instance: InstanceId,
@@ -38,7 +37,6 @@ pub fn tag_of(update: UpdateId, revision: Revision) -> String {
 
 /// Whether a reservation provides its capacity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReservationState {
     /// The capacity is reserved.
     Active,
@@ -50,7 +48,6 @@ pub enum ReservationState {
 
 /// A capacity reservation that has not been cancelled and has not expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Reservation {
     pub id: String,
     pub instance_type: InstanceType,
@@ -100,7 +97,6 @@ const PLATFORMS: [(&str, &str); 19] = [
 
 /// The settings of an instance that determine which open reservations it uses, apart from its type and placement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReservationSettings {
     /// The instance's `platformDetails`, such as `Linux/UNIX`.
     pub platform: Option<String>,
@@ -135,7 +131,6 @@ pub const DRY_RUN_RESERVATION: &str = "cr-00000000000000000";
 
 /// The results of the EC2 queries that only an update with reserved capacity needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReservationInspection {
     pub settings: BTreeMap<InstanceId, ReservationSettings>,
     /// The worst dry run of `CreateCapacityReservation`. `None` if no instance can use a reservation.

@@ -106,7 +106,6 @@ impl View {
     }
 
     /// Whether both views are of one cluster. Addresses alone do not prove that: two networks can use the same ones.
-    #[doc(hidden)]
     pub fn shares_a_process_with(&self, other: &View) -> bool {
         let mut known = self.members.iter().filter(|m| !m.process.0.is_nil());
         known.any(|m| other.member(&m.address).is_some_and(|same| same.process == m.process))

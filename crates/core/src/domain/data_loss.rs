@@ -9,7 +9,6 @@ use super::stored::stored;
 stored! {
     /// A node that lost its data during an update, and that no operator has reviewed yet.
     #[derive(Eq)]
-    #[non_exhaustive]
     struct DataLoss {
         /// The node.
         node: NodeName,
@@ -21,7 +20,6 @@ stored! {
 
     /// A node that may have lost its data during an update, and that no operator has reviewed yet.
     #[derive(Eq)]
-    #[non_exhaustive]
     struct DataDoubt {
         /// The node.
         node: NodeName,
@@ -46,7 +44,6 @@ impl fmt::Display for DataDoubt {
 
 /// The findings that no operator has reviewed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Unreviewed {
     pub losses: Vec<DataLoss>,
     pub doubts: Vec<DataDoubt>,

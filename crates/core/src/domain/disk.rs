@@ -5,7 +5,6 @@ use std::fmt;
 /// A disk, identified by its mount point.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct Disk {
     /// The mount point.
     pub mount: String,

@@ -161,13 +161,11 @@ impl Address {
     }
 
     /// The host without the trailing dot of an absolute name.
-    #[doc(hidden)]
     pub fn bare_host(&self) -> &str {
         without_trailing_dot(&self.host)
     }
 
     /// Whether `name` is this host, in any letter case, and with or without a trailing dot.
-    #[doc(hidden)]
     pub fn has_host(&self, name: &str) -> bool {
         self.bare_host().eq_ignore_ascii_case(without_trailing_dot(name))
     }

@@ -8,15 +8,12 @@ use super::ec2::CallClass;
 use super::ids::InstanceId;
 
 // The released name.
-#[doc(hidden)]
 pub use self::Ec2Answer as Answer;
 
 // The released name.
-#[doc(hidden)]
 pub use self::IamAction as Verb;
 
 /// How many descriptions and dry runs a survey sends to EC2 at a time. The whole account shares EC2's rate limits.
-#[doc(hidden)]
 pub const CONCURRENT_EC2_READS: usize = 4;
 
 /// A query result, or an error message.

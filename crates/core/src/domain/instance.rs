@@ -35,13 +35,11 @@ shown_as_stored!(InstanceState);
 
 impl InstanceState {
     /// Whether the instance can never run again.
-    #[doc(hidden)]
     pub fn is_gone(self) -> bool {
         matches!(self, Self::ShuttingDown | Self::Terminated)
     }
 
     /// Whether the instance has stopped or been terminated, or is about to.
-    #[doc(hidden)]
     pub fn is_off(self) -> bool {
         matches!(self, Self::Stopping | Self::Stopped) || self.is_gone()
     }
@@ -99,7 +97,6 @@ pub const ACCEPTS_TAG: &str = "esdb-rollout-accepts";
 
 /// The parts of a fencing tag's value, `<update>@<revision> of <cluster>`. Older versions omit the cluster, and anybody
 /// can set the tag to any text.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FenceValue<'a> {
     pub update: Option<UpdateId>,
@@ -136,7 +133,6 @@ impl Instance {
 
     /// The name of its node: the `configured` one, or else its `Name` tag, if no other node has that name. `cluster`
     /// includes this instance.
-    #[doc(hidden)]
     pub fn node_name(&self, configured: &BTreeMap<InstanceId, NodeName>, cluster: &[&Instance]) -> Option<NodeName> {
         if let Some(name) = configured.get(&self.id) {
             return Some(name.clone());

@@ -16,7 +16,6 @@ use super::verdict::MemberVerdict;
 
 /// One node's gossip, separated into members and placeholders.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Gossip {
     /// The members, alive or dead.
     pub view: View,
@@ -100,7 +99,6 @@ impl Membership {
         }
     }
 
-    #[doc(hidden)]
     pub fn is_dead_replica(&self, address: &Address) -> bool {
         self.member(address).is_some_and(|member| member.is_read_only_replica && self.verdict(member).is_down())
     }
@@ -110,7 +108,6 @@ impl Membership {
     }
 
     /// Whether gossip lists all but one of the `voters`, dead or alive.
-    #[doc(hidden)]
     pub fn lacks_one_voter(&self, voters: Voters) -> bool {
         self.listed_voters() + 1 == voters.0 as usize
     }
@@ -171,7 +168,6 @@ pub fn unreachable_clients_address(membership: &Membership) -> Option<(String, S
 }
 
 /// What a survey found about the nodes that do not respond, or that gossip does not list.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Absences {
     /// The peers' entry for each member that did not respond. Gossip may drop it before the plan is complete.
@@ -184,7 +180,6 @@ pub struct Absences {
 }
 
 /// A configured seed or node that is no member.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct MissingNode {
     pub name: NodeName,

@@ -7,34 +7,26 @@
 
 pub mod agreement;
 pub mod auto_scaling;
-#[doc(hidden)]
 pub mod availability;
 pub mod capacity;
 pub mod catch_up;
 pub mod cluster;
-mod compat;
-#[doc(hidden)]
 pub mod data_loss;
 pub mod disk;
 pub mod ec2;
-#[doc(hidden)]
 pub mod environment;
-#[doc(hidden)]
 pub mod excerpt;
 pub mod ids;
 pub mod inspection;
 pub mod instance;
-#[doc(hidden)]
 pub mod membership;
 pub mod quorum;
-#[doc(hidden)]
 pub mod reason;
 pub mod scavenge;
 pub(crate) mod stored;
 pub mod survey_details;
 pub mod time;
 pub mod usage;
-#[doc(hidden)]
 pub mod verdict;
 pub mod watch;
 pub mod words;

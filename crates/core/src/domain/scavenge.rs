@@ -8,7 +8,6 @@ use super::words::megabytes_or_gigabytes;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Scavenge {
     /// The percentage of time during which the scavenge runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -31,7 +30,6 @@ impl Scavenge {
     }
 
     /// The number of threads that the server uses. It accepts more than four, and reduces them.
-    #[doc(hidden)]
     pub fn threads_used(&self) -> u32 {
         self.threads.unwrap_or(1).min(4)
     }
@@ -62,7 +60,6 @@ impl Scavenge {
 
 /// The latest scavenge of a server process, as `/admin/scavenge/last` reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LastScavenge {
     pub id: String,
     /// `InProgress`, `Success`, `Stopped` or `Errored`.
@@ -83,7 +80,6 @@ impl LastScavenge {
 
 /// The status of the server's own scavenge scheduler, as `/auto-scavenge/status` reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AutoScavenge {
     /// `NotConfigured`, `Waiting`, `InProgress`, `Pausing` or `Paused`.
     pub state: String,
@@ -105,7 +101,6 @@ pub fn reclaimed(bytes: i64) -> String {
 /// The result of a scavenge.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Scavenged {
     /// The server's result: `Success`, `Stopped`, `Failed` or `Interrupted`.
     pub result: String,
@@ -141,10 +136,10 @@ mod tests {
                 "timeTaken": "00:00:01.8491155", "spaceSaved": 622870528, "maxChunkScavenged": 2}"#,
         );
         let ended = ended.expect("a valid result");
-        assert_eq!((ended.result.as_str(), ended.won().as_str()), ("Success", "reclaimed 622.9 MB"));
+        assert_eq!((ended.result.as_str(), reclaimed(ended.space_saved).as_str()), ("Success", "reclaimed 622.9 MB"));
         let restarted = br#"{"result": "Interrupted", "error": "The node was restarted.", "spaceSaved": -4096}"#;
         let restarted = Scavenged::read(restarted).expect("a valid result");
         assert_eq!(restarted.error.as_deref(), Some("The node was restarted."));
-        assert_eq!(restarted.won(), "reclaimed 0.0 MB");
+        assert_eq!(reclaimed(restarted.space_saved), "reclaimed 0.0 MB");
     }
 }

@@ -14,7 +14,6 @@ use super::usage::Usage;
 stored! {
     /// A node whose instance type is also defined elsewhere, and has to be changed there too.
     #[derive(Eq)]
-    #[non_exhaustive]
     struct ManagedNode {
         /// The node.
         node: NodeName,
@@ -28,7 +27,6 @@ stored! {
 impl ManagedNode {
     /// Whether the node belongs to a CloudFormation stack. A stack update compares templates, not instances, so it is
     /// an edit of the template that interrupts the node.
-    #[doc(hidden)]
     pub fn is_in_a_stack(&self) -> bool {
         self.tool.as_deref().is_some_and(uses_stacks)
     }
@@ -42,14 +40,12 @@ pub(crate) fn uses_stacks(tool: &str) -> bool {
 }
 
 /// What a stack's owner must know before editing the instance type. Starts in the middle of a sentence.
-#[doc(hidden)]
 pub const STACK_ADVICE: &str = "changing the type in the stack's template can stop all instances at once, and \
     replaces them if the AMI has changed or their Auto Scaling group has an UpdatePolicy. Execute no change set that \
     replaces a member: first follow docs/how-to/cloudformation.md";
 
 /// Facts about the members that are collected once, before the update is planned.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct SurveyDetails {
     /// The idempotency token with which each instance was launched. Instances without a token are omitted.
     pub client_tokens: BTreeMap<InstanceId, String>,
@@ -60,17 +56,12 @@ pub struct SurveyDetails {
     /// The status of auto-scavenge, if it was queried. `Ok(None)` means that the feature is not enabled.
     pub auto_scavenge: Option<Asked<Option<AutoScavenge>>>,
     /// Whether each node is an archiver. Nodes that were not queried are omitted.
-    #[doc(hidden)]
     pub archivers: BTreeMap<NodeName, Asked<bool>>,
     /// The usage that each node reports. Queried only for a resize to a smaller type.
-    #[doc(hidden)]
     pub usage: BTreeMap<NodeName, Usage>,
     /// The gossip entries that are not members.
-    #[doc(hidden)]
     pub stale_entries: Vec<StaleEntry>,
-    #[doc(hidden)]
     pub absences: Absences,
     /// The event store's gossip. Queried only for a resize of fewer than three voters.
-    #[doc(hidden)]
     pub event_store: Option<View>,
 }

@@ -2,12 +2,10 @@
 
 /// CPU and memory usage. Which values a server reports depends on its version and operating system.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Usage {
     /// The 15-minute load average.
     pub load: Option<f64>,
     /// The one-minute load average.
-    #[doc(hidden)]
     pub recent_load: Option<f64>,
     /// The memory of the server process in bytes. It overstates the need, because caches grow with the free memory.
     pub process_memory: Option<u64>,

@@ -4,14 +4,12 @@
 //! A *refresh* is a new version of a node's own gossip entry, recognised by its timestamp. Memory is bounded, because
 //! only a fixed number of refreshes is kept per node.
 
-mod compat;
 mod license;
 mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-pub use self::compat::Named;
 use self::license::LicensePoll;
 pub(crate) use self::verdicts::Threshold;
 use super::catch_up::{Delay, LeaderSamples};

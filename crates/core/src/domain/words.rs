@@ -1,7 +1,5 @@
 //! Formatting of counts, sizes and quoted text for messages.
 
-pub use super::compat::counted;
-
 /// Formats a count with its noun: `1 voter`, `3 voters`.
 pub fn count(number: usize, of: &str) -> String {
     format!("{number} {of}{}", if number == 1 { "" } else { "s" })
@@ -14,7 +12,6 @@ pub fn without_code(text: &str) -> String {
 
 /// Quotes a word for a POSIX shell, if it needs quoting. Every printed command uses this function. A backtick is written
 /// as an escape sequence, because it would end the command in a remedy.
-#[doc(hidden)]
 pub fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_./:,=@+%".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -25,13 +22,11 @@ pub fn shell_word(word: &str) -> String {
 }
 
 /// Joins items with commas, as for `--nodes`. A comma within an item becomes `\,`.
-#[doc(hidden)]
 pub fn comma_list(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     items.into_iter().map(|item| item.as_ref().replace(',', r"\,")).collect::<Vec<_>>().join(",")
 }
 
 /// The items of a [`comma_list`].
-#[doc(hidden)]
 pub fn list_items(list: &str) -> Vec<String> {
     let mut items: Vec<String> = Vec::new();
     for part in list.split(',') {
@@ -44,7 +39,6 @@ pub fn list_items(list: &str) -> Vec<String> {
 }
 
 /// Restates an error of serde in the terms of JSON, without Rust's type names and without the position.
-#[doc(hidden)]
 pub fn json_error(error: &dyn std::fmt::Display) -> String {
     let message = error.to_string();
     let message = match message.rsplit_once(" at line ") {
@@ -96,6 +90,24 @@ pub(crate) fn size(bytes: i64) -> String {
 pub(crate) fn megabytes_or_gigabytes(bytes: i64) -> String {
     let (unit, name) = if bytes < 1_000_000_000 { (1e6, "MB") } else { (1e9, "GB") };
     format!("{:.1} {name}", bytes as f64 / unit)
+}
+
+/// Removes whitespace from both ends, and the invisible characters that text copied from a web page can have there.
+pub(crate) fn trimmed(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || ['\u{feff}', '\u{200b}'].contains(&c))
+}
+
+/// Shortens a text to `max` characters and an ellipsis.
+pub(crate) fn truncate(text: &str, max: usize) -> String {
+    match text.char_indices().nth(max) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+/// A value as an error quotes it.
+pub(crate) fn quoted_json(value: &serde_json::Value) -> String {
+    truncate(&value.to_string(), 60)
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use super::words::count;
 stored! {
     /// The results of the write probe over a period.
     #[derive(Default)]
-    #[non_exhaustive]
     struct ProbedWrites {
         /// The number of acknowledged writes.
         acknowledged: u64,
@@ -57,7 +56,6 @@ impl ProbedWrites {
     }
 
     /// Whether there is no result, because no probe could connect.
-    #[doc(hidden)]
     pub fn is_unmeasured(&self) -> bool {
         self.connection_error.is_some() && self.acknowledged == 0 && self.longest_gap_seconds == 0.0
     }
@@ -81,7 +79,6 @@ pub fn at_most(seconds: f64) -> String {
 }
 
 /// Formats seconds as whole milliseconds: `190 ms`.
-#[doc(hidden)]
 pub fn milliseconds(seconds: f64) -> String {
     format!("{:.0} ms", seconds * 1000.0)
 }

@@ -5,13 +5,11 @@
 // Adding an event or a state must force a review of every match.
 #![deny(clippy::wildcard_enum_match_arm)]
 
-mod compat;
 mod incarnations;
 mod other_cluster;
 
 use std::time::Duration;
 
-pub use compat::StoreTime;
 pub use incarnations::Elders;
 pub use other_cluster::is_of_another_cluster;
 
@@ -113,7 +111,7 @@ mod tests {
         for second in (0..60).step_by(2) {
             silence.read(HOLDER, Some((HOLDER, Revision(3))), 0, at(second));
         }
-        assert_eq!(silence.known(), Duration::ZERO, "no own heartbeat was acknowledged, so no time counts");
+        assert_eq!(silence.silent, Duration::ZERO, "no own heartbeat was acknowledged, so no time counts");
 
         let mut silence = Silence::default();
         let mut second = 0;
@@ -131,9 +129,9 @@ mod tests {
         for second in 0..18 {
             silence.read(HOLDER, Some((HOLDER, Revision(3))), second / 5, at(second));
         }
-        assert!(silence.known() >= Duration::from_secs(10));
+        assert!(silence.silent >= Duration::from_secs(10));
         silence.read(HOLDER, Some((HOLDER, Revision(4))), 4, at(18));
-        assert_eq!(silence.known(), Duration::ZERO);
+        assert_eq!(silence.silent, Duration::ZERO);
     }
 
     /// The counted seconds after these reads, given as (second, own heartbeats).
@@ -142,7 +140,7 @@ mod tests {
         for (second, own_beats) in reads {
             silence.read(HOLDER, Some((HOLDER, Revision(3))), *own_beats, at(*second));
         }
-        silence.known().as_secs()
+        silence.silent.as_secs()
     }
 
     /// Nothing is known about the time between reads that are too far apart.
@@ -174,7 +172,7 @@ mod tests {
         assert!(silence.expired());
         let next = Incarnation(Uuid::from_u128(2));
         silence.read(next, Some((next, Revision(1))), 8, at(40));
-        assert_eq!(silence.known(), Duration::ZERO);
+        assert_eq!(silence.silent, Duration::ZERO);
     }
 
     #[test]

@@ -45,22 +45,18 @@ pub trait ClusterAdmin: Send + Sync {
     /// The members in `GET /gossip`, without credentials. Placeholders for gossip seeds are omitted.
     async fn gossip(&self, node: &Address) -> Result<View, NodeError>;
     /// Like [`Self::gossip`], and also returns the placeholders.
-    #[doc(hidden)]
     async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
         self.gossip(node).await.map(Gossip::from)
     }
     /// Whether the nodes are called with TLS.
-    #[doc(hidden)]
     fn uses_tls(&self) -> bool {
         false
     }
     /// The present time according to the latest response of any node, if there was one.
-    #[doc(hidden)]
     fn node_time(&self) -> Option<jiff::Timestamp> {
         None
     }
     /// How long the latest connection to any node took, including its TLS handshake, if one has been made.
-    #[doc(hidden)]
     fn connect_time(&self) -> Option<std::time::Duration> {
         None
     }
@@ -77,7 +73,6 @@ pub trait ClusterAdmin: Send + Sync {
     }
     /// Whether the node is an archiver (`Archiver` in `GET /info/options`). The default implementation returns `None`,
     /// which omits the preflight check. Needs credentials on a secure cluster.
-    #[doc(hidden)]
     async fn is_archiver(&self, _node: &Address) -> Result<Option<bool>, NodeError> {
         Ok(None)
     }
@@ -117,7 +112,6 @@ pub trait ClusterAdmin: Send + Sync {
     }
     /// `GET /subscriptions`: the number of connections of each persistent subscription group, by `STREAM::GROUP`. The
     /// default implementation returns an empty map. Needs credentials on a secure cluster.
-    #[doc(hidden)]
     async fn subscription_groups(&self, _leader: &Address) -> Result<BTreeMap<String, u32>, NodeError> {
         Ok(BTreeMap::new())
     }

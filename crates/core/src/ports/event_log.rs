@@ -204,7 +204,6 @@ pub trait EventLog: Send + Sync {
     }
 
     /// The gossip of one of the store's nodes, or `None` if none serves it.
-    #[doc(hidden)]
     async fn membership(&self) -> Option<View> {
         None
     }

@@ -77,16 +77,13 @@ pub trait Fleet: Send + Sync {
         None
     }
     /// The cluster's account, and the one that the latest responses came from.
-    #[doc(hidden)]
     fn account(&self) -> AwsAccount {
         AwsAccount::default()
     }
-    #[doc(hidden)]
     fn credentials_state(&self) -> CredentialsState {
         CredentialsState::default()
     }
     /// The present time according to the latest response, if there was one.
-    #[doc(hidden)]
     fn aws_time(&self) -> Option<jiff::Timestamp> {
         None
     }
@@ -95,7 +92,6 @@ pub trait Fleet: Send + Sync {
     /// Finds the instances that match a filter.
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError>;
     /// Finds the instances that have this public IPv4 address, on any interface.
-    #[doc(hidden)]
     async fn find_by_public_ip(&self, _ip: Ipv4Addr) -> Result<Vec<Instance>, FleetError> {
         Ok(Vec::new())
     }

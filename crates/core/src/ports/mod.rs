@@ -3,12 +3,10 @@
 
 mod clock;
 mod cluster_admin;
-mod compat;
 mod event_log;
 mod fleet;
 mod retention;
 mod server_clock;
-#[doc(hidden)]
 pub mod wrapper;
 
 pub use clock::{Clock, SystemClock};
@@ -18,7 +16,5 @@ pub use event_log::{
     StoredEvent,
 };
 pub use fleet::{CallClass, Done, Fleet, FleetError, Wanted};
-#[doc(hidden)]
 pub use retention::counts_as_absent;
-#[doc(hidden)]
 pub use server_clock::ServerClock;

@@ -55,7 +55,6 @@ pub struct Call<'a> {
 
 /// The error of a call, whichever port it came from.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs)]
 pub enum CallError<'a> {
     Append(&'a AppendError),
     Read(&'a ReadError),
@@ -95,7 +94,6 @@ macro_rules! wrapper {
         $(async fn $name:ident($($argument:ident: $type:ty),*) -> $response:ty = $kind:ident($target:expr);)*
     ) => {
         /// Has the methods of the port, and forwards each by default.
-        #[allow(missing_docs)]
         pub trait $wrapper: Send + Sync {
             /// The wrapped port.
             fn inner(&self) -> &dyn $port;

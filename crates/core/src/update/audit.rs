@@ -12,12 +12,9 @@
 //!
 //! A call that recovers a node does not require a quorum.
 
-mod compat;
-
 use std::fmt;
 use std::time::Duration;
 
-pub use self::compat::{Stranded, audit_rescue};
 use super::action::{Action, Call, Warrant};
 use super::event::{OnSilentNode, PlannedMember, Role, UpdatePlanned};
 use super::limits::{ACT_WINDOW, TAKE_OVER_QUIET, TICKET_AFTER, TICKET_AFTER_APPENDS_FAIL};

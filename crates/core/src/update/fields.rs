@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::event::{Event, Kind, Reason};
-use super::task::Task;
+use super::strategy::WITH_CAPACITY;
 use crate::domain::reason::Code;
 
 /// The fields of a request that users may set.
@@ -88,7 +88,7 @@ impl UnusedField {
             field.mistake = from_the_article(&field.path).or_else(|| guessed_restriction(&field.path, data));
         }
 
-        for (name, strategy) in [("run", Task::COMMAND), ("scavenge", Task::SCAVENGE)] {
+        for (name, strategy) in [("run", "Command"), ("scavenge", "Scavenge")] {
             if !data[name].is_null() {
                 let found = format!("`{name}` requires `strategy` to be {strategy}");
                 let remedy = format!("set \"strategy\": \"{strategy}\", or remove `{name}`");
@@ -137,7 +137,7 @@ fn from_the_article(name: &str) -> Option<Reason> {
     let remedy = match ARTICLE_NAMES.iter().find(|(article, _)| resembles(name, article)) {
         Some((_, meant)) => format!("use `{meant}` instead"),
         None if resembles(name, "HoldCapacity") => {
-            format!("add the suffix {} to `strategy` instead", Task::WITH_CAPACITY)
+            format!("add the suffix {WITH_CAPACITY} to `strategy` instead")
         }
         None => return None,
     };

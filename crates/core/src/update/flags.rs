@@ -1,16 +1,17 @@
 //! Renders a request as the options of `apply`.
 
 use super::event::{Gate, UpdateRequested, Window};
-use super::spec::{Operation, Spec};
+use super::operation::Operation;
+use super::spec::Spec;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::words::{comma_list, shell_word};
 
-impl Spec {
+impl UpdateRequested {
     /// The command that plans the same change with the same safeguards, and asks first.
-    #[doc(hidden)]
-    pub fn apply_command(&self, request: &UpdateRequested) -> String {
-        let UpdateRequested {
+    pub fn apply_command(&self) -> String {
+        let Self {
             cluster,
+            spec,
             target_instance_type,
             nodes,
             fallback_types,
@@ -22,8 +23,6 @@ impl Spec {
             dwell_seconds,
             accept_downtime,
             why,
-            // The spec has the operation.
-            strategy: _,
             // It is always refused.
             replicas_together: _,
             // These belong to one run of the request.
@@ -32,8 +31,8 @@ impl Spec {
             supersedes: _,
             resumes: _,
             by: _,
-        } = request;
-        let Self { operation, hold_capacity, probe, canary, rolls_back: _ } = self;
+        } = self;
+        let Spec { operation, hold_capacity, probe, canary, rolls_back: _ } = spec;
         // The gate `dataUnknown` applies to every update.
         let gates = gates.iter().flatten().filter(|gate| **gate != Gate::DataUnknown);
         let max_write_gap = probe.and_then(|probe| probe.max_write_gap_seconds);

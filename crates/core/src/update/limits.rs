@@ -1,11 +1,6 @@
 //! The timeouts, retry limits and backoff intervals of an update, each with the reason for its value.
 
-mod compat;
-
 use std::time::Duration;
-
-#[doc(hidden)]
-pub use self::compat::{RESTART_COUNTS_FOR, RESTARTS_CALL, STARTED_TOGETHER, TICKET_STARTS_MAX};
 
 use sha2::{Digest, Sha256};
 
@@ -17,7 +12,6 @@ use crate::domain::time::Moment;
 pub const ACT_WINDOW: Duration = Duration::from_secs(5);
 
 /// Moves the time of an intent back so far that its [`ACT_WINDOW`] has ended.
-#[doc(hidden)]
 pub fn backdated(sent: Moment) -> Moment {
     sent.before(ACT_WINDOW + Duration::from_millis(1))
 }
@@ -69,7 +63,6 @@ pub const RESIGNATIONS_MAX: u32 = 5;
 
 /// The maximum number of resignations to elect a canary, or another leader in its place. In measurements, a chosen
 /// voter won three elections in four, and needed five at most.
-#[doc(hidden)]
 pub const CANARY_RESIGNATIONS_MAX: u32 = 6;
 
 /// The timeout of one priority change. The priority is held in memory, and by default gossiped within 2 s.

@@ -10,7 +10,6 @@ pub(crate) fn resign_url(address: &Address, uses_tls: bool) -> String {
 }
 
 /// The advice on making a leader resign through this URL, and the command in it.
-#[doc(hidden)]
 pub fn resign_by_hand(url: &str) -> (String, String) {
     let is_https = url.starts_with("https:");
     let login = if is_https { "--user admin " } else { "" };

@@ -5,7 +5,6 @@ use super::state::round_ms;
 
 /// What a [`Number`] measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Measurement {
     /// How long the wait has lasted.
     Seconds,

@@ -7,7 +7,7 @@
 //! 4. [`safety`] says whether the quorum allows a stop, and [`audit`] checks each call again by its own rules.
 //!
 //! The type that a worker runs, [`Update`](crate::aggregate::Update), is in `aggregate/mod.rs`. It contains this
-//! module's state, and adds features such as the canary and hooks. [`react`] is the lifecycle's released API.
+//! module's state, and adds features such as the canary and hooks.
 //!
 //! This module is pure: it uses no I/O, clock or randomness, and depends only on [`crate::domain`].
 
@@ -18,24 +18,21 @@ pub mod action;
 pub mod audit;
 pub(crate) mod canary;
 pub mod event;
-#[doc(hidden)]
 pub mod fields;
 mod flags;
-#[doc(hidden)]
 pub mod lifecycle;
 pub mod limits;
 pub(crate) mod manual_resignation;
 pub mod measurement;
 pub mod observed;
 pub(crate) mod old_streams;
+pub mod operation;
 pub mod plan;
-pub mod probing;
-pub mod react;
 pub(crate) mod refusal;
 mod region;
 pub mod safety;
 pub(crate) mod spec;
 pub mod state;
-pub mod strategy;
+mod strategy;
 pub mod task;
 pub mod window;

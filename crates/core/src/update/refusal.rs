@@ -8,7 +8,6 @@ use crate::domain::stored::stored;
 
 stored! {
     /// Added to a `ForeignChangeSeen` that reports an instance that was not stopped or not tagged.
-    #[non_exhaustive]
     struct Refusal {
         /// Why the instance was not stopped or not tagged: EC2's error code, or a code of the worker.
         code: String,

@@ -45,19 +45,16 @@ impl State {
     }
 
     /// The option ` --region REGION`, or nothing if the region is unknown.
-    #[doc(hidden)]
     pub fn region_option(&self) -> String {
         self.region().map(|region| format!(" --region {region}")).unwrap_or_default()
     }
 
     /// Adds the region of the planned members to the `aws` commands in a message.
-    #[doc(hidden)]
     pub fn with_region(&self, text: &str) -> String {
         with_region(text, self.region())
     }
 
     /// Applies [`Self::with_region`] to the advice in an event that is about to be recorded.
-    #[doc(hidden)]
     #[expect(clippy::wildcard_enum_match_arm, reason = "other events have no advice")]
     pub fn add_region(&self, event: &mut Event) {
         let texts = match event {

@@ -3,13 +3,10 @@
 //!
 //! `lifecycle/pre_stop_checks.rs` acts on the results. `crates/core/tests/rules/audit/pre_stop_checks.rs` tests each check.
 
-mod compat;
-
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-pub use self::compat::restarted_beside;
 use super::event::{Evidence, PlannedMember, Role, UpdatePlanned};
 use super::limits::RESTART_REST;
 use super::state::State;
@@ -139,7 +136,6 @@ impl PlannedMember {
 
 impl UpdatePlanned {
     /// Whether `member` is down or unreachable, and certainly a read-only replica.
-    #[doc(hidden)]
     pub fn has_unresponsive_replica(&self, member: &PlannedMember, watch: &ClusterWatch, now: Moment) -> bool {
         member.as_absent_replica(&self.members, self.voters, watch, now).is_some()
     }
@@ -403,7 +399,7 @@ pub(crate) fn recent_external_restart(track: &NodeTrack, now: Moment) -> Option<
 
 /// S3: finds the voters whose recent restart blocks the stop or resignation of `node`, even if they are up and have
 /// caught up. Finds none if `node` is already down, or if stopping `node` loses the quorum anyway.
-pub(crate) fn restarted_voters(cluster: &Scene<'_>, node: &NodeName) -> Vec<Restarted> {
+pub fn restarted_voters(cluster: &Scene<'_>, node: &NodeName) -> Vec<Restarted> {
     if cluster.plan.voters.0 < 3 || !cluster.is_voter(node) || cluster.is_out_already(node) {
         return vec![];
     }
@@ -415,12 +411,7 @@ pub(crate) fn restarted_voters(cluster: &Scene<'_>, node: &NodeName) -> Vec<Rest
 fn explained_by(not_ready: &[(NodeName, NotCaughtUp)], doubts: &[Doubt]) -> bool {
     let is_explained = |doubt: &Doubt| match doubt {
         Doubt::NamesNobody(n) | Doubt::NamesAnother(n) => not_ready.iter().any(|(voter, _)| voter == n),
-        Doubt::Silent(_)
-        | Doubt::NoOwnEntry(_)
-        | Doubt::NamesSeveral(_)
-        | Doubt::SecondRefreshAwaited(_)
-        | Doubt::LeaderNotExpected(_)
-        | Doubt::LeaderDenies(_) => false,
+        Doubt::Silent(_) | Doubt::NoOwnEntry(_) | Doubt::NamesSeveral(_) | Doubt::LeaderDenies(_) => false,
     };
     !doubts.is_empty() && doubts.iter().all(is_explained)
 }

@@ -42,7 +42,6 @@ pub fn check(window: &Window) -> Vec<Reason> {
 }
 
 /// Shortens the full names of days and months in a pattern to the three letters that every worker reads.
-#[doc(hidden)]
 pub fn with_short_names(cron: &str) -> String {
     const NAMES: &str = "MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY SUNDAY JANUARY FEBRUARY MARCH APRIL JUNE JULY \
         AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER";

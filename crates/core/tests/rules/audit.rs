@@ -38,22 +38,24 @@ mod wrong_account;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::ResolvedSpec;
 use esdb_rollout_core::domain::capacity::Reservation;
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState, View};
 use esdb_rollout_core::domain::ids::{
     Address, Incarnation, InstanceId, InstanceType, NodeName, ProcessId, Revision, UpdateId,
 };
 use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, InstanceDetails, InstanceState};
+use esdb_rollout_core::domain::reason::{STOP_NOT_DONE, TURNED_BACK};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::domain::watch::{Answer, ClusterWatch};
 use esdb_rollout_core::update::action::{Action, Call, Warrant};
-use esdb_rollout_core::update::audit::{Stranded, audit, audit_capacity, audit_rescue};
+use esdb_rollout_core::update::audit::{audit, audit_capacity};
 use esdb_rollout_core::update::event::Event;
+use esdb_rollout_core::update::lifecycle::{AddedFacts, Proposal, Restarts, propose};
 use esdb_rollout_core::update::limits::TAKE_OVER_QUIET;
 use esdb_rollout_core::update::observed::{InstanceSeen, IntentInHand, Observed, Policy, StoreSeen};
-use esdb_rollout_core::update::react::{Next, react};
 use esdb_rollout_core::update::safety::{self, Blocker};
-use esdb_rollout_core::update::state::{Body, Recorded, STOP_NOT_DONE, State, TURNED_BACK, fold};
+use esdb_rollout_core::update::state::{Body, Recorded, State, Step, fold};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -364,17 +366,17 @@ impl Scenario {
     }
 
     /// The next step.
-    fn next(&self) -> Next {
-        self.evaluate(|state, observed| react(state, observed, NOW))
+    fn next(&self) -> Proposal {
+        self.evaluate(|state, observed| next_step(state, observed, NOW))
     }
 
     /// The next step with these observations, if every event was seen `seconds` ago.
-    fn next_after(&self, seconds: u64, watch: &ClusterWatch) -> Next {
+    fn next_after(&self, seconds: u64, watch: &ClusterWatch) -> Proposal {
         let mut history = self.history();
         history.iter_mut().for_each(|recorded| recorded.seen = ago(seconds));
         let state = fold(&history);
         assert_eq!(state.broken, None);
-        self.evaluate_with(&state, watch, |state, observed| react(state, observed, NOW))
+        self.evaluate_with(&state, watch, |state, observed| next_step(state, observed, NOW))
     }
 
     /// Calls `evaluate` with the folded history and the observations of this scenario.
@@ -448,22 +450,47 @@ fn assert_audit(scenario: &Scenario, expected: Option<&str>, what: &str) {
 }
 
 /// The pause or cancellation arrives between the stop intent and its call.
+/// The lifecycle's next step, without the features.
+fn next_step(state: &State, observed: &Observed<'_>, now: Moment) -> Proposal {
+    let added = AddedFacts { restarts: restarts(state), ..AddedFacts::default() };
+    propose(state, &spec_of(state), added, observed, now)
+}
+
+fn spec_of(state: &State) -> ResolvedSpec {
+    state.request.as_ref().map(|request| request.spec.clone().into()).unwrap_or_default()
+}
+
+/// Estimates the restarts, which [`State`] does not count, from the failed attempts to restore the original type.
+fn restarts(state: &State) -> Restarts {
+    let Some(current) = &state.in_hand else { return Restarts::default() };
+    let failures = &current.failed_starts;
+    if current.started_type.is_none() {
+        return Restarts { count: 0, failures_since_stop: failures.len() };
+    }
+
+    let is_after_a_failure = matches!(current.step, Step::StartFailed | Step::Starting);
+    Restarts {
+        count: failures.iter().filter(|failed| failed.instance_type == current.old_type).count(),
+        failures_since_stop: if is_after_a_failure { failures.len() } else { 0 },
+    }
+}
+
 #[test]
 fn a_pause_or_cancellation_aborts_a_pending_stop() {
-    let stops = |s: &Scenario| matches!(s.next(), Next::Act(a) if a.call == stop(0));
+    let stops = |s: &Scenario| matches!(s.next(), Proposal::Act(a) if a.call == stop(0));
     let unfenced = || Scenario { fence: false, ..valid() };
     let mut s = unfenced();
     assert!(stops(&s), "{:?}", s.next());
 
     s.events.push(("PauseRequested", json!({})));
-    assert!(matches!(s.next(), Next::Record(f) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
+    assert!(matches!(s.next(), Proposal::Record(f, _) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
 
     s.events.push(("UpdatePaused", json!({})));
-    assert!(matches!(s.next(), Next::Wait(w) if w.code == "stopCalledOff"), "{:?}", s.next());
+    assert!(s.next().waiting().is_some_and(|w| w.code == "stopCalledOff"), "{:?}", s.next());
 
     let mut s = unfenced();
     s.events.push(("CancelRequested", json!({})));
-    assert!(matches!(s.next(), Next::Wait(w) if w.code == "stopCalledOff"), "{:?}", s.next());
+    assert!(s.next().waiting().is_some_and(|w| w.code == "stopCalledOff"), "{:?}", s.next());
 }
 
 /// The node was unresponsive before and the call was never made, so no operator is needed.
@@ -472,15 +499,16 @@ fn an_expired_stop_intent_is_retried_or_aborted_even_if_the_node_is_unresponsive
     let mut s = Scenario { silent: vec![0], polls: DOWN, fence: false, ..valid() };
     let expired = IntentInHand { revision: Revision(5), first_sent: ago(6), acknowledged: Some(ago(6)), called: None };
     s.intent = Some(expired);
-    let is_retried = |next| matches!(next, Next::Record(f) if matches!(f[..], [Event::InstanceStopRequested(_)]));
+    let is_retried =
+        |next| matches!(next, Proposal::Record(f, _) if matches!(f[..], [Event::InstanceStopRequested(_)]));
     assert!(is_retried(s.next()), "{:?}", s.next());
 
     s.events.push(("CancelRequested", json!({})));
-    let is_aborted = |next: Next| match next {
-        Next::Record(facts) => {
+    let is_aborted = |next: Proposal| match next {
+        Proposal::Record(facts, _) => {
             matches!(&facts[..], [Event::ForeignChangeSeen(f)] if (&*f.what, &*f.found) == (STOP_NOT_DONE, TURNED_BACK))
         }
-        Next::Act(_) | Next::Wait(_) | Next::Done(_) => false,
+        _ => false,
     };
     assert!(is_aborted(s.next()), "{:?}", s.next());
 }
@@ -500,16 +528,20 @@ fn a_start_that_was_not_called_has_not_failed() {
 
     let read_back = |at| IntentInHand { revision: Revision(7), first_sent: at, acknowledged: None, called: None };
     s.intent = Some(read_back(ago(2)));
-    assert!(matches!(s.next(), Next::Wait(w) if w.code == "storeAwaited"), "{:?}", s.next());
+    assert!(s.next().waiting().is_some_and(|w| w.code == "storeAwaited"), "{:?}", s.next());
 
     // An expired intent is retried. The slow event store is also reported.
     s.intent = Some(read_back(ago(6)));
-    let Next::Record(facts) = s.next() else { panic!("{:?}", s.next()) };
+    let Proposal::Record(facts, _) = s.next() else { panic!("{:?}", s.next()) };
     assert!(matches!(facts[..], [Event::TypeModificationRequested(_), Event::StepDelayed(_)]), "{facts:?}");
 
     // The same description after a call does show a failure.
     s.intent.as_mut().unwrap().called = Some((ago(1), None));
-    assert!(matches!(s.next(), Next::Record(f) if matches!(f[..], [Event::InstanceStartFailed(_)])), "{:?}", s.next());
+    assert!(
+        matches!(s.next(), Proposal::Record(f, _) if matches!(f[..], [Event::InstanceStartFailed(_)])),
+        "{:?}",
+        s.next()
+    );
 }
 
 #[test]
@@ -518,7 +550,7 @@ fn planning_waits_for_not_before() {
         let mut s = valid();
         s.events.truncate(2);
         s.request_mut()["notBefore"] = json!(jiff::Timestamp::from_second(second).unwrap());
-        let Next::Wait(waiting) = s.next() else { panic!("{:?}", s.next()) };
+        let Proposal::Wait(waiting) = s.next() else { panic!("{:?}", s.next()) };
         assert_eq!(waiting.code, code, "{second} s in the future");
     }
 }
@@ -534,25 +566,25 @@ fn node_recovery_comes_before_acknowledging_commands() {
     s.silent = vec![0];
     s.intent = None;
     assert!(
-        matches!(s.next(), Next::Record(f) if matches!(f[..], [Event::TypeModificationRequested(_)])),
+        matches!(s.next(), Proposal::Record(f, _) if matches!(f[..], [Event::TypeModificationRequested(_)])),
         "{:?}",
         s.next()
     );
 
     // Without a leader of the event store, the worker makes a recovery start.
     s.store = StoreSeen { away_since: Some(Moment::default()), leader_reported: Some(false), ..StoreSeen::default() };
-    let starts = |next: Next| match next {
-        Next::Act(a) => {
+    let starts = |next: Proposal| match next {
+        Proposal::Act(a) => {
             a.call == Call::StartInstance { instance: id(0) } && a.warrant == Warrant::ReturnTicket(Revision(5))
         }
-        Next::Record(_) | Next::Wait(_) | Next::Done(_) => false,
+        _ => false,
     };
     assert!(starts(s.next()), "{:?}", s.next());
 
     // Commands are acknowledged while the node's recovery only has to wait.
     s.store = StoreSeen::default();
     s.instance_state = InstanceState::Stopping;
-    assert!(matches!(s.next(), Next::Record(f) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
+    assert!(matches!(s.next(), Proposal::Record(f, _) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
 }
 
 /// Marks cases that the pre-stop checks reject but the audit does not. The audit deliberately checks fewer conditions.
@@ -648,7 +680,11 @@ fn each_unsafe_stop_violates_its_rule() {
 
             // The pre-stop checks also block it, independently of the audit.
             let is_blocked = !scenario.blockers().is_empty()
-                || scenario.judge(|scene| safety::restarted_beside(scene, &name(0))).is_some();
+                || scenario
+                    .judge(|scene| {
+                        safety::restarted_voters(scene, &name(0)).into_iter().min_by_key(|found| found.runs_for)
+                    })
+                    .is_some();
             if matches!(rule, "S2" | "S3" | SAFETY) {
                 assert!(is_blocked, "{what}: nothing blocks the stop");
             }
@@ -690,7 +726,11 @@ fn a_node_that_was_down_for_long_is_given_time_to_catch_up() {
     let watch = scenario.observations(Some(ago(700)));
     for (seconds_since_rejoin, is_stalled) in [(1, false), (700, true)] {
         let next = scenario.next_after(seconds_since_rejoin, &watch);
-        assert_eq!(matches!(next, Next::Record(_)), is_stalled, "{seconds_since_rejoin} s after it rejoined: {next:?}");
+        assert_eq!(
+            matches!(next, Proposal::Record(..)),
+            is_stalled,
+            "{seconds_since_rejoin} s after it rejoined: {next:?}"
+        );
     }
 }
 
@@ -700,7 +740,7 @@ fn a_slow_catch_up_parks_after_the_node_timeout() {
         let mut scenario = catching_up();
         scenario.request_mut()["nodeTimeoutSeconds"] = json!(limit);
         let next = scenario.next_after(seconds_since_rejoin, &scenario.observations(None));
-        assert_eq!(matches!(next, Next::Record(_)), parks, "{seconds_since_rejoin} s of {limit}: {next:?}");
+        assert_eq!(matches!(next, Proposal::Record(..)), parks, "{seconds_since_rejoin} s of {limit}: {next:?}");
     }
 }
 
@@ -726,10 +766,10 @@ fn a_replica_that_is_down_is_selected_first() {
         let next = scenario.evaluate(|state, observed| {
             let mut instances = observed.instances.clone();
             instances.extend([3, 4].map(|n| (id(n), instances[&id(0)].clone())));
-            react(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
+            next_step(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
         });
 
-        let Next::Record(facts) = &next else { panic!("{next:?}") };
+        let Proposal::Record(facts, _) = &next else { panic!("{next:?}") };
         assert!(matches!(&facts[..], [Event::NodeSelected(selected)] if selected.node == name(down)), "{next:?}");
     }
 }
@@ -747,7 +787,7 @@ fn a_crash_looping_node_parks_the_update() {
         }
 
         let next = scenario.next_after(1, &watch);
-        assert_eq!(matches!(next, Next::Record(_)), parks, "{starts} starts: {next:?}");
+        assert_eq!(matches!(next, Proposal::Record(..)), parks, "{starts} starts: {next:?}");
     }
 }
 
@@ -766,7 +806,7 @@ fn a_restored_priority_needs_a_refreshed_gossip_entry() {
         let restoring = calling(Call::SetPriority { address: address(1), priority: 3 }, LEADER, &facts);
         let mut scenario = Scenario { refreshed, priority: 3, ..restoring };
         scenario.intent.as_mut().unwrap().called = Some((ago(1), None));
-        assert_eq!(matches!(scenario.next(), Next::Record(_)), is_restored, "{:?}", scenario.next());
+        assert_eq!(matches!(scenario.next(), Proposal::Record(..)), is_restored, "{:?}", scenario.next());
     }
 }
 
@@ -783,10 +823,10 @@ fn a_tag_is_confirmed_by_two_recent_descriptions() {
             seen.at = ago(age);
             seen.fence_since = ago(age + apart);
             seen.fence_times = times;
-            react(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
+            next_step(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
         });
         assert_eq!(
-            matches!(next, Next::Record(_)),
+            matches!(next, Proposal::Record(..)),
             is_confirmed,
             "{times} times, {apart} s apart, {age} s ago: {next:?}"
         );
@@ -918,46 +958,6 @@ fn a_recovery_start_authorizes_only_the_start() {
 
     for (what, scenario, rule) in table {
         assert_audit(&scenario, rule, what);
-    }
-}
-
-#[test]
-fn a_worker_without_the_lease_waits_longer_and_starts_the_instance_unchanged() {
-    let state = fold(&valid().history());
-    let start = |n: usize| Call::StartInstance { instance: id(n) };
-    let modify = Call::ModifyType { instance: id(0), to: InstanceType::from("a.old") };
-
-    // The situation, the call, the revision of the intent that it refers to, the seconds for which the event store has
-    // been unavailable, how often EC2 has reported `stopped`, and whether the call is allowed.
-    let table = [
-        ("every condition is met", start(0), 5, 60, 2, true),
-        ("the store has been unavailable for less than a minute", start(0), 5, 59, 2, false),
-        ("EC2 has reported the stop only once", start(0), 5, 60, 1, false),
-        ("not the last stop intent", start(0), 4, 60, 2, false),
-        ("not the current node's instance", start(1), 5, 60, 2, false),
-        ("a stop", stop(0), 5, 60, 2, false),
-        ("a type change", modify, 5, 60, 2, false),
-    ];
-
-    for (what, call, revision, away_seconds, stopped_times, expected) in table {
-        let action = Action { node: name(0), call, warrant: Warrant::ReturnTicket(Revision(revision)) };
-        let is_allowed = |stranded: &Stranded| audit_rescue(&action, &state, stranded).is_ok();
-        let leaderless = Stranded {
-            away_for: Duration::from_secs(away_seconds),
-            stopped_times,
-            stopped_for: Duration::from_secs(5),
-            leads: false,
-            anothers: false,
-        };
-        assert_eq!(is_allowed(&leaderless), expected, "{what}");
-
-        // If the event store has a leader, the instance must also have been stopped for a minute.
-        let with_a_leader = |seconds| Stranded { leads: true, stopped_for: Duration::from_secs(seconds), ..leaderless };
-        assert!(!is_allowed(&with_a_leader(59)), "{what}: the lease holder may be active");
-        assert_eq!(is_allowed(&with_a_leader(60)), expected, "{what}: the lease holder has not acted for a minute");
-
-        let tagged_by_another = Stranded { anothers: true, ..leaderless };
-        assert!(!is_allowed(&tagged_by_another), "{what}: the instance has another update's tag");
     }
 }
 

@@ -41,14 +41,12 @@ const INITIALIZES_FOR: Duration = Duration::from_secs(10);
 
 /// The settings of a simulated group. Tests and `sim` may change them at any time.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct GroupSettings {
     /// The names of the suspended processes.
     pub suspended: BTreeSet<String>,
     /// Whether the group uses the health checks of a target group, which polls each node's `/health/live`.
     pub load_balancer: bool,
     /// Whether no load balancer uses that target group, so that it checks no member.
-    #[doc(hidden)]
     pub target_group_is_unused: bool,
     /// The instance type in the launch template.
     pub launch_type: InstanceType,
@@ -159,14 +157,12 @@ impl World {
     }
 
     /// Sets whether a node's application status check fails.
-    #[doc(hidden)]
     pub fn impair_application(&mut self, n: NodeIx, is_impaired: bool) {
         set(&mut self.auto_scaling.impaired_applications, n, is_impaired);
     }
 
     /// Sets a member's lifecycle state, such as `Terminating:Wait`. The node keeps serving, as it does until a lifecycle
     /// hook ends.
-    #[doc(hidden)]
     pub fn set_lifecycle_state(&mut self, n: NodeIx, state: &str) {
         if let Some(member) = self.auto_scaling.members.get_mut(&n) {
             member.lifecycle = Some(state.to_owned());

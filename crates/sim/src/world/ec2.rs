@@ -350,7 +350,6 @@ impl World {
 
     /// Terminates a node's instance, and launches another with its address, type and volumes. This world then no longer
     /// knows the old instance. Returns the description that EC2 would keep giving of it for an hour.
-    #[doc(hidden)]
     pub fn replace_instance(&mut self, n: NodeIx) -> Instance {
         let old = Instance { state: InstanceState::Terminated, ..self.described(n) };
         self.follow_instance(n, &old);

@@ -254,7 +254,6 @@ impl World {
     }
 
     /// Makes a node's next process rebuild its whole index before it joins the cluster.
-    #[doc(hidden)]
     pub fn rebuild_index(&mut self, n: NodeIx, takes: Duration) {
         self.nodes[n].index_rebuild = Some(takes);
     }

@@ -45,11 +45,9 @@ pub use filter::CompiledFilter;
 pub use handle::SimWorld;
 pub use log::{AllPage, DELETED};
 pub use random::Random;
-#[doc(hidden)]
 pub use shape::{Shape, Spelling};
 pub use state::{Readable, World};
 pub use types::{StateChange, WriteId, WriteStart};
-#[doc(hidden)]
 pub use workloads::Consumer;
 
 use crate::model::{
@@ -570,7 +568,6 @@ impl World {
     }
 
     /// Whether a node's log has every record that a quorum has acknowledged.
-    #[doc(hidden)]
     pub fn has_every_acknowledged_record(&self, n: NodeIx) -> bool {
         let log = &self.nodes[n].log;
         self.acknowledged_log
@@ -596,7 +593,6 @@ impl World {
     }
 
     /// Injects a fault from now on, unless the world already has it.
-    #[doc(hidden)]
     pub fn add_fault(&mut self, fault: crate::model::Fault) {
         if !self.config.faults.contains(&fault) {
             self.config.faults.push(fault);

@@ -23,7 +23,6 @@ const PUMP: Duration = Duration::from_millis(10);
 impl World {
     /// Closes the replication port of every node but the leader, until [`World::cease_faults`]. Such a voter follows
     /// normally. Once elected, it gets no followers, loses to the previous leader, and exits to truncate its log.
-    #[doc(hidden)]
     pub fn close_followers_replication_ports(&mut self) {
         let Some(leader) = self.leader() else { return };
         for (n, node) in self.nodes.iter_mut().enumerate() {

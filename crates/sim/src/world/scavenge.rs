@@ -276,12 +276,10 @@ impl World {
     }
 
     /// Makes a read-only replica an archiver. Its scavenges skip every chunk, and still succeed.
-    #[doc(hidden)]
     pub fn make_archiver(&mut self, n: NodeIx) {
         self.scavenger(n).is_archiver = true;
     }
 
-    #[doc(hidden)]
     pub fn is_archiver(&self, n: NodeIx) -> bool {
         self.scavenge_work.get(&n).is_some_and(|scavenger| scavenger.is_archiver)
     }

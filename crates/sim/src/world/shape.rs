@@ -12,7 +12,6 @@ use esdb_rollout_core::domain::ids::{Address, ProcessId};
 
 /// The ways to write a node's address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Spelling {
     /// The address in [`WorldConfig::addresses`], which is the instance's private address.
     #[default]
@@ -33,7 +32,6 @@ pub enum Spelling {
 
 /// The servers' options, and the nodes that the cluster had earlier.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Shape {
     /// The voters' addresses in `GossipSeed`. DNS discovery gives the private addresses.
     pub seeds: Spelling,
@@ -95,7 +93,6 @@ impl World {
     ///
     /// # Panics
     /// Like [`World::new`], or if a spelling is derived from an address that is not an IPv4 address.
-    #[doc(hidden)]
     pub fn shaped(config: WorldConfig, shape: Shape) -> World {
         let mut world = World::unsettled(config, shape);
         world.advertise_addresses();
@@ -187,13 +184,11 @@ impl World {
     }
 
     /// The servers' options.
-    #[doc(hidden)]
     pub fn shape(&self) -> &Shape {
         &self.shape
     }
 
     /// The address of node `n` in a spelling. A number beyond the nodes gives an address at which nothing responds.
-    #[doc(hidden)]
     pub fn spelt(&self, n: NodeIx, spelling: Spelling) -> Address {
         let private = if n < self.nodes.len() { self.config.addresses.get(n) } else { None };
         let Address { host, port } = private.unwrap_or(&self.config.addresses[0]);
@@ -224,7 +219,6 @@ impl World {
     }
 
     /// Resolves an IP address, or the name of a node.
-    #[doc(hidden)]
     pub fn resolve(&self, host: &str) -> Option<IpAddr> {
         if let Ok(ip) = host.parse() {
             return Some(ip);
@@ -235,7 +229,6 @@ impl World {
     }
 
     /// The addresses at which a node accepts connections. None of them is one of the names in [`Spelling`].
-    #[doc(hidden)]
     pub fn listens_at(&self, n: NodeIx) -> Vec<Address> {
         let is_forwarded = matches!(self.shape.clients, Some(Spelling::Public | Spelling::Translated));
         let private = self.config.addresses[n].clone();
@@ -268,19 +261,16 @@ impl World {
     }
 
     /// Makes EC2 report no private address for a node's instance, so that only a name can identify it.
-    #[doc(hidden)]
     pub fn hide_private_ip(&mut self, n: NodeIx) {
         self.nodes[n].machine.ip = None;
     }
 
     /// The configured `NodePriority` of a node.
-    #[doc(hidden)]
     pub fn configured_priority(&self, n: NodeIx) -> i32 {
         self.shape.priorities.get(n).copied().unwrap_or(0)
     }
 
     /// Ends a node's process as if it had never run, so that only a placeholder shows it. The process is not restarted.
-    #[doc(hidden)]
     pub fn never_joined(&mut self, n: NodeIx) {
         self.end_process(n);
         let placeholder = Entry { state: NodeState::Unknown, alive: false, ..Entry::seed(self.now) };

@@ -15,7 +15,6 @@ const FOLLOWER_SHARE: f64 = 0.1;
 
 impl World {
     /// Sets how many vCPUs the leader needs. By default any type suffices.
-    #[doc(hidden)]
     pub fn set_leader_load(&mut self, vcpus: f64) {
         self.leader_load = Some(vcpus);
     }
@@ -38,7 +37,6 @@ impl World {
     }
 
     /// How much longer a write takes if node `n` leads, because its type is too small.
-    #[doc(hidden)]
     pub fn write_delay(&self, n: NodeIx) -> Duration {
         let Some(load) = self.leader_load else { return Duration::ZERO };
         let machine = &self.nodes[n].machine;

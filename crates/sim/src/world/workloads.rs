@@ -44,24 +44,20 @@ impl World {
     }
 
     /// Makes every later leader list no projection, as with `RunProjections: None`.
-    #[doc(hidden)]
     pub fn lose_projections_at_next_election(&mut self) {
         self.workloads.are_projections_lost = true;
     }
 
     /// Leaves a node's projections stuck until it restarts, as a resignation can. If it leads, none runs.
-    #[doc(hidden)]
     pub fn stick_projections(&mut self, n: NodeIx) {
         self.workloads.stuck.insert(n);
     }
 
-    #[doc(hidden)]
     pub fn has_stuck_projections(&self, n: NodeIx) -> bool {
         self.workloads.stuck.contains(&n)
     }
 
     /// Whether a node responds to requests about projections. A follower never does, and neither does a stuck leader.
-    #[doc(hidden)]
     pub fn manages_projections(&self, n: NodeIx) -> bool {
         self.own_state(n) == NodeState::Leader && !self.has_stuck_projections(n)
     }
@@ -86,25 +82,21 @@ impl World {
     }
 
     /// Creates the group `STREAM::GROUP`, or replaces its consumer.
-    #[doc(hidden)]
     pub fn set_consumer(&mut self, group: &str, consumer: Consumer) {
         let connected = (consumer != Consumer::Absent).then(|| self.now());
         self.workloads.groups.insert(group.to_owned(), (consumer, connected));
     }
 
     /// Makes `GET /subscriptions` respond with 401.
-    #[doc(hidden)]
     pub fn deny_subscription_groups(&mut self) {
         self.workloads.are_groups_denied = true;
     }
 
-    #[doc(hidden)]
     pub fn has_subscription_groups(&self) -> bool {
         !self.workloads.groups.is_empty()
     }
 
     /// The number of connections of each group, which every node gets from the leader. `Err`: the HTTP status.
-    #[doc(hidden)]
     pub fn subscription_groups(&self) -> Result<BTreeMap<String, u32>, u16> {
         if self.workloads.are_groups_denied {
             return Err(401);

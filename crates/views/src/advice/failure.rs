@@ -15,7 +15,7 @@ use crate::domain::reason;
 use crate::recorded::events;
 use crate::recorded::start_error::StartError;
 use crate::recorded::task_failure::TaskFailure;
-use crate::summary::overview::Overview;
+use crate::summary::progress::Progress;
 use crate::text::names;
 use crate::text::operation::on_node;
 use crate::update::event::{Event, UpdateRequested};
@@ -26,7 +26,6 @@ const ANY_TYPE: &str = "TYPE";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct FailureSummary {
     pub code: String,
     /// What went wrong, from the fields of the events. `None` if there is a `remedy`.
@@ -54,7 +53,7 @@ pub struct FailureSummary {
 
 impl FailureSummary {
     /// `None` unless the update has failed, is on hold, or was ended by an operator after a failure whose facts are known.
-    pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Option<Self> {
+    pub(crate) fn of(overview: &Progress, state: &State, history: &History) -> Option<Self> {
         let is_on_hold = state.parked.as_ref().is_some_and(|parked| parked.code == reason::HELD_AFTER_FAILURE);
         if state.end.is_none() && !is_on_hold {
             return None;
@@ -90,7 +89,7 @@ impl FailureSummary {
 /// What a summary is derived from.
 struct Facts<'a> {
     id: UpdateId,
-    overview: &'a Overview,
+    overview: &'a Progress,
     state: &'a State,
     history: &'a History,
 }
@@ -171,7 +170,7 @@ impl Facts<'_> {
         let zone = member.zone.as_ref().map(|zone| format!(" in {zone}")).unwrap_or_default();
 
         let with_other_types = UpdateRequested { fallback_types: Some(vec![ANY_TYPE.into()]), ..request.clone() };
-        let resize = Step::run(Action::Remedy, spec.apply_command(&with_other_types));
+        let resize = Step::run(Action::Remedy, with_other_types.apply_command());
         let mut steps = vec![resize.with_text("allow another type")];
         if !spec.hold_capacity {
             let reserve = Step::remedy("add `--hold-capacity`, to reserve the type before each stop");
@@ -202,7 +201,7 @@ impl Facts<'_> {
 
         // A retry would try the same type again.
         let with_another_type = UpdateRequested { target_instance_type: Some(ANY_TYPE.into()), ..request.clone() };
-        let resize = Step::run(Action::Remedy, update.spec().apply_command(&with_another_type));
+        let resize = Step::run(Action::Remedy, with_another_type.apply_command());
         let mut steps = vec![resize.with_text(format!("if {instance_type} is the cause, choose a larger type"))];
         steps.extend(self.rollback());
 

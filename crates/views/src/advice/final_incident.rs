@@ -11,9 +11,10 @@ use crate::advice::final_alerts::final_alerts;
 use crate::aggregate::{Extension, History};
 use crate::domain::auto_scaling::REPLACING_PROCESSES;
 use crate::domain::ids::NodeName;
+use crate::domain::reason::DATA_LOST;
 use crate::update::event::{NodeResult, Role};
 use crate::update::plan::UNIDENTIFIED_VOTER;
-use crate::update::state::{DATA_LOST, End};
+use crate::update::state::End;
 
 /// Processes, by the name of their Auto Scaling group.
 type Processes = BTreeMap<String, BTreeSet<String>>;

@@ -15,15 +15,10 @@
 //! | Does the update's end raise an alert? | `final_alerts` and `final_incident` |
 
 pub(crate) mod account;
-#[doc(hidden)]
 pub(crate) mod cluster;
-#[doc(hidden)]
 pub mod failure;
-#[doc(hidden)]
 pub mod final_alerts;
-#[doc(hidden)]
 pub mod final_incident;
 pub(crate) mod notices;
-#[doc(hidden)]
 pub mod steps;
 pub mod trouble;

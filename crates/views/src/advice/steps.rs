@@ -11,17 +11,17 @@ use crate::aggregate::{Activity, CurrentNode, GateName, History, resign_by_hand}
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason;
+use crate::domain::reason::{INSTANCE_STOPPED, OTHER_INSTANCE_OFF, QUORUM_LOST, STORE_AWAY, VOTER_DOWN};
 use crate::foreground::is_paused_by_an_operator;
 use crate::observed::heard::Heard;
 use crate::recorded::canary::unproven_leader;
-use crate::text::codes::{QUORUM_LOST, STORE_AWAY, VOTER_DOWN, is_of_the_cluster};
-#[doc(hidden)]
+use crate::text::codes::is_of_the_cluster;
 pub use crate::text::commands::apply_command;
 use crate::text::commands::{CHECK_THE_DATA, approve_command, resume_command, start_command};
 use crate::text::gate::Override;
 use crate::text::{plain, quoted};
 use crate::update::event::Gate;
-use crate::update::state::{FOREIGN_STOP, OTHER_OFF, State};
+use crate::update::state::State;
 
 /// For this long after a resize has ended, the new type is a suspect if a voter fails.
 const SUSPECT_FOR: SignedDuration = SignedDuration::from_hours(1);
@@ -55,7 +55,6 @@ pub enum Action {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Step {
     #[serde(flatten)]
     pub action: Action,
@@ -179,7 +178,7 @@ pub(crate) fn of(status: &mut Status, update: Option<Situation<'_>>, problem: Op
     let has_a_start = |problem: &Notice| {
         status.alerts().any(|alert| alert.code == VOTER_DOWN && alert.node == problem.node && alert.command.is_some())
     };
-    let uncovered = problem.filter(|problem| !(problem.code == OTHER_OFF && has_a_start(problem)));
+    let uncovered = problem.filter(|problem| !(problem.code == OTHER_INSTANCE_OFF && has_a_start(problem)));
     let mut update_steps = update.map(|update| update.steps(uncovered)).unwrap_or_default();
     let outage = most_urgent_outage(status).cloned();
     let mut repairs = outage.as_ref().map(|outage| repairs(outage, status, update)).unwrap_or_default();
@@ -430,7 +429,7 @@ impl<'a> Situation<'a> {
     fn external_change(self) -> Option<&'a str> {
         let change = self.state.foreign.as_ref()?;
         let pause = self.state.paused.as_ref()?;
-        if change.what == FOREIGN_STOP || pause.by.is_some() {
+        if change.what == INSTANCE_STOPPED || pause.by.is_some() {
             return None;
         }
         pause.why.as_deref()

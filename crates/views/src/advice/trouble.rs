@@ -10,19 +10,15 @@ use serde::Serialize;
 
 pub use super::account::Account;
 use crate::advice::notices::notice::{self, Notice};
-pub use crate::compat::down_since;
 use crate::domain::ids::NodeName;
 pub use crate::observed::heard::{Heard, Restarts, STORE_AWAY_AFTER};
 use crate::recorded::why::Why;
-#[doc(hidden)]
 pub use crate::text::codes::is_observed;
-pub use crate::text::codes::{STORE_AWAY, WORKER_KEEPS_ENDING};
 use crate::text::length;
 
 /// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Trouble {
     /// A short title, such as `esdb-4 is DOWN`.
     pub title: String,

@@ -5,16 +5,16 @@ use jiff::Timestamp;
 use crate::aggregate::{CurrentNode, History, Service};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
+use crate::domain::reason::OTHER_INSTANCE_OFF;
 use crate::observed::heard::Heard;
 use crate::observed::members::Member;
 use crate::recorded::current_node::down_since;
 use crate::text::repair::{DownNode, repair};
 use crate::update::event::NodeResult;
-use crate::update::state::{End, InHand, OTHER_OFF, State, Step};
+use crate::update::state::{End, InHand, State, Step};
 
 /// A node that is down, or that the update has out of service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Absence {
     pub node: NodeName,
     /// Whether the stream or the poll shows that its process is not running.
@@ -39,7 +39,7 @@ pub(crate) fn of_update(state: &State, history: &History, heard: &Heard, now: Ti
         absences.push(absence);
     }
     if let Some(delay) = &state.delayed
-        && delay.reason == OTHER_OFF
+        && delay.reason == OTHER_INSTANCE_OFF
         && let Some(stopped) = &delay.node
         && absences.iter().all(|absence| !absence.is_down)
     {

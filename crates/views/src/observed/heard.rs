@@ -13,7 +13,6 @@ use crate::update::state::State;
 
 /// Live observations that supplement an update's history.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Heard {
     /// The reason why no worker can pick up the update, if the streams of other updates show one.
     pub held_back: Option<Why>,
@@ -47,43 +46,36 @@ impl Heard {
     }
 
     /// The observations when the event store has denied access to the update for this long.
-    #[doc(hidden)]
     pub fn with_denial(duration: Duration, error: String) -> Self {
         Self { denial: Some(error), ..Self::with_store_away(duration) }
     }
 
     /// Adds the age of the last heartbeat. It does not date the outage, because the worker may have ended earlier.
-    #[doc(hidden)]
     pub fn with_heartbeat_age(self, age: Duration) -> Self {
         Self { may_outlast_an_election: age >= STORE_AWAY_AFTER, ..self }
     }
 
     /// The seconds for which the event store was seen to be unavailable, unless an election explains that.
-    #[doc(hidden)]
     pub fn store_outage(&self) -> Option<f64> {
         self.store_away.filter(|seconds| *seconds >= STORE_AWAY_AFTER.as_secs_f64() || self.may_outlast_an_election)
     }
 
     /// Whether the lease holder is an `apply`.
-    #[doc(hidden)]
     pub fn is_foreground(&self) -> bool {
         self.is_foreground
     }
 
     /// Whether that `apply` has exited and released the lease.
-    #[doc(hidden)]
     pub fn has_exited(&self) -> bool {
         self.has_exited
     }
 
     /// The observations once the `apply` that runs the update has exited, and no other process is left.
-    #[doc(hidden)]
     pub fn after_exit(self) -> Self {
         Self { is_foreground: true, has_exited: true, silent: self.silent.or(Some(0.0)), ..self }
     }
 
     /// Adds a poll of the cluster's nodes. Only the cluster's latest update may be given one.
-    #[doc(hidden)]
     pub fn with_poll(mut self, state: &State, poll: Option<&ClusterPoll>) -> Self {
         if let Some(poll) = poll
             && let Some(current) = &state.in_hand
@@ -99,7 +91,6 @@ impl Heard {
 
     /// Adds a poll for any update. An ended one takes from it only which nodes serve, because a later update may have
     /// stopped others.
-    #[doc(hidden)]
     pub fn with_later_poll(self, state: &State, poll: Option<&ClusterPoll>) -> Self {
         if state.plan.is_some() && state.end.is_none() { self.with_poll(state, poll) } else { self.with_serving(poll) }
     }
@@ -144,7 +135,6 @@ pub const STORE_AWAY_AFTER: Duration = TICKET_AFTER;
 
 /// A worker's crash loop.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Restarts {
     /// The number of restarts.
     pub times: usize,

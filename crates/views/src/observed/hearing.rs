@@ -20,7 +20,6 @@ const SELF_TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The latest heartbeat in a worker's stream.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct LastBeat {
     /// The process that sent the heartbeat.
     pub incarnation: Incarnation,
@@ -129,7 +128,6 @@ impl Hearing {
     }
 
     /// Records whether the last heartbeat was that of an `apply`, and whether that `apply` released its lease with it.
-    #[doc(hidden)]
     pub fn set_foreground(&mut self, is_foreground: bool, has_released: bool) {
         self.is_foreground = is_foreground;
         self.has_exited = is_foreground && has_released;

@@ -17,7 +17,6 @@ use crate::update::event::{PlannedMember, Role};
 /// A member as it is now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Member {
     /// Its name, or else its address.
     pub name: NodeName,

@@ -1,8 +1,6 @@
 //! Facts from a poll of the cluster and from the worker's heartbeats, combined with those of the stream.
 
-#[doc(hidden)]
 pub mod absence;
 pub(crate) mod heard;
 pub mod hearing;
-#[doc(hidden)]
 pub mod members;

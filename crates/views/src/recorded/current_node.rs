@@ -3,7 +3,6 @@
 use jiff::Timestamp;
 
 use crate::aggregate::{Activity, History, Operation, Service, Update};
-pub use crate::compat::condition::Condition;
 use crate::domain::ids::NodeName;
 use crate::recorded::events;
 use crate::text::operation::noun;
@@ -49,7 +48,6 @@ pub fn down_since(history: &History, node: &NodeName) -> Option<Timestamp> {
 }
 
 /// What the stream shows about a node that a worker has yet to return to service.
-#[doc(hidden)]
 pub fn last_known(update: &Update, node: &NodeName) -> String {
     match update.current_node().filter(|current| current.node == node).map(|current| current.service) {
         Some(Service::InTask) => format!("the {} on {node} was unfinished", noun(&update.spec().operation)),

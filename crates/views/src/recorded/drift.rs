@@ -18,7 +18,6 @@ use crate::update::state::End;
 /// What to change outside esdb-rollout so that it agrees with the instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Drift {
     /// What to do, and what happens otherwise.
     pub message: String,
@@ -30,7 +29,6 @@ pub struct Drift {
 /// A managed node and its instance type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct DriftedNode {
     /// The node, and what manages it.
     #[serde(flatten)]

@@ -8,7 +8,6 @@ pub mod current_node;
 pub mod drift;
 pub(crate) mod leader;
 pub mod old_streams;
-#[doc(hidden)]
 pub mod operator_actions;
 pub(crate) mod other_type;
 pub(crate) mod outage;
@@ -19,9 +18,9 @@ pub(crate) mod start_error;
 pub mod task_failure;
 pub(crate) mod unattended;
 pub mod unfinished;
-#[doc(hidden)]
 pub mod update_state;
 pub mod why;
+pub(crate) mod writes;
 
 use std::collections::BTreeMap;
 
@@ -34,7 +33,7 @@ use crate::update::state::{Body, Recorded, State, node_of};
 
 /// The period in which a node was the current node. `to` is `None` while it still is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub(crate) struct Span {
+pub struct Span {
     pub from: jiff::Timestamp,
     pub to: Option<jiff::Timestamp>,
 }
@@ -55,7 +54,7 @@ pub(crate) fn events(history: &[Recorded]) -> impl DoubleEndedIterator<Item = (&
 }
 
 /// The span of each node's most recent update.
-pub(crate) fn spans(history: &[Recorded]) -> BTreeMap<NodeName, Span> {
+pub fn spans(history: &[Recorded]) -> BTreeMap<NodeName, Span> {
     let mut spans: BTreeMap<NodeName, Span> = BTreeMap::new();
     for (recorded, event) in events(history) {
         let node = node_of(event);

@@ -13,7 +13,6 @@ use crate::update::state::{Body, Recorded};
 const SHOWN: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct OperatorAction {
     pub at: Timestamp,
     #[serde(skip_serializing_if = "Option::is_none")]

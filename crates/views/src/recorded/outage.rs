@@ -23,7 +23,6 @@ pub fn began_unwatched(outage: &Outage, history: &History) -> bool {
 }
 
 /// Whether a later worker found the outage over with its first poll, so that it may have ended earlier than recorded.
-#[doc(hidden)]
 pub fn ended_unwatched(outage: &Outage, history: &History) -> bool {
     let Some(until) = outage.until else { return false };
     let mut takeovers = events(history.recorded())

@@ -1,7 +1,7 @@
 //! The last park of an update whose current node is down. The fold forgets it once the worker retries.
 
 use crate::aggregate::History;
-use crate::aggregate::codes::GROUP_SUSPENSION_LIFTED;
+use crate::domain::reason::GROUP_SUSPENSION_LIFTED;
 use crate::recorded::events;
 use crate::update::event::{Event, UpdateParked};
 use crate::update::state::{Recorded, State};

@@ -11,7 +11,6 @@ use crate::update::state::{End, State};
 /// The progress of a rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Rollback {
     /// The instance types that are being restored.
     pub to: BTreeSet<InstanceType>,

@@ -13,7 +13,6 @@ use crate::update::event::NodeResult;
 /// An unsuccessful last run of a node's task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TaskFailure {
     /// The node on which the task ran.
     pub node: NodeName,

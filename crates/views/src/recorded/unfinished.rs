@@ -6,7 +6,6 @@ use crate::update::event::NodeResult;
 
 /// What was left unfinished on a node that is not the current node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Unfinished {
     /// The node's update was abandoned, and the operation has nothing to roll back.
     Abandoned,

@@ -4,15 +4,15 @@ use serde::{Serialize, Serializer};
 
 use crate::aggregate::Update;
 use crate::domain::reason;
+use crate::domain::reason::{STORE_AWAY, WINDOW_CLOSED};
 use crate::recorded::current_node::under_way;
 use crate::recorded::rollback::Rollback;
 use crate::recorded::why::Why;
-use crate::text::codes::{STORE_AWAY, is_observed, is_of_the_cluster};
+use crate::text::codes::{is_observed, is_of_the_cluster};
 use crate::update::event::Gate;
-use crate::update::state::{End, State, WINDOW_CLOSED};
+use crate::update::state::{End, State};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum UpdateState {
     /// No worker has picked it up.
     Queued,

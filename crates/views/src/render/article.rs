@@ -10,9 +10,7 @@ use crate::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName};
 use crate::domain::scavenge::Scavenge;
 use crate::recorded::{members, spans};
 use crate::update::event::{NodeResult, PlannedMember, ResumedNode, Role, UpdateRequested};
-use crate::update::limits::NODE_TIMEOUT;
 use crate::update::state::{End, InHand, Recorded, State, Step};
-use crate::update::strategy::Strategy;
 use crate::update::task::Run;
 
 /// Seconds between two iterations of the article's state machine.
@@ -25,9 +23,6 @@ const ITERATION_SECONDS: f64 = 5.0;
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Input {
-    /// The operation to perform on each node.
-    #[serde(default)]
-    pub update_strategy: Strategy,
     /// The instance type to resize to.
     pub target_instance_type: Option<InstanceType>,
     /// The node timeout, in iterations of five seconds.
@@ -77,13 +72,13 @@ impl Input {
     }
 
     /// Converts the document to a request for `cluster`.
-    pub fn into_request(self, cluster: ClusterName) -> UpdateRequested {
+    pub fn into_request(self, cluster: ClusterName, spec: Spec) -> UpdateRequested {
         let resumes: Option<Vec<ResumedNode>> =
             self.event_store_node_updates.map(|nodes| nodes.into_iter().map(InputNode::into_resumed).collect());
         let nodes = resumes.as_ref().map(|nodes| nodes.iter().map(|r| r.node.clone()).collect());
         UpdateRequested {
             cluster,
-            strategy: self.update_strategy,
+            spec,
             target_instance_type: self.target_instance_type,
             nodes,
             fallback_types: None,
@@ -172,46 +167,10 @@ pub struct NodeUpdate {
     pub update_iterations: u64,
 }
 
-/// The article's status document.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct StatusDocument {
-    /// The nodes, in processing order.
-    pub event_store_node_updates: Vec<NodeUpdate>,
-    /// The status of the whole update.
-    pub cluster_update_status: Status,
-    /// The requested strategy.
-    pub update_strategy: Strategy,
-    /// The requested instance type.
-    pub target_instance_type: Option<InstanceType>,
-    /// The node timeout, in iterations of five seconds.
-    pub max_number_of_iterations_per_node_update: u64,
-}
-
-impl StatusDocument {
-    /// Builds the document at `now` from an update's history and the `state` that the history folds to.
-    pub fn of(state: &State, history: &[Recorded], now: jiff::Timestamp) -> Self {
-        let request = state.request.as_ref();
-        let limit = request.and_then(|r| r.node_timeout_seconds).unwrap_or(NODE_TIMEOUT.as_secs_f64());
-        Self {
-            event_store_node_updates: nodes(state, history, now),
-            cluster_update_status: match (&state.end, state.accepted_at) {
-                (Some(End::Completed(_)), _) => Status::Success,
-                (Some(End::Failed(_) | End::Cancelled(_) | End::Rejected(_) | End::Superseded(_)), _) => Status::Failed,
-                (None, Some(_)) => Status::InProgress,
-                (None, None) => Status::Pending,
-            },
-            update_strategy: request.map(|r| r.strategy).unwrap_or_default(),
-            target_instance_type: request.and_then(|r| r.target_instance_type.clone()),
-            max_number_of_iterations_per_node_update: iterations(limit),
-        }
-    }
-}
-
-/// The status document, extended to every operation. Fields that the article lacks appear only if the update uses them.
+/// The article's status document, extended to every operation. Fields that the article lacks appear only if the update uses them.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct FullDocument<'a> {
+struct StatusDocument<'a> {
     event_store_node_updates: Vec<NodeUpdate>,
     cluster_update_status: Status,
     update_strategy: &'static str,
@@ -233,14 +192,18 @@ struct FullDocument<'a> {
 pub fn status_document(history: &History, now: jiff::Timestamp) -> impl Serialize {
     let state = history.state();
     let spec = history.update().spec();
-    let article = StatusDocument::of(state, history.recorded(), now);
     let limit = state.request.as_ref().and_then(|request| request.node_timeout_seconds);
 
-    FullDocument {
-        event_store_node_updates: article.event_store_node_updates,
-        cluster_update_status: article.cluster_update_status,
+    StatusDocument {
+        event_store_node_updates: nodes(state, history.recorded(), now),
+        cluster_update_status: match (&state.end, state.accepted_at) {
+            (Some(End::Completed(_)), _) => Status::Success,
+            (Some(End::Failed(_) | End::Cancelled(_) | End::Rejected(_) | End::Superseded(_)), _) => Status::Failed,
+            (None, Some(_)) => Status::InProgress,
+            (None, None) => Status::Pending,
+        },
         update_strategy: spec.operation.strategy_name(),
-        target_instance_type: article.target_instance_type,
+        target_instance_type: state.request.as_ref().and_then(|request| request.target_instance_type.clone()),
         max_number_of_iterations_per_node_update: iterations(
             limit.unwrap_or(spec.operation.default_node_timeout().as_secs_f64()),
         ),
@@ -269,10 +232,7 @@ pub fn take_spec(document: &mut Value) -> Result<Spec, String> {
             document[request] = value;
         }
     }
-    let mut spec = Spec::take(document)?;
-    if let Some(strategy) = take_field(document, "strategy") {
-        document["UpdateStrategy"] = strategy;
-    }
+    let mut spec = document.as_object_mut().map_or(Ok(Spec::default()), Spec::take)?;
 
     if let Some(value) = take_field(document, "HoldCapacity") {
         spec.hold_capacity |=
@@ -381,10 +341,9 @@ mod tests {
     use super::*;
     use crate::test_history::HistoryBuilder;
     use crate::update::event::{NodeFailed, RollbackRequested};
-    use crate::update::state::fold;
 
     fn of(builder: &HistoryBuilder) -> Value {
-        serde_json::to_value(StatusDocument::of(&fold(&builder.history), &builder.history, builder.now())).unwrap()
+        serde_json::to_value(status_document(&builder.folded(), builder.now())).unwrap()
     }
 
     #[test]
@@ -394,7 +353,7 @@ mod tests {
         });
         assert!(Input::recognises(&document));
         let input: Input = serde_json::from_value(document).unwrap();
-        let request = input.into_request("prod".into());
+        let request = input.into_request("prod".into(), Spec::default());
         assert_eq!(
             serde_json::to_value(request).unwrap(),
             json!({
@@ -406,7 +365,7 @@ mod tests {
 
     #[test]
     fn an_unknown_strategy_lists_the_valid_ones() {
-        let error = serde_json::from_value::<Input>(json!({ "UpdateStrategy": "Reboot" })).unwrap_err().to_string();
+        let error = take_spec(&mut json!({ "UpdateStrategy": "Reboot" })).unwrap_err();
         assert!(error.contains("Ec2InstanceRestart"), "{error}");
     }
 

@@ -56,7 +56,6 @@ impl Status {
     }
 
     /// One line for each alert about the cluster, for the update's `problem`, and for each step.
-    #[doc(hidden)]
     pub fn attention_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
         let mut lines = self.alert_lines(problem);
         lines.extend(steps::lines(&self.steps).into_iter().map(Text::from));
@@ -64,7 +63,6 @@ impl Status {
     }
 
     /// The same without the steps.
-    #[doc(hidden)]
     pub fn alert_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
         let alerts = self.alerts().filter(|alert| is_of_the_cluster(&alert.code));
         self.lines(alerts, problem.filter(|problem| !is_of_the_cluster(&problem.code)))

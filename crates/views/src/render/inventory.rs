@@ -77,7 +77,6 @@ impl NodeStatistics {
 /// A member. `None` is unknown.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeRow {
     pub name: NodeName,
     pub address: Address,
@@ -163,7 +162,6 @@ fn percent(used: Option<u64>, total: Option<u64>) -> Option<String> {
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Inventory {
     pub cluster: ClusterName,
     pub headline: String,

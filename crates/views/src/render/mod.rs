@@ -6,7 +6,6 @@ pub(crate) mod account;
 pub mod article;
 mod cluster;
 mod failure;
-#[doc(hidden)]
 pub mod inventory;
 mod operator_actions;
 mod overview;

@@ -6,13 +6,12 @@ use crate::advice::notices::update_notices;
 use crate::aggregate::Operation;
 use crate::observed::members::Member;
 use crate::recorded::drift::Drift;
-use crate::summary::overview::Overview;
 use crate::summary::progress::Progress;
 use crate::text::operation::{options, rollback_limits};
 use crate::text::screen::Screen;
 use crate::text::{plain, short_seconds};
 
-impl Overview {
+impl Progress {
     /// The status with these notices. `members` are the nodes as they are now, if they were polled.
     pub(crate) fn screen(&self, members: &[Member], now: jiff::Timestamp, notices: Vec<String>) -> Screen {
         let options = self.spec.as_ref().map(options).unwrap_or_default();
@@ -27,8 +26,9 @@ impl Overview {
             head.push(versions);
         }
 
-        let shown = Progress { nodes: self.shown_nodes(), ..self.progress.clone() };
-        let mut screen = shown.screen(head, self.state_word(), members, now);
+        let mut shown = self.clone();
+        shown.nodes = self.shown_nodes();
+        let mut screen = shown.screen_under(head, members, now);
         screen.append(self.afterword(notices));
         screen
     }
@@ -75,7 +75,7 @@ impl Overview {
     }
 }
 
-impl fmt::Display for Overview {
+impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(failure) = &self.task_failure {
             write!(f, "{failure}")?;

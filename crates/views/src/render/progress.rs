@@ -11,7 +11,7 @@ use crate::summary::verdict::Verdict;
 use crate::text::commands::RESTART_WORKER_REMEDY;
 use crate::text::screen::{Form, Screen, Text};
 use crate::text::{names, plain, short_seconds};
-use crate::update::strategy::wanted_types;
+use crate::update::operation::wanted_types;
 
 /// The delays that a healthy run records.
 const ROUTINE_DELAYS: [&str; 7] = [
@@ -26,7 +26,7 @@ const ROUTINE_DELAYS: [&str; 7] = [
 
 impl Progress {
     /// `members` are the nodes as they are at `now`, if they were polled. Their states then replace the recorded roles.
-    pub(crate) fn screen(&self, head: Vec<String>, state: &str, members: &[Member], now: jiff::Timestamp) -> Screen {
+    pub(crate) fn screen_under(&self, head: Vec<String>, members: &[Member], now: jiff::Timestamp) -> Screen {
         let mut screen = Screen::of_lines([format!("update {}", self.update)]);
         screen.push_all(head);
         for (label, text) in [("by: ", &self.by), ("why: ", &self.why)] {
@@ -46,7 +46,7 @@ impl Progress {
         }
 
         screen.push_all(self.waiver_lines());
-        screen.push_all(self.waiting_lines(state, Form::Full));
+        screen.push_all(self.waiting_lines(self.state_word(), Form::Full));
         screen.push_all(self.rejection_lines());
         screen.push_all(self.failure_line());
         screen.push_all(self.not_running_line());
@@ -58,7 +58,6 @@ impl Progress {
     }
 
     /// Whether the present wait is part of a healthy run, so that a terminal omits its code.
-    #[doc(hidden)]
     pub fn is_wait_routine(&self) -> bool {
         let Some(why) = &self.waiting else { return false };
         why.remedy.is_none() && (!self.stuck || ROUTINE_DELAYS.contains(&why.code.as_str()))

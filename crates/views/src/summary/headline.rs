@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::aggregate::{Operation, Spec};
+use crate::aggregate::Operation;
 use crate::domain::ids::{ClusterName, InstanceType};
 use crate::domain::time::lasting;
 use crate::domain::words::count;
@@ -10,7 +10,6 @@ use crate::recorded::rollback::Rollback;
 use crate::recorded::unfinished::Unfinished;
 use crate::recorded::update_state::UpdateState;
 use crate::summary::node_progress::CHANGED_EXTERNALLY;
-use crate::summary::overview::Overview;
 use crate::summary::progress::Progress;
 use crate::summary::verdict::Verdict;
 use crate::text::operation::{change_noun, preposition, short_target};
@@ -36,11 +35,10 @@ impl Progress {
         self.other_types().iter().map(|(other, count)| format!(", {count} {verb} as {other}")).collect()
     }
 
-    /// The operation and the cluster, such as `resize of prod to m6i.xlarge`. Without a spec, the request is unreadable.
-    #[doc(hidden)]
-    pub fn subject(&self, spec: Option<&Spec>) -> String {
+    /// The operation and the cluster, such as `resize of prod to m6i.xlarge`.
+    pub fn subject(&self) -> String {
         let cluster = self.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
-        match (spec, &self.target_instance_type) {
+        match (&self.spec, &self.target_instance_type) {
             (Some(spec), Some(target)) if spec.operation == Operation::Resize => {
                 format!("{} of {cluster} to {}", change_noun(spec), short_target(spec, target))
             }
@@ -50,8 +48,8 @@ impl Progress {
     }
 
     /// Builds a headline from the subject and `status`.
-    pub(crate) fn headline_with(&self, spec: Option<&Spec>, status: String) -> String {
-        let mut text = format!("{}: {status}", self.subject(spec));
+    pub(crate) fn headline_with(&self, status: String) -> String {
+        let mut text = format!("{}: {status}", self.subject());
         if let Some(initial) = text.get_mut(..1) {
             initial.make_ascii_uppercase();
         }
@@ -59,11 +57,6 @@ impl Progress {
             text.push_str(", cancelling");
         }
         plain(&text)
-    }
-
-    /// The verdict for display. An update that no worker has picked up is `not started` rather than `running`.
-    pub fn standing(&self) -> &'static str {
-        if self.has_started() { self.verdict } else { "not started" }
     }
 
     /// The node counts by result, such as `2 of 4 nodes updated, 1 skipped`.
@@ -86,9 +79,7 @@ impl Progress {
         }
         text
     }
-}
 
-impl Overview {
     /// A short description of the request, such as `resize to m6i.xlarge`.
     pub fn what(&self) -> String {
         match (&self.spec, &self.target_instance_type) {
@@ -101,7 +92,6 @@ impl Overview {
     }
 
     /// The state, as people read it.
-    #[doc(hidden)]
     pub fn state_word(&self) -> &'static str {
         if self.is_pausing() {
             "pausing"
@@ -113,31 +103,31 @@ impl Overview {
     }
 
     /// The state for a line that otherwise has only the request, which a rollback reverses.
-    #[doc(hidden)]
     pub fn state_with_rollback(&self) -> String {
         let rollback = if self.is_rolling_back() { ", rolling back" } else { "" };
         format!("{}{rollback}", self.state_word())
     }
 
     /// The verdict for display. During and after a rollback, `running` and `cancelled` become `rolling back` and
-    /// `rolled back`.
+    /// `rolled back`. An update that no worker has picked up is `not started`.
     pub fn standing(&self) -> &'static str {
         match (&self.rollback, self.verdict()) {
             (Some(_), Verdict::Running) => "rolling back",
             (Some(_), Verdict::Cancelled) => "rolled back",
-            _ => self.progress.standing(),
+            _ if self.has_started() => self.verdict,
+            _ => "not started",
         }
     }
 
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
         if let Some(rollback) = &self.rollback {
-            return self.headline_with(self.spec.as_ref(), self.rollback_status(rollback));
+            return self.headline_with(self.rollback_status(rollback));
         }
 
         let status = self.status_text(self.state_word(), self.operation().is_none_or(Operation::is_reversible));
         let cancelling = if self.rollback_cancels && !self.cancelling { ", cancelling" } else { "" };
-        self.headline_with(self.spec.as_ref(), status + &self.time_left()) + cancelling
+        self.headline_with(status + &self.time_left()) + cancelling
     }
 
     fn rollback_status(&self, rollback: &Rollback) -> String {
@@ -146,7 +136,7 @@ impl Overview {
         let took = short_seconds(self.seconds);
         let types: Vec<&str> = rollback.to.iter().map(InstanceType::as_str).collect();
         let to = if types.is_empty() { String::new() } else { format!(" to {}", types.join(" and ")) };
-        let all_running = if self.all_running { ", with all nodes running" } else { "" };
+        let all_running = if self.not_running.is_empty() { ", with all nodes running" } else { "" };
 
         match self.verdict() {
             Verdict::Running | Verdict::Parked => {

@@ -44,12 +44,10 @@ pub struct NodeProgress {
     pub seconds: PhaseSeconds,
 }
 
-#[doc(hidden)]
 pub const CHANGED_EXTERNALLY: &str = "changed externally";
 
 impl NodeProgress {
     /// A node whose type was changed outside the update also has the result `rolledBack`, but keeps that type.
-    #[doc(hidden)]
     pub fn is_changed_externally(&self) -> bool {
         self.result == NodeResult::RolledBack && self.instance_type != self.from_type
     }

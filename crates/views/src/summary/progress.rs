@@ -4,26 +4,35 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-#[doc(hidden)]
-pub use super::node_progress::CHANGED_EXTERNALLY;
-pub use super::node_progress::NodeProgress;
-#[doc(hidden)]
-pub use super::overview::{Overview, Rollback};
-use crate::aggregate::History;
+pub use super::node_progress::{CHANGED_EXTERNALLY, NodeProgress};
+use crate::aggregate::{History, Operation, Spec, Warning};
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::without_code;
+use crate::domain::writes::ProbedWrites;
 use crate::observed::absence;
 use crate::observed::heard::Heard;
+use crate::recorded::current_node::under_way;
+use crate::recorded::drift::Drift;
+use crate::recorded::old_streams::{estimate_by_text, lacks_added_fields};
+use crate::recorded::other_type::OtherType;
+use crate::recorded::park::ongoing_park;
+pub use crate::recorded::rollback::Rollback;
 use crate::recorded::start_error::StartError;
-use crate::recorded::why::{Why, why_in};
-use crate::recorded::{Span, members, spans};
+use crate::recorded::task_failure::TaskFailure;
+use crate::recorded::update_state::UpdateState;
+use crate::recorded::why::{Why, why};
+use crate::recorded::writes::{measurements, total_writes, writes_warning};
+use crate::recorded::{events, members, reclaimed, spans};
+use crate::summary::node_condition;
 use crate::summary::node_progress::node;
+use crate::summary::time_left::seconds_left;
 use crate::summary::verdict::Verdict;
+use crate::text::operation::possibly_changed;
 use crate::text::seconds_between;
-use crate::update::event::{NodeResult, Reason};
-use crate::update::react::verdict_word;
+use crate::text::server_versions::ServerVersions;
+use crate::update::event::{Event, NodeResult, Reason};
+use crate::update::lifecycle::verdict_word;
 use crate::update::state::{End, State};
-use crate::update::strategy::Strategy;
 
 /// A waiver of a preflight check that is currently in effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -87,8 +96,8 @@ pub struct Progress {
     pub update: UpdateId,
     /// The cluster, or `None` if the request is unreadable.
     pub cluster: Option<ClusterName>,
-    /// The requested strategy.
-    pub strategy: Option<Strategy>,
+    /// The value of `strategy` that requests the operation.
+    pub strategy: Option<&'static str>,
     /// The requested instance type.
     pub target_instance_type: Option<InstanceType>,
     /// The requester.
@@ -136,21 +145,74 @@ pub struct Progress {
     /// Whether the update is blocked: its history is invalid, it is parked, or its current step is delayed.
     #[serde(skip)]
     pub stuck: bool,
+    pub(super) state: UpdateState,
+    /// The rollback, if one is running or has finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Rollback>,
+    /// The nodes that were or may have been changed, if a rollback was requested and the operation cannot be undone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_undone: Option<Vec<NodeName>>,
+    /// The operation and its options, or `None` if the request is unreadable.
+    #[serde(flatten)]
+    pub spec: Option<Spec>,
+    /// The name of the task that runs on each node instead of an instance stop.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+    /// The most recent task failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task_failure: Option<TaskFailure>,
+    /// Problems that did not stop the update.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
+    /// The Auto Scaling groups that the running update has suspended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub suspended_groups: Vec<String>,
+    /// What to change in infrastructure code or a launch template, if one of them also defines the instance types.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drift: Option<Drift>,
+    /// Write availability during the update, if a probe measured it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writes: Option<ProbedWrites>,
+    /// Describes the measurement that exceeded the request's limit, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writes_warning: Option<String>,
+    /// Seconds of node updates for which the requested probe recorded no measurement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unmeasured_seconds: Option<f64>,
+    /// The estimated seconds left, based on the finished nodes or on past updates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seconds_left: Option<f64>,
+    /// When the update ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ended_at: Option<jiff::Timestamp>,
+    /// The disk space that a scavenge has reclaimed on all nodes, if every run reported it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reclaimed_bytes: Option<i64>,
+    /// The last recorded server version of each member. Empty before the plan.
+    #[serde(skip_serializing_if = "ServerVersions::is_empty")]
+    pub(crate) server_versions: ServerVersions,
+    #[serde(skip)]
+    pub(super) reclaimed: Option<String>,
+    #[serde(skip)]
+    pub(crate) possibly_changed: Vec<NodeName>,
+    /// Whether a rollback request is cancelling the update, because its operation cannot be undone.
+    #[serde(skip)]
+    pub(super) rollback_cancels: bool,
+    #[serde(skip)]
+    pub(super) is_node_under_way: bool,
+    #[serde(skip)]
+    pub(crate) other_type: Option<OtherType>,
+    /// The conditions in which nodes were left, as people read them.
+    #[serde(skip)]
+    pub(super) conditions: BTreeMap<NodeName, String>,
+    #[serde(skip)]
+    pub(super) has_used_a_fallback: bool,
 }
 
 impl Progress {
-    /// Computes the progress at `now` from an update's history and the `state` that the history folds to.
-    pub(crate) fn in_history(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Self {
-        Self::build(update, state, history, &spans(history.recorded()), now)
-    }
-
-    pub(crate) fn build(
-        update: UpdateId,
-        state: &State,
-        history: &History,
-        spans: &BTreeMap<NodeName, Span>,
-        now: jiff::Timestamp,
-    ) -> Self {
+    /// Computes the progress at `now`. `state` is the fold of `history`, or what it is about to become.
+    pub fn of(id: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Self {
+        let update = history.update();
         let request = state.request.as_ref();
         let failure = match &state.end {
             Some(End::Failed(e)) => Some((&e.code, &e.remedy)),
@@ -159,11 +221,24 @@ impl Progress {
         };
         let reasons = if let Some(End::Rejected(e)) = &state.end { e.reasons.clone() } else { Vec::new() };
 
+        let spans = spans(history.recorded());
+        let nodes = Vec::from_iter(members(state).map(|member| node(state, history, member, &spans, now)));
+        let waiting = why(id, state, history, now);
+
+        let operation = request.map(|r| &r.spec.operation);
+        let is_reversible = operation.is_none_or(Operation::is_reversible);
+        let rollback = if is_reversible { Rollback::of(state) } else { None };
+        let cannot_be_undone = !is_reversible && state.goes_back();
+
+        let reclaimed = reclaimed::totals(history);
+        let measurements = measurements(history);
+
         Self {
             verdict: verdict_word(state),
-            update,
+            state: UpdateState::of(state, waiting.as_ref(), rollback.is_some()),
+            update: id,
             cluster: request.map(|r| r.cluster.clone()),
-            strategy: request.map(|r| r.strategy),
+            strategy: request.map(|r| r.spec.operation.strategy_name()),
             target_instance_type: request.and_then(|r| r.target_instance_type.clone()),
             by: request.and_then(|r| r.by.clone()),
             why: request.and_then(|r| r.why.clone()),
@@ -174,16 +249,60 @@ impl Progress {
             paused: state.paused.is_some(),
             cancelling: state.cancelled.is_some() && state.end.is_none(),
             in_hand: state.in_hand.as_ref().map(|h| h.node.clone()),
-            nodes: members(state).map(|member| node(state, history, member, spans, now)).collect(),
             elections: state.elections,
             not_running: absence::not_running(&absence::of_update(state, history, &Heard::default(), now)),
             waivers: waivers(state, now),
-            waiting: why_in(update, state, history, now),
+            waiting,
             code: failure.map(|(code, _)| code.clone()),
             remedy: failure.map(|(code, remedy)| failure_remedy(code, remedy, state, history)),
             reasons,
             stuck: state.broken.is_some() || state.parked.is_some() || state.delayed.is_some(),
+            rollback,
+            not_undone: cannot_be_undone.then(|| update.changed_nodes().cloned().collect()),
+            spec: request.map(|r| r.spec.clone()),
+            task: operation.and_then(Operation::task_name).map(str::to_owned),
+            task_failure: TaskFailure::of(update),
+            warnings: update.warnings().to_vec(),
+            suspended_groups: update.suspended_groups().map(str::to_owned).collect(),
+            drift: Drift::of(update),
+            writes: total_writes(&measurements),
+            writes_warning: writes_warning(&measurements),
+            unmeasured_seconds: update
+                .probe_result()
+                .map(|result| result.unmeasured_seconds)
+                .filter(|seconds| *seconds > 0.0),
+            seconds_left: None,
+            ended_at: ended_at(state, history),
+            reclaimed_bytes: reclaimed.as_ref().and_then(|totals| totals.cluster_bytes),
+            server_versions: ServerVersions::of(state.plan.as_ref(), |node| update.changed_version(node)),
+            reclaimed: reclaimed.map(|totals| totals.description),
+            possibly_changed: if cannot_be_undone { possibly_changed(update) } else { Vec::new() },
+            rollback_cancels: !is_reversible && state.rollback.is_some() && state.end.is_none(),
+            is_node_under_way: under_way(state).is_some(),
+            other_type: OtherType::of(state),
+            conditions: nodes
+                .iter()
+                .filter_map(|node| Some((node.name.clone(), node_condition::of(node, history)?)))
+                .collect(),
+            has_used_a_fallback: nodes.iter().any(|node| has_a_fallback_type(node, state)),
+            nodes,
         }
+    }
+
+    /// Derives what depends on the reason for the wait, once observations have settled that.
+    pub(crate) fn conclude(&mut self, state: &State, history: &History) {
+        if let Some(other) = &self.other_type
+            && let Some(why) = &mut self.waiting
+            && state.parked.is_none()
+            && ongoing_park(state, history).is_none()
+        {
+            why.detail += &format!("; {}; {}", other.what_happened(), other.what_follows());
+        }
+
+        let estimate =
+            if lacks_added_fields(history) { estimate_by_text(state) } else { history.update().seconds_per_node() };
+        self.state = UpdateState::of(state, self.waiting.as_ref(), self.rollback.is_some());
+        self.seconds_left = seconds_left(self, state, estimate);
     }
 
     pub(crate) fn is_unfinished(&self) -> bool {
@@ -195,7 +314,6 @@ impl Progress {
     }
 
     /// Counts the updated nodes by instance type, for types other than the planned one.
-    #[doc(hidden)]
     pub fn other_types(&self) -> BTreeMap<&InstanceType, usize> {
         let mut counted = BTreeMap::new();
         for node in self.nodes.iter().filter(|n| n.result == NodeResult::Updated && n.instance_type != n.to_type) {
@@ -209,6 +327,19 @@ impl Progress {
     pub(crate) fn warns_of_down_nodes(&self) -> bool {
         !self.not_running.is_empty() && (self.waiting.is_none() || self.verdict() == Verdict::Parked || self.stuck)
     }
+}
+
+fn has_a_fallback_type(node: &NodeProgress, state: &State) -> bool {
+    let fallback_types = state.request.as_ref().and_then(|request| request.fallback_types.as_deref());
+    node.result == NodeResult::Updated
+        && node.instance_type != node.to_type
+        && fallback_types.unwrap_or_default().contains(&node.instance_type)
+}
+
+fn ended_at(state: &State, history: &History) -> Option<jiff::Timestamp> {
+    state.end.as_ref()?;
+    let is_end = |event: &Event| event.ends_the_update() || matches!(event, Event::UpdateRejected(_));
+    events(history.recorded()).find(|(_, event)| is_end(event)).map(|(recorded, _)| recorded.at)
 }
 
 /// The seconds from acceptance to the end of the update, or to `now`.
@@ -235,17 +366,14 @@ fn failure_remedy(code: &str, remedy: &str, state: &State, history: &History) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::reason::NODE_NOT_REACHED;
     use crate::test_history::{self, HistoryBuilder, phases};
     use crate::update::event::*;
-    use crate::update::state::{FirstFailure, NODE_NOT_REACHED, fold};
-
-    fn of(builder: &HistoryBuilder) -> Progress {
-        Progress::of(test_history::UPDATE, &fold(&builder.history), &builder.history, builder.now())
-    }
+    use crate::update::state::{FirstFailure, fold};
 
     #[test]
     fn a_completed_update() {
-        let progress = of(&HistoryBuilder::completed());
+        let progress = HistoryBuilder::completed().progress();
         assert_eq!(progress.verdict, "completed");
         assert_eq!((progress.seconds, progress.elections), (190.0, 1));
         assert_eq!(
@@ -253,6 +381,8 @@ mod tests {
             "\
 update 00000000-0000-0000-0000-000000000abc
 Resize of prod to m6i.xlarge: completed after 3m10s, 2 of 4 nodes updated, 2 skipped
+ended: 2026-01-01 00:02:54 UTC
+server version: unknown, when the update ended
 by: ada
 why: more memory
 worker: w1
@@ -268,7 +398,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
     #[test]
     fn a_node_with_an_externally_changed_type_is_not_counted_as_rolled_back() {
         for (instance_type, expected) in [("m6i.large", ", 1 rolled back"), ("m6i.2xlarge", ", 1 changed externally")] {
-            let mut progress = of(&HistoryBuilder::completed());
+            let mut progress = HistoryBuilder::completed().progress();
             (progress.nodes[3].result, progress.nodes[3].instance_type) =
                 (NodeResult::RolledBack, instance_type.into());
             assert_eq!(progress.node_counts(true), format!("1 of 4 nodes updated{expected}, 2 skipped"));
@@ -280,7 +410,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         let builder = HistoryBuilder::completed();
         let mut state = fold(&builder.history);
         state.types.insert("esdb-1".into(), "m6a.xlarge".into());
-        let progress = Progress::of(test_history::UPDATE, &state, &builder.history, builder.now());
+        let progress = Progress::of(test_history::UPDATE, &state, &builder.folded(), builder.now());
         assert!(progress.headline().ends_with(", 2 of 4 nodes updated, 2 skipped, 1 left as m6a.xlarge"), "{progress}");
         assert!(
             progress.nodes.iter().any(|node| node.left_in.as_ref().is_some_and(|left| left.contains("m6a.xlarge")))
@@ -291,12 +421,12 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
     fn the_current_node_shows_its_step_and_phase() {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower).rejoin("esdb-2").advance(4);
-        let progress = of(&builder);
+        let progress = builder.progress();
         assert_eq!(progress.in_hand, Some("esdb-2".into()));
         assert!(progress.not_running.is_empty(), "its process answers");
         let mut stopped = HistoryBuilder::planned();
         stopped.select("esdb-2", Role::Follower).stop("esdb-2");
-        assert_eq!(of(&stopped).not_running, [NodeName::from("esdb-2")]);
+        assert_eq!(stopped.progress().not_running, [NodeName::from("esdb-2")]);
         let node = &progress.nodes[0];
         assert_eq!(
             (node.name.as_str(), node.phase.as_str(), node.result),
@@ -314,35 +444,34 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
     fn an_unresponsive_worker_is_reported_with_the_node_it_left_down() {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(40);
-        let mut progress = of(&builder);
-        assert_eq!((progress.silence(), progress.trouble()), (None, None), "it is about to be started");
+        let mut progress = builder.progress();
+        assert!(progress.silence().is_none() && !progress.warns_of_down_nodes(), "it is about to be started");
         progress.worker_silent_seconds = Some(31.0);
         let shown = progress.to_string();
         let expected =
             "NO HEARTBEAT: worker w1 has sent no heartbeat for 31s; NOT RUNNING as last recorded: esdb-2; restart it";
         assert!(shown.contains(expected) && !shown.contains("worker: w1"), "{shown}");
-        assert!(shown.contains("waiting: stopping esdb-2 (") && shown.contains("s) [stopAwaited]\n"), "{shown}");
-        assert_eq!(progress.trouble(), progress.silence());
+        assert!(shown.contains("running: stopping esdb-2 (") && shown.contains("s) [stopAwaited]\n"), "{shown}");
     }
 
     #[test]
-    fn the_headline_shows_not_started_and_cancelling() {
+    fn the_headline_shows_queued_and_cancelling() {
         let mut builder = HistoryBuilder::requested();
         builder.advance(12);
-        assert_eq!(of(&builder).headline(), "Resize of prod to m6i.xlarge: not started");
+        assert_eq!(builder.progress().headline(), "Resize of prod to m6i.xlarge: queued");
         let mut builder = HistoryBuilder::planned();
         builder.advance(5).push(CancelRequested::default());
-        let progress = of(&builder);
+        let progress = builder.progress();
         assert!(progress.cancelling);
         assert!(progress.headline().ends_with(", 0 of 4 nodes updated, cancelling"), "{}", progress.headline());
-        assert!(!of(&HistoryBuilder::completed()).cancelling);
+        assert!(!HistoryBuilder::completed().progress().cancelling);
     }
 
     #[test]
     fn a_running_step_counts_towards_its_own_phase() {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(7);
-        let node = of(&builder).nodes[0].clone();
+        let node = builder.progress().nodes[0].clone();
         assert_eq!(node.seconds, PhaseSeconds { prepare: 1.0, stop: 7.0, total: 8.0, ..PhaseSeconds::default() });
     }
 
@@ -365,7 +494,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
             elections: 0,
             not_running: vec!["esdb-2".into()],
         });
-        let progress = of(&builder);
+        let progress = builder.progress();
         assert_eq!((progress.verdict, progress.nodes[0].seconds.total), ("failed", 30.0));
         let shown = progress.to_string();
         for line in ["failed: running as m6i.large", "failed: nodeTimeout: look at the node", "NOT RUNNING: esdb-2"] {
@@ -390,7 +519,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         let mut state = fold(&builder.history);
         state.failure = Some(FirstFailure { code: code.into(), remedy, revision: failed_at });
         builder.push(start_failed("esdb-3", "none in zone b"));
-        let progress = Progress::of(test_history::UPDATE, &state, &builder.history, builder.now());
+        let progress = Progress::of(test_history::UPDATE, &state, &builder.folded(), builder.now());
         assert_eq!(progress.remedy.unwrap(), "EC2 error: \"none in zone a\"; try later");
     }
 
@@ -400,14 +529,18 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         builder.select("esdb-2", Role::Follower).change("esdb-2");
         builder.advance(100).push(RollbackRequested::default());
         builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(7);
-        let progress = of(&builder);
+        let progress = builder.progress();
         let node = &progress.nodes[0];
         assert_eq!((node.phase.as_str(), node.result, node.left_in.as_ref()), ("stopping", NodeResult::Pending, None));
         assert_eq!(node.seconds, PhaseSeconds { prepare: 1.0, stop: 7.0, total: 8.0, ..PhaseSeconds::default() });
-        assert!(progress.headline().ends_with("0 of 4 nodes updated"), "{}", progress.headline());
+        assert!(progress.headline().ends_with("0 of 1 done"), "{}", progress.headline());
         assert!(!progress.to_string().contains("NOT RUNNING"), "{progress}");
         builder.push(UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() });
-        assert!(of(&builder).to_string().contains("NOT RUNNING: esdb-2, as last recorded\n"), "{}", of(&builder));
+        assert!(
+            builder.progress().to_string().contains("NOT RUNNING: esdb-2, as last recorded\n"),
+            "{}",
+            builder.progress()
+        );
     }
 
     #[test]
@@ -416,9 +549,9 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(300);
         let parked = |code: &str| UpdateParked { code: code.into(), found: "x".into(), remedy: "y".into() };
         builder.push(parked(NODE_NOT_REACHED));
-        assert_eq!((of(&builder).verdict, of(&builder).trouble()), ("parked", None));
+        assert_eq!((builder.progress().verdict, builder.progress().warns_of_down_nodes()), ("parked", false));
         builder.push(parked("nodeSilent"));
-        assert_eq!(of(&builder).trouble(), Some("NOT RUNNING: esdb-2".into()));
+        assert!(builder.progress().warns_of_down_nodes());
     }
 
     #[test]
@@ -429,7 +562,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         builder
             .push(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] })
             .advance(500);
-        assert_eq!(of(&builder).nodes[0].seconds.total, 7.0);
+        assert_eq!(builder.progress().nodes[0].seconds.total, 7.0);
     }
 
     #[test]
@@ -444,7 +577,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
             why: Some("lifted at noon".into()),
         };
         builder.push(waived(None)).push(waived(Some("2025-12-31T00:00:00Z")));
-        let shown = of(&builder).to_string();
+        let shown = builder.progress().to_string();
         assert_eq!(shown.matches("WAIVED: ").count(), 1, "{shown}");
         assert!(shown.contains("WAIVED: stopProtection on esdb-2 by ada: lifted at noon\n"), "{shown}");
     }
@@ -459,7 +592,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
             remedy: "ask".into(),
         };
         builder.push(UpdateRejected { reasons: vec![reason] });
-        let progress = of(&builder);
+        let progress = builder.progress();
         assert_eq!(progress.verdict, "rejected");
         assert!(progress.to_string().contains("rejected: typeNotAllowed: m6i.xlarge; expected r6i.*; ask"));
     }
@@ -468,7 +601,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
     fn the_json_object_has_the_documented_field_names() {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower);
-        let json = serde_json::to_value(of(&builder)).unwrap();
+        let json = serde_json::to_value(builder.progress()).unwrap();
         for key in ["verdict", "update", "cluster", "nodes", "notRunning", "seconds"] {
             assert!(json.get(key).is_some(), "{key}");
         }

@@ -1,10 +1,10 @@
 //! Estimates how long an update still takes.
 
 use crate::aggregate::Operation;
+use crate::domain::reason::{NO_WORKER, WORKER_KEEPS_ENDING};
 use crate::summary::node_progress::NodeProgress;
 use crate::summary::progress::Progress;
 use crate::summary::verdict::Verdict;
-use crate::text::codes::{NO_WORKER, WORKER_KEEPS_ENDING};
 use crate::update::event::NodeResult;
 use crate::update::state::State;
 
@@ -13,12 +13,8 @@ use crate::update::state::State;
 const MIN_REMAINING_SHARE: f64 = 0.1;
 
 /// The unfinished nodes, except those that will be skipped because they need no change.
-pub(super) fn nodes_left<'a>(
-    progress: &'a Progress,
-    state: &State,
-    operation: Option<&Operation>,
-) -> Vec<&'a NodeProgress> {
-    let needs_a_change = |node: &NodeProgress| match operation {
+pub(super) fn nodes_left<'a>(progress: &'a Progress, state: &State) -> Vec<&'a NodeProgress> {
+    let needs_a_change = |node: &NodeProgress| match progress.operation() {
         Some(Operation::Resize) => node.instance_type != node.to_type,
         Some(Operation::Scavenge(_)) | None => true,
         Some(_) => state.request.as_ref().and_then(|request| request.resumed(&node.name)).is_none_or(|run| !run.done),
@@ -32,12 +28,7 @@ pub(super) fn nodes_left<'a>(
 
 /// Estimates the time left, unless the update is blocked. The time per node is the average of the finished nodes. Until
 /// a node has finished, the plan's `estimate` is used instead.
-pub(super) fn seconds_left(
-    progress: &Progress,
-    state: &State,
-    operation: Option<&Operation>,
-    estimate: Option<f64>,
-) -> Option<f64> {
+pub(super) fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Option<f64> {
     let is_blocked = progress.paused
         || state.expected_pause().is_some()
         || progress.cancelling
@@ -62,7 +53,7 @@ pub(super) fn seconds_left(
             per_node + dwell
         }
     };
-    let left: f64 = nodes_left(progress, state, operation).into_iter().map(seconds_for).sum();
+    let left: f64 = nodes_left(progress, state).into_iter().map(seconds_for).sum();
 
     let step = if left < 120.0 { 10.0 } else { 60.0 };
     let rounded = (left / step).ceil() * step;

@@ -15,7 +15,6 @@ pub enum Verdict {
 }
 
 impl Progress {
-    #[doc(hidden)]
     pub fn verdict(&self) -> Verdict {
         match self.verdict {
             "running" => Verdict::Running,
@@ -32,9 +31,8 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_history::{HistoryBuilder, UPDATE};
+    use crate::test_history::HistoryBuilder;
     use crate::update::event::{CancelRequested, Event, UpdateCancelled, UpdateFailed, UpdateParked, UpdateRejected};
-    use crate::update::state::fold;
 
     #[test]
     fn each_verdict_of_an_update_has_its_variant() {
@@ -42,7 +40,7 @@ mod tests {
             for event in events {
                 builder.push(event);
             }
-            Progress::of(UPDATE, &fold(&builder.history), &builder.history, builder.now()).verdict()
+            builder.progress().verdict()
         };
         let planned = HistoryBuilder::planned;
         let parked = UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() };

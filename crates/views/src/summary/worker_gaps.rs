@@ -12,7 +12,6 @@ use crate::update::event::{AssignedBecause, Event, Kind};
 use crate::update::state::Body;
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct WorkerGap {
     pub from: Timestamp,
     /// The takeover, or the present if there has been none.

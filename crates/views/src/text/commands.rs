@@ -13,7 +13,6 @@ pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it, or start another wor
     cluster: `esdb-rollout worker`; without a standing worker, repeat the `apply` command, or only bring the node \
     back: `esdb-rollout apply --recover`";
 
-#[doc(hidden)]
 pub fn apply_command(update: UpdateId) -> String {
     format!("esdb-rollout apply --update {update}")
 }

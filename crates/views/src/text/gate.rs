@@ -25,13 +25,11 @@ pub fn gate_name(gate: GateName) -> &'static str {
         GateName::Credentials => "AWS credentials",
         GateName::ClusterSize => "ClusterSize",
         GateName::PeerCalls => "peer calls",
-        _ => "unnamed",
     }
 }
 
 /// What `retry` does to an update that is parked at a gate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Override {
     /// What the override skips, such as `before_node`.
     pub skips: &'static str,

@@ -6,7 +6,6 @@ pub(crate) mod commands;
 pub mod gate;
 pub mod operation;
 pub(crate) mod repair;
-#[doc(hidden)]
 pub mod screen;
 pub(crate) mod server_versions;
 

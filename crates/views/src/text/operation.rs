@@ -2,11 +2,11 @@
 
 use crate::aggregate::{Operation, Outcome, ScavengeStep, Spec, Update};
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::reason::MISSING_MEMBER;
 use crate::domain::scavenge::Scavenge;
 use crate::text::{names, quoted, short_seconds};
 use crate::update::event::{CheckOutcome, PlannedCheck, UpdatePlanned, UpdateRequested};
-use crate::update::state::MISSING_MEMBER;
-use crate::update::strategy::wanted_types;
+use crate::update::operation::wanted_types;
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
 pub fn noun(operation: &Operation) -> String {
@@ -17,7 +17,6 @@ pub fn noun(operation: &Operation) -> String {
 }
 
 /// Like [`with_arguments`], but an update that undoes a resize is a rollback.
-#[doc(hidden)]
 pub fn change_noun(spec: &Spec) -> String {
     match spec.operation {
         Operation::Resize if spec.rolls_back.is_some() => "rollback".to_owned(),
@@ -74,13 +73,11 @@ fn skips_chunks(scavenge: &Scavenge) -> bool {
 }
 
 /// What a scavenge that is requested `at` this time erases, worded to follow "erases". `None` for other operations.
-#[doc(hidden)]
 pub fn erasure_cut_off(operation: &Operation, request: &UpdateRequested, at: jiff::Timestamp) -> Option<String> {
     planned_erasure(operation, request, None, at)
 }
 
 /// Like [`erasure_cut_off`], and names the nodes that the plan reaches if a configured one is missing.
-#[doc(hidden)]
 pub fn planned_erasure(
     operation: &Operation,
     request: &UpdateRequested,
@@ -117,7 +114,6 @@ pub fn preposition(operation: &Operation) -> &'static str {
 }
 
 /// The operation on one node, such as "reboot of esdb-1".
-#[doc(hidden)]
 pub fn on_node(operation: &Operation, node: &NodeName) -> String {
     format!("{} {} {node}", noun(operation), preposition(operation))
 }

@@ -14,7 +14,6 @@ const SETTLING: [&str; 4] = ["WorkerAssigned", "UpdateRejected", "UpdateCancelle
 
 /// Follows the log, and keeps the checkpoint just before the oldest request that still waits for a worker. It ends
 /// those that were withdrawn. Returns when the subscription fails, because the event store may have been replaced.
-#[doc(hidden)]
 pub async fn advance_checkpoint(worker: &Worker) {
     let Ok((_, Some(mut stored))) = checkpoint(&*worker.log).await else { return };
     let mut feed = worker.log.subscribe(StartFrom::After(stored), &[UPDATE_PREFIX]).await;

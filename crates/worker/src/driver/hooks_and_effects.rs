@@ -108,7 +108,6 @@ impl Driver {
                 EffectReport::Call(ec2(fleet.resume_processes(group, processes)).await)
             }
             SideEffect::Release(reservations) => EffectReport::Call(self.release(reservations, deadline).await),
-            _ => not_executed("this worker does not support the action"),
         };
 
         if let EffectReport::Call(CallOutcome::Refused { message, .. } | CallOutcome::Unknown { message }) = &report {

@@ -60,7 +60,6 @@ impl Driver {
                 // The queries may have taken seconds.
                 self.signals.freeze = None;
             }
-            other => tracing::error!(query = ?other, "this worker does not support the query"),
         }
     }
 

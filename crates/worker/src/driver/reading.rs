@@ -151,7 +151,7 @@ impl Driver {
         for entry in &entries {
             let recorded = &entry.recorded;
             self.aggregate.evolve(entry);
-            if entry.spec.is_some() {
+            if entry.recorded.request().is_some() {
                 self.signals.setup = self.setup();
             }
             self.note_recorded_writes(recorded);

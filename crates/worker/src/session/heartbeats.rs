@@ -61,7 +61,6 @@ impl Heartbeats {
 
     /// Unless a standing worker is expected, only an earlier heartbeat is a reason to wait for one. It is safe to miss
     /// it, because the lease admits one worker.
-    #[doc(hidden)]
     pub fn expecting_a_worker(self, expects_a_worker: bool) -> Self {
         Self { expects_a_worker, ..self }
     }

@@ -9,10 +9,11 @@ use super::POLL_INTERVAL;
 use crate::aggregate::History;
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::ids::ClusterName;
+use crate::domain::reason::VOTER_DOWN;
 use crate::foreground::{Decision, Ending, Members, Signals};
 use crate::ports::{Clock, NodeError};
 use crate::update::limits::NODE_CALL_TIMEOUT;
-use crate::views::status::{Status, VOTER_DOWN};
+use crate::views::status::Status;
 use crate::{ClusterHandle, ClusterPoller};
 
 /// The time limit for asking EC2 about silent nodes.

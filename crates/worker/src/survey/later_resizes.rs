@@ -26,5 +26,5 @@ pub(super) async fn overwritten_by(for_request: SurveyRequest<'_>) -> Result<Opt
     }
 
     let recent = Vec::from_iter(updates.iter().map(|(id, update)| RecentUpdate { id: *id, update }));
-    Ok(overwrite(undone, request, spec, Recent(&recent)))
+    Ok(overwrite(undone, request, Recent(&recent)))
 }

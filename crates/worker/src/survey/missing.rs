@@ -154,7 +154,6 @@ fn is_node_of_seed(node: &MissingNode, seed: &Address, seed_instance: Option<&In
 
 /// The instance that is configured for an address, or else the only one that has it as a private address. It explains
 /// why a node does not respond, and is no proof that the node belongs to the cluster.
-#[doc(hidden)]
 pub async fn instance_at(cluster: &ClusterHandle, address: &Address) -> Result<Option<Instance>, FleetError> {
     let mut instances = match configured_at(cluster, address) {
         Some((_, node)) => cluster.fleet.describe(std::slice::from_ref(&node.instance)).await?,

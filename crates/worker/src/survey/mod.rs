@@ -43,7 +43,6 @@ pub async fn survey_members(cluster: &ClusterHandle, neighbours: &Neighbours) ->
 }
 
 /// Like [`survey_members`], and also returns the gossip entries that are not members.
-#[doc(hidden)]
 pub async fn survey_with_stale_entries(cluster: &ClusterHandle, neighbours: &Neighbours) -> (Survey, Vec<StaleEntry>) {
     let SurveyOutcome { survey, stale_entries, .. } = survey_for(cluster, neighbours, None).await;
     (survey, stale_entries)

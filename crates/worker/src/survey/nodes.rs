@@ -21,7 +21,6 @@ use crate::update::plan::failed_check;
 pub(super) type Unresponsive = BTreeMap<Address, NodeError>;
 
 /// Reads the gossip of the seeds, and then of every other member that they list.
-#[doc(hidden)]
 pub async fn read_membership(admin: &dyn ClusterAdmin, seeds: &[Address]) -> (Membership, Unresponsive) {
     let mut membership = Membership::default();
     let mut unresponsive = Unresponsive::new();

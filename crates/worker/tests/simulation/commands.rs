@@ -50,7 +50,6 @@ impl Commands for FaultyPorts {
             AroundNode::BeforeNode => BEFORE_NODE,
             AroundNode::AfterNode => AFTER_NODE,
             AroundNode::WhileOut => WHILE_OUT,
-            _ => return None,
         };
         self.hook(name).map(|_| Run::of(name))
     }

@@ -1178,6 +1178,7 @@ impl WorkerSetup {
             log: ports.clone(),
             clock: Arc::new(SteppedClock { shared: self.shared.clone(), process, inner }),
             limits: Limits::default(),
+            random_id: esdb_rollout_rig::seeded_ids(incarnation.0),
         };
         (worker, ports)
     }

@@ -81,6 +81,7 @@ pub async fn run(shared: Arc<Shared>, seed: u64) {
         fleet: Arc::new(account),
     };
     let worker = Worker {
+        random_id: esdb_rollout_rig::seeded_ids(Default::default()),
         writer: Writer { worker: WorkerName::from("copy"), incarnation: Incarnation(Uuid::from_u128(0xc0b1)) },
         clusters: Arc::new(BTreeMap::from([("prod".into(), handle)])),
         log: copy.event_log(),

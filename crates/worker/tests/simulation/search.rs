@@ -119,7 +119,7 @@ fn one_seed() {
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn the_same_seed_gives_the_same_bytes() {
-    for seed in [3, 17, 40, 41, 42] {
+    for seed in [3, 17, 40, 41, 42, 200_000_003] {
         let one = play(&Scenario::drawn(seed), None);
         let other = play(&Scenario::drawn(seed), None);
 

@@ -126,8 +126,7 @@ pub fn appends(meant: (Uuid, Meaning), new: Uuid) -> Vec<Append> {
         Meaning::Continue { update, resume } => Vec::from_iter(resume.map(|resume| append(update.0, resume))),
         Meaning::Refuse(_) => Vec::new(),
         Meaning::Submit(follow_up) => {
-            let mut request = append(new, follow_up.request.into());
-            follow_up.spec.put(&mut request.data);
+            let request = append(new, follow_up.request.into());
             let cancel = |waiting: UpdateId| Append {
                 update: waiting.0,
                 after: None,

@@ -17,7 +17,7 @@ use esdb_rollout_core::update::plan::Waiver;
 use esdb_rollout_rig::access::Access;
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::world::{GroupSettings, World};
-use esdb_rollout_worker::{Neighbours, Stop, preview_for, resolve_spec};
+use esdb_rollout_worker::{Neighbours, Stop, preview, resolve_spec};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -488,9 +488,8 @@ async fn the_plan_reports_each_problem_of_a_group() {
             Waiver { revision: Revision(1), check: waived.into(), node: None, until: None, by: None, why: None };
         let handle = rig.worker(0).clusters[&"prod".into()].clone();
         let request = serde_json::from_value(request()).unwrap();
-        let assessment = preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[waiver])
-            .await
-            .assessment;
+        let assessment =
+            preview(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[waiver]).await.assessment;
 
         let refused = group_codes(assessment.reasons.iter().map(|reason| reason.code.as_str()).collect());
         let warned = group_codes(assessment.warnings().map(|check| check.code.as_str()).collect());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::Spec;
 use esdb_rollout_core::codec::event_data;
 use esdb_rollout_core::domain::capacity::{ReservationInspection, ReservationState, WantedPlace};
 use esdb_rollout_core::domain::inspection::{Right, Unanswered};
@@ -11,8 +12,7 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{CallClass, Expected, Fleet, FleetError, NewEvent};
 use esdb_rollout_core::update::event::{CancelRequested, Event, ResumeRequested, UpdateRequested};
-use esdb_rollout_core::update::task::Task;
-use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_rig::{Rig, put_spec, quick_world, request};
 use esdb_rollout_sim::world::World;
 use serde_json::json;
 use uuid::Uuid;
@@ -24,7 +24,7 @@ const NEW: &str = "m6i.xlarge";
 /// Appends the request, with the option to reserve capacity.
 async fn submit(rig: &Rig, request: UpdateRequested) {
     let mut data = event_data(&request.into()).unwrap();
-    Task::HoldCapacity.put(&mut data);
+    put_spec(&Spec { hold_capacity: true, ..Spec::default() }, &mut data);
     let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
 }

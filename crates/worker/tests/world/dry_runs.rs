@@ -10,7 +10,6 @@ use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{Fleet, FleetError};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_views::plan::PlanView;
-use esdb_rollout_worker::preview;
 
 /// Answers the dry run of a type change with an error code.
 struct FailingDryRun {
@@ -51,9 +50,17 @@ async fn an_error_is_quoted_and_only_a_denial_or_the_free_plan_refuses() {
         let rig = Rig { fleet: Arc::new(FailingDryRun { inner: rig.fleet.clone(), code }), ..rig.share() };
         let handle = rig.worker(0).clusters.values().next().unwrap().clone();
 
-        let assessment = preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment;
-        let plan = PlanView::of(&request, &assessment, vec![]);
-        let text = plan.to_string();
+        let assessment = rig.preview(&handle, &request, &[]).await.assessment;
+        let plan = PlanView::new(
+            &request,
+            request.spec.clone().into(),
+            &assessment,
+            vec![],
+            Default::default(),
+            None,
+            rig.clock.wall(),
+        );
+        let text = plan.text(false);
 
         assert_eq!(plan.verdict, verdict, "{text}");
         assert!(text.contains(&format!("{code}: EC2's own words")), "{text}");

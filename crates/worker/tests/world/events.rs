@@ -26,7 +26,6 @@ use esdb_rollout_core::update::event::{
     AssignedBecause, Event, Gate, Kind, NodeResult, OnFailure, OnSilentNode, RestoredBy, Role,
 };
 use esdb_rollout_core::update::state::Body;
-use esdb_rollout_core::update::strategy::Strategy;
 use esdb_rollout_worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -180,7 +179,7 @@ fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
             revision: Revision(0),
             ..stored(type_of(&file), serde_json::from_str(&text).unwrap(), worker_metadata())
         };
-        let Entry { recorded, extension, spec, workloads, .. } = Entry::decode(&event, Moment::default());
+        let Entry { recorded, extension, workloads, .. } = Entry::decode(&event, Moment::default());
         let entry = match recorded.body {
             Body::Event(event) => NewEntry::Released(event, extension),
             Body::Newer { .. } => NewEntry::Added(extension.expect(&file)),
@@ -188,10 +187,7 @@ fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
         };
 
         let entry = entry.with_workloads(workloads);
-        let mut data = entry.data().unwrap();
-        if let Some(spec) = spec {
-            spec.put(&mut data);
-        }
+        let data = entry.data().unwrap();
 
         assert_eq!(entry.type_name(), type_of(&file));
         assert_eq!(canonical(&data), text);
@@ -426,10 +422,6 @@ fn enumerated_values_are_frozen() {
         }
     }
 
-    check(&[
-        ("Ec2InstanceTypeUpdate", Strategy::Ec2InstanceTypeUpdate),
-        ("Ec2InstanceRestart", Strategy::Ec2InstanceRestart),
-    ]);
     check(&[
         ("rollBackNode", OnFailure::RollBackNode),
         ("rollBackAll", OnFailure::RollBackAll),

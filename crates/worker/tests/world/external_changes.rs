@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use esdb_rollout_core::aggregate::Operation;
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::inspection::ScheduledEvent;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::Clock;
 use esdb_rollout_core::update::event::*;
 use esdb_rollout_core::update::state::{End, State};
-use esdb_rollout_core::update::strategy::Strategy;
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use esdb_rollout_sim::world::World;
@@ -38,7 +38,7 @@ fn request_with(more: serde_json::Value) -> UpdateRequested {
 async fn status_text(rig: &Rig) -> String {
     let stream = rig.read().await;
     let last = stream.recorded().last().unwrap().at;
-    Progress::of(rig.update, stream.state(), stream.recorded(), last).to_string()
+    Progress::of(rig.update, stream.state(), &stream, last).to_string()
 }
 
 /// Waits until the update's state meets the condition, and returns that state.
@@ -274,7 +274,7 @@ async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
         let rig = Rig::new(quick_world(93));
         rig.world.with(|w| nodes.iter().for_each(|n| w.install(*n, version)));
         let mut request = request_with(request);
-        if request.strategy != Strategy::default() {
+        if request.spec.operation != Operation::Resize {
             request.target_instance_type = None;
         }
 

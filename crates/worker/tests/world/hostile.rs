@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::Activity;
+use esdb_rollout_core::aggregate::{Activity, Entry, History};
 use esdb_rollout_core::codec::{CHECKPOINT, decode};
 use esdb_rollout_core::domain::ids::{CHECKPOINT_STREAM, ClusterName, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::StoredEvent;
 use esdb_rollout_core::update::event::{CancelRequested, Event, Kind};
-use esdb_rollout_core::update::react::answer_command;
+use esdb_rollout_core::update::lifecycle::answer_command;
 use esdb_rollout_core::update::state::{Body, End, Recorded, State, UNANSWERED_HELD, fold};
 use esdb_rollout_rig::tap::{Kind as CallKind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world, request};
@@ -273,16 +273,15 @@ proptest! {
         let instance_state =
             [InstanceState::Running, InstanceState::Stopped, InstanceState::Stopping, InstanceState::Terminated][which];
         let now = Moment(Duration::from_secs(if late { 100_000_000 } else { 1 }));
-        let history: Vec<Recorded> =
-            forged(&forgeries).iter().map(|e| decode(e, Moment::default())).collect();
+        let events = forged(&forgeries);
 
-        let mut state = State::default();
-        for (n, recorded) in history.iter().enumerate() {
-            state.evolve(recorded);
+        let mut history = History::default();
+        for (n, stored) in events.iter().enumerate() {
+            history.push(Entry::decode(stored, Moment::default()));
 
             // Check every seventh prefix, and the whole history.
-            if n % 7 == 0 || n + 1 == history.len() {
-                look(&history[..=n], &state, Some(instance_state), now);
+            if n % 7 == 0 || n + 1 == events.len() {
+                look(&history, Some(instance_state), now);
             }
         }
     }
@@ -297,11 +296,11 @@ fn an_invalid_node_timeout_does_not_crash_the_worker() {
         history[0].data["nodeTimeoutSeconds"] = json!(number);
         history[0].data["resumes"] = json!([{ "node": node, "spentSeconds": number }]);
 
-        let history: Vec<Recorded> = history.iter().map(|e| decode(e, Moment::default())).collect();
-        let state = fold(&history);
+        let history: History = history.iter().map(|e| Entry::decode(e, Moment::default())).collect();
+        let state = history.state();
         assert!(state.in_hand.is_some(), "{number}: {:?}", state.broken);
         assert!(state.broken.is_none(), "{number}: {:?}", state.broken);
-        look(&history, &state, Some(InstanceState::Running), Moment(Duration::from_secs(60)));
+        look(&history, Some(InstanceState::Running), Moment(Duration::from_secs(60)));
     }
 }
 

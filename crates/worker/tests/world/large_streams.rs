@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::{ProbeSpec, Spec};
 use esdb_rollout_core::codec::event_data;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
+use esdb_rollout_core::domain::reason::WRITE_GAP;
 use esdb_rollout_core::domain::writes::ProbedWrites;
 use esdb_rollout_core::ports::{Expected, NewEvent, ReadError};
-use esdb_rollout_core::update::probing::Probing;
-use esdb_rollout_core::update::state::WRITE_GAP;
-use esdb_rollout_core::update::task::Task;
-use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_rig::{Rig, put_spec, quick_world, request};
 use esdb_rollout_worker::{PROBE_REPORTED, ProbeReport, REPORTS_KEPT, probe_stream, read_all};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -42,7 +41,7 @@ async fn a_write_gap_behind_an_hour_of_old_reports_blocks_the_next_node() {
     append(&rig, &reports, 0, PROBE_REPORTED, (0..REPORTS_KEPT).map(|_| report(0.2)).collect()).await;
 
     let mut probed = event_data(&request("m6i.xlarge").into()).unwrap();
-    Task::Probed(Probing::new(Some(Duration::from_secs(5)))).put(&mut probed);
+    put_spec(&Spec { probe: Some(ProbeSpec::new(Some(Duration::from_secs(5)))), ..Spec::default() }, &mut probed);
     append(&rig, &rig.update.stream(), 0, "UpdateRequested", vec![probed]).await;
     let _worker = rig.spawn(0);
 

@@ -14,7 +14,7 @@ use esdb_rollout_core::ports::{CallClass, ClusterAdmin, Fleet, FleetError, NodeE
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::{Shape, Spelling};
-use esdb_rollout_worker::{ClusterHandle, NodeMapping, neighbours, preview, preview_among, survey};
+use esdb_rollout_worker::{ClusterHandle, NodeMapping, neighbours, preview, survey_members};
 
 use esdb_rollout_rig::{Rig, quick_world, request};
 
@@ -161,7 +161,7 @@ async fn an_instance_is_identified_by_any_private_address_or_else_by_name() {
         let rig = Rig::new(quick_world(33));
         let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
         handle.fleet = Arc::new(AlteredEc2 { inner: rig.fleet.clone(), find });
-        let previewed = preview(&handle, &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await;
+        let previewed = rig.preview(&handle, &request("m6i.xlarge"), &[]).await;
         assert_eq!(previewed.survey.reasons, vec![]);
 
         for member in previewed.survey.members.values() {
@@ -191,8 +191,10 @@ async fn an_update_is_rejected_if_another_cluster_shares_its_instances() {
         let other_clusters = neighbours(&worker.clusters, &"prod".into());
 
         let resize = request("m6i.xlarge");
-        let reasons =
-            preview_among(&prod, &other_clusters, &*rig.log, &rig.clock, &resize, &[]).await.assessment.reasons;
+        let reasons = preview(&prod, &other_clusters, &*rig.log, &rig.clock, &Default::default(), &resize, &[])
+            .await
+            .assessment
+            .reasons;
         let codes: Vec<&str> = reasons.iter().map(|r| r.code.as_str()).collect();
         assert_eq!(codes, if is_shared { vec!["sharedMachine"] } else { vec![] }, "{address}: {reasons:?}");
 
@@ -238,7 +240,7 @@ async fn a_name_tag_names_a_node_only_if_it_is_unique() {
 
         let mut resize = request("m6i.xlarge");
         resize.nodes = Some(vec!["prod-eventstore".into()]);
-        let previewed = preview(&handle, &*rig.log, &rig.clock, &resize, &[]).await;
+        let previewed = rig.preview(&handle, &resize, &[]).await;
         assert_eq!(previewed.survey.members.keys().map(|n| n.to_string()).collect::<Vec<_>>(), names);
 
         // The shared name selects no node, and the refusal offers the real names.
@@ -314,10 +316,10 @@ async fn a_configured_instance_is_trusted_unless_an_address_contradicts_it() {
         let swapped = [("a".into(), node(0, 1)), ("b".into(), node(1, 0))];
 
         handle.nodes = correct.map(|(name, node)| (name.into(), node)).into();
-        assert_eq!(survey(&handle, None).await.reasons, []);
+        assert_eq!(survey_members(&handle, &Default::default()).await.reasons, []);
 
         handle.nodes.extend(swapped);
-        let surveyed = survey(&handle, None).await;
+        let surveyed = survey_members(&handle, &Default::default()).await;
         assert_eq!(surveyed.reasons.len(), findings.len(), "{:?}", surveyed.reasons);
         for (reason, finding) in surveyed.reasons.iter().zip(findings) {
             assert_eq!(reason.code, "instanceAddressDiffers", "{reason:?}");
@@ -337,7 +339,7 @@ async fn finding_no_instances_at_all_is_one_error_that_names_the_region() {
     let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
     handle.fleet = Arc::new(AlteredEc2 { inner: rig.fleet.clone(), find: |_| Ok(vec![]) });
 
-    let surveyed = survey(&handle, None).await;
+    let surveyed = survey_members(&handle, &Default::default()).await;
     let [reason] = surveyed.reasons.as_slice() else { panic!("{:?}", surveyed.reasons) };
     assert_eq!(reason.code, "noInstance");
     assert_eq!(reason.found.as_str(), "EC2 in eu-west-1 has none of the 4 nodes");
@@ -354,7 +356,7 @@ async fn member_names_that_do_not_resolve_are_reported_as_such() {
     handle.seeds.truncate(1);
     handle.admin = Arc::new(LimitedNodes { inner: rig.admin.clone(), resolves: |node| node.host.starts_with("es1.") });
 
-    let assessment = preview(&handle, &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await.assessment;
+    let assessment = rig.preview(&handle, &request("m6i.xlarge"), &[]).await.assessment;
     let reported = format!("{:?} {:?}", assessment.reasons, assessment.missing);
     assert!(
         reported.contains("cannot resolve es2.example.test, es3.example.test, es4.example.test on this machine"),

@@ -17,10 +17,10 @@ use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, Event, Rea
 use esdb_rollout_core::update::plan::Assessment;
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_core::update::task::Run;
-use esdb_rollout_rig::{Rig, Snapshot, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, put_spec, quick_world};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{
-    Commands, Job, Neighbours, RunResult, Stop, Terms, preview_for, read_history, resolve_spec, unknown_command,
+    Commands, Job, Neighbours, RunResult, Stop, Terms, preview, read_history, resolve_spec, unknown_command,
 };
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -60,16 +60,15 @@ fn scavenge() -> Operation {
 
 fn request_data(spec: &Spec, mut fields: Value) -> Value {
     fields["cluster"] = "prod".into();
-    spec.put(&mut fields);
+    put_spec(&spec, &mut fields);
     fields
 }
 
 async fn assess(rig: &Rig, spec: &ResolvedSpec, fields: Value) -> Assessment {
-    let mut data = request_data(spec.spec(), fields);
-    Spec::take(&mut data).unwrap();
+    let data = request_data(spec.spec(), fields);
     let request: UpdateRequested = serde_json::from_value(data).unwrap();
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
-    preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, spec, &request, &[]).await.assessment
+    preview(&handle, &Neighbours::new(), &*rig.log, &rig.clock, spec, &request, &[]).await.assessment
 }
 
 async fn plan(rig: &Rig, operation: &Operation) -> Assessment {

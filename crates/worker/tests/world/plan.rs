@@ -23,7 +23,7 @@ use esdb_rollout_core::update::plan::{Assessment, CATALOGUE, Waiver, foretold};
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::World;
-use esdb_rollout_worker::{ClusterHandle, NodeMapping, Stop, preview};
+use esdb_rollout_worker::{ClusterHandle, NodeMapping, Stop};
 use uuid::Uuid;
 
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request, world};
@@ -104,7 +104,7 @@ impl Scenario {
         });
         (self.handle)(&mut handle);
 
-        preview(&handle, &*rig.log, &rig.clock, &self.request, &self.waivers).await.assessment
+        rig.preview(&handle, &self.request, &self.waivers).await.assessment
     }
 }
 

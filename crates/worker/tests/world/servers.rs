@@ -12,14 +12,13 @@ use esdb_rollout_core::ports::wrapper::AdminWrapper;
 use esdb_rollout_core::ports::{ClusterAdmin, Expected, NewEvent, NodeError};
 use esdb_rollout_core::update::event::*;
 use esdb_rollout_core::update::plan::Assessment;
-use esdb_rollout_core::update::strategy::Strategy;
 use esdb_rollout_core::update::task::Run;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::WorldConfig;
-use esdb_rollout_views::plan::OperationPlan;
+use esdb_rollout_views::plan::PlanView;
 use esdb_rollout_views::timeline::Line;
 use esdb_rollout_views::trouble::{Account, Heard};
-use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, Terms, preview_for, read_history};
+use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, Terms, preview, read_history};
 use serde_json::json;
 
 const LIMIT: Duration = Duration::from_secs(3 * 3600);
@@ -36,13 +35,13 @@ fn cluster(version: &str, licensed_vcpus: Option<u32>) -> Rig {
 }
 
 fn restart() -> UpdateRequested {
-    UpdateRequested { strategy: Strategy::Ec2InstanceRestart, target_instance_type: None, ..request("m6i.large") }
+    UpdateRequested { spec: Spec::new(Operation::Restart), target_instance_type: None, ..request("m6i.large") }
 }
 
 async fn assess(rig: &Rig, operation: Operation, request: &UpdateRequested) -> Assessment {
     let handle = rig.worker(0).clusters.values().next().unwrap().clone();
     let spec = ResolvedSpec::from(Spec::new(operation));
-    preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, request, &[]).await.assessment
+    preview(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, request, &[]).await.assessment
 }
 
 /// The findings of one check that did not pass.
@@ -165,7 +164,7 @@ async fn plan_and_status_show_the_server_versions_during_an_upgrade() {
     let request = restart();
     let spec = Spec::new(Operation::Restart).into();
     let assessment = assess(&rig, Operation::Restart, &request).await;
-    let plan = OperationPlan::new((&request, spec), &assessment, vec![], HookNames::default(), None, rig.clock.wall());
+    let plan = PlanView::new(&request, spec, &assessment, vec![], HookNames::default(), None, rig.clock.wall());
     assert!(plan.text(true).contains("\nserver version: 24.10.14\n"), "{}", plan.text(true));
     assert_eq!(json!(plan)["serverVersions"]["esdb-4"], "24.10.14");
 
@@ -193,7 +192,12 @@ async fn a_resize_records_each_valid_license_in_released_event_types() {
         let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await.assert_completed();
         assert_eq!(recorded_licenses(&rig).await, expected, "{stream}");
         assert!(status(&rig).await.progress.warnings.is_empty());
-        assert!(stream.recorded().iter().all(|event| !Extension::TYPES.contains(&Line::of(event).type_name.as_str())));
+        assert!(
+            stream
+                .recorded()
+                .iter()
+                .all(|event| !Extension::TYPES.contains(&Line::in_history(event, &stream).type_name.as_str()))
+        );
     }
 }
 

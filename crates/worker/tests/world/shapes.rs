@@ -13,7 +13,7 @@ use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::Spelling::{AbsoluteName, Name, Private, Public, Translated, Unreachable, UpperCaseName};
 use esdb_rollout_sim::world::{Shape, Spelling, World};
-use esdb_rollout_worker::{ClusterHandle, NodeMapping, preview};
+use esdb_rollout_worker::{ClusterHandle, NodeMapping};
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -34,7 +34,7 @@ fn handle(rig: &Rig) -> ClusterHandle {
 }
 
 async fn plan(rig: &Rig, cluster: &ClusterHandle) -> Assessment {
-    preview(cluster, &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await.assessment
+    rig.preview(cluster, &request("m6i.xlarge"), &[]).await.assessment
 }
 
 /// The notes about gossip entries, after asserting that the plan has four members and no warning.

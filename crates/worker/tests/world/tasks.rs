@@ -4,13 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::codec::event_data;
 use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{PauseRequested, Reason, ResumeRequested, UpdateRequested};
-use esdb_rollout_core::update::task::{Run, Task};
-use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_core::update::event::{PauseRequested, Reason, ResumeRequested};
+use esdb_rollout_core::update::task::Run;
+use esdb_rollout_rig::{Rig, put_spec, quick_world, request};
 use esdb_rollout_sim::world::SimWorld;
 use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Stop, Terms, WorkerError, unknown_command};
 use serde_json::json;
@@ -20,11 +21,9 @@ use uuid::Uuid;
 
 const LIMIT: Duration = Duration::from_secs(4 * 3600);
 
-pub async fn submit(rig: &Rig, task: &Task) {
-    let request: UpdateRequested =
-        serde_json::from_value(json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" })).unwrap();
-    let mut data = event_data(&request.into()).unwrap();
-    task.put(&mut data);
+pub async fn submit(rig: &Rig, task: &Spec) {
+    let mut data = json!({ "cluster": "prod" });
+    put_spec(&task, &mut data);
     let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event.clone()]).await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -99,7 +98,7 @@ fn spawn_with(rig: &Rig, number: u128, hooks: Hooks) -> RunningWorker {
 async fn each_instance_is_rebooted_and_none_is_stopped() {
     let rig = Rig::new(quick_world(301));
     let truth = rig.watch_truth();
-    submit(&rig, &Task::Reboot).await;
+    submit(&rig, &Spec::new(Operation::Reboot)).await;
     let running = spawn(&rig, 0);
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
@@ -123,7 +122,7 @@ async fn a_command_is_run_once_for_each_node_whether_it_restarts_it_or_not() {
     for (n, command) in [(0, "upgrade"), (1, "patch")] {
         let rig = Rig::new(quick_world(302 + n));
         let truth = rig.watch_truth();
-        submit(&rig, &Task::Command(Run::of(command))).await;
+        submit(&rig, &Spec::new(Operation::Run(Run::of(command)))).await;
         let running = spawn(&rig, 0);
 
         let stream = rig.until_end(LIMIT).await.assert_completed();
@@ -138,7 +137,7 @@ async fn a_command_is_run_once_for_each_node_whether_it_restarts_it_or_not() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_command_that_fails_ends_the_update_with_its_node_serving() {
     let rig = Rig::new(quick_world(304));
-    submit(&rig, &Task::Command(Run::of("fails"))).await;
+    submit(&rig, &Spec::new(Operation::Run(Run::of("fails")))).await;
     let running = spawn(&rig, 0);
 
     let stream = rig.until_end(LIMIT).await;
@@ -159,7 +158,7 @@ async fn a_command_that_fails_ends_the_update_with_its_node_serving() {
 async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
     let rig = Rig::new(quick_world(305));
     let truth = rig.watch_truth();
-    submit(&rig, &Task::Command(Run::of("upgrade"))).await;
+    submit(&rig, &Spec::new(Operation::Run(Run::of("upgrade")))).await;
     let first = spawn(&rig, 0);
 
     rig.until("TaskStarted", 1).await;
@@ -188,7 +187,7 @@ async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unknown_command_is_rejected() {
     let rig = Rig::new(quick_world(306));
-    submit(&rig, &Task::Command(Run::of("erase"))).await;
+    submit(&rig, &Spec::new(Operation::Run(Run::of("erase")))).await;
     let running = spawn(&rig, 0);
 
     let stream = rig.until_end(LIMIT).await;
@@ -232,10 +231,10 @@ async fn hooks_run_around_each_node_and_a_failing_before_node_hook_blocks_it() {
 }
 
 /// A scavenge takes 10 s without a throttle.
-fn throttled_scavenge(throttle_percent: u32) -> Task {
+fn throttled_scavenge(throttle_percent: u32) -> Spec {
     let mut scavenge = Scavenge::default();
     scavenge.throttle_percent = Some(throttle_percent);
-    Task::Scavenge(scavenge)
+    Spec::new(Operation::Scavenge(scavenge))
 }
 
 /// Returns the node and id of each running scavenge.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::Spec;
 use esdb_rollout_core::codec::event_data;
 use esdb_rollout_core::domain::ids::{Address, InstanceId};
 use esdb_rollout_core::domain::instance::Instance;
@@ -14,12 +15,11 @@ use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{ClusterAdmin, Done, Expected, Fleet, FleetError, NewEvent, NodeError, Wanted};
 use esdb_rollout_core::update::event::UpdateRequested;
 use esdb_rollout_core::update::limits::ACT_WINDOW;
-use esdb_rollout_core::update::task::Task;
 use esdb_rollout_rig::access::Access;
 use esdb_rollout_rig::tap::{Away, tapped};
-use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_rig::{Rig, put_spec, quick_world, request};
 use esdb_rollout_worker::session::{Heartbeats, Options, Runner, Session};
-use esdb_rollout_worker::{Commands, read_history, survey};
+use esdb_rollout_worker::{Commands, read_history, survey_members};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -60,7 +60,7 @@ async fn one_member_whose_gossip_can_never_be_read_is_a_reason_to_reject_the_req
         cluster.admin =
             Arc::new(UnreadableGossip { inner: rig.admin.clone(), member: member.clone(), error: error.clone() });
 
-        let reasons = survey(&cluster, None).await.reasons;
+        let reasons = survey_members(&cluster, &Default::default()).await.reasons;
         let codes: Vec<&str> = reasons.iter().map(|reason| reason.code.as_str()).collect();
         assert_eq!(codes, expected, "{error}");
     }
@@ -139,7 +139,7 @@ async fn no_reservation_is_cancelled_after_its_intent_has_expired() {
     let rig = Rig::new(quick_world(105));
     let resize = UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request("m6i.xlarge") };
     let mut data = event_data(&resize.into()).unwrap();
-    Task::HoldCapacity.put(&mut data);
+    put_spec(&Spec { hold_capacity: true, ..Spec::default() }, &mut data);
     let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
 

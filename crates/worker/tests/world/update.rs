@@ -103,8 +103,9 @@ async fn nodes_with_the_target_type_are_skipped_and_a_restart_stops_each_node_on
 
 /// Builds a request from a status document, as `start --from` does.
 fn resumed(document: &Value) -> UpdateRequested {
-    let input: article::Input = serde_json::from_value(document.clone()).unwrap();
-    input.into_request("prod".into())
+    let mut document = document.clone();
+    let spec = article::take_spec(&mut document).unwrap();
+    serde_json::from_value::<article::Input>(document).unwrap().into_request("prod".into(), spec)
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -143,7 +144,7 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 
-    let status = article::StatusDocument::of(stream.state(), stream.recorded(), rig.clock.wall());
+    let status = article::status_document(&stream, rig.clock.wall());
     let mut document = serde_json::to_value(status).unwrap();
     let statuses = |document: &Value| {
         let nodes = document["EventStoreNodeUpdates"].as_array().unwrap();

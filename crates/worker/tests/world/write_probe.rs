@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::Operation;
+use esdb_rollout_core::aggregate::{ProbeSpec, Spec};
 use esdb_rollout_core::domain::ids::Revision;
+use esdb_rollout_core::domain::reason::WRITE_GAP;
 use esdb_rollout_core::domain::writes::ProbedWrites;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{Event, RetryRequested, WritesProbed};
-use esdb_rollout_core::update::probing::Probing;
-use esdb_rollout_core::update::state::WRITE_GAP;
-use esdb_rollout_core::update::task::Task;
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
 use esdb_rollout_worker::{PROBE_REPORTED, Probe, ProbeReport, probe_stream};
@@ -21,8 +21,8 @@ use crate::tasks::submit;
 const LIMIT: Duration = Duration::from_secs(3600);
 
 /// A restart with a write probe that allows a gap of this many seconds.
-fn allowing(seconds: u64) -> Task {
-    Task::Probed(Probing::new(Some(Duration::from_secs(seconds))))
+fn allowing(seconds: u64) -> Spec {
+    Spec { probe: Some(ProbeSpec::new(Some(Duration::from_secs(seconds)))), ..Spec::new(Operation::Restart) }
 }
 
 fn probed(stream: &Snapshot) -> Vec<&WritesProbed> {

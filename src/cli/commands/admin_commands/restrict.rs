@@ -10,7 +10,7 @@ use crate::cli::commands::init::request_row;
 use crate::cli::output::advice::Denial;
 use crate::cli::output::print::{note, print, print_screen};
 use crate::codec::access::{GROUP, Method};
-use crate::config::{Config, Settings};
+use crate::config::Config;
 use crate::domain::ids::{ClusterName, NEXT_STREAM, RESERVED_STREAM};
 use crate::ports::{AppendError, Clock};
 use crate::views::plain;
@@ -70,13 +70,13 @@ async fn test_membership(restricting: &Restricting<'_>, user: &StoreUser<'_>, dr
 pub(super) async fn execute(
     restricting: &Restricting<'_>,
     dry_run: bool,
-    settings: &Settings,
+    config: &Config,
     clock: &dyn Clock,
 ) -> Result<(), Failure> {
-    let clusters = &settings.config.clusters;
+    let clusters = &config.clusters;
     let updates = restricting.updates_to_reserve(clock, note).await?;
     if !dry_run {
-        let of_notifications = crate::notify::streams(&settings.notify, clusters.keys());
+        let of_notifications = crate::notify::streams(&config.notify, clusters.keys());
         let restricted = restricting.execute(of_notifications, &updates, clock, note).await;
         restricted.map_err(|failure| failure.during("restricting write access"))?;
     }

@@ -11,7 +11,7 @@ use crate::worker::session::POLL_INTERVAL;
 
 impl Apply<'_> {
     /// Says which update this command continues, and what that update erases.
-    pub(super) fn announce_continuation(&self, tracked: &Tracked, request: &UpdateRequested, spec: &Spec) {
+    pub(super) fn announce_continuation(&self, tracked: &Tracked, request: &UpdateRequested) {
         let update = tracked.update;
         let state = tracked.state();
         let Some(requested_at) = state.requested_at else { return };
@@ -23,7 +23,7 @@ impl Apply<'_> {
                 note(&format!("continuing update {update}: {}", self.headline(tracked)));
             }
         }
-        if let Some(what) = erasure_cut_off(&spec.operation, request, requested_at) {
+        if let Some(what) = erasure_cut_off(&request.spec.operation, request, requested_at) {
             note(&format!("It erases {what}."));
         }
     }
@@ -33,10 +33,10 @@ impl Apply<'_> {
     pub(super) fn announce_risks(
         &self,
         request: &UpdateRequested,
-        spec: &Spec,
         node_seconds: Vec<Option<f64>>,
         expiry: Option<notice::Expiry>,
     ) {
+        let spec = &request.spec;
         if self.heartbeats.standing_worker().is_some() {
             return;
         }

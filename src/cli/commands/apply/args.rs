@@ -1,22 +1,23 @@
 //! The options and help text of `apply`.
 
-use clap::builder::Resettable;
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Id};
+use std::time::Duration;
+
+use clap::{Args, Command, Id};
 
 use crate::app::names::update_id;
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::args::operation::TaskArgs;
+use crate::cli::args::duration::duration;
+use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::request::RequestArgs;
-use crate::cli::args::worker::WorkerArgs;
-use crate::cli::commands::plan::AddedArgs;
-use crate::cli::commands::start::StartArgs;
+use crate::cli::args::worker::instance_id;
+use crate::cli::output::format::Output;
 use crate::domain::ids::{InstanceId, UpdateId};
 use crate::exit;
 
 /// The options that describe a new request, which `--update` and `--recover` would ignore. They do use the cluster, the
 /// requester and the reason.
 fn request_options() -> Vec<Id> {
-    let options = TaskArgs::augment_args(RequestArgs::augment_args(Command::new("apply")));
+    let options = OperationArgs::augment_args(RequestArgs::augment_args(Command::new("apply")));
     let ids = options.get_arguments().map(|option| option.get_id().clone());
     ids.filter(|id| !["cluster", "by", "why"].contains(&id.as_str())).collect()
 }
@@ -60,14 +61,23 @@ Examples:
   esdb-rollout apply --target-type m6i.xlarge --yes --timeout 2h --output json
   esdb-rollout apply --recover
   esdb-rollout apply --update ID", exit::APPLY_HELP))]
-#[command(mut_args(for_apply))]
 pub struct ApplyArgs {
     #[command(flatten)]
-    pub(crate) start: StartArgs,
+    pub(crate) request: RequestArgs,
+    /// Pause the update after this duration, such as 90, 15m or 2h
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(super) timeout: Option<Duration>,
+    /// Keep running when the update needs attention, instead of exiting with code 7
+    #[arg(long)]
+    pub(super) stay: bool,
+    /// Output format of the final status
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) output: Output,
     #[command(flatten)]
-    pub(crate) operation: TaskArgs,
-    #[command(flatten)]
-    pub(super) display: AddedArgs,
+    pub(crate) operation: OperationArgs,
+    /// Show every check, option and resource figure in the plan
+    #[arg(long)]
+    pub(super) verbose: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub(super) yes: bool,
@@ -78,64 +88,12 @@ pub struct ApplyArgs {
     /// Only bring back the node that the cluster's unfinished update left down, and pause that update
     #[arg(long, conflicts_with_all = request_options(), conflicts_with_all = ["timeout", "stay"])]
     pub(super) recover: bool,
-    #[command(flatten)]
-    pub(crate) own_instance: OwnInstanceOption,
+    /// EC2 instance that this process runs on and must never stop; required in a container [default: detected]
+    #[arg(long, value_name = "ID", value_parser = instance_id, env = "ESDB_ROLLOUT_OWN_INSTANCE")]
+    pub(crate) own_instance: Option<InstanceId>,
     /// Whether a control command runs the update, after the user has accepted its offer.
     #[arg(skip)]
     pub(super) is_offered: bool,
-}
-
-/// Adapts the options of `start`, `plan` and `worker`. `apply` accepts `--wait`, but always waits.
-fn for_apply(option: Arg) -> Arg {
-    let help = match option.get_id().as_str() {
-        "wait" => return option.hide(true),
-        "timeout" => "Pause the update after this duration, such as 90, 15m or 2h",
-        "stay" => "Keep running when the update needs attention, instead of exiting with code 7",
-        "output" => "Output format of the final status",
-        "own_instance" => {
-            "EC2 instance that this process runs on and must never stop; required in a container [default: detected]"
-        }
-        _ => return option,
-    };
-    option.help(help).requires(Resettable::Reset)
-}
-
-/// The option `--own-instance`. Its declaration is copied from [`WorkerArgs`] at run time, because flattening that
-/// struct would add the other options of `worker`, and splitting it would change its public fields.
-#[derive(Debug)]
-pub(crate) struct OwnInstanceOption(pub Option<InstanceId>);
-
-impl OwnInstanceOption {
-    const ID: &str = "own_instance";
-}
-
-impl Args for OwnInstanceOption {
-    fn augment_args(command: Command) -> Command {
-        let worker = WorkerArgs::augment_args(Command::new("worker"));
-        command.args(
-            worker
-                .get_arguments()
-                .filter(|option| option.get_id() == Self::ID)
-                .map(|option| option.clone().display_order(None)),
-        )
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Self::augment_args(command)
-    }
-}
-
-impl FromArgMatches for OwnInstanceOption {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self(matches.get_one(Self::ID).cloned()))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        if let Self(Some(instance)) = Self::from_arg_matches(matches)? {
-            self.0 = Some(instance);
-        }
-        Ok(())
-    }
 }
 
 impl ApplyArgs {
@@ -145,10 +103,10 @@ impl ApplyArgs {
         let command = crate::cli::args::parsing::customise(Self::augment_args(Command::new("apply")));
         let matches = command.try_get_matches_from(["apply"])?;
 
-        let mut args = Self::from_arg_matches(&matches)?;
+        let mut args = <Self as clap::FromArgMatches>::from_arg_matches(&matches)?;
         args.update = Some(update);
         args.is_offered = true;
-        args.start.request.asked = asked;
+        args.request.asked = asked;
         Ok(args)
     }
 
@@ -164,13 +122,13 @@ impl ApplyArgs {
         if self.update.is_some() {
             self.update = Some(update);
         } else {
-            self.start.request.supersede = Some(update);
+            self.request.supersede = Some(update);
         }
     }
 
     /// Who runs this command, for its pauses and resumptions. It includes `--why`, unless a request records that.
     pub(super) fn reason(&self) -> Option<String> {
-        let ByAndWhy { by, why } = &self.start.request.asked;
+        let ByAndWhy { by, why } = &self.request.asked;
         let makes_no_request = self.update.is_some() || self.recover;
         match (by, why) {
             (Some(by), Some(why)) if makes_no_request => Some(format!("{by}: {why}")),

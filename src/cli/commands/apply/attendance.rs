@@ -8,11 +8,10 @@ use tokio::sync::watch;
 
 use super::interrupts::{self, Interrupt};
 use super::waits::WaitReporter;
-use super::{Apply, CHECKING_MEMBERS, members_unknown, note_if_slow, prompt};
+use super::{Apply, ApplyArgs, CHECKING_MEMBERS, members_unknown, note_if_slow, prompt};
 use crate::app::failure::Failure;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::recover_command;
-use crate::cli::commands::start::StartArgs;
 use crate::cli::commands::worker::worker_failure;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::{Follow, Follower, UNREADABLE, store_lost};
@@ -53,10 +52,10 @@ impl<'a> Attendance<'a> {
         let ports = (foreground.log(), foreground.clock());
         let session = Session::new((update, tracked.history.clone()), ports, heartbeats, Some(runner));
 
-        let StartArgs { timeout, stay, output, .. } = apply.args.start;
+        let ApplyArgs { timeout, stay, output, .. } = *apply.args;
         let mut follower =
             Follower::standby(Follow { update, timeout, stay, output, events_are_data: false }, tracked, apply.config);
-        let waits = WaitReporter::new(&mut follower, apply.args.display.verbose);
+        let waits = WaitReporter::new(&mut follower, apply.args.verbose);
         Self { apply, view: session.view(), session, waits, follower }
     }
 
@@ -98,7 +97,7 @@ impl<'a> Attendance<'a> {
         let foreground = apply.foreground;
         let clock = foreground.clock();
         let options = if goal == Goal::Finish {
-            Options { goal, stays: apply.args.start.stay, deadline: apply.deadline() }
+            Options { goal, stays: apply.args.stay, deadline: apply.deadline() }
         } else {
             Options { goal, stays: false, deadline: None }
         };
@@ -203,7 +202,7 @@ impl<'a> Attendance<'a> {
             Ending::Unreadable => notes.push(UNREADABLE.to_owned()),
             _ => {}
         }
-        let output = self.apply.args.start.output;
+        let output = self.apply.args.output;
         let shown = account.as_ref().filter(|_| output == Output::Table);
         notes.extend(self.node_out_of_service_warning(&view));
         notes.extend(self.advice(shown, ending == Ending::NodeNotRunning));

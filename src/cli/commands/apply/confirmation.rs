@@ -33,20 +33,21 @@ pub(super) enum Confirmation {
 
 impl Apply<'_> {
     /// Shows the plan and the warnings, and asks for confirmation. Writes nothing.
-    pub(super) async fn plan_and_confirm(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
+    pub(super) async fn plan_and_confirm(&self, submission: &Submission) -> Result<Confirmation, Failure> {
         tokio::select! {
             biased;
             () = self.interrupted() => Ok(Confirmation::Interrupted),
-            confirmed = Box::pin(self.ask_about_plan(submission, spec)) => confirmed,
+            confirmed = Box::pin(self.ask_about_plan(submission)) => confirmed,
         }
     }
 
-    async fn ask_about_plan(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
+    async fn ask_about_plan(&self, submission: &Submission) -> Result<Confirmation, Failure> {
+        let spec = &submission.request.spec;
         let Foreground { worker, known_commands, .. } = self.foreground;
         let log = self.foreground.log();
         let clock = self.foreground.clock();
 
-        start::refuse_if_invalid(submission, spec, known_commands, log, clock).await?;
+        start::refuse_if_invalid(submission, known_commands, log, clock).await?;
         // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
         log.end_of_log().await.map_err(|error| self.cannot_read_all(error).during(NOTHING_STARTED))?;
 
@@ -55,17 +56,17 @@ impl Apply<'_> {
         let local_refusal = known_commands.local_refusal(spec, &self.cluster, log, clock);
         let queued = plan::note_queued(&self.cluster, log, clock);
         let refusal = futures::future::join3(queued, ahead, local_refusal).map(|((), (), refusal)| refusal);
-        let planning = make_plan(submission, spec, known_commands, target, log, &worker.clock, refusal);
+        let planning = make_plan(submission, known_commands, target, log, &worker.clock, refusal);
         // This loads the credentials, which may take longer than the plan's checks allow.
         let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
         let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
 
-        self.show(&plan::screen(&plan, &sizes, self.args.display.verbose))?;
-        let ends_with_a_label = plan.ends_with_a_label() && !self.args.display.verbose;
-        let plan = plan.view().clone();
+        self.show(&plan::screen(&plan, &sizes, self.args.verbose))?;
+        let ends_with_a_label = plan.ends_with_a_label() && !self.args.verbose;
+        let plan = plan.clone();
         let is_refused = plan.is_refused();
         if is_refused || !plan.has_work() {
-            if self.args.start.output == Output::Json {
+            if self.args.output == Output::Json {
                 ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
             }
             if is_refused {
@@ -80,13 +81,13 @@ impl Apply<'_> {
         self.note_local_warnings(spec);
         let steps_to_run = plan.steps.iter().filter(|step| step.already.is_none());
         let node_seconds = steps_to_run.map(|step| step.out_of_service_seconds).collect();
-        self.announce_risks(&submission.request, spec, node_seconds, expiry);
+        self.announce_risks(&submission.request, node_seconds, expiry);
         let mut announcing = std::pin::pin!(self.announce_runner(spec));
         let is_announced = announcing.as_mut().now_or_never().is_some();
 
         // A request that still waits for a worker is no new one.
         if let Some(start) = start::mistyped_start(&submission.request, clock.wall())
-            && abandoned_request(log, clock, &submission.request, spec).await?.is_none()
+            && abandoned_request(log, clock, &submission.request).await?.is_none()
         {
             start::confirm_past_start(start, self.keyboard(), clock.wall()).await?;
         }

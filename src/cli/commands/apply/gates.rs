@@ -79,7 +79,7 @@ impl Apply<'_> {
             }
             GateAnswer::Declined => false,
             GateAnswer::Approved => {
-                let by = self.args.start.request.asked.by.clone();
+                let by = self.args.request.asked.by.clone();
                 let granted = ApprovalGranted { answers: gate, check: None, node: None, until: None, by, why: None };
                 let stored = append_command(log, clock, follower.tracked.update, &granted.into()).await;
                 if let Err(failure) = &stored {

@@ -20,7 +20,6 @@ const CLOSED_TERMINAL: &str = "a closed terminal";
 
 /// Whether the user has asked `apply` to stop, and how urgently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Interrupt {
     /// Keep running.
     #[default]

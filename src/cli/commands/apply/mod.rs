@@ -32,7 +32,7 @@ use self::confirmation::Confirmation;
 pub use self::foreground::Foreground;
 pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
 pub(crate) use self::task::Task;
-use crate::aggregate::{Operation, Spec};
+use crate::aggregate::Operation;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::start::{gossiped_members, submit};
@@ -104,10 +104,10 @@ pub(crate) async fn run_task(
         }
         (Task::Continue(tracked), _) => {
             // There is nothing to run, and no cluster to check.
-            ignore_broken_pipe(show_account(&tracked.account(&Heard::default(), clock), args.start.output))?;
+            ignore_broken_pipe(show_account(&tracked.account(&Heard::default(), clock), args.output))?;
             return Ok(Exit::of(tracked.state()).unwrap_or(Exit::Other));
         }
-        (Task::Request(submission, _), _) => submission.request.cluster.clone(),
+        (Task::Request(submission), _) => submission.request.cluster.clone(),
         (Task::Recover(cluster), _) => cluster.clone(),
     };
     let handle = foreground.worker.clusters.get(&cluster).ok_or_else(|| {
@@ -152,8 +152,8 @@ struct Apply<'a> {
 impl Apply<'_> {
     async fn perform(&self, task: Task) -> Result<Exit, Failure> {
         let read_unfinished = || unfinished_update(self.foreground.log(), self.foreground.clock(), &self.cluster);
-        let (mut submission, spec) = match task {
-            Task::Request(submission, spec) => (*submission, spec),
+        let mut submission = match task {
+            Task::Request(submission) => *submission,
             Task::Continue(tracked) => return self.resume(*tracked).await,
             Task::Recover(_) => return self.recover(read_unfinished().await?).await,
         };
@@ -161,29 +161,31 @@ impl Apply<'_> {
 
         let unfinished = read_unfinished().await?;
         if let Some(old) = &unfinished
-            && let Some(exit) = Box::pin(self.replace_cancelled(old, &submission, &spec)).await?
+            && let Some(exit) = Box::pin(self.replace_cancelled(old, &submission)).await?
         {
             return Ok(exit);
         }
 
         match unfinished {
-            Some(tracked) if is_same_request(&tracked, &submission.request, &spec) => match spec.operation {
-                Operation::Scavenge(_) => self.scavenge_again(tracked, submission, &spec).await,
-                _ => self.resume(tracked).await,
-            },
-            Some(tracked) if submission.request.supersedes == Some(tracked.update) => {
-                Box::pin(self.supersede(tracked, submission, &spec)).await
+            Some(tracked) if is_same_request(&tracked, &submission.request) => {
+                match submission.request.spec.operation {
+                    Operation::Scavenge(_) => self.scavenge_again(tracked, submission).await,
+                    _ => self.resume(tracked).await,
+                }
             }
-            Some(tracked) => Err(self.different_request(&tracked, &submission.request, &spec)),
+            Some(tracked) if submission.request.supersedes == Some(tracked.update) => {
+                Box::pin(self.supersede(tracked, submission)).await
+            }
+            Some(tracked) => Err(self.different_request(&tracked, &submission.request)),
             None => {
-                let answer = self.plan_and_confirm(&submission, &spec).await?;
-                self.start(answer, submission, &spec).await
+                let answer = self.plan_and_confirm(&submission).await?;
+                self.start(answer, submission).await
             }
         }
     }
 
     /// Requests and runs a new update, if its plan was confirmed.
-    async fn start(&self, answer: Confirmation, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
+    async fn start(&self, answer: Confirmation, submission: Submission) -> Result<Exit, Failure> {
         let plan = match answer {
             Confirmation::Given(plan) => plan,
             Confirmation::Refused => return Ok(Exit::Refused),
@@ -197,11 +199,11 @@ impl Apply<'_> {
             }
         };
 
-        let update = self.request(&plan, submission, spec).await?;
+        let update = self.request(&plan, submission).await?;
         self.finish(update).await
     }
 
-    async fn request(&self, plan: &PlanView, mut submission: Submission, spec: &Spec) -> Result<UpdateId, Failure> {
+    async fn request(&self, plan: &PlanView, mut submission: Submission) -> Result<UpdateId, Failure> {
         let log = self.foreground.log();
         let clock = self.foreground.clock();
 
@@ -217,14 +219,14 @@ impl Apply<'_> {
             initialise(log, clock).await?;
         }
 
-        let update = match abandoned_request(log, clock, &submission.request, spec).await? {
+        let update = match abandoned_request(log, clock, &submission.request).await? {
             Some(update) => {
                 note("the same request is already waiting for a worker, so this command runs that one");
                 update
             }
             None => {
                 let members = gossiped_members(&*self.handle.admin, &self.handle.seeds).await;
-                submit(&submission, spec, &members, log, clock).await?
+                submit(&submission, &members, log, clock).await?
             }
         };
 
@@ -243,7 +245,7 @@ impl Apply<'_> {
     }
 
     /// Finishes an unfinished scavenge, and runs a new one. The first erases nothing that was deleted after its request.
-    async fn scavenge_again(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
+    async fn scavenge_again(&self, old: Tracked, submission: Submission) -> Result<Exit, Failure> {
         note("an earlier scavenge is unfinished, so this command finishes it, and then runs a new one");
         let (attendance, ending) = self.continue_update(old).await?;
         let ending = match self.interruption() {
@@ -257,8 +259,8 @@ impl Apply<'_> {
 
         note("the earlier scavenge has completed; planning the new one");
         drop(attendance);
-        let answer = self.plan_and_confirm(&submission, spec).await?;
-        self.start(answer, submission, spec).await
+        let answer = self.plan_and_confirm(&submission).await?;
+        self.start(answer, submission).await
     }
 
     async fn resume(&self, tracked: Tracked) -> Result<Exit, Failure> {
@@ -279,9 +281,9 @@ impl Apply<'_> {
         let state = tracked.state();
         let spec = tracked.history.update().spec().clone();
         let unfinished_request = if state.end.is_none() { state.request.clone() } else { None };
-        let is_left_paused = is_paused_by_an_operator(state) && !self.args.start.stay;
+        let is_left_paused = is_paused_by_an_operator(state) && !self.args.stay;
         if !is_left_paused && let Some(request) = &unfinished_request {
-            self.announce_continuation(&tracked, request, &spec);
+            self.announce_continuation(&tracked, request);
         }
 
         let nodes_left = state.remaining().count() + usize::from(state.in_hand.is_some());
@@ -290,7 +292,7 @@ impl Apply<'_> {
         let announce_risks = async {
             let Some(request) = &unfinished_request else { return };
             let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
-            self.announce_risks(request, &spec, node_seconds, expiry);
+            self.announce_risks(request, node_seconds, expiry);
         };
         let announce_runner = async {
             if unfinished_request.is_some() {
@@ -360,7 +362,7 @@ impl Apply<'_> {
             note(&format!("cluster {} has no unfinished update, so there is nothing to recover", self.cluster));
             plan::note_queued(&self.cluster, self.foreground.log(), self.foreground.clock()).await;
             let (exit, status) = self.check_members().await?;
-            let text = match self.args.start.output {
+            let text = match self.args.output {
                 Output::Table => status.to_string(),
                 Output::Json => {
                     serde_json::to_string(&ClusterOnly { cluster: &self.cluster, status }).map_err(Failure::other)?
@@ -398,7 +400,7 @@ impl Apply<'_> {
     fn deadline(&self) -> Option<Moment> {
         *self.deadline.get_or_init(|| {
             let now = self.foreground.clock().now();
-            self.args.start.timeout.map(|timeout| now.after(timeout))
+            self.args.timeout.map(|timeout| now.after(timeout))
         })
     }
 
@@ -416,12 +418,12 @@ impl Apply<'_> {
     }
 
     fn has_live_display(&self) -> bool {
-        matches!(UpdateDisplay::new(self.args.start.output, false), UpdateDisplay::Live)
+        matches!(UpdateDisplay::new(self.args.output, false), UpdateDisplay::Live)
     }
 
     /// The keyboard, unless the options are those of a script.
     fn keyboard(&self) -> Option<&Keyboard> {
-        let is_script = self.args.yes || self.args.start.output != Output::Table;
+        let is_script = self.args.yes || self.args.output != Output::Table;
         if is_script { None } else { self.foreground.keyboard.as_ref() }
     }
 
@@ -445,7 +447,7 @@ impl Apply<'_> {
 
     /// Prints the plan. With `--output json`, stdout is reserved for the final object.
     fn show(&self, screen: &Screen) -> Result<(), Failure> {
-        match self.args.start.output {
+        match self.args.output {
             Output::Table => ignore_broken_pipe(print_screen(screen)),
             Output::Json => {
                 note_screen(screen);

@@ -2,7 +2,6 @@
 
 use super::attendance::Attendance;
 use super::{Apply, NOTHING_STARTED, interrupted};
-use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::request_differences::differences;
@@ -27,10 +26,9 @@ impl Apply<'_> {
         &self,
         old: &Tracked,
         submission: &Submission,
-        spec: &Spec,
     ) -> Result<Option<Exit>, Failure> {
         // A job that is run again must not restart what an operator has cancelled.
-        let is_rerun = self.args.yes && is_same_request(old, &submission.request, spec);
+        let is_rerun = self.args.yes && is_same_request(old, &submission.request);
         if !only_needs_to_end(old) || submission.request.supersedes.is_some() || is_rerun {
             return Ok(None);
         }
@@ -67,15 +65,15 @@ impl Apply<'_> {
         drop(attendance);
 
         note("\nplanning the new update");
-        let answer = self.plan_and_confirm(submission, spec).await?;
-        self.start(answer, submission.clone(), spec).await.map(Some)
+        let answer = self.plan_and_confirm(submission).await?;
+        self.start(answer, submission.clone()).await.map(Some)
     }
 
     /// The refusal of a request that differs from the cluster's unfinished update.
-    pub(super) fn different_request(&self, unfinished: &Tracked, request: &UpdateRequested, spec: &Spec) -> Failure {
+    pub(super) fn different_request(&self, unfinished: &Tracked, request: &UpdateRequested) -> Failure {
         // The options matter only if the user may take the two requests for the same.
         let stored = unfinished.state().request.as_ref();
-        let is_same_change = unfinished.history.update().spec().operation.name() == spec.operation.name()
+        let is_same_change = unfinished.history.update().spec().operation.name() == request.spec.operation.name()
             && stored.is_some_and(|stored| stored.target_instance_type == request.target_instance_type);
         let progress = unfinished.account(&Heard::default(), self.foreground.clock()).progress;
         let mut details = Vec::new();
@@ -88,7 +86,7 @@ impl Apply<'_> {
             };
             details.push(format!("To continue the rollback{target}: {command}"));
         } else if is_same_change && unfinished.state().cancelled.is_none() {
-            details.extend(differences(unfinished, request, spec).iter().map(|line| format!("  {line}")));
+            details.extend(differences(unfinished, request).iter().map(|line| format!("  {line}")));
             details.push(format!("To continue it with its own options: {}", run_command(unfinished.update)));
         }
 

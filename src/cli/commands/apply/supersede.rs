@@ -3,7 +3,6 @@
 use super::Apply;
 use super::attendance::Attendance;
 use super::confirmation::Confirmation;
-use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
@@ -18,7 +17,7 @@ const NOT_REQUESTED: &str = "the superseding update was not requested";
 impl Apply<'_> {
     /// Replaces the unfinished update `old`. A node that is down is brought back first, because the plan may need it
     /// running. One that is stuck is not, because the new request may be its repair.
-    pub(super) async fn supersede(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
+    pub(super) async fn supersede(&self, old: Tracked, submission: Submission) -> Result<Exit, Failure> {
         if old.history.update().node_out_of_service().is_some() {
             note(&format!("update {} has a node out of service: {}", old.update, self.headline(&old)));
         }
@@ -26,18 +25,18 @@ impl Apply<'_> {
         let mut old = Attendance::new(self, old);
         let mut ending = old.prepare_to_supersede().await;
         if ending == Ending::Completed {
-            let answer = old.guard_during(self.plan_and_confirm(&submission, spec)).await;
+            let answer = old.guard_during(self.plan_and_confirm(&submission)).await;
             let Ok(Confirmation::Given(plan)) = answer else {
                 note_delayed_exit(&old, answer.as_ref().err());
                 return match bring_back(old).await? {
                     Some(interrupted_exit) => Ok(interrupted_exit),
-                    None => Box::pin(self.start(answer?, submission, spec)).await,
+                    None => Box::pin(self.start(answer?, submission)).await,
                 };
             };
 
             ending = old.prepare_to_supersede().await;
             if ending == Ending::Completed {
-                let update = match old.wind_down_during(self.request(&plan, submission, spec)).await {
+                let update = match old.wind_down_during(self.request(&plan, submission)).await {
                     Ok(update) => update,
                     Err(failure) => {
                         note_delayed_exit(&old, Some(&failure));

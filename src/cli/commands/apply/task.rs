@@ -1,7 +1,6 @@
 //! What `apply` is asked to do. It is read first, because its cluster determines which credentials are needed.
 
 use super::ApplyArgs;
-use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
 use crate::app::request::Submission;
@@ -14,7 +13,7 @@ use crate::exit::Exit;
 use crate::worker::Worker;
 
 pub(crate) enum Task {
-    Request(Box<Submission>, Spec),
+    Request(Box<Submission>),
     Continue(Box<Tracked>),
     Recover(ClusterName),
 }
@@ -25,16 +24,16 @@ impl Task {
             return Ok(Self::Continue(Box::new(read_to_continue(worker, update).await?)));
         }
         if args.recover {
-            return cluster_or_only(args.start.request.cluster.as_deref(), config).map(Self::Recover);
+            return cluster_or_only(args.request.cluster.as_deref(), config).map(Self::Recover);
         }
-        let (submission, spec) = args.operation.request(&args.start.request, config)?;
-        Ok(Self::Request(Box::new(submission), spec))
+        let submission = args.operation.request(&args.request, config)?;
+        Ok(Self::Request(Box::new(submission)))
     }
 
     /// `None` for an update whose request is unreadable.
     pub fn cluster(&self) -> Option<&ClusterName> {
         match self {
-            Self::Request(submission, _) => Some(&submission.request.cluster),
+            Self::Request(submission) => Some(&submission.request.cluster),
             Self::Continue(tracked) => tracked.cluster(),
             Self::Recover(cluster) => Some(cluster),
         }

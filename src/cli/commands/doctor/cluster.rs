@@ -12,7 +12,7 @@ use super::findings::{Findings, list};
 use super::machine::{Reported, load_credentials};
 use super::subject::Subject;
 use crate::cli::queries::membership::{Members, NodeAccess, access};
-use crate::config::{Cluster, Settings};
+use crate::config::{Cluster, Config};
 use crate::domain::cluster::ServerVersion;
 use crate::domain::environment::{ClockOffset, SET_THE_CLOCK};
 use crate::domain::ids::{Address, ClusterName};
@@ -20,15 +20,15 @@ use crate::esdb::{AdminConfig, HttpAdmin};
 use crate::ports::{Clock, ClusterAdmin, Fleet, NodeError};
 
 /// Checks a configured cluster in the database and in AWS.
-pub(super) async fn check(name: &ClusterName, settings: &Settings, clock: &dyn Clock) -> Findings {
+pub(super) async fn check(name: &ClusterName, config: &Config, clock: &dyn Clock) -> Findings {
     let mut findings = Findings::of(Subject::Cluster(name.clone()));
-    let cluster = &settings.config.clusters[name];
-    let database = check_database(cluster, settings.cluster_dns(name), clock.wall(), &mut findings).await;
+    let cluster = &config.clusters[name];
+    let database = check_database(cluster, clock.wall(), &mut findings).await;
     let (nodes, admin) = database.ok().unzip();
 
-    let fleet = ec2::connect(cluster, settings, &mut findings).await;
+    let fleet = ec2::connect(cluster, &mut findings).await;
     if let Some(fleet) = fleet.clone() {
-        ec2::check(name, settings, fleet, nodes, &mut findings).await;
+        ec2::check(name, config, fleet, nodes, &mut findings).await;
     }
 
     let now = clock.wall();
@@ -55,10 +55,10 @@ pub(super) struct Nodes {
 /// Returns the nodes and their client, or an error if the user cannot list or manage them.
 async fn check_database(
     cluster: &Cluster,
-    cluster_dns: Option<&str>,
     now: Timestamp,
     findings: &mut Findings,
 ) -> Result<(Nodes, HttpAdmin), Reported> {
+    let cluster_dns = cluster.cluster_dns.as_deref();
     let credentials = load_credentials(cluster.login.as_ref(), findings);
     let config = AdminConfig {
         tls: cluster.tls,

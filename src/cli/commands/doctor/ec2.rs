@@ -6,7 +6,7 @@ use super::cluster::Nodes;
 use super::findings::{Findings, list};
 use super::zones::shared_zone;
 use crate::cli::wire::{fleet, handle, load_credentials, neighbours};
-use crate::config::{Cluster, Settings};
+use crate::config::{Cluster, Config};
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ec2::account_remedy;
 use crate::domain::environment::{AwsAccount, UNTRUSTED_CERTIFICATE};
@@ -25,8 +25,8 @@ const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints,
 const REPLACE_NODE: &str = "replace the node, and correct its address in the configuration";
 
 /// Creates the cluster's EC2 client, or reports why that fails.
-pub(super) async fn connect(cluster: &Cluster, settings: &Settings, findings: &mut Findings) -> Option<Ec2Fleet> {
-    let error = match fleet(cluster, settings).await {
+pub(super) async fn connect(cluster: &Cluster, findings: &mut Findings) -> Option<Ec2Fleet> {
+    let error = match fleet(cluster).await {
         Ok(fleet) => return Some(fleet),
         Err(error) => error,
     };
@@ -45,12 +45,11 @@ pub(super) async fn connect(cluster: &Cluster, settings: &Settings, findings: &m
 /// Runs the checks. `nodes` is `None` if the members cannot be listed. In that case only the credentials are checked.
 pub(super) async fn check(
     name: &ClusterName,
-    settings: &Settings,
+    config: &Config,
     fleet: Ec2Fleet,
     nodes: Option<Nodes>,
     findings: &mut Findings,
 ) {
-    let config = &settings.config;
     let cluster = &config.clusters[name];
     let region = fleet.region().unwrap_or_default().to_owned();
     load_credentials(&fleet).await;
@@ -65,7 +64,7 @@ pub(super) async fn check(
     }
     findings.ok("aws", format!("the credentials can describe instances in {region}"));
 
-    let handle = handle(cluster, settings.cluster_dns(name), fleet);
+    let handle = handle(cluster, fleet);
     let without_instance = match &handle {
         Ok(handle) => note_instance_states(handle, &region, findings).await,
         Err(_) => Vec::new(),
@@ -104,7 +103,7 @@ pub(super) async fn check(
     findings.ok_with_summary("instances", list(matches), format!("found for {}", count(instances.len(), "node")));
 
     check_zones(&voters, &survey, findings);
-    check_groups(&instances, settings.group_access.get(name), findings);
+    check_groups(&instances, cluster.group_access, findings);
     check_infrastructure_code(&*handle.fleet, &instances, findings).await;
     check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;
 }
@@ -142,11 +141,10 @@ fn check_zones(voters: &[Address], survey: &Survey, findings: &mut Findings) {
     }
 }
 
-fn check_groups(instances: &[&Instance], access: Option<&GroupAccess>, findings: &mut Findings) {
+fn check_groups(instances: &[&Instance], access: GroupAccess, findings: &mut Findings) {
     let groups: BTreeSet<&str> =
         instances.iter().filter_map(|instance| instance.auto_scaling_group.as_deref()).collect();
-    let refuses_groups = access.is_none_or(|access| *access == GroupAccess::Refuse);
-    if !groups.is_empty() && refuses_groups {
+    if !groups.is_empty() && access == GroupAccess::Refuse {
         findings.warn(
             "instances",
             format!("updates are refused for members of Auto Scaling group {}", list(groups)),

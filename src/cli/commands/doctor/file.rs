@@ -3,7 +3,7 @@
 use super::findings::{Findings, list};
 use super::subject::Subject;
 use crate::cli::args::global::{Global, overrides};
-use crate::config::{Cluster, Config, DEFAULT_FILE, Problem, Settings, Store};
+use crate::config::{Cluster, Config, DEFAULT_FILE, Problem, Store};
 use crate::domain::ids::ClusterName;
 use crate::ec2::check_region;
 use crate::esdb::{ClientConfigError, ConnectionString};
@@ -13,10 +13,10 @@ const RUN_SETUP: &str = "run `esdb-rollout setup ADDRESS`, or pass --config FILE
 const UNENCRYPTED: &str = "credentials are configured without TLS, so the password is sent unencrypted";
 
 /// Loads and checks the configuration. Returns no settings if it is missing or invalid.
-pub(super) fn check(global: &Global) -> (Findings, Option<Settings>) {
+pub(super) fn check(global: &Global) -> (Findings, Option<Config>) {
     let mut findings = Findings::of(Subject::File);
-    let settings = match Settings::load(&overrides(global)) {
-        Ok(settings) => settings,
+    let config = match Config::load(&overrides(global)) {
+        Ok(config) => config,
         Err(error) => {
             for Problem { file, key, expected, found, remedy } in error.problems {
                 let file = file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
@@ -26,7 +26,7 @@ pub(super) fn check(global: &Global) -> (Findings, Option<Settings>) {
         }
     };
 
-    let Config { file, store, clusters } = &settings.config;
+    let Config { file, store, clusters, .. } = &config;
     match file {
         None if store.is_none() => {
             findings.fail(CHECK, format!("there is no {DEFAULT_FILE} in this directory"), RUN_SETUP);
@@ -43,7 +43,7 @@ pub(super) fn check(global: &Global) -> (Findings, Option<Settings>) {
     for (name, cluster) in clusters {
         findings.extend(check_cluster(name, cluster));
     }
-    (findings, Some(settings))
+    (findings, Some(config))
 }
 
 fn check_store(store: Option<&Store>) -> Findings {

@@ -7,15 +7,15 @@ use std::path::Path;
 use super::findings::Findings;
 use super::subject::Subject;
 use crate::config::notify::Way;
-use crate::config::{LoginSource, Settings, text};
+use crate::config::{Config, LoginSource, text};
 use crate::esdb::Credentials;
 use crate::runner::{Launcher, find_program, missing_interpreter};
 use crate::views::quoted;
 
 /// Checks the commands and notification channels.
-pub(super) fn check(settings: &Settings) -> Findings {
+pub(super) fn check(config: &Config) -> Findings {
     let mut all = Findings::of(Subject::File);
-    for (name, command) in &settings.commands {
+    for (name, command) in &config.commands {
         let mut findings = Findings::of(Subject::Command(name.clone()));
         let path = command.environment.get("PATH").map(OsStr::new).unwrap_or_default();
         if let Some(program) = command.line.first() {
@@ -27,7 +27,7 @@ pub(super) fn check(settings: &Settings) -> Findings {
         all.extend(findings);
     }
 
-    for channel in &settings.notify.receivers {
+    for channel in &config.notify.receivers {
         let mut findings = Findings::of(Subject::Channel(channel.name.clone()));
         match &channel.way {
             Way::Command(line) => {

@@ -25,7 +25,7 @@ use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::node_check::CHECK_THE_NODES;
 use crate::cli::output::print::{form, note, print, print_screen};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::Clock;
@@ -53,7 +53,7 @@ Examples:
   esdb-rollout doctor
   esdb-rollout doctor --offline --config staging.toml")]
 #[command(mut_arg("output", |output| output.help("Output format")))]
-pub(crate) struct DoctorArgs {
+pub struct DoctorArgs {
     /// Check only the configuration file, without reading other files or using the network
     #[arg(long)]
     offline: bool,
@@ -63,11 +63,11 @@ pub(crate) struct DoctorArgs {
 
 /// Runs the checks and prints their results.
 pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let (mut findings, settings) = file::check(global);
+    let (mut findings, config) = file::check(global);
     if !args.offline
-        && let Some(settings) = &settings
+        && let Some(config) = &config
     {
-        findings.extend(check_environment(settings, clock).await);
+        findings.extend(check_environment(config, clock).await);
     }
 
     // The event store is often one of the clusters. Scripts select by subject, so JSON keeps both findings.
@@ -85,7 +85,7 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
     if let Some(text) = first_write {
         note(&format!("\nnote: {text}"));
     }
-    if settings.is_some() {
+    if config.is_some() {
         note(&format!("\n{CHECK_THE_NODES}"));
     }
 
@@ -96,7 +96,7 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
     } else {
         note(&format!("\n{} failed, {}.", count(failed, "check"), count(warnings, "warning")));
     }
-    Ok(match settings {
+    Ok(match config {
         None => Exit::Usage,
         Some(_) if failed > 0 => Exit::Other,
         Some(_) => Exit::Completed,
@@ -104,13 +104,12 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
 }
 
 /// Runs the checks that need more than the configuration file.
-async fn check_environment(settings: &Settings, clock: &dyn Clock) -> Findings {
-    let config = &settings.config;
-    let clusters = stream::iter(config.clusters.keys()).map(|name| cluster::check(name, settings, clock));
+async fn check_environment(config: &Config, clock: &dyn Clock) -> Findings {
+    let clusters = stream::iter(config.clusters.keys()).map(|name| cluster::check(name, config, clock));
     let (store, clusters) =
-        tokio::join!(store::check(settings, clock), clusters.buffered(CONCURRENT_CLUSTERS).collect::<Vec<_>>());
+        tokio::join!(store::check(config, clock), clusters.buffered(CONCURRENT_CLUSTERS).collect::<Vec<_>>());
 
-    let mut findings = machine::check(settings);
+    let mut findings = machine::check(config);
     findings.extend(store);
     for cluster in clusters {
         findings.extend(cluster);

@@ -12,8 +12,9 @@ use crate::cli::queries::read_all::{
     Access, WRONG_CREDENTIALS, Writers, access, open_to_every_user, set_a_login, writers,
 };
 use crate::cli::wire;
+use crate::cli::wire::Adapters;
 use crate::codec::access::Method;
-use crate::config::{Config, Settings};
+use crate::config::Config;
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::worker::checkpoint;
@@ -22,15 +23,15 @@ use crate::worker::checkpoint;
 pub(super) const FIRST_WRITE: &str = "first write";
 
 /// Runs the checks in order, and stops at a failure that makes the later ones impossible.
-pub(super) async fn check(settings: &Settings, clock: &dyn Clock) -> Findings {
+pub(super) async fn check(config: &Config, clock: &dyn Clock) -> Findings {
     let mut findings = Findings::of(Subject::Store);
-    let (Ok(()) | Err(Reported)) = run_checks(settings, clock, &mut findings).await;
+    let (Ok(()) | Err(Reported)) = run_checks(config, clock, &mut findings).await;
     findings
 }
 
-async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findings) -> Result<(), Reported> {
+async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings) -> Result<(), Reported> {
     // If the connection string is missing or invalid, the configuration checks have already reported it.
-    let store = settings.config.store.as_ref().ok_or(Reported)?;
+    let store = config.store.as_ref().ok_or(Reported)?;
     let connection = ConnectionString::parse(&store.connection).map_err(|_| Reported)?;
     let credentials = load_credentials(store.login.as_ref(), findings);
     let tls = TlsSettings {
@@ -48,20 +49,20 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
         findings.fail("connection", error, "correct the [store] section");
         Reported
     };
-    let log = wire::store(&settings.config, "esdb-rollout doctor").map_err(&mut invalid)?;
-    let store_config = wire::store_config(&settings.config, "").map_err(invalid)?;
+    let log = wire::store(&config, "esdb-rollout doctor").map_err(&mut invalid)?;
+    let store_config = wire::store_config(&config, "").map_err(invalid)?;
     check_store_voters(&store_config, findings).await?;
 
     // The checks below report a failed read.
-    if let Ok(Some(write)) = to_store(&log, &candidates(&settings.config, settings)).await {
-        findings.note(FIRST_WRITE, write.notice(&settings.config));
+    if let Ok(Some(write)) = to_store(&log, &candidates(&config, &Adapters)).await {
+        findings.note(FIRST_WRITE, write.notice(&config));
     }
-    note_shared_store(settings, &log, findings).await;
+    note_shared_store(config, &log, findings).await;
 
     let position = match checkpoint(&log).await {
         Ok((_, position)) => position,
         Err(ReadError::Denied { .. }) => {
-            check_permissions(&settings.config, user, &log, findings).await;
+            check_permissions(&config, user, &log, findings).await;
             findings.warn("initialisation", "not checked: the checkpoint is unreadable", "fix the permissions first");
             return Err(Reported);
         }
@@ -70,9 +71,9 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
             return Err(Reported);
         }
     };
-    check_permissions(&settings.config, user, &log, findings).await;
-    check_writers(&settings.config, &log, findings).await;
-    match (position, settings.standing_worker) {
+    check_permissions(&config, user, &log, findings).await;
+    check_writers(&config, &log, findings).await;
+    match (position, config.standing_worker) {
         (Some(_), _) => findings.ok("initialisation", "the event store is initialised"),
         (None, false) => findings.ok_with_summary(
             "initialisation",
@@ -80,12 +81,12 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
             "left to the first `apply`",
         ),
         (None, true) => {
-            let fix = user.map_or("esdb-rollout init".to_owned(), |user| init_command(user, &settings.config));
+            let fix = user.map_or("esdb-rollout init".to_owned(), |user| init_command(user, &config));
             findings.fail("initialisation", "the event store is not initialised", fix);
         }
     }
 
-    for cluster in settings.config.clusters.keys() {
+    for cluster in config.clusters.keys() {
         for notice in queued_requests(&log, clock, cluster, note).await {
             findings.warn(
                 "queued request",
@@ -98,10 +99,10 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
 }
 
 /// Notes an event store that is one of several clusters, as it is after two files from `setup` have been merged.
-async fn note_shared_store(settings: &Settings, log: &EventStoreLog, findings: &mut Findings) {
-    if settings.config.clusters.len() > 1
+async fn note_shared_store(config: &Config, log: &EventStoreLog, findings: &mut Findings) {
+    if config.clusters.len() > 1
         && let Some(members) = log.membership().await
-        && let Some(cluster) = cluster_of(&members, &candidates(&settings.config, settings)).await
+        && let Some(cluster) = cluster_of(&members, &candidates(&config, &Adapters)).await
     {
         let detail = format!(
             "the event store is cluster {cluster}, so the updates of the other clusters depend on it. A freeze or an \

@@ -9,7 +9,7 @@ use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
 use crate::cli::output::print::note;
 use crate::cli::wire::{aws_settings, fleet};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::domain::environment::{ClockOffset, SET_THE_CLOCK};
 use crate::domain::ids::ClusterName;
 use crate::ec2::may_prompt;
@@ -23,14 +23,14 @@ const AWS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Sets the freeze first, because it may be urgent. A wrong clock also explains an end that seems to be in the past.
 pub(crate) async fn freeze_and_compare(
     args: FreezeArgs,
-    settings: &Settings,
+    config: &Config,
     log: &EventStoreLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let cluster = cluster_or_only(args.cluster.as_deref(), &settings.config)?;
-    let result = freeze(args, &settings.config, log, clock).await;
+    let cluster = cluster_or_only(args.cluster.as_deref(), &config)?;
+    let result = freeze(args, &config, log, clock).await;
 
-    let (aws, node) = tokio::join!(tokio::time::timeout(AWS_TIMEOUT, aws_time(&cluster, settings)), log.node_time());
+    let (aws, node) = tokio::join!(tokio::time::timeout(AWS_TIMEOUT, aws_time(&cluster, config)), log.node_time());
     match ClockOffset::of(clock.wall(), aws.ok().flatten(), node) {
         Some(offset) if offset.is_excessive() => note(&format!(
             "warning: this machine's clock is {offset}, so the freeze may not end when you intend, or may be over \
@@ -42,13 +42,13 @@ pub(crate) async fn freeze_and_compare(
     result
 }
 
-async fn aws_time(name: &ClusterName, settings: &Settings) -> Option<Timestamp> {
-    let cluster = settings.config.clusters.get(name)?;
+async fn aws_time(name: &ClusterName, config: &Config) -> Option<Timestamp> {
+    let cluster = config.clusters.get(name)?;
     if may_prompt(&aws_settings(cluster)).await {
         return None;
     }
 
-    let fleet = match fleet(cluster, settings).await {
+    let fleet = match fleet(cluster).await {
         Ok(fleet) => fleet,
         Err(error) => {
             tracing::debug!(%error, "no EC2 client");

@@ -14,7 +14,7 @@ use crate::app::names::fresh_id;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, note_screen, print};
 use crate::cli::output::{console, terminal};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::domain::ids::{NodeName, WorkerName};
 use crate::esdb::{EventStoreLog, HttpAdmin};
 use crate::ports::{Clock, ClusterAdmin, SystemClock};
@@ -109,7 +109,7 @@ fn page(stage: &Stage) -> anyhow::Result<String> {
     let admin: Arc<dyn ClusterAdmin> = Arc::new(HttpAdmin::new(stage.admin(WORKER))?);
     let sights = Sights {
         worker: "rehearsal".into(),
-        config: Settings::parse("the rehearsal's configuration".as_ref(), &stage.config_file(WORKER))?.config,
+        config: Config::parse("the rehearsal's configuration".as_ref(), &stage.config_file(WORKER))?,
         log: Arc::new(EventStoreLog::new(stage.store("page", WORKER))?),
         admins: BTreeMap::from([(stage.cluster(), admin)]),
         clock: Arc::new(SystemClock::start()),

@@ -6,7 +6,10 @@ use super::nodes::Nodes;
 use super::{SetupArgs, prompt};
 use crate::app::failure::Failure;
 use crate::cli::wire::{fleet, handle, load_credentials};
-use crate::config::{Aws, Cluster, DEFAULT_MAX_REPLICATION_DELAY, Settings};
+use crate::config::commands::Hooks;
+use crate::config::{Aws, Cluster, DEFAULT_MAX_REPLICATION_DELAY};
+use crate::domain::auto_scaling::GroupAccess;
+use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ec2::account_remedy;
 use crate::domain::environment::UNTRUSTED_CERTIFICATE;
 use crate::domain::ids::{Address, NodeName};
@@ -54,18 +57,23 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
         first_answer_timeout: None,
         fence: true,
         allow_writes: false,
+        cluster_dns: nodes.cluster_dns.clone(),
+        max_reserved_places: RESERVED_PLACES,
+        group_access: GroupAccess::default(),
+        hooks: Hooks::default(),
+        aws_account: None,
         aws: Aws { region, profile: args.profile.clone(), role_arn: args.role_arn.clone(), endpoint: None },
         nodes: BTreeMap::new(),
     };
 
     loop {
-        let (problem, remedy) = match fleet(&cluster, &Settings::default()).await {
+        let (problem, remedy) = match fleet(&cluster).await {
             Ok(fleet) => {
                 let region = fleet.region().unwrap_or_default().to_owned();
                 load_credentials(&fleet).await;
                 fleet.check_credentials().await.map_err(|error| ec2_failure(&error, &region))?;
 
-                let handle = handle(&cluster, nodes.cluster_dns.as_deref(), fleet)?;
+                let handle = handle(&cluster, fleet)?;
                 let (survey, stale) = survey_with_stale_entries(&handle, &Neighbours::new()).await;
                 let account = handle.fleet.account().found;
 

@@ -26,7 +26,8 @@ use crate::cli::output::node_check::CHECK_THE_NODES;
 use crate::cli::output::print::{note, print_screen};
 use crate::cli::queries::read_all;
 use crate::cli::wire;
-use crate::config::{DEFAULT_FILE, Overrides, Settings, relative_if_below};
+use crate::cli::wire::Adapters;
+use crate::config::{Config, DEFAULT_FILE, Overrides, relative_if_below};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::views::screen::Screen;
@@ -61,7 +62,7 @@ Examples:
   esdb-rollout setup 'esdb+discover://db.example.com:2113?tls=true'
   esdb-rollout setup 10.0.1.11 --ca-file ca.pem --credentials-file ops.cred \\
       --region eu-west-1 --cluster prod")]
-pub(crate) struct SetupArgs {
+pub struct SetupArgs {
     /// Address of a node (HOST or HOST:PORT), or the connection string that your applications use
     #[arg(value_name = "ADDRESS", value_hint = ValueHint::Hostname)]
     address: String,
@@ -155,14 +156,14 @@ fn note_next_steps(file: &Path, written: &[PathBuf]) {
 
 /// Reports what to settle before the first write, with the written configuration. Any other problem is left to `doctor`.
 async fn check_store(file: PathBuf, has_tls: bool) {
-    let Ok(settings) = Settings::load(&Overrides { file: Some(file), ..Overrides::default() }) else { return };
-    let Ok(log) = wire::store(&settings.config, "esdb-rollout setup") else { return };
+    let Ok(config) = Config::load(&Overrides { file: Some(file), ..Overrides::default() }) else { return };
+    let Ok(log) = wire::store(&config, "esdb-rollout setup") else { return };
     // An event store without TLS has no users, and therefore no permissions.
-    if has_tls && let Some(warning) = read_all::warning(&settings.config, &log).await {
+    if has_tls && let Some(warning) = read_all::warning(&config, &log).await {
         note(&warning);
     }
-    if let Ok(Some(write)) = to_store(&log, &candidates(&settings.config, &settings)).await {
-        note(&format!("note: {}", write.notice(&settings.config)));
+    if let Ok(Some(write)) = to_store(&log, &candidates(&config, &Adapters)).await {
+        note(&format!("note: {}", write.notice(&config)));
     }
 }
 

@@ -36,7 +36,7 @@ use crate::views::screen::{Form, Screen, Text};
 use crate::views::trouble::Heard;
 
 /// The text after the options in the help of `retry`.
-pub(crate) const RETRY_HELP: &str = concat!(
+const RETRY_HELP: &str = concat!(
     "\
 If the update is parked, the failed step is retried. If it is waiting after a failure (`--on-failure hold`), the
 failed node is updated again. Prints the command's revision to a pipe, and waits up to 10 s for the worker's response.
@@ -55,7 +55,7 @@ Example:
 );
 
 /// The text after the options in the help of `rollback`.
-pub(crate) const ROLLBACK_HELP: &str = concat!(
+const ROLLBACK_HELP: &str = concat!(
     "\
 If the resize is running, each updated node returns to its previous type, one at a time and with the same safety
 checks. The update then ends as rolled back. Prints the command's revision to a pipe, and waits up to 10 s for the
@@ -85,9 +85,10 @@ Examples:
   esdb-rollout rollback ID --in-window"
 );
 
-/// Options of `retry` and `rollback`.
+/// Options of `retry`.
 #[derive(Args, Debug)]
-pub struct AgainArgs {
+#[command(after_help = RETRY_HELP)]
+pub struct RetryArgs {
     /// Update ID
     #[arg(value_name = "ID", value_parser = update_id)]
     pub id: UpdateId,
@@ -96,55 +97,36 @@ pub struct AgainArgs {
     pub asked: ByAndWhy,
 }
 
-impl AgainArgs {
-    pub(crate) fn retry(self) -> Instruction {
+impl RetryArgs {
+    pub fn instruction(self) -> Instruction {
         Instruction { verb: Verb::Retry(self.id), by: self.asked.by, why: self.asked.why }
-    }
-
-    /// Unless `is_named`, the id is a placeholder.
-    pub(crate) fn rollback(self, when: RollbackArgs, is_named: bool) -> Instruction {
-        let verb = Verb::Rollback { of: is_named.then_some(self.id), in_window: when.in_window };
-        Instruction { verb, by: self.asked.by, why: self.asked.why }
     }
 }
 
-/// Options that control when a rollback may stop nodes.
-#[derive(Args, Clone, Copy, Debug, Default)]
-#[non_exhaustive]
+/// Options of `rollback`.
+#[derive(Args, Debug)]
+#[command(after_help = ROLLBACK_HELP)]
 pub struct RollbackArgs {
+    /// Update ID
+    #[arg(value_name = "ID", value_parser = update_id)]
+    pub id: UpdateId,
+    #[command(flatten)]
+    pub asked: ByAndWhy,
     /// Stop nodes only during the update's maintenance window, instead of immediately
     #[arg(long)]
     pub in_window: bool,
 }
 
-/// Retries the step at which an update is waiting. If the update has ended, starts a new one with the same request.
-pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    run(&args.retry(), &[], log, clock).await
-}
-
-/// Rolls back an update, immediately or in its maintenance window. If the update has ended, starts a new one to do so,
-/// or continues the one that does so already.
-pub async fn rollback_when(
-    args: AgainArgs,
-    when: RollbackArgs,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Exit, Failure> {
-    run(&args.rollback(when, true), &[], log, clock).await
+impl RollbackArgs {
+    /// Unless `is_named`, the id is a placeholder.
+    pub fn instruction(self, is_named: bool) -> Instruction {
+        let verb = Verb::Rollback { of: is_named.then_some(self.id), in_window: self.in_window };
+        Instruction { verb, by: self.asked.by, why: self.asked.why }
+    }
 }
 
 /// Carries out an instruction. If it names no update, its subject is in one of `clusters`.
-pub async fn run(
-    instruction: &Instruction,
-    clusters: &[ClusterName],
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Exit, Failure> {
-    execute(instruction, clusters, log, &ClusterPolls { config: &Config::default(), clients: None, clock }).await
-}
-
-/// Like [`run`], with access to the nodes, whose addresses a new request records.
-pub(crate) async fn execute(
+pub async fn execute(
     instruction: &Instruction,
     clusters: &[ClusterName],
     log: &dyn EventLog,
@@ -266,11 +248,12 @@ pub(crate) async fn submit_follow_up(
 ) -> Result<UpdateId, Failure> {
     let members = polls.members(&follow_up.request.cluster).await;
     let submission = prepare(follow_up, log, polls.clock).await?;
-    submit(&submission, &follow_up.spec, &members, log, polls.clock).await
+    submit(&submission, &members, log, polls.clock).await
 }
 
 /// The request in words, such as `rollback of prod to m6i.large`.
-pub(crate) fn describe(FollowUp { request, spec, .. }: &FollowUp) -> String {
+pub(crate) fn describe(FollowUp { request, .. }: &FollowUp) -> String {
+    let spec = &request.spec;
     let target = request.target_instance_type.as_ref().map(|target| format!(" to {target}")).unwrap_or_default();
     let preposition = preposition(&spec.operation);
     plain(&format!("{} {preposition} {}{target}", change_noun(spec), request.cluster))

@@ -10,7 +10,7 @@ use crate::views::trouble::Heard;
 
 /// An update's request in words, such as `resize of prod to m6i.xlarge`.
 pub(crate) fn subject(tracked: &Tracked, clock: &dyn Clock) -> String {
-    tracked.progress(clock).subject(Some(tracked.history.update().spec()))
+    tracked.progress(clock).subject()
 }
 
 /// Prints what `command` does to the update, unless stdout is a pipe.

@@ -4,7 +4,7 @@
 //! This module runs them for a script, and `interactive` adds the questions that a person at a keyboard gets.
 
 pub(crate) mod advice;
-pub(crate) mod follow_up;
+pub mod follow_up;
 pub(crate) mod headline;
 #[cfg(feature = "esdb")]
 pub(crate) mod interactive;
@@ -15,9 +15,6 @@ use std::time::Duration;
 use clap::Args;
 
 use self::advice::Advice;
-#[doc(hidden)]
-pub use self::follow_up::run as run_instruction;
-pub use self::follow_up::{AgainArgs, RollbackArgs, retry, rollback_when};
 use crate::aggregate::Update;
 use crate::app::append::{already_ended, append_command, review_failures};
 use crate::app::failure::Failure;
@@ -25,8 +22,7 @@ use crate::app::follow_up::irreversibility_notice;
 use crate::app::names::update_id;
 use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for};
 use crate::app::tracked::Tracked;
-pub use crate::cli::args::by_and_why::ByAndWhy;
-pub use crate::cli::compat::entry_points::rollback;
+use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::print::{form, note, print};
 use crate::cli::queries::cluster_polls::ClusterPolls;
@@ -36,7 +32,7 @@ use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
-use crate::update::react::expected_refusal;
+use crate::update::lifecycle::expected_refusal;
 use crate::update::state::{Body, State, Step};
 use crate::views::plain;
 use crate::views::screen::Form;
@@ -44,10 +40,6 @@ use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 use crate::views::why::{held_by_a_person, when_cancelled};
 use crate::worker::FailuresReviewed;
-
-// The released name of this type.
-#[doc(hidden)]
-pub use crate::cli::args::by_and_why::ByAndWhy as Asked;
 
 /// Time to wait for the worker's response. It normally takes at most a second, unless the event store is unavailable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,9 +55,6 @@ code is then that of `apply`, or 0 for a finished cancellation or rollback."
     };
 }
 use offer_help;
-
-/// The released target, which JSON logs show and `RUST_LOG` filters on.
-const LOG_TARGET: &str = "esdb_rollout::cli::commands::command";
 
 /// Options of `pause`.
 #[derive(Args, Debug)]
@@ -224,7 +213,7 @@ async fn report_cancellation(update: UpdateId, command: &Event, log: &dyn EventL
         }
         // The command is stored. Only the check of the worker's heartbeat failed.
         Err(error) => {
-            tracing::debug!(target: LOG_TARGET, %error, "cannot read the worker's heartbeat");
+            tracing::debug!(%error, "cannot read the worker's heartbeat");
             Advice::default()
         }
     }
@@ -333,7 +322,7 @@ async fn await_effect(
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Err(error) = tracked.catch_up(log, clock).await {
             // The command is stored. Only reading the response failed.
-            tracing::debug!(target: LOG_TARGET, %error, "cannot read the response yet");
+            tracing::debug!(%error, "cannot read the response yet");
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::{Event, StepDelayed};
-use crate::update::lifecycle::{disrupts_a_node, held_by_checks_for};
+use crate::update::lifecycle::{disrupts_a_node, held_by_checks};
 use crate::update::observed::Observed;
 use crate::update::state::Step;
 
@@ -202,7 +202,7 @@ impl DecisionContext<'_> {
         let fresh = self.inputs.survey.filter(|(at, _)| self.now.since(*at) <= SURVEY_MAX_AGE);
         let observed = Observed { survey: fresh.map(|(_, survey)| survey), ..self.observed.clone() };
         let unanswered_for = self.inputs.survey_unanswered_for;
-        let next = held_by_checks_for(self.state, &self.signals.setup.spec, &observed, unanswered_for, self.now)?;
+        let next = held_by_checks(self.state, &self.signals.setup.spec, &observed, unanswered_for, self.now)?;
 
         if let [Event::UpdateParked(parked)] = next.events() {
             return Some(Decision::record(parked_at(Some(GateName::Checks), parked.clone())));

@@ -4,7 +4,7 @@
 use crate::aggregate::Update;
 use crate::domain::ec2::lacks_capacity;
 use crate::domain::ids::{InstanceType, UpdateId};
-use crate::update::plan::check_request_for;
+use crate::update::plan::check_request;
 
 impl Update {
     /// The superseding update, if the current node is down for lack of capacity, so that its request must be read.
@@ -19,7 +19,7 @@ impl Update {
     /// The type that `successor` requests for the current node, if its request is valid.
     pub fn superseding_type(&self, successor: &Update, allowed_types: &[String]) -> Option<InstanceType> {
         let request = successor.state.request.as_ref()?;
-        if !check_request_for(&successor.spec.operation, request, allowed_types).is_empty() {
+        if !check_request(&successor.spec.operation, request, allowed_types).is_empty() {
             return None;
         }
 

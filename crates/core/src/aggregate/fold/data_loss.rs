@@ -47,7 +47,6 @@ impl DataLosses {
 
 impl Update {
     /// The findings that bind the next update, with each node's latest loss and doubt. `id` is this update's id.
-    #[doc(hidden)]
     pub fn unreviewed_data_losses(&self, id: UpdateId) -> Unreviewed {
         let DataLosses { earlier, own, own_doubts, .. } = &self.data_losses;
         let Unreviewed { mut losses, mut doubts } = earlier.clone();

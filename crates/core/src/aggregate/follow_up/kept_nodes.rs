@@ -5,11 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Recent, RecentUpdate, requests_type};
-use crate::aggregate::Spec;
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::update::event::{OnFailure, UpdateRequested};
+use crate::update::operation::wanted_text;
 use crate::update::state::{End, State};
-use crate::update::strategy::wanted_text;
 
 /// Nodes with the undone type, and the resize that returns them to their previous types.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,7 +16,6 @@ pub struct KeptNodes {
     /// The last recorded type of each.
     pub types: Vec<(NodeName, InstanceType)>,
     pub request: UpdateRequested,
-    pub spec: Spec,
 }
 
 impl RecentUpdate<'_> {
@@ -89,6 +87,7 @@ impl<'a> Recent<'a> {
 
         let target = wanted_text(&targets)?;
         let request = UpdateRequested {
+            spec: request.spec.inherited_by_rollback(),
             target_instance_type: Some(target),
             nodes: Some(targets.into_iter().map(|(node, _)| node).collect()),
             fallback_types: None,
@@ -96,8 +95,7 @@ impl<'a> Recent<'a> {
             why: None,
             ..request.clone()
         };
-        let spec = resize.update.spec().inherited_by_rollback();
-        Some(KeptNodes { types: kept, request, spec })
+        Some(KeptNodes { types: kept, request })
     }
 
     /// `resize`, and the earlier attempts and partial resizes with the same target, newest first. A lasting change to

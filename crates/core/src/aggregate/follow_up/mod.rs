@@ -155,7 +155,7 @@ fn retry(
 fn already_does(existing: RecentUpdate<'_>, follow_up: &FollowUp, now: Timestamp) -> bool {
     let state = existing.state();
     let Some(request) = &state.request else { return false };
-    if state.cancelled.is_some() || state.rolls_back() || *existing.update.spec() != follow_up.spec {
+    if state.cancelled.is_some() || state.rolls_back() {
         return false;
     }
 
@@ -165,7 +165,7 @@ fn already_does(existing: RecentUpdate<'_>, follow_up: &FollowUp, now: Timestamp
 }
 
 fn submit(follow_up: FollowUp, subject: RecentUpdate<'_>, recent: Recent<'_>) -> Result<Meaning, Refusal> {
-    match overwrite(subject.id, &follow_up.request, &follow_up.spec, recent) {
+    match overwrite(subject.id, &follow_up.request, recent) {
         Some(reason) => Err(Refusal::Overwrites(Reason { remedy: follow_up.overwrite_remedy(), ..reason })),
         None => Ok(Meaning::Submit(Box::new(follow_up))),
     }

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use super::{FollowUp, Recent, RecentUpdate, requests_type};
-use crate::aggregate::Spec;
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::reason::Code;
 use crate::update::event::{Reason, UpdateRequested};
@@ -13,7 +12,7 @@ use crate::update::state::State;
 
 /// Refuses `request`, a follow-up of `earlier`, if a later resize left one of its nodes with a type that `earlier`
 /// neither left nor now requests. An update that `recent` lacks proves nothing.
-pub fn overwrite(earlier: UpdateId, request: &UpdateRequested, spec: &Spec, recent: Recent<'_>) -> Option<Reason> {
+pub fn overwrite(earlier: UpdateId, request: &UpdateRequested, recent: Recent<'_>) -> Option<Reason> {
     let earlier = recent.get(earlier)?;
     let later = Vec::from_iter(recent.after(earlier).filter(|update| update.is_resize()));
     let changes = overwritten(earlier.state(), request, &later);
@@ -24,16 +23,15 @@ pub fn overwrite(earlier: UpdateId, request: &UpdateRequested, spec: &Spec, rece
         Code::OVERWRITES_LATER_RESIZE,
         format!("this would overwrite a later resize: {}", changes.join("; ")),
         format!("the types that update {} left", earlier.id),
-        remedy(&spec.apply_command(request)),
+        remedy(&request.apply_command()),
     ))
 }
 
 impl FollowUp {
     /// How to make this change although it may overwrite a later resize. The command keeps the start time, which a
     /// follow-up has only if it is still to come.
-    #[doc(hidden)]
     pub fn overwrite_remedy(&self) -> String {
-        let command = self.spec.apply_command(&self.request);
+        let command = self.request.apply_command();
         match self.request.not_before {
             Some(start) => remedy(&format!("{command} --not-before {start}")),
             None => remedy(&command),

@@ -43,7 +43,6 @@ impl<'a> RecentUpdate<'a> {
     }
 
     /// Whether it has selected a node.
-    #[doc(hidden)]
     pub fn has_started(self) -> bool {
         !self.state().order.is_empty()
     }
@@ -65,7 +64,6 @@ impl<'a> RecentUpdate<'a> {
     }
 
     /// Whether it left a node changed, or had one to restore when it was rolled back.
-    #[doc(hidden)]
     pub fn changed_a_node(self) -> bool {
         self.left_a_node_changed() || (self.has_started() && self.state().rolls_back())
     }
@@ -113,7 +111,7 @@ impl<'a> Recent<'a> {
     fn is_obsolete_undo(self, undo: RecentUpdate<'a>) -> bool {
         let Some(undone) = undo.undoes() else { return false };
         let Some(request) = &undo.state().request else { return false };
-        undo.state().plan.is_none() && overwrite(undone, request, undo.update.spec(), self).is_some()
+        undo.state().plan.is_none() && overwrite(undone, request, self).is_some()
     }
 
     /// The latest resize or undo that has ended.

@@ -9,15 +9,14 @@ use super::{Instruction, Recent, RecentUpdate, Refusal, is_completed};
 use crate::aggregate::{Operation, Spec};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::update::event::{ResumedNode, UpdateRequested};
+use crate::update::operation::wanted_text;
 use crate::update::state::State;
-use crate::update::strategy::wanted_text;
 
 /// A request that retries or undoes an earlier update. It keeps that update's operation and options, but not its
 /// waivers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FollowUp {
     pub request: UpdateRequested,
-    pub spec: Spec,
     /// A request to cancel first. It has no worker, so it cannot be superseded.
     pub withdraws: Option<UpdateId>,
 }
@@ -32,7 +31,7 @@ impl FollowUp {
         now: Timestamp,
     ) -> Result<Self, Refusal> {
         let state = ended.state();
-        let spec = ended.update.spec().clone();
+        let spec = ended.update.spec();
         let request = state.request.as_ref().ok_or(Refusal::UnreadableRequest)?;
         if let Some(mistake) = ended.update.request_mistakes().into_iter().next() {
             return Err(Refusal::InvalidRequest(mistake));
@@ -58,7 +57,7 @@ impl FollowUp {
             request.resumes = Some(resumes);
         }
 
-        Ok(Self { request, spec, withdraws: None })
+        Ok(Self { request, withdraws: None })
     }
 
     /// Returns the nodes of a resize to their previous types. It supersedes a resize that is unfinished.
@@ -77,6 +76,7 @@ impl FollowUp {
         let target = wanted_text(&types).ok_or(Refusal::NothingChanged)?;
 
         let request = UpdateRequested {
+            spec: Spec { rolls_back: Some(resize.id), ..original.spec.inherited_by_rollback() },
             target_instance_type: Some(target),
             nodes: Some(types.into_iter().map(|(node, _)| node).collect()),
             fallback_types: None,
@@ -85,8 +85,7 @@ impl FollowUp {
             resumes: None,
             ..inherited(original, instruction, format!("rollback of {}", resize.id))
         };
-        let spec = Spec { rolls_back: Some(resize.id), ..resize.update.spec().inherited_by_rollback() };
-        Ok(Self { request, spec, withdraws: None })
+        Ok(Self { request, withdraws: None })
     }
 
     /// Replaces an undo that waits for its window with one that does not.
@@ -99,7 +98,7 @@ impl FollowUp {
             supersedes: Some(superseded),
             ..inherited(waiting, instruction, format!("rollback of {}", undo.original()))
         };
-        Ok(Self { request, spec: undo.update.spec().clone(), withdraws: (!is_picked_up).then_some(undo.id) })
+        Ok(Self { request, withdraws: (!is_picked_up).then_some(undo.id) })
     }
 }
 

@@ -9,11 +9,14 @@ use crate::domain::ids::UpdateId;
 use crate::domain::scavenge::Scavenge;
 use crate::update::task::Run;
 
-/// The fields that `Spec::take` removes from a request.
+// The fields that `Spec::take` removes from a request.
 #[derive(JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[expect(dead_code, reason = "only its schema is used")]
-struct RequestFields {
+pub(crate) struct SpecFields {
+    /// The operation to perform on each node.
+    #[serde(default)]
+    strategy: Strategy,
     /// The command to run on each node. Required by the strategy `Command`.
     run: Option<Run>,
     /// Options of the strategy `Scavenge`.
@@ -26,6 +29,14 @@ struct RequestFields {
     rollback_of: Option<UpdateId>,
 }
 
+/// The operation to perform on each node, by its stored name.
+#[derive(Default, JsonSchema, serde::Serialize)]
+enum Strategy {
+    /// [`strategies`] replaces the variants.
+    #[default]
+    Ec2InstanceTypeUpdate,
+}
+
 /// Adds `T` to the generator's definitions, and returns its name there.
 fn define<T: JsonSchema>(generator: &mut SchemaGenerator) -> String {
     generator.subschema_for::<T>();
@@ -36,7 +47,6 @@ fn define<T: JsonSchema>(generator: &mut SchemaGenerator) -> String {
 pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
     let g = &mut generator;
     let mut fields = vec![
-        ("UpdateRequested", define::<RequestFields>(g)),
         ("UpdateAccepted", define::<AcceptedFields>(g)),
         ("UpdatePlanned", define::<PlannedFields>(g)),
         ("ResignationRequested", define::<ResignationFields>(g)),
@@ -147,8 +157,7 @@ fn strategies(operation: &Value) -> Value {
         let name = &operation["properties"]["name"]["const"];
         assert!(specs.iter().any(|spec| name == spec.operation.name()), "`specs` lacks the operation {name}");
         specs.iter().filter(move |spec| name == spec.operation.name()).map(move |spec| {
-            let mut request = json!({});
-            spec.put(&mut request);
+            let request = spec.request_fields();
             let capacity = if spec.hold_capacity { " Reserve capacity before each stop." } else { "" };
             let probe = if spec.probe.is_some() { " Measure write availability." } else { "" };
             let canary = if spec.canary.is_some() { " Try a resized voter as the leader first." } else { "" };

@@ -190,7 +190,6 @@ impl ClusterWatch {
     }
 
     /// Records whether EC2's response about all instances included that of `node`.
-    #[doc(hidden)]
     pub fn absorb_description(&mut self, node: &NodeName, at: Moment, is_included: bool) {
         let Some(track) = self.nodes.get_mut(node) else { return };
         if is_included {
@@ -209,7 +208,6 @@ impl ClusterWatch {
     }
 
     /// Since when EC2 has not known the node's planned instance, as happens about an hour after its termination.
-    #[doc(hidden)]
     pub fn instance_forgotten_since(&self, node: &NodeName) -> Option<Moment> {
         let Omissions { first, last, count } = self.node(node)?.omissions?;
         let is_forgotten = count >= OMISSIONS_NEEDED && last.since(first) >= OMISSION_SPAN_NEEDED;

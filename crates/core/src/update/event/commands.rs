@@ -2,16 +2,16 @@
 
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::stored::stored;
-use crate::update::strategy::Strategy;
+use crate::update::spec::Spec;
 
 with_requester! {
     /// Requests an update. This is the first event of the update's stream.
     struct UpdateRequested {
         /// The cluster's name in the worker's configuration.
         cluster: ClusterName,
-        /// The operation to perform on each node.
-        #[serde(default)]
-        strategy: Strategy,
+        #[serde(flatten, with = "crate::update::strategy")]
+        #[cfg_attr(test, schemars(with = "crate::codec::schema::SpecFields"))]
+        spec: Spec,
         /// The target instance type, for `Ec2InstanceTypeUpdate` only. `m6i.xlarge,esdb-4=m6i.large` sets a different
         /// type for one node.
         target_instance_type?: InstanceType,
@@ -151,13 +151,11 @@ stored! {
 
 impl UpdateRequested {
     /// Whether the request applies to `node`.
-    #[doc(hidden)]
     pub fn selects(&self, node: &NodeName) -> bool {
         self.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
     }
 
     /// The request without the fields that change between two runs of the same command.
-    #[doc(hidden)]
     pub fn comparable(&self) -> Self {
         Self { by: None, why: None, plan_digest: None, resumes: None, ..self.clone() }
     }

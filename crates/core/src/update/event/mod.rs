@@ -20,7 +20,6 @@ macro_rules! with_requester {
 
 mod admission;
 mod commands;
-mod compat;
 mod facts;
 
 use serde::{Deserialize, Deserializer, Serialize, de};
@@ -82,7 +81,6 @@ macro_rules! events {
         #[derive(Clone, Debug, PartialEq, Serialize)]
         #[cfg_attr(test, derive(schemars::JsonSchema))]
         #[serde(tag = "type", content = "data")]
-        #[expect(missing_docs, reason = "each event is documented on its data type")]
         pub enum Event {
             $($( $name($name), )*)*
         }

@@ -9,9 +9,10 @@ use super::super::limits::{PERSON_AFTER, UNSEEN_AFTER};
 use super::super::measurement::Measurement;
 use super::super::observed::{InstanceSeen, Observed};
 use super::super::old_streams::refusal_by_text;
+use super::super::operation::Operation;
 use super::super::refusal::Refusal;
 use super::super::safety::Scene;
-use super::super::spec::{Operation, Spec};
+use super::super::spec::Spec;
 use super::super::state::{InHand, State, Step, round_ms};
 use super::parking::parked;
 use super::{Proposal, Restarts, Waiting, waiting_for};
@@ -27,7 +28,6 @@ use crate::domain::watch::NodeTrack;
 #[derive(Clone, Copy)]
 pub(crate) struct UpdateContext<'a> {
     pub state: &'a State,
-    pub spec: &'a Spec,
     pub operation: &'a Operation,
     /// Whether the update is rolling back, or is the rollback of a finished update.
     pub is_rollback: bool,
@@ -50,7 +50,6 @@ impl<'a> UpdateContext<'a> {
         let plan = state.plan.as_ref()?;
         Some(Self {
             state,
-            spec,
             operation: &spec.operation,
             is_rollback: state.goes_back() || spec.rolls_back.is_some(),
             refusal,

@@ -95,7 +95,7 @@ impl<'a> UpdateContext<'a> {
             return None;
         }
 
-        let apply = self.spec.apply_command(request);
+        let apply = request.apply_command();
         let id = self.observed.update;
         Some(format!("; resuming accepts that; to restore {target} instead: `{apply} --supersede {id}`"))
     }

@@ -65,17 +65,14 @@ use parking::park_if_delayed_too_long;
 use request::before_plan;
 
 pub use backoff::next_start_after;
-pub use commands::answer_command;
 pub(crate) use commands::answer_pending_command;
-#[doc(hidden)]
-pub use commands::expected_refusal;
+pub use commands::{answer_command, expected_refusal};
 pub(crate) use context::{UpdateContext, ec2_message};
 pub(crate) use end::unwanted_end;
-#[doc(hidden)]
 pub use external_changes::describe_change;
-pub use preflight::left_to_do;
-pub(crate) use preflight::{disrupts_a_node, held_by_checks_for};
-pub(crate) use proposal::{AddedFacts, Halt, Proposal, Restarts};
+pub(crate) use preflight::disrupts_a_node;
+pub use preflight::{held_by_checks, left_to_do};
+pub use proposal::{AddedFacts, Halt, Proposal, Restarts};
 pub use request::cancelled_before_plan;
 pub(crate) use select::start_types;
 pub use task::is_put_off;
@@ -116,7 +113,7 @@ impl From<Waiting> for StepDelayed {
 }
 
 /// Decides the next step.
-pub(crate) fn propose(
+pub fn propose(
     state: &State,
     spec: &ResolvedSpec,
     added: AddedFacts<'_>,

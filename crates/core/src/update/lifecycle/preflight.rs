@@ -47,7 +47,7 @@ pub fn left_to_do(state: &State) -> Option<UpdateRequested> {
 ///
 /// `observed.survey` holds EC2's responses from the last minute. `unanswered_for` is how long some of the queries have
 /// gone without a response.
-pub(crate) fn held_by_checks_for(
+pub fn held_by_checks(
     state: &State,
     spec: &ResolvedSpec,
     observed: &Observed<'_>,
@@ -62,7 +62,7 @@ pub(crate) fn held_by_checks_for(
     let planned = state.plan.as_ref()?;
 
     let (request, survey) = plan::without_down_replicas(request, survey, planned, observed.watch, now);
-    let (reasons, unanswered) = plan::check_again_for(spec, &request, &survey, &state.waivers, observed, now);
+    let (reasons, unanswered) = plan::check_again(spec, &request, &survey, &state.waivers, observed, now);
     if let Some(next) = blocked_by_failed_check(state, observed, &reasons, now) {
         return Some(next);
     }

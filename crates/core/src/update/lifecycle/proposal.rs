@@ -6,9 +6,9 @@ use super::super::refusal::Refusal;
 use super::{Verdict, Waiting};
 use crate::domain::ids::NodeName;
 
-/// What the lifecycle needs from the added events, fields and inputs, which the released types cannot hold.
+/// What the lifecycle needs from the added events, fields and inputs.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct AddedFacts<'a> {
+pub struct AddedFacts<'a> {
     /// The last refusal in the stream.
     pub refusal: Option<&'a Refusal>,
     pub restarts: Restarts,
@@ -22,7 +22,7 @@ pub(crate) struct AddedFacts<'a> {
 
 /// What has happened to the current node since it was first started again.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Restarts {
+pub struct Restarts {
     /// How often the update has stopped it again, or may have. A `retry` resets this.
     pub count: usize,
     /// How many of its failed starts have followed its latest stop, even an external one.
@@ -34,7 +34,7 @@ pub(crate) struct Restarts {
 /// A wait that a stage of `decide` treats specially has its own variant, so that no stage matches on its code.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use = "a decision that is not carried out is lost"]
-pub(crate) enum Proposal {
+pub enum Proposal {
     /// Make this call, if it passes the audit.
     Act(Action),
     /// Append these events, conditional on the revision that was folded. The refusal belongs to the
@@ -54,7 +54,7 @@ pub(crate) enum Proposal {
 
 /// What a halted update waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Halt {
+pub enum Halt {
     Resume,
     Approval,
     Window,
@@ -62,12 +62,12 @@ pub(crate) enum Halt {
 
 impl Proposal {
     /// The events that are proposed, if any.
-    pub(crate) fn events(&self) -> &[Event] {
+    pub fn events(&self) -> &[Event] {
         if let Self::Record(events, _) = self { events } else { &[] }
     }
 
     /// The reason, if this is any kind of wait.
-    pub(crate) fn waiting(&self) -> Option<&Waiting> {
+    pub fn waiting(&self) -> Option<&Waiting> {
         match self {
             Self::Wait(w) | Self::TaskRuns(w) | Self::Halted(_, w) | Self::CanaryDue(w) => Some(w),
             Self::Act(_) | Self::Record(..) | Self::Done(_) => None,

@@ -9,6 +9,7 @@ use super::end::Summary;
 use super::{Proposal, record, record_all, wait};
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
+use crate::update::spec::Spec;
 
 /// The final event of an update that was cancelled before it had a plan. It lists no nodes.
 pub fn cancelled_before_plan(cancel: &CancelRequested) -> Event {
@@ -45,7 +46,9 @@ pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observe
             if state.accepted_at.is_some() {
                 return record(*plan);
             }
-            let accepted = UpdateAccepted { request: request.clone(), cluster_id };
+            // The options are stored beside this copy of the request.
+            let spec = Spec::new(request.spec.operation.clone());
+            let accepted = UpdateAccepted { request: UpdateRequested { spec, ..request.clone() }, cluster_id };
             record_all([accepted.into(), (*plan).into()])
         }
         Planning::Refused(reasons) => reject(reasons),

@@ -10,7 +10,7 @@ use crate::domain::reason::Code;
 use crate::update::event::{Event, PlannedMember, UpdatePaused};
 use crate::update::limits::{PERSON_AFTER, SETTLE_AFTER};
 use crate::update::observed::InstanceSeen;
-use crate::update::spec::Operation;
+use crate::update::operation::Operation;
 use crate::update::state::ForeignChange;
 
 /// Longer than the longest interval between two descriptions.

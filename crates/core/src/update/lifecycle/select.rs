@@ -12,11 +12,10 @@ use super::super::event::*;
 use super::super::limits::{CAPACITY_COOLS, CAPACITY_REMEMBERED};
 use super::super::measurement::Measurement;
 use super::super::observed::{InstanceSeen, Observed};
+use super::super::operation::{NodeChange, Operation};
 use super::super::plan::Standing;
 use super::super::safety::{self, Scene};
-use super::super::spec::Operation;
 use super::super::state::State;
-use super::super::strategy::{NodeChange, Strategy};
 use super::end::failure_end;
 use super::external_changes::is_unrecorded_external_stop;
 use super::pre_stop_checks::Obstacle;
@@ -331,7 +330,7 @@ pub(super) fn change(
     rolling_back: bool,
 ) -> NodeChange {
     if rolling_back && let Some(member) = state.member(node) {
-        return Strategy::way_back(&seen.instance, &member.old_type, old_type);
+        return NodeChange::rollback(&seen.instance, &member.old_type, old_type);
     }
     operation.change(request, node, &seen.instance, old_type)
 }

@@ -7,7 +7,7 @@ use crate::domain::inspection::{IamAction, Right, account_restriction};
 use crate::domain::instance::Instance;
 use crate::domain::words::count;
 use crate::update::event::{OnSilentNode, PlannedMember};
-use crate::update::spec::Operation;
+use crate::update::operation::Operation;
 
 pub(super) fn permission(input: &CheckInput<'_>, action: IamAction) -> Finding {
     if !input.updates_a_node() {

@@ -19,7 +19,8 @@ use crate::domain::verdict::MemberVerdict;
 use crate::domain::watch::Threshold;
 use crate::update::event::*;
 use crate::update::observed::{Observed, Survey, SurveyedMember};
-use crate::update::spec::{Operation, Spec};
+use crate::update::operation::Operation;
+use crate::update::spec::Spec;
 
 /// The most unknown node names that are reported, because a rejection must fit into an event.
 const UNKNOWN_NODES_MAX: usize = 20;
@@ -213,7 +214,7 @@ fn narrow_rollback(input: &CheckInput<'_>, waivers: &[Waiver]) -> NarrowedRollba
 
 /// Repeats the checks that can start to fail during an update. Returns the reasons that block the next node, and the
 /// observations that are still missing.
-pub(crate) fn check_again_for(
+pub(crate) fn check_again(
     spec: &ResolvedSpec,
     request: &UpdateRequested,
     survey: &Survey,

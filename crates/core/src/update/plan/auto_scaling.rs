@@ -10,19 +10,8 @@ use crate::domain::auto_scaling::{
     processes_command, protects_members,
 };
 use crate::domain::disk::Disk;
-use crate::domain::reason;
 use crate::domain::time::lasting;
 use crate::update::event::PlannedMember;
-
-/// The check that refuses members of a group, unless the cluster's configuration allows them.
-pub const GROUP_CHECK: &str = reason::AUTO_SCALING_GROUP;
-
-/// The check that the database survives a termination. A waiver of [`GROUP_CHECK`] covers it too.
-pub const VOLUME_CHECK: &str = reason::AUTO_SCALING_VOLUME;
-
-/// The check that no voter is leaving its group. An update that waits for such a voter has the same code.
-#[doc(hidden)]
-pub const LEAVING_CHECK: &str = reason::AUTO_SCALING_LEAVING;
 
 pub(crate) const LEAVING_REMEDY: &str = "wait until the member is InService or has been replaced (`aws autoscaling \
     describe-scaling-activities` shows the cause); clear a wrong mark with `aws autoscaling set-instance-health \

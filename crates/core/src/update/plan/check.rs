@@ -16,8 +16,8 @@ use crate::domain::verdict::{MemberVerdict, Uncertainty};
 use crate::update::event::{PlannedMember, Role, Severity, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Observed, Survey, SurveyedMember};
-use crate::update::spec::{Operation, Spec};
-use crate::update::strategy::NodeChange;
+use crate::update::operation::{NodeChange, Operation};
+use crate::update::spec::Spec;
 
 /// How long an unhealthy cluster is observed before a check fails. Roles settle within seconds of an election, and a
 /// node that lags briefly soon catches up.

@@ -8,7 +8,7 @@ use super::catalogue;
 use super::check::Applies;
 use crate::domain::ids::NodeName;
 use crate::update::event::{CheckOutcome, PlannedCheck, PlannedMember, UpdateRequested};
-use crate::update::spec::Operation;
+use crate::update::operation::Operation;
 
 /// The length of a digest in bytes.
 const LENGTH: usize = 8;

@@ -16,7 +16,6 @@ const DEFAULT_NODE_SECONDS: f64 = 600.0;
 const NODE_MARGIN_SECONDS: f64 = 120.0;
 
 /// How long a node's update is expected to take, given its predicted seconds out of service.
-#[doc(hidden)]
 pub fn expected_node_seconds(out_of_service: Option<f64>) -> f64 {
     out_of_service.unwrap_or(DEFAULT_NODE_SECONDS) + NODE_MARGIN_SECONDS
 }
@@ -47,7 +46,6 @@ pub(crate) fn seconds_per_node(survey: &Survey, nodes: &[NodeName]) -> Option<f6
 }
 
 /// The start of the finding if the history is empty, as opposed to unreadable. A stored check has no field for that.
-#[doc(hidden)]
 pub const NO_HISTORY: &str = "no previous";
 
 pub(super) fn time_out_of_service(input: &CheckInput<'_>) -> Finding {

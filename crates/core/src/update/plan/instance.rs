@@ -10,7 +10,7 @@ use super::replicas;
 use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent, Unanswered};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use crate::domain::words::count;
-use crate::update::spec::Operation;
+use crate::update::operation::Operation;
 
 /// A scheduled event counts as imminent if it is due within this time plus the requested delays between nodes. An
 /// update of a few nodes takes hours at most.

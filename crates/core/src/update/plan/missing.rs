@@ -13,7 +13,7 @@ use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
 use crate::update::event::{NodeResult, PlannedMember, Role, UpdatePlanned};
-use crate::update::spec::Operation;
+use crate::update::operation::Operation;
 use crate::update::state::State;
 
 /// Stands in `notRunning` for a missing voter that neither gossip nor the configuration names.

@@ -9,7 +9,6 @@ mod automation;
 mod catalogue;
 mod check;
 mod cluster;
-mod compat;
 mod data_loss;
 mod digest;
 mod environment;
@@ -34,21 +33,15 @@ mod waiver;
 
 pub use super::old_streams::foretold;
 pub use assess::{Assessment, ForetoldStep, Planning};
-pub(crate) use assess::{check_again_for, plan_for};
+pub(crate) use assess::{check_again, plan_for};
 pub(crate) use auto_scaling::LEAVING_REMEDY;
-pub use auto_scaling::{GROUP_CHECK, LEAVING_CHECK, VOLUME_CHECK};
 pub(crate) use automation::managed_nodes;
 pub use automation::refusing_tool;
-#[doc(hidden)]
-pub use catalogue::failed_check;
-pub use catalogue::{CATALOGUE, find, reason};
+pub use catalogue::{CATALOGUE, failed_check, find, reason};
 pub use check::{Check, Theme};
-pub use compat::{assess, check_again, check_request, plan, to_be_done};
 pub(crate) use environment::is_scheduled;
-#[doc(hidden)]
 pub use estimate::{NO_HISTORY, expected_node_seconds};
 pub(crate) use estimate::{exposure, seconds_per_node};
-#[doc(hidden)]
 pub use missing::UNIDENTIFIED_VOTER;
 pub(crate) use missing::{unconfirmed_voter, unplanned_voter, was_dropped};
 pub(crate) use order::Standing;
@@ -56,14 +49,11 @@ pub use order::rank;
 pub(crate) use recovery::allows_a_stop;
 pub use replicas::or_leave_out;
 pub(crate) use replicas::{data_stays, without_down_replicas};
-pub(crate) use request::check_request_for;
+pub(crate) use request::check_request;
 pub use request::matches_pattern;
 pub(crate) use resolved::ResolvedSpec;
-pub use scavenge::INDEXES_CHECK;
 pub use waiver::{Waiver, answer as answer_waiver, refusal as waiver_refusal};
 
 // The released name.
-#[doc(hidden)]
 pub use self::ForetoldStep as Step;
-#[doc(hidden)]
 pub use scaling_down::may_scale_down;

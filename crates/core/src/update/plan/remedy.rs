@@ -12,8 +12,8 @@ use crate::domain::reason;
 use crate::domain::verdict::MemberVerdict;
 use crate::domain::words::{comma_list, shell_word};
 use crate::update::event::PlannedMember;
+use crate::update::operation::Operation;
 use crate::update::region::{region_of, with_region};
-use crate::update::spec::Operation;
 
 /// The remedy for a check that did not pass, for the cluster or for one node.
 pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>) -> String {

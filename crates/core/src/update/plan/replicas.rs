@@ -12,7 +12,7 @@ use crate::domain::watch::ClusterWatch;
 use crate::domain::words::{comma_list, shell_word};
 use crate::update::event::{UpdatePlanned, UpdateRequested};
 use crate::update::observed::Survey;
-use crate::update::spec::Operation;
+use crate::update::operation::Operation;
 
 /// The verdict on a node that is down or unreachable, and is certainly no voter.
 pub(super) fn absent(input: &CheckInput<'_>, node: &NodeName) -> Option<MemberVerdict> {
@@ -76,7 +76,6 @@ pub(super) fn needed_by_a_scavenge(input: &CheckInput<'_>, node: &NodeInput<'_>)
 }
 
 /// The advice to leave out a node that cannot be updated, to follow a remedy. Empty if there are no `others`.
-#[doc(hidden)]
 pub fn or_leave_out<'a>(operation: &Operation, others: impl Iterator<Item = &'a NodeName>) -> String {
     let others = comma_list(others.map(NodeName::as_str));
     if others.is_empty() {

@@ -5,16 +5,12 @@ use super::check::CheckInput;
 use super::finding::Finding;
 use crate::domain::reason::Code;
 use crate::update::event::*;
-use crate::update::spec::Operation;
+use crate::update::operation::Operation;
 use crate::update::window;
 
 /// Returns the reasons why a request is invalid regardless of the cluster's state.
-pub(crate) fn check_request_for(
-    operation: &Operation,
-    request: &UpdateRequested,
-    allowed_types: &[String],
-) -> Vec<Reason> {
-    let mut reasons = operation.lifecycle_strategy().check(request);
+pub(crate) fn check_request(operation: &Operation, request: &UpdateRequested, allowed_types: &[String]) -> Vec<Reason> {
+    let mut reasons = operation.check_types(request);
     reasons.extend(types_not_allowed(request, allowed_types));
 
     if request.replicas_together == Some(true) {
@@ -165,10 +161,14 @@ mod tests {
             (serde_json::json!({ "resumes": [{ "node": "a", "spentSeconds": -1 }] }), Some("badNumber")),
         ];
         for (change, code) in rows {
-            let found = check_request(&of(change.clone()), &["m6i.*".to_owned()]);
+            let request = of(change.clone());
+            let found = check_request(&request.spec.operation, &request, &["m6i.*".to_owned()]);
             assert_eq!(found.first().map(|r| r.code.as_str()), code, "{change}");
             assert!(found.len() <= 1, "{change}: {found:?}");
         }
-        assert_eq!(check_request(&of(serde_json::json!({ "targetInstanceType": "c6i.xlarge" })), &[]), []);
+        assert_eq!(
+            check_request(&Operation::Resize, &of(serde_json::json!({ "targetInstanceType": "c6i.xlarge" })), &[]),
+            []
+        );
     }
 }

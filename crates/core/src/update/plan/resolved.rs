@@ -2,18 +2,18 @@
 
 use super::catalogue::failed_check;
 use super::digest;
-use super::request::check_request_for;
+use super::request::check_request;
 use crate::domain::auto_scaling::{GroupAccess, GroupSurvey};
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::environment::Environment;
 use crate::domain::inspection::Asked;
 use crate::domain::reason::Code;
 use crate::update::event::{Reason, UpdateRequested};
-use crate::update::spec::{Operation, Spec};
+use crate::update::operation::Operation;
+use crate::update::spec::Spec;
 
 /// How much an operation disrupts a node, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Disruption {
     /// The node keeps serving.
     None,
@@ -77,18 +77,15 @@ impl ResolvedSpec {
     }
 
     /// Sets the data losses and doubts that the plan must report and record, or why they could not be read.
-    #[doc(hidden)]
     pub fn set_data_losses(&mut self, losses: Asked<Unreviewed>) {
         self.data_losses = Some(losses);
     }
 
-    #[doc(hidden)]
     pub fn data_losses(&self) -> Option<&Asked<Unreviewed>> {
         self.data_losses.as_ref()
     }
 
     /// Sets what this process knows about its AWS account, credentials and clock.
-    #[doc(hidden)]
     pub fn set_environment(&mut self, environment: Environment) {
         self.environment = Some(environment);
     }
@@ -131,7 +128,7 @@ impl ResolvedSpec {
     /// Validates the request independently of the cluster's state. `plan`, `start`, the API and the worker all call
     /// this.
     pub fn validate(&self, request: &UpdateRequested, allowed_types: &[String]) -> Vec<Reason> {
-        let mut reasons = check_request_for(self.operation(), request, allowed_types);
+        let mut reasons = check_request(self.operation(), request, allowed_types);
         if let Some(Err(refusal)) = &self.command {
             reasons.push(refusal.clone());
         }

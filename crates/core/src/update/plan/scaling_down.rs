@@ -25,7 +25,6 @@ fn is_smaller(new: &TypeDetails, old: &TypeDetails) -> bool {
 }
 
 /// Whether a requested type has fewer vCPUs or less memory than a member has now, so that the checks need its usage.
-#[doc(hidden)]
 pub fn may_scale_down(survey: &Survey) -> bool {
     let current = || survey.members.values().filter_map(|member| details(survey, &member.instance.instance_type));
     survey.types.values().flatten().any(|new| current().any(|old| is_smaller(&new.details, old)))

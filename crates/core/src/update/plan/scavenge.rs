@@ -5,13 +5,8 @@ use super::cluster::{DISK_NOT_REPORTED, disk_not_reported};
 use super::finding::Finding;
 use super::server::version;
 use crate::domain::disk::gigabytes;
-use crate::domain::reason;
 use crate::update::event::Role;
-use crate::update::spec::Operation;
-
-/// The note that a node's secondary indexes keep deleted data. The result of a scavenge repeats it.
-#[doc(hidden)]
-pub const INDEXES_CHECK: &str = reason::SCAVENGE_INDEXES;
+use crate::update::operation::Operation;
 
 /// The size of a chunk file.
 const CHUNK_BYTES: u64 = 256 << 20;

@@ -8,7 +8,7 @@ use super::finding::{Finding, not_reported};
 use crate::domain::cluster::ServerVersion;
 use crate::domain::disk::gigabytes;
 use crate::domain::instance::TypeInfo;
-use crate::update::spec::Operation;
+use crate::update::operation::Operation;
 
 /// The server version of a node, parsed and as the node reports it.
 pub(super) fn version<'a>(input: &'a CheckInput<'_>, node: &NodeInput<'_>) -> Option<(ServerVersion, &'a str)> {

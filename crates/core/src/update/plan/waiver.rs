@@ -1,9 +1,8 @@
 //! Waivers: an operator accepts the risk of a failed check, for one node or all, optionally until a given time.
 
-use super::auto_scaling::{GROUP_CHECK, VOLUME_CHECK};
 use super::catalogue;
 use crate::domain::ids::{NodeName, Revision};
-use crate::domain::reason::Code;
+use crate::domain::reason::{AUTO_SCALING_GROUP, AUTO_SCALING_VOLUME, Code};
 use crate::update::event::{CheckWaived, CommandRef, CommandRefused, Event, Reason};
 
 /// A waiver recorded in the update's stream.
@@ -34,7 +33,7 @@ impl Waiver {
 
     /// Whether the waiver applies to this finding and has not expired.
     pub(crate) fn covers(&self, check: &str, node: Option<&NodeName>, wall: jiff::Timestamp) -> bool {
-        let covers_check = self.check == check || (self.check == GROUP_CHECK && check == VOLUME_CHECK);
+        let covers_check = self.check == check || (self.check == AUTO_SCALING_GROUP && check == AUTO_SCALING_VOLUME);
         let covers_node = self.node.is_none() || self.node.as_ref() == node;
         let has_expired = self.until.is_some_and(|until| until <= wall);
         covers_check && covers_node && !has_expired

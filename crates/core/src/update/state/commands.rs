@@ -14,7 +14,6 @@ pub(crate) const BY_APPLY: &str = "apply";
 impl PauseRequested {
     /// Whether this command pauses an update whose pause is `current`. An operator's pause replaces one by `apply`, which
     /// the next `apply` would lift. No other pause is replaced.
-    #[doc(hidden)]
     pub fn takes_effect(&self, current: Option<&UpdatePaused>) -> bool {
         let Some(current) = current else { return true };
         current.by.as_deref() == Some(BY_APPLY) && self.by.as_deref() != Some(BY_APPLY)

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{NOT_RESTARTED, Recorded, Step};
+use super::{Recorded, Step};
 use crate::domain::catch_up::Baseline;
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceId, InstanceType, NodeName, ProcessId, Revision};
 use crate::domain::time::Moment;
 use crate::update::event::{CaughtUp, NodeRejoined, PhaseSeconds, PlannedMember, Role};
+
+/// Marks a node whose process kept running throughout its task.
+pub const NOT_RESTARTED: &str = "notRestarted";
 
 /// An intent whose outcome has not been recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,5 @@
 //! The state of an update, folded from its events. Folding has no side effects.
 
-mod codes;
 mod commands;
 mod current_node;
 mod evolve;
@@ -18,10 +17,8 @@ use uuid::Uuid;
 use super::event::*;
 use super::plan::Waiver;
 use crate::domain::ids::{Incarnation, InstanceType, NodeName, Revision, WorkerName};
-use crate::domain::reason;
 use crate::domain::time::Moment;
 
-pub use codes::*;
 pub(crate) use commands::BY_APPLY;
 pub use current_node::*;
 pub(crate) use queries::RefusedHolder;
@@ -29,11 +26,9 @@ pub use recorded::*;
 pub use step::Step;
 
 // The released name, kept for compatibility.
-#[doc(hidden)]
 pub use self::FirstFailure as Failure;
 
 // The released name, kept for compatibility.
-#[doc(hidden)]
 pub use self::UnansweredCommand as Unanswered;
 
 /// If more commands than this are pending, the worker recovers a node that is down before it acknowledges them. So many
@@ -49,9 +44,6 @@ pub const HISTORY_ILLEGAL_REMEDY: &str = "inspect that event with `esdb-rollout 
     it, run the newer version everywhere; otherwise `esdb-rollout cancel` ends the update and lists any nodes that \
     are not running; if its tag remains on an instance and blocks the next update, remove it: `aws ec2 delete-tags \
     --resources INSTANCE --tags Key=esdb-rollout:update`";
-
-/// Park code: other members report the current node in service, but the worker cannot reach it.
-pub const NODE_NOT_REACHED: &str = reason::NODE_NOT_REACHED;
 
 /// The lease holder.
 #[derive(Clone, Debug, PartialEq, Eq)]

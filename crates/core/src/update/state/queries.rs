@@ -27,13 +27,11 @@ impl State {
     }
 
     /// The member's last recorded instance type.
-    #[doc(hidden)]
     pub fn recorded_type<'a>(&'a self, member: &'a PlannedMember) -> &'a InstanceType {
         self.types.get(&member.node).unwrap_or(&member.old_type)
     }
 
     /// Whether the node is updated, or had its target type already. Only a rollback selects it again.
-    #[doc(hidden)]
     pub fn is_finished(&self, node: &NodeName) -> bool {
         self.results
             .get(node)
@@ -41,7 +39,6 @@ impl State {
     }
 
     /// The pending approval, if the request asked for it. One of unverified data needs a check first.
-    #[doc(hidden)]
     pub fn requested_approval(&self) -> Option<&AwaitedApproval> {
         self.awaited.as_ref().filter(|awaited| awaited.gate != Gate::DataUnknown && self.cancelled.is_none())
     }
@@ -111,7 +108,6 @@ impl State {
     }
 
     /// The revision of the park or failure that `retry` would respond to.
-    #[doc(hidden)]
     pub fn retryable_revision(&self) -> Option<Revision> {
         if self.parked.is_some() && self.parked_at.is_some() {
             return self.parked_at;
@@ -122,7 +118,6 @@ impl State {
     /// The types that a rollback restores, to follow a verb: ` to m6i.large`. Empty if the plan changes no type.
     ///
     /// Every hint to roll back names them, because a rollback of an undo restores the type that the undo has removed.
-    #[doc(hidden)]
     pub fn rollback_target(&self) -> String {
         let planned = self.plan.iter().flat_map(|plan| &plan.order).filter_map(|node| self.member(node));
         let resized = planned.filter(|member| member.new_type != member.old_type);
@@ -159,7 +154,6 @@ impl State {
     }
 
     /// The pause that holds once a worker has processed the pending commands. A rollback overrides earlier pauses.
-    #[doc(hidden)]
     pub fn expected_pause(&self) -> Option<UpdatePaused> {
         let mut paused = self.paused.clone();
         for pending in &self.unanswered {

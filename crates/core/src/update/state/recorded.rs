@@ -4,7 +4,7 @@ use uuid::Uuid;
 
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
-use crate::update::event::{ApprovalAwaited, Event, StepDelayed};
+use crate::update::event::{ApprovalAwaited, Event, StepDelayed, UpdateRequested};
 
 /// Event types that `aggregate` folds. Only those of a canary affect the node lifecycle.
 pub(crate) const ADDED_TYPES: &[&str] = &[
@@ -58,6 +58,22 @@ pub struct Recorded {
     /// When this process first saw the event, on the monotonic clock. For decisions.
     pub seen: Moment,
     pub body: Body,
+}
+
+impl Recorded {
+    /// The event, if it could be parsed.
+    pub fn event(&self) -> Option<&Event> {
+        match &self.body {
+            Body::Event(event) => Some(event),
+            Body::Unreadable { .. } | Body::Newer { .. } => None,
+        }
+    }
+
+    /// The update's request, if this is it. Any later `UpdateRequested` is refused.
+    pub fn request(&self) -> Option<&UpdateRequested> {
+        let Some(Event::UpdateRequested(request)) = self.event() else { return None };
+        (self.revision == Revision(0)).then_some(request)
+    }
 }
 
 /// The content of an event, as far as it can be parsed.

@@ -148,7 +148,7 @@ impl Situation {
     }
 
     /// The next step, if nothing has changed after `since`.
-    fn next(&self, state: &State, observations: &ClusterWatch, since: Moment) -> Next {
+    fn next(&self, state: &State, observations: &ClusterWatch, since: Moment) -> Proposal {
         // A poll at `since` shows for how long the positions have been unchanged, if it precedes the regular polls.
         let needs_an_earlier_poll = self.unmoved && NOW.since(since).as_secs() > POLLS;
         let observations = if needs_an_earlier_poll { &self.scenario.observations(Some(since)) } else { observations };
@@ -179,14 +179,14 @@ impl Situation {
                 wall: jiff::Timestamp::UNIX_EPOCH + Duration::from_secs(100),
                 ..observed.clone()
             };
-            let next = react(state, &observed, NOW);
+            let next = next_step(state, &observed, NOW);
 
-            if let Next::Record(facts) = &next {
+            if let Proposal::Record(facts, _) = &next {
                 // Once the events are applied the decision must change, or they would be recorded forever.
                 let mut written = state.clone();
                 facts.iter().for_each(|fact| fold_on(&mut written, NOW, fact));
                 assert_eq!(written.broken, state.broken, "{next:?}");
-                assert_ne!(react(&written, &observed, NOW), next, "again");
+                assert_ne!(next_step(&written, &observed, NOW), next, "again");
             }
             next
         })
@@ -269,8 +269,8 @@ fn first_change(mut low: u64, mut high: u64, mut has_changed: impl FnMut(u64) ->
 fn record_due_events(
     ms: u64,
     while_waiting: &mut RecordedEvents,
-    decide_at: &mut impl FnMut(u64, &RecordedEvents) -> Next,
-) -> (String, Next) {
+    decide_at: &mut impl FnMut(u64, &RecordedEvents) -> Proposal,
+) -> (String, Proposal) {
     let mut text = String::new();
     loop {
         let next = decide_at(ms, while_waiting);
@@ -278,7 +278,7 @@ fn record_due_events(
 
         let Some(fact) = delay_or_park(&next).filter(is_new) else {
             text += &outline(&next);
-            if let Next::Wait(waiting) = &next
+            if let Proposal::Wait(waiting) = &next
                 && let Some(left) = waiting.numbers.iter().find(|number| number.name == "seconds left")
             {
                 write!(text, " {} s", left.value).unwrap();
@@ -287,7 +287,7 @@ fn record_due_events(
         };
 
         // Only a park is listed. A delay shows in the outline of its wait.
-        if matches!(next, Next::Record(_)) {
+        if matches!(next, Proposal::Record(..)) {
             write!(text, "{}, ", outline(&next)).unwrap();
         }
         while_waiting.push((ms, fact));
@@ -295,9 +295,14 @@ fn record_due_events(
 }
 
 /// The delay or the park that a decision records, without the texts that change as time passes.
-fn delay_or_park(next: &Next) -> Option<Event> {
+fn delay_or_park(next: &Proposal) -> Option<Event> {
     match next {
-        Next::Wait(waiting) if waiting.delay => {
+        Proposal::Wait(waiting)
+        | Proposal::TaskRuns(waiting)
+        | Proposal::Halted(_, waiting)
+        | Proposal::CanaryDue(waiting)
+            if waiting.delay =>
+        {
             let delayed = StepDelayed {
                 node: waiting.node.clone(),
                 step: waiting.step.clone(),
@@ -307,23 +312,23 @@ fn delay_or_park(next: &Next) -> Option<Event> {
             };
             Some(delayed.into())
         }
-        Next::Record(facts) => {
+        Proposal::Record(facts, _) => {
             let [Event::UpdateParked(parked)] = &facts[..] else { return None };
             // A start that fails for another cause parks again, with another remedy.
             let remedy = if parked.code == "instanceWillNotStart" { parked.remedy.clone() } else { String::new() };
             Some(UpdateParked { code: parked.code.clone(), found: String::new(), remedy }.into())
         }
-        Next::Wait(_) | Next::Act(_) | Next::Done(_) => None,
+        _ => None,
     }
 }
 
 /// A decision as the tables show it.
-fn outline(next: &Next) -> String {
+fn outline(next: &Proposal) -> String {
     match next {
-        Next::Act(Action { call, warrant: Warrant::Intent(_), .. }) => call.to_string(),
-        Next::Act(Action { call, warrant: Warrant::ReturnTicket(_), .. }) => format!("{call} as a recovery start"),
-        Next::Record(facts) => facts.iter().map(event_outline).collect::<Vec<_>>().join(" + "),
-        Next::Wait(w) => {
+        Proposal::Act(Action { call, warrant: Warrant::Intent(_), .. }) => call.to_string(),
+        Proposal::Act(Action { call, warrant: Warrant::ReturnTicket(_), .. }) => format!("{call} as a recovery start"),
+        Proposal::Record(facts, _) => facts.iter().map(event_outline).collect::<Vec<_>>().join(" + "),
+        Proposal::Wait(w) | Proposal::TaskRuns(w) | Proposal::Halted(_, w) | Proposal::CanaryDue(w) => {
             // Omit durations, which change every second.
             let numbers = w.numbers.iter().filter(|number| !number.name.starts_with("seconds"));
             let numbers: String = numbers.map(|number| format!(", {} {}", number.name, number.value)).collect();
@@ -331,7 +336,7 @@ fn outline(next: &Next) -> String {
             let offered = if w.for_another { ", offered to another worker" } else { "" };
             format!("wait {}{numbers}{recorded}{offered}", w.code)
         }
-        Next::Done(verdict) => format!("{verdict:?}"),
+        Proposal::Done(verdict) => format!("{verdict:?}"),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tests of folded state that the next decision does not reveal.
 
-use esdb_rollout_core::update::react::verdict_word;
+use esdb_rollout_core::update::lifecycle::verdict_word;
 
 use super::decisions::{Fact, done, done_of, in_doubt, selected};
 use super::*;

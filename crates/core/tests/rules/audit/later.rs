@@ -318,8 +318,8 @@ impl Later {
         })
     }
 
-    pub(super) fn decision(&self) -> Next {
-        self.evaluate(|state, observed| react(state, observed, NOW))
+    pub(super) fn decision(&self) -> Proposal {
+        self.evaluate(|state, observed| next_step(state, observed, NOW))
     }
 
     /// The outline of the next step.
@@ -328,13 +328,23 @@ impl Later {
     }
 }
 
-pub(super) fn outline(next: &Next) -> String {
+pub(super) fn outline(next: &Proposal) -> String {
     match next {
-        Next::Record(facts) => facts.iter().map(event_outline).collect::<Vec<_>>().join(", "),
-        Next::Wait(waiting) if waiting.delay => format!("delay {}", waiting.code),
-        Next::Wait(waiting) => format!("wait {}", waiting.code),
-        Next::Act(action) => action.call.to_string(),
-        Next::Done(verdict) => format!("{verdict:?}"),
+        Proposal::Record(facts, _) => facts.iter().map(event_outline).collect::<Vec<_>>().join(", "),
+        Proposal::Wait(waiting)
+        | Proposal::TaskRuns(waiting)
+        | Proposal::Halted(_, waiting)
+        | Proposal::CanaryDue(waiting)
+            if waiting.delay =>
+        {
+            format!("delay {}", waiting.code)
+        }
+        Proposal::Wait(waiting)
+        | Proposal::TaskRuns(waiting)
+        | Proposal::Halted(_, waiting)
+        | Proposal::CanaryDue(waiting) => format!("wait {}", waiting.code),
+        Proposal::Act(action) => action.call.to_string(),
+        Proposal::Done(verdict) => format!("{verdict:?}"),
     }
 }
 

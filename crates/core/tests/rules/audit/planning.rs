@@ -5,10 +5,10 @@ use esdb_rollout_core::domain::inspection::{Attributes, Unanswered};
 use esdb_rollout_core::domain::survey_details::SurveyDetails;
 use esdb_rollout_core::ports::CallClass;
 use esdb_rollout_core::update::event::CheckOutcome;
+use esdb_rollout_core::update::lifecycle::held_by_checks;
 use esdb_rollout_core::update::limits::{LASTING, SURVEY_TIMEOUT};
 use esdb_rollout_core::update::observed::{Survey, SurveyedMember};
 use esdb_rollout_core::update::plan::Assessment;
-use esdb_rollout_core::update::react::held_by_checks;
 
 use super::case::Case;
 use super::later::*;
@@ -148,7 +148,9 @@ fn a_repeated_check_delays_the_next_node_and_parks_only_if_it_keeps_failing() {
     let next = |scenario: Scenario, seconds: u64, change: fn(&mut Survey)| {
         let mut later = scenario.later(seconds).surveyed();
         change(later.survey.as_mut().unwrap());
-        let held = later.evaluate(|state, observed| held_by_checks(state, observed, Duration::from_secs(seconds), NOW));
+        let held = later.evaluate(|state, observed| {
+            held_by_checks(state, &spec_of(state), observed, Duration::from_secs(seconds), NOW)
+        });
         held.as_ref().map_or("continue".to_owned(), outline)
     };
     let delayed_by = |code: &str| after(0, &[delayed(code)]);

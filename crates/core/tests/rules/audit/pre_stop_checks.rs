@@ -224,7 +224,8 @@ fn a_recently_restarted_voter_blocks_stopping_the_others() {
     ];
 
     for (what, n, scenario, expected) in rows {
-        let restart = scenario.judge(|scene| safety::restarted_beside(scene, &name(n)));
+        let restart = scenario
+            .judge(|scene| safety::restarted_voters(scene, &name(n)).into_iter().min_by_key(|found| found.runs_for));
         assert_eq!(restart.map(|restart| (restart.node, restart.runs_for.as_secs())), expected, "{what}");
     }
 }
@@ -234,7 +235,7 @@ fn the_remedy_for_an_unexpected_member_gives_its_address_and_a_warning() {
     let mut s = Scenario { unexpected_member: Some(NodeState::Follower), tags: [None, None], ..valid() };
     s.events.pop();
 
-    let Next::Record(facts) = s.next() else { panic!("{:?}", s.next()) };
+    let Proposal::Record(facts, _) = s.next() else { panic!("{:?}", s.next()) };
     let [Event::NodeFailed(failed)] = facts.as_slice() else { panic!("{facts:?}") };
 
     let parts =

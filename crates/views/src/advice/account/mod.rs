@@ -19,12 +19,10 @@ use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::{self, Code};
 use crate::observed::absence::{self, Absence};
 use crate::observed::heard::Heard;
-use crate::recorded::canary;
-use crate::recorded::events;
 use crate::recorded::operator_actions::{self, OperatorAction};
 use crate::recorded::unattended::{waits_for_an_operator, with_pending_pauses};
 use crate::recorded::why::Why;
-use crate::summary::overview::Overview;
+use crate::recorded::{canary, events};
 use crate::summary::progress::Progress;
 use crate::summary::worker_gaps::{WorkerGap, worker_gaps};
 use crate::text::codes::is_of_the_cluster;
@@ -36,24 +34,20 @@ use crate::update::state::State;
 
 /// The full status of an update: its progress and its problem, if any.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Account {
     /// The update's progress.
     #[serde(flatten)]
-    pub progress: Overview,
+    pub progress: Progress,
     /// The problem, or `None` if the update needs no attention.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trouble: Option<Trouble>,
     /// The cluster's members, and the notices about the cluster and the update.
-    #[doc(hidden)]
     #[serde(flatten)]
     pub status: Status,
     /// The cause and the next steps, if the update has ended or is on hold after a failure.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<FailureSummary>,
     /// The nodes that are down or out of service.
-    #[doc(hidden)]
     #[serde(skip)]
     pub absences: Vec<Absence>,
     /// The most recent commands, oldest first.
@@ -86,27 +80,15 @@ const NEED_ALL_VOTERS: [&str; 4] =
 impl Account {
     /// Builds the status from an update's full history, including the operation and the added events.
     pub fn in_history(update: UpdateId, history: &History, heard: &Heard, now: Timestamp) -> Self {
-        let state = history.state();
-        Self::build(Progress::in_history(update, state, history, now), state, history, heard, now)
-    }
+        let expected = expected_state(history.state(), heard);
+        let state = expected.as_ref().unwrap_or(history.state());
+        let mut progress = Progress::of(update, state, history, now);
+        // `paused` remains what was recorded.
+        progress.paused = history.state().paused.is_some();
 
-    pub(crate) fn build(
-        mut progress: Progress,
-        state: &State,
-        history: &History,
-        heard: &Heard,
-        now: Timestamp,
-    ) -> Self {
-        let expected = expected_state(state, heard);
-        if let Some(expected) = &expected {
-            // `paused` remains what was recorded.
-            progress =
-                Progress { paused: progress.paused, ..Progress::in_history(progress.update, expected, history, now) };
-        }
-        let state = expected.as_ref().unwrap_or(state);
         let is_unwatched = has_exited_by_design(state, history, heard);
         let heard = &Heard { silent: if is_unwatched { None } else { heard.silent }, ..heard.clone() };
-        let situation = Situation { update: progress.update, state, history, heard };
+        let situation = Situation { update, state, history, heard };
 
         // The observations come first, because the diagnosis reads them.
         let mut absences = absence::of_update(state, history, heard, now);
@@ -125,7 +107,7 @@ impl Account {
             progress.stuck |= outage.is_some();
             problem = problem.or(outage.cloned());
         }
-        let progress = overview(progress, situation, now);
+        complete(&mut progress, situation, now);
 
         // The steps come last, because they replace the remedies of notices.
         if let Some(own_problem) = own_problem {
@@ -158,19 +140,16 @@ impl Account {
     }
 
     /// The update's own problem, or else the most urgent alert about its cluster while it is unfinished.
-    #[doc(hidden)]
     pub fn problem(&self) -> Option<&Notice> {
         self.problem.as_ref()
     }
 
     /// The problem, unless it is the cluster's.
-    #[doc(hidden)]
     pub fn own_problem(&self) -> Option<&Notice> {
         self.problem().filter(|problem| !is_of_the_cluster(&problem.code))
     }
 
     /// Whether the only reason for an operator's attention is an approval that the request asked for.
-    #[doc(hidden)]
     pub fn only_awaits_approval(&self) -> bool {
         self.problem().is_some_and(|problem| [reason::APPROVAL_AWAITED, reason::PAUSED].contains(&&*problem.code))
             && self.is_at_a_requested_gate
@@ -178,7 +157,6 @@ impl Account {
     }
 
     /// Whether its `apply` has gone, and it waits for no `resume` or `approve`.
-    #[doc(hidden)]
     pub fn only_needs_apply(&self) -> bool {
         self.only_needs_apply
     }
@@ -189,14 +167,12 @@ impl Account {
     }
 
     /// Whether the steps replace the remedy of what the update waits for.
-    #[doc(hidden)]
     pub fn is_wait_in_steps(&self) -> bool {
         let mut replaced = self.problem.iter().chain(&self.status.notices).filter(|notice| notice.in_steps);
         self.progress.waiting.as_ref().is_some_and(|why| replaced.any(|notice| notice.code == why.code))
     }
 
     /// Shows the cluster as the status of `other` does, which is another update.
-    #[doc(hidden)]
     pub fn set_cluster(&mut self, other: Self) {
         let is_unfinished = ["running", "parked"].contains(&other.progress.verdict);
         let mut latest = other.status;
@@ -272,22 +248,21 @@ fn explain_wait(progress: &mut Progress, own_problem: Option<&Notice>, outage: O
 }
 
 /// Completes the progress with its warnings and the time left.
-fn overview(progress: Progress, situation: Situation<'_>, now: Timestamp) -> Overview {
+fn complete(progress: &mut Progress, situation: Situation<'_>, now: Timestamp) {
     let Situation { update, state, history, heard } = situation;
-    let mut overview = Overview::in_history(progress, state, history);
-    overview.warnings.extend(workloads::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
-    overview.warnings.extend(changed_types::warnings(update, history.update()));
-    overview.warnings.extend(released_addresses::warnings(history));
+    progress.conclude(state, history);
+    progress.warnings.extend(workloads::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
+    progress.warnings.extend(changed_types::warnings(update, history.update()));
+    progress.warnings.extend(released_addresses::warnings(history));
     if let Some(parked) = &state.parked {
-        overview.warnings.retain(|warning| warning.message != parked.found);
+        progress.warnings.retain(|warning| warning.message != parked.found);
     }
 
     if heard.is_overdue {
-        overview.seconds_left = None;
-    } else if let Some(left) = &mut overview.seconds_left {
+        progress.seconds_left = None;
+    } else if let Some(left) = &mut progress.seconds_left {
         *left += canary::seconds_left(history, now).ceil();
     }
-    overview
 }
 
 /// Adds the update's problem before or after the cluster's notices of the same severity, unless they cover it.

@@ -7,7 +7,6 @@ use crate::domain::reason;
 
 impl Account {
     /// The same status, without any step or remedy.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_remedies(mut self, update: &Update) -> Self {
         self.status.steps.clear();

@@ -15,11 +15,11 @@ use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::domain::instance::InstanceState;
-use crate::domain::reason::{self, Code};
+use crate::domain::reason::{self, Code, VOTER_DOWN};
 use crate::domain::words::count;
 use crate::observed::members::{self, Member};
 use crate::recorded::outage::began_unwatched;
-use crate::text::codes::{VOTER_DOWN, is_of_the_cluster};
+use crate::text::codes::is_of_the_cluster;
 use crate::text::repair::{DownNode, Repair, repair};
 use crate::text::{names, plain, seconds_between, short_seconds};
 
@@ -30,7 +30,6 @@ const QUORUM_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Status {
     /// The cluster's state in one line. `None` if its nodes were not polled.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -107,7 +106,6 @@ impl Status {
     }
 
     /// The notice that no process watches the cluster.
-    #[doc(hidden)]
     pub fn unwatched(&self) -> Option<&Notice> {
         self.notices.iter().find(|notice| notice.code == reason::NOT_WATCHED)
     }

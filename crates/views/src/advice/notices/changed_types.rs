@@ -29,7 +29,7 @@ fn warning(id: UpdateId, update: &Update, node: &NodeName) -> Option<Warning> {
         return None;
     }
 
-    let apply = update.spec().apply_command(request) + &supersede;
+    let apply = request.apply_command() + &supersede;
     let message = format!("{node} was changed to {present} outside this update; to restore {target}: `{apply}`");
     Some(Warning::new(Code::INSTANCE_TYPE, node.clone(), message))
 }

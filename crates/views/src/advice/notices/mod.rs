@@ -3,14 +3,11 @@
 //! `problem` diagnoses the update's own problem, and `update_notices` collects the others. The notifier sends each
 //! notice of severity `Alert`. `CONTRIBUTING.md` says how to add one.
 
-#[doc(hidden)]
 pub mod canary;
 pub(crate) mod changed_types;
-#[doc(hidden)]
 pub mod notice;
 pub(crate) mod problem;
 pub(crate) mod released_addresses;
 pub(crate) mod request_notices;
-#[doc(hidden)]
 pub mod update_notices;
 pub(crate) mod workloads;

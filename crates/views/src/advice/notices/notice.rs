@@ -17,7 +17,6 @@ pub const ALERT_DELAY: Duration = Duration::from_secs(10);
 /// How urgent a notice is, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Severity {
     /// An operator is needed. While the update is unfinished, an alert is sent.
     Alert,
@@ -27,7 +26,6 @@ pub enum Severity {
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Notice {
     /// A stable code.
     pub code: String,

@@ -7,14 +7,14 @@ use jiff::Timestamp;
 use super::notice::{ALERT_DELAY, Notice, Severity};
 use crate::advice::cluster::Status;
 use crate::advice::steps::Situation;
-use crate::aggregate::codes::{
-    GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED, HOOK_FAILED, HOOKS_MISSING, REPLICA_FAILED,
-    RESTART_NOT_SEEN,
-};
 use crate::aggregate::{Activity, CanarySelected, CurrentNode, History, Service, resign_by_hand};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason::{self, Code};
+use crate::domain::reason::{
+    self, AUTO_SCALING_LEAVING, Code, GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED, HOOK_FAILED,
+    HOOKS_MISSING, INSTANCE_STOPPED, NO_WORKER, OTHER_INSTANCE_OFF, QUORUM_LOST, REPLICA_FAILED, RESTART_NOT_SEEN,
+    STORE_AWAY, TLS_FAILED, VOTER_DOWN, WORKER_KEEPS_ENDING,
+};
 use crate::observed::absence::Absence;
 use crate::observed::heard::{Heard, Restarts};
 use crate::recorded::canary::unproven_leader;
@@ -22,14 +22,12 @@ use crate::recorded::park::last_park;
 use crate::recorded::why::{Why, held_by_a_person};
 use crate::recorded::{current_node, events};
 use crate::summary::progress::Progress;
-use crate::text::codes::{NO_WORKER, QUORUM_LOST, STORE_AWAY, VOTER_DOWN, WORKER_KEEPS_ENDING};
 use crate::text::commands::{start_command, type_change_command};
 use crate::text::gate::gate_name;
 use crate::text::{names, short_seconds};
 use crate::update::event::Event;
-use crate::update::plan::LEAVING_CHECK;
-use crate::update::react::{describe_change, next_start_after};
-use crate::update::state::{FOREIGN_STOP, OTHER_OFF, Recorded, State, Step, TLS_FAILED};
+use crate::update::lifecycle::{describe_change, next_start_after};
+use crate::update::state::{Recorded, State, Step};
 
 // These titles say no more than their messages do.
 pub(crate) const AWAITS_APPLY: &str = "the update is waiting for the next apply";
@@ -64,7 +62,7 @@ pub(crate) fn of(
     // The notice about the node's outage, or else a new one, supplies the title and the times.
     let outage = node.as_ref().and_then(|node| status.outage_of(node));
     let heading = match outage {
-        Some(outage) if why.code == OTHER_OFF && !status.down.is_empty() => outage.clone(),
+        Some(outage) if why.code == OTHER_INSTANCE_OFF && !status.down.is_empty() => outage.clone(),
         Some(_) | None => Notice {
             title: Some(title(progress, history, &down, heard, node.as_ref(), &why)),
             since: down.first().and_then(|absence| down_since(absence, state, history)),
@@ -199,7 +197,7 @@ fn down_since(absence: &Absence, state: &State, history: &History) -> Option<Tim
 fn external_stop(state: &State, status: &Status) -> Option<String> {
     let change = state.foreign.as_ref()?;
     let pause = state.paused.as_ref()?;
-    let is_paused_for_the_stop = change.what == FOREIGN_STOP && pause.by.is_none();
+    let is_paused_for_the_stop = change.what == INSTANCE_STOPPED && pause.by.is_none();
     if !is_paused_for_the_stop {
         return None;
     }
@@ -221,7 +219,7 @@ fn external_stop(state: &State, status: &Status) -> Option<String> {
 pub(crate) fn is_covered(problem: &Notice, status: &Status) -> bool {
     status.alerts().any(|alert| match problem.code.as_str() {
         STORE_AWAY => alert.code == QUORUM_LOST,
-        OTHER_OFF | reason::LEFT_DOWN => alert.code == VOTER_DOWN && alert.node == problem.node,
+        OTHER_INSTANCE_OFF | reason::LEFT_DOWN => alert.code == VOTER_DOWN && alert.node == problem.node,
         _ => false,
     })
 }
@@ -412,7 +410,7 @@ fn affected_node(
     let specific_to_code = match why.code.as_str() {
         STORE_AWAY => heard.mute.first(),
         HOOK_FAILED => history.update().hook_node(),
-        OTHER_OFF => status.down.first().map(|member| &member.name),
+        OTHER_INSTANCE_OFF => status.down.first().map(|member| &member.name),
         _ => None,
     };
     let left_down = if state.end.is_some() { down.first().map(|absence| &absence.node) } else { None };
@@ -484,7 +482,7 @@ fn title_without_outage(history: &History, heard: &Heard, node: Option<&NodeName
         reason::PAUSED => IS_PAUSED.to_owned(),
         RESTART_NOT_SEEN => format!("the restart of {node} is not confirmed"),
         GROUP_NOT_SUSPENDED => "the Auto Scaling group is not suspended".to_owned(),
-        LEAVING_CHECK => "a voter is leaving its Auto Scaling group".to_owned(),
+        AUTO_SCALING_LEAVING => "a voter is leaving its Auto Scaling group".to_owned(),
         GROUP_NOT_RESUMED => "the Auto Scaling group cannot be resumed".to_owned(),
         GROUP_SUSPENSION_LIFTED => "the Auto Scaling group was resumed during the update".to_owned(),
         reason::PEER_CALLS_DENIED => "a restarted node denies its peers' calls".to_owned(),
@@ -505,18 +503,18 @@ mod tests {
     use crate::advice::account::Account;
     use crate::domain::availability::{ClusterPoll, PolledNode};
     use crate::domain::cluster::NodeState;
-    use crate::domain::ids::Revision;
+
     use crate::test_history::{HistoryBuilder, UPDATE};
-    use crate::update::event::{Gate, PauseRequested, Role, UpdatePaused};
-    use crate::update::state::{AwaitedApproval, fold};
+    use crate::update::event::{ApprovalAwaited, PauseRequested, Role, UpdatePaused};
 
     #[test]
     fn a_pause_and_its_gate_have_one_notice_each() {
         let mut builder = HistoryBuilder::planned();
+        builder.push(
+            serde_json::from_value::<ApprovalAwaited>(serde_json::json!({ "gate": "eachNode", "detail": "" })).unwrap(),
+        );
         builder.push(PauseRequested::default()).push(UpdatePaused { by: None, why: None });
-        let mut state = fold(&builder.history);
-        state.awaited = Some(AwaitedApproval { gate: Gate::EachNode, node: None, revision: Revision(4) });
-        let notices = Account::of(UPDATE, &state, &builder.history, &Heard::default(), builder.now()).status.notices;
+        let notices = Account::in_history(UPDATE, &builder.folded(), &Heard::default(), builder.now()).status.notices;
         assert_eq!(Vec::from_iter(notices.iter().map(|notice| &notice.code)), ["paused", "approvalAwaited"]);
     }
 
@@ -524,7 +522,7 @@ mod tests {
     fn a_stalled_update_reports_its_node_as_down_only_while_it_does_not_serve() {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(40);
-        let history: History = builder.history.iter().cloned().map(crate::aggregate::Entry::from_recorded).collect();
+        let history: History = builder.history.iter().cloned().map(crate::aggregate::Entry::from).collect();
         let headline = |state| {
             let mut node = PolledNode::silent(history.state().member(&"esdb-2".into()).unwrap().address.clone());
             node.state = state;

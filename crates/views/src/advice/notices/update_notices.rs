@@ -6,27 +6,18 @@ use super::canary;
 use super::notice::{Notice, Severity};
 use crate::aggregate::{Activity, History, Outage, Update, Warning};
 use crate::domain::ids::UpdateId;
-use crate::domain::reason::{self, Code};
+use crate::domain::reason::{self, Code, SCAVENGE_INDEXES};
 use crate::recorded::current_node::under_way;
 pub use crate::recorded::outage::{began_unwatched, ended_unwatched};
 use crate::recorded::why::awaited;
-use crate::summary::overview::Overview;
+use crate::summary::progress::Progress;
 use crate::text::commands::{apply_command, approve_command, resume_command};
 use crate::text::operation::planned_erasure;
 use crate::text::{length, names, seconds_between, short_seconds};
 use crate::update::event::NodeResult;
-use crate::update::plan::INDEXES_CHECK;
 use crate::update::state::{End, State};
 
-/// The code of a request that no worker has picked up.
-pub const REQUEST_QUEUED: &str = reason::REQUEST_QUEUED;
-
-/// The code of an outage that is over.
-pub const OUTAGE: &str = reason::OUTAGE;
-
-pub const SPACE_RECLAIMED: &str = reason::SPACE_RECLAIMED;
-
-pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Vec<Notice> {
+pub(crate) fn of(overview: &Progress, state: &State, history: &History) -> Vec<Notice> {
     let update = history.update();
     let id = overview.update;
 
@@ -44,7 +35,7 @@ pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Vec<N
     notices
 }
 
-pub(crate) fn of_overview(overview: &Overview) -> Vec<Notice> {
+pub(crate) fn of_overview(overview: &Progress) -> Vec<Notice> {
     let mut notices = Vec::new();
     for Warning { code, node, message, .. } in &overview.warnings {
         notices.push(Notice::with_stored_code(Severity::Warning, code, Some(node), message.clone()));
@@ -143,7 +134,7 @@ pub(crate) fn unwatched(id: UpdateId) -> Notice {
     }
 }
 
-fn scheduled(overview: &Overview) -> Option<Notice> {
+fn scheduled(overview: &Progress) -> Option<Notice> {
     let is_scheduled = overview.waiting.as_ref().is_some_and(|why| why.code == reason::NOT_BEFORE);
     is_scheduled.then(|| info(Code::NOT_WATCHED, "no member is watched until the update starts".to_owned()))
 }
@@ -161,7 +152,7 @@ fn erasure(state: &State, update: &Update) -> Option<Notice> {
     let requested_at = state.requested_at?;
     let cut_off = planned_erasure(&update.spec().operation, request, state.plan.as_ref(), requested_at)?;
 
-    let checks = state.plan.iter().flat_map(|plan| &plan.checks).filter(|check| check.code == INDEXES_CHECK);
+    let checks = state.plan.iter().flat_map(|plan| &plan.checks).filter(|check| check.code == SCAVENGE_INDEXES);
     let indexes = match Vec::from_iter(checks.filter_map(|check| check.node.clone())).as_slice() {
         [] => String::new(),
         nodes => format!("; any secondary indexes on {} keep their entries", names(nodes)),
@@ -189,7 +180,7 @@ fn reservations(update: &Update) -> Option<Notice> {
 }
 
 /// The notice for another request, which will run whenever a worker picks it up.
-pub fn queued(overview: &Overview, history: &History, now: Timestamp) -> Notice {
+pub fn queued(overview: &Progress, history: &History, now: Timestamp) -> Notice {
     let by = overview.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
     let age = short_seconds(history.state().requested_at.map_or(0.0, |at| seconds_between(at, now)));
     let message = format!("{}, requested{by} {age} ago, runs when a worker picks it up", overview.what());
@@ -203,7 +194,7 @@ pub fn queued(overview: &Overview, history: &History, now: Timestamp) -> Notice 
 }
 
 /// The notice for a planned update, if the unfinished updates of other clusters reach the concurrency `limit`.
-pub fn behind(ahead: &[Overview], limit: usize) -> Option<Notice> {
+pub fn behind(ahead: &[Progress], limit: usize) -> Option<Notice> {
     if ahead.len() < limit {
         return None;
     }

@@ -2,10 +2,10 @@
 
 use super::Why;
 use crate::aggregate::History;
-use crate::domain::reason::{self, Code};
+use crate::domain::reason::{self, Code, WINDOW_CLOSED};
 use crate::recorded::old_streams::lacks_added_fields;
 use crate::update::event::UpdateParked;
-use crate::update::state::{HISTORY_ILLEGAL_REMEDY, State, WINDOW_CLOSED};
+use crate::update::state::{HISTORY_ILLEGAL_REMEDY, State};
 use crate::update::window;
 
 pub(super) fn illegal_history(state: &State) -> Option<Why> {

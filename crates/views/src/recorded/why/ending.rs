@@ -7,7 +7,6 @@ use crate::text::short_seconds;
 use crate::update::state::State;
 
 /// When an update that selects no further node ends.
-#[doc(hidden)]
 pub fn when_it_ends(state: &State) -> &'static str {
     if state.in_hand.is_none() {
         "after its cleanup"
@@ -19,7 +18,6 @@ pub fn when_it_ends(state: &State) -> &'static str {
 }
 
 /// When a cancelled update ends. The worker interrupts neither a command nor the wait for its restart.
-#[doc(hidden)]
 pub fn when_cancelled(update: &Update) -> String {
     match (&update.spec().operation, update.current_node(), update.awaited_restart()) {
         (Operation::Run(run), Some(CurrentNode { node, activity: Activity::Task, service, .. }), _) => {

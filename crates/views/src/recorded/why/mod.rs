@@ -12,15 +12,12 @@ mod request;
 
 use serde::Serialize;
 
-#[doc(hidden)]
 pub use self::ending::{when_cancelled, when_it_ends};
 pub(crate) use self::operator::awaited;
 pub use self::operator::held_by_a_person;
-pub use self::precedence::{blocker, why_in};
+pub use self::precedence::{blocker, why};
 pub use self::predecessor::awaiting_predecessor;
-pub use crate::compat::{awaiting_its_turn, why};
 use crate::domain::reason::Code;
-pub use crate::text::codes::NO_WORKER;
 use crate::text::screen::Text;
 use crate::text::short_seconds;
 use crate::update::event::{Number, StepDelayed, UpdateParked};
@@ -44,7 +41,6 @@ pub struct Why {
 
 impl Why {
     /// Creates a reason without measurements or a remedy.
-    #[doc(hidden)]
     pub fn of(code: Code, detail: impl Into<String>) -> Self {
         Self::with_stored_code(code.as_str(), detail)
     }
@@ -80,26 +76,22 @@ impl Why {
     }
 
     /// Formats the detail and measurements.
-    #[doc(hidden)]
     pub fn sentence(&self) -> String {
         let numbers = numbers(&self.numbers);
         if numbers.is_empty() { self.detail.clone() } else { format!("{} ({numbers})", self.detail) }
     }
 
     /// Whether the detail names who paused the update, and quotes their reason.
-    #[doc(hidden)]
     pub fn quotes_a_pause(&self) -> bool {
         self.code == Code::PAUSED.as_str() && self.detail.starts_with(&self.code)
     }
 
     /// [`Why::sentence`], for a screen.
-    #[doc(hidden)]
     pub fn text(&self) -> Text {
         if self.quotes_a_pause() { Text::quoted(&self.detail) } else { self.sentence().into() }
     }
 
     /// Formats a line of progress. Like an error, it starts with the code only if an operator has to act.
-    #[doc(hidden)]
     pub fn progress(&self) -> String {
         if self.remedy.is_some() { self.line() } else { format!("{} [{}]", self.sentence(), self.code) }
     }
@@ -144,13 +136,15 @@ pub const PAUSED_BY_APPLY: &str = crate::foreground::BY_APPLY;
 mod tests {
     use super::*;
     use crate::aggregate::{Entry, Extension, History, Spec};
+    use crate::domain::reason::WINDOW_CLOSED;
     use crate::recorded::why::blocked::delayed;
     use crate::test_history::{self, HistoryBuilder};
     use crate::update::event::*;
-    use crate::update::state::{WINDOW_CLOSED, fold};
+    use crate::update::state::fold;
 
     fn of(builder: &HistoryBuilder) -> Why {
-        why(test_history::UPDATE, &fold(&builder.history), builder.now()).expect("the update has not ended")
+        why(test_history::UPDATE, &fold(&builder.history), &builder.folded(), builder.now())
+            .expect("the update has not ended")
     }
 
     #[test]
@@ -314,16 +308,16 @@ mod tests {
         builder.push(RollbackRequested::default());
         let noted = "nodeSilent: esdb-2 has not answered; a rollback has been requested";
         assert_eq!(of(&builder).line(), format!("{noted}; read the log"));
-        let mut entries: Vec<Entry> = builder.history.iter().cloned().map(Entry::from_recorded).collect();
+        let mut entries: Vec<Entry> = builder.history.iter().cloned().map(Entry::from).collect();
         let accepted = serde_json::from_value(serde_json::json!({ "spec": Spec::default() })).unwrap();
         entries[2].extension = Some(Extension::Accepted(accepted));
         let history: History = entries.into_iter().collect();
-        assert_eq!(why_in(test_history::UPDATE, history.state(), &history, builder.now()).unwrap().line(), noted);
+        assert_eq!(why(test_history::UPDATE, history.state(), &history, builder.now()).unwrap().line(), noted);
     }
 
     #[test]
     fn an_ended_update_waits_for_nothing() {
         let builder = HistoryBuilder::completed();
-        assert_eq!(why(test_history::UPDATE, &fold(&builder.history), builder.now()), None);
+        assert_eq!(why(test_history::UPDATE, &fold(&builder.history), &builder.folded(), builder.now()), None);
     }
 }

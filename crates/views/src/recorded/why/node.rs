@@ -2,9 +2,8 @@
 
 use super::Why;
 use super::ending::when_cancelled;
-use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
-use crate::domain::reason::Code;
+use crate::domain::reason::{Code, HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::recorded::current_node::down_since;
 use crate::text::operation::noun;
 use crate::text::{seconds_between, short_seconds};

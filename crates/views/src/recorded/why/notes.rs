@@ -1,7 +1,7 @@
 //! Facts that qualify the reason why an update is waiting, but come from other events.
 
 use crate::aggregate::History;
-use crate::aggregate::codes::INTERRUPTED;
+use crate::domain::reason::INTERRUPTED;
 use crate::recorded::start_error::StartError;
 use crate::text::operation::noun;
 use crate::update::state::{InHand, State, Step};

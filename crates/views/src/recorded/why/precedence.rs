@@ -1,12 +1,11 @@
 //! Decides which reason is the most urgent. The modules next to this one word each reason.
 
-use super::Why;
 use super::blocked::{delayed, illegal_history, parked};
 use super::ending::ending;
 use super::node::{current_step, in_task, running_hook};
 use super::operator::held_by_a_person;
 use super::request::not_started;
-use super::{canary, notes};
+use super::{Why, canary, notes};
 use crate::aggregate::History;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
@@ -90,7 +89,7 @@ impl Source {
 }
 
 /// The most urgent thing that the update is waiting for, or `None` once it has ended. `history` may have no events.
-pub fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
+pub fn why(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     if state.end.is_some() {
         return None;
     }

@@ -1,7 +1,7 @@
 //! Describes a request that waits for the update that it supersedes.
 
 use super::Why;
-use super::precedence::why_in;
+use super::precedence::why;
 use super::request::{no_worker, status_remedy};
 use crate::aggregate::History;
 use crate::domain::ids::UpdateId;
@@ -29,7 +29,7 @@ pub fn awaiting_predecessor(
     let Some((old, old_state, history)) = predecessor else { return Some(no_worker(&"ID", state, now)) };
 
     let cancellation = if old_state.cancelled.is_some() { "is being cancelled" } else { "has not been cancelled yet" };
-    let (activity, remedy) = match why_in(old, old_state, history, now) {
+    let (activity, remedy) = match why(old, old_state, history, now) {
         // A pause does not delay a cancellation, so its advice does not apply.
         Some(why) if why.code == Code::PAUSED.as_str() && old_state.in_hand.is_none() => {
             ("it is paused".to_owned(), None)

@@ -7,8 +7,7 @@ use crate::advice::steps;
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
 use crate::recorded::operator_actions::{CommandKind, gates_line};
-use crate::summary::overview::Overview;
-use crate::summary::progress::NodeProgress;
+use crate::summary::progress::{NodeProgress, Progress};
 use crate::text::codes::is_of_the_cluster;
 use crate::text::screen::{Form, Screen, Text};
 
@@ -91,7 +90,7 @@ impl Account {
         lines
     }
 
-    fn cause_slot(&self, progress: &Overview) -> Screen {
+    fn cause_slot(&self, progress: &Progress) -> Screen {
         let mut screen = self.cause(Form::Short);
         screen.push_all(progress.rejection_lines());
         screen.push_all(progress.failure_line());
@@ -118,7 +117,7 @@ impl Account {
         screen
     }
 
-    fn now_slot(&self, progress: &Overview) -> Screen {
+    fn now_slot(&self, progress: &Progress) -> Screen {
         let mut screen = Screen::of_lines(self.cluster_line());
         screen.push_all(self.status.notice_lines(self.cluster_notices()));
         screen.push_all(self.present_conditions());
@@ -137,7 +136,7 @@ impl Account {
         screen
     }
 
-    fn notes_slot(&self, progress: &Overview) -> Screen {
+    fn notes_slot(&self, progress: &Progress) -> Screen {
         let withdrawal = self.withdrawal();
         let requests = self.status.notices.iter().filter(|notice| notice.code == reason::REQUEST_QUEUED);
         let other_requests = requests.filter(|notice| withdrawal.is_none() || notice.command != withdrawal);
@@ -153,7 +152,7 @@ impl Account {
         screen
     }
 
-    fn next_slot(&self, progress: &Overview) -> Screen {
+    fn next_slot(&self, progress: &Progress) -> Screen {
         let mut screen = Screen::default();
         if self.status.steps.is_empty()
             && let Some(remedy) = progress.waiting.as_ref().and_then(|why| why.remedy.as_ref())

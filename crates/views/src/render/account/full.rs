@@ -4,18 +4,17 @@ use std::fmt;
 
 use crate::advice::account::Account;
 use crate::advice::notices::notice::{Notice, Severity};
-use crate::advice::notices::update_notices::REQUEST_QUEUED;
 use crate::advice::steps;
 use crate::domain::ids::NodeName;
+use crate::domain::reason::REQUEST_QUEUED;
 use crate::render::operator_actions;
-use crate::summary::overview::Overview;
+use crate::summary::progress::Progress;
 use crate::summary::worker_gaps::unattended_outages;
 use crate::text::codes::is_of_the_cluster;
 use crate::text::screen::{Form, Screen};
 
 impl Account {
     /// The cluster and the steps, and then every detail of the update.
-    #[doc(hidden)]
     pub fn full_screen(&self) -> Screen {
         let status = &self.status;
         let mut screen = Screen::default();
@@ -69,7 +68,7 @@ impl Account {
     }
 
     /// The progress, without what the failure, the problems and the steps already say.
-    pub(super) fn remainder(&self) -> Overview {
+    pub(super) fn remainder(&self) -> Progress {
         let mut progress = self.progress.clone();
         progress.worker_silent_seconds = None;
         let has_newer_source = self.problem.is_some() || self.status.headline.is_some();

@@ -26,7 +26,7 @@ impl Account {
 
     fn short_headline(&self) -> Text {
         let progress = &self.progress;
-        let mut line = format!("{}: {}", self.heading_word(), progress.subject(progress.spec.as_ref()));
+        let mut line = format!("{}: {}", self.heading_word(), progress.subject());
         line[..1].make_ascii_uppercase();
 
         if !progress.is_unfinished() && progress.seconds > 0.0 {

@@ -12,19 +12,16 @@ use crate::text::short_seconds;
 
 impl Account {
     /// Records how long this process still waits after its takeover.
-    #[doc(hidden)]
     pub fn set_continues_in(&mut self, left: Duration) {
         self.live.continues_in = Some(left);
     }
 
     /// Records that this process has paused the update only to bring its node back.
-    #[doc(hidden)]
     pub fn set_recovering(&mut self) {
         self.live.is_recovering = true;
     }
 
     /// The headline, the progress, the nodes and the leader.
-    #[doc(hidden)]
     pub fn live_table(&self) -> Screen {
         let mut screen = Screen::of_lines([self.live_headline()]);
         screen.push_all(self.progress_line());
@@ -34,7 +31,6 @@ impl Account {
     }
 
     /// The first line of the live display.
-    #[doc(hidden)]
     pub fn live_headline(&self) -> String {
         let progress = &self.progress;
         let state = if self.live.is_recovering && progress.is_pausing() {
@@ -48,7 +44,7 @@ impl Account {
             self.heading_word().to_owned()
         };
 
-        let headline = progress.headline_with(progress.spec.as_ref(), state);
+        let headline = progress.headline_with(state);
         if progress.is_rolling_back() {
             headline + ", rolling back"
         } else if progress.is_being_cancelled() && !progress.cancelling {
@@ -59,7 +55,6 @@ impl Account {
     }
 
     /// What follows a node's return with another type, if the update does not wait for anything else.
-    #[doc(hidden)]
     pub fn after_other_type(&self) -> Option<String> {
         let other = self.progress.other_type.as_ref()?;
         self.progress.is_wait_routine().then(|| other.what_follows())

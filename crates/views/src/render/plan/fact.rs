@@ -6,7 +6,6 @@ use crate::text::plain;
 const LABEL_WIDTH: usize = 12;
 
 /// A line of a terminal that starts with its subject, so that the reader can skip it.
-#[doc(hidden)]
 pub fn labelled(label: &str, text: &str) -> String {
     format!("{label:<LABEL_WIDTH$}  {text}")
 }

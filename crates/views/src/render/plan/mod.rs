@@ -4,34 +4,34 @@ mod canary;
 mod checks;
 mod fact;
 mod findings;
+mod freeze;
 mod nearest_size;
-mod operation_plan;
+mod operation;
 mod schedule;
 mod text;
-#[doc(hidden)]
 pub(crate) mod verdict;
 
-use serde::Serialize;
+use std::collections::BTreeSet;
 
-#[doc(hidden)]
+use jiff::Timestamp;
+use serde::{Serialize, Serializer};
+use serde_json::json;
+
+use self::fact::Fact;
 pub use self::fact::labelled;
 pub use self::findings::{node_label, passed_parts};
-#[doc(hidden)]
+pub use self::freeze::PlannedFreeze;
 pub use self::nearest_size::with_nearest_size;
-pub use self::operation_plan::{OperationPlan, PlannedFreeze};
-pub use self::schedule::not_yet;
-#[doc(hidden)]
-pub use self::schedule::past_start;
-#[doc(hidden)]
+pub use self::schedule::{not_yet, past_start};
 pub use self::text::Usage;
-pub(crate) use self::text::Wording;
 use self::verdict::PlanVerdict;
+use crate::aggregate::{HookNames, ResolvedSpec};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
-use crate::domain::reason::{self, Code};
+use crate::domain::reason::{self, Code, FROZEN};
+use crate::text::operation::planned_erasure;
+use crate::text::server_versions::ServerVersions;
 use crate::update::event::{PlannedCheck, Reason, Role, UpdateRequested};
 use crate::update::plan::Assessment;
-use crate::update::state::FROZEN;
-use crate::update::strategy::Strategy;
 
 /// The planned update of one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -69,7 +69,7 @@ pub struct PlanView {
     /// The name of the cluster to update.
     pub cluster: ClusterName,
     /// The operation on each node.
-    pub strategy: Strategy,
+    pub strategy: &'static str,
     /// The target type of a resize.
     pub target_instance_type: Option<InstanceType>,
     /// The plan digest, or `None` if the plan is incomplete.
@@ -85,13 +85,77 @@ pub struct PlanView {
     /// Why the update would be rejected.
     pub reasons: Vec<Reason>,
     /// The result of every check, in its stored form.
+    #[serde(serialize_with = "with_messages")]
     pub checks: Vec<PlannedCheck>,
+    #[serde(serialize_with = "only_the_spec")]
+    spec: ResolvedSpec,
+    /// The steps performed on each node, in order.
+    node_steps: Vec<String>,
+    hooks: HookNames,
+    freeze: Option<PlannedFreeze>,
+    server_versions: ServerVersions,
+    /// What the cluster's applications will notice.
+    #[serde(serialize_with = "sentences")]
+    notes: Vec<Fact>,
+    /// What a scavenge erases if it is requested now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    erases: Option<String>,
+    #[serde(skip)]
+    schedule: Option<String>,
+    #[serde(skip)]
+    fallback_types: Vec<InstanceType>,
+    /// The target types and the fallback types.
+    #[serde(skip)]
+    requested_types: BTreeSet<InstanceType>,
+    /// The node that must be back before the update can start.
+    #[serde(skip)]
+    awaited_node: Option<NodeName>,
+    /// Whether the text calls a plan with warnings not ready.
+    #[serde(skip)]
+    pub is_strict: bool,
+}
+
+/// Adds a `message` to each check: the finding with its node.
+fn with_messages<S: Serializer>(checks: &[PlannedCheck], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(checks.iter().map(|check| {
+        let mut json = json!(check);
+        json["message"] = match node_label(check) {
+            Some(node) => format!("{node}: {}", check.found).into(),
+            None => check.found.clone().into(),
+        };
+        json
+    }))
+}
+
+fn only_the_spec<S: Serializer>(resolved: &ResolvedSpec, serializer: S) -> Result<S::Ok, S::Error> {
+    resolved.spec().serialize(serializer)
+}
+
+fn sentences<S: Serializer>(facts: &[Fact], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(facts.iter().map(|fact| &fact.sentence))
 }
 
 impl PlanView {
-    /// Builds the view of an assessment. `refused` lists additional reasons to reject the request.
-    pub fn of(request: &UpdateRequested, found: &Assessment, refused: Vec<Reason>) -> Self {
+    /// Builds the plan from an assessment at `now`. `refused` lists additional reasons to refuse the request.
+    pub fn new(
+        request: &UpdateRequested,
+        spec: ResolvedSpec,
+        found: &Assessment,
+        refused: Vec<Reason>,
+        hooks: HookNames,
+        freeze: Option<PlannedFreeze>,
+        now: Timestamp,
+    ) -> Self {
+        let mut found = found.clone();
+        found.checks.extend(schedule::past_start(request, now));
+
         let mut reasons = refused;
+        // A change freeze does not block a rollback.
+        if request.spec.rolls_back.is_none()
+            && let Some(freeze) = &freeze
+        {
+            reasons.extend(freeze.blocks(request, now));
+        }
         reasons.extend(found.reasons.iter().cloned());
         if found.reasons.is_empty() && !found.missing.is_empty() {
             reasons.push(Reason::of(
@@ -111,22 +175,38 @@ impl PlanView {
         };
 
         let complete_plan = if found.missing.is_empty() { found.plan.as_ref() } else { None };
-        let steps = steps(found);
+        let steps = steps(&found);
         let exposure_seconds =
             if steps.is_empty() { None } else { steps.iter().map(|step| step.out_of_service_seconds).sum() };
-        Self {
+        let plan = found.plan.as_ref();
+        let mut view = Self {
             verdict,
             cluster: request.cluster.clone(),
-            strategy: request.strategy,
+            strategy: request.spec.operation.strategy_name(),
             target_instance_type: request.target_instance_type.clone(),
             digest: complete_plan.map(|plan| plan.digest.clone()),
-            voters: found.plan.as_ref().map(|plan| plan.voters.0),
+            voters: plan.map(|plan| plan.voters.0),
             elections: steps.iter().map(|step| step.elections).sum(),
             exposure_seconds,
             steps,
             reasons,
             checks: found.checks.clone(),
-        }
+            node_steps: Vec::new(),
+            hooks,
+            freeze,
+            server_versions: ServerVersions::of(plan, |_| None),
+            notes: Vec::new(),
+            erases: planned_erasure(spec.operation(), request, plan, now),
+            schedule: schedule::line(request, now),
+            fallback_types: request.fallback_types.clone().unwrap_or_default(),
+            requested_types: request.types_to_try(),
+            awaited_node: None,
+            is_strict: false,
+            spec,
+        };
+        view.node_steps = view.list_node_steps();
+        view.notes = view.list_notes(plan);
+        view
     }
 
     /// Whether the plan is refused, unless its only obstacle is a change freeze or the lack of a worker.
@@ -174,7 +254,7 @@ fn steps(found: &Assessment) -> Vec<PlannedStep> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aggregate::Operation;
+
     use crate::test_history::request;
     use crate::text::screen::{Form, Screen};
     use crate::update::event::{CheckOutcome, Severity, Window};
@@ -196,6 +276,18 @@ mod tests {
 
     fn found(checks: Vec<PlannedCheck>) -> Assessment {
         Assessment { checks, reasons: vec![], missing: vec![], plan: None, steps: vec![], cluster_id: String::new() }
+    }
+
+    fn plan(request: &UpdateRequested, found: &Assessment, refused: Vec<Reason>) -> PlanView {
+        PlanView::new(
+            request,
+            ResolvedSpec::default(),
+            found,
+            refused,
+            HookNames::default(),
+            None,
+            Timestamp::UNIX_EPOCH,
+        )
     }
 
     #[test]
@@ -225,8 +317,8 @@ mod tests {
             of("b", "inMemoryDatabase", CheckOutcome::Unknown),
         ];
         let request = serde_json::from_value(serde_json::json!({ "cluster": "prod" })).unwrap();
-        let text = Screen::of_lines(PlanView::of(&request, &found(checks), vec![]).finding_lines(false, Form::Full))
-            .to_string();
+        let text =
+            Screen::of_lines(plan(&request, &found(checks), vec![]).finding_lines(false, Form::Full)).to_string();
         assert!(text.contains("not checked there: scavengeRunning, inMemoryDatabase"), "{text}");
         assert!(text.matches("warning").count() == 2 && text.contains("inMemoryDatabase: b: unknown"), "{text}");
     }
@@ -253,9 +345,9 @@ mod tests {
             of("esdb-2", "8 MiB to 2 MiB"),
             of("esdb-3", "4 MiB to 2 MiB"),
         ];
-        let view = PlanView::of(&request(), &found(checks.clone()), vec![]);
+        let view = plan(&request(), &found(checks.clone()), vec![]);
         assert_eq!(
-            view.to_string(),
+            view.text(false),
             "\
 READY, with warnings: a resize of prod to m6i.xlarge can start
 warning  vcpuQuota: unknown: x
@@ -288,8 +380,8 @@ note     diskUnknown: unknown: x
             remedy: "repair it".into(),
         };
         let reasons = vec![reason("spotInstance")];
-        let view = PlanView::of(&request(), &Assessment { reasons, ..found(refused) }, vec![]);
-        let text = view.to_string();
+        let view = plan(&request(), &Assessment { reasons, ..found(refused) }, vec![]);
+        let text = view.text(false);
         let begins = "NOT READY: a resize of prod to m6i.xlarge would be rejected\nREFUSED  spotInstance: x\n         required: better\n         fix: repair it\n";
         assert!(text.starts_with(begins), "{text}");
         assert!(
@@ -305,11 +397,8 @@ note     diskUnknown: unknown: x
                 found: reason.clone(),
                 ..check(reason::EXPOSURE, CheckOutcome::Unknown, Severity::Info)
             };
-            let view = PlanView::of(&request(), &found(vec![exposure]), vec![]);
-            let has_reason = |verbose| {
-                view.impact(&Wording::new(&view, &Operation::Resize), verbose)
-                    .any(|fact| fact.sentence.contains(&reason))
-            };
+            let view = plan(&request(), &found(vec![exposure]), vec![]);
+            let has_reason = |verbose| view.impact(verbose).any(|fact| fact.sentence.contains(&reason));
             assert_eq!((has_reason(false), has_reason(true)), (is_shown, true), "{reason}");
         }
     }
@@ -345,18 +434,15 @@ note     diskUnknown: unknown: x
     fn verdicts() {
         let passed = || vec![check("ownMachine", CheckOutcome::Passed, Severity::Refuse)];
         let warned = vec![check("vcpuQuota", CheckOutcome::Unknown, Severity::Warn)];
-        assert_eq!(PlanView::of(&request(), &found(passed()), vec![]).verdict, "ready");
-        assert_eq!(PlanView::of(&request(), &found(warned), vec![]).verdict, "readyWithWarnings");
+        assert_eq!(plan(&request(), &found(passed()), vec![]).verdict, "ready");
+        assert_eq!(plan(&request(), &found(warned), vec![]).verdict, "readyWithWarnings");
         let unseen = Assessment { missing: vec!["esdb-1 has not responded".into()], ..found(passed()) };
-        let view = PlanView::of(&request(), &unseen, vec![]);
+        let view = plan(&request(), &unseen, vec![]);
         assert_eq!((view.verdict, view.reasons[0].code.as_str()), ("refused", "clusterNotObservable"));
-        assert!(view.to_string().contains("\nREFUSED  clusterNotObservable: esdb-1 has not responded\n"));
+        assert!(view.text(false).contains("\nREFUSED  clusterNotObservable: esdb-1 has not responded\n"));
         let reason = |code: &str| Reason { code: code.into(), ..view.reasons[0].clone() };
-        let codes: Vec<String> = PlanView::of(&request(), &unseen, vec![reason("clusterBusy")])
-            .reasons
-            .into_iter()
-            .map(|r| r.code)
-            .collect();
+        let codes: Vec<String> =
+            plan(&request(), &unseen, vec![reason("clusterBusy")]).reasons.into_iter().map(|r| r.code).collect();
         assert_eq!(codes, ["clusterBusy", "clusterNotObservable"], "both reasons are reported");
     }
 }

@@ -13,7 +13,6 @@ const MULTIPLES: [u8; 14] = [2, 3, 4, 6, 8, 9, 10, 12, 16, 18, 24, 32, 48, 96];
 const MAX_EDITS: usize = 2;
 
 /// The reason as it is displayed: if one of the `requested` types has a mistyped size, the remedy is the correction.
-#[doc(hidden)]
 pub fn with_nearest_size(refusal: &Reason, requested: impl IntoIterator<Item = InstanceType>) -> Reason {
     let mut shown = refusal.clone();
     if refusal.code != reason::UNKNOWN_INSTANCE_TYPE {

@@ -7,18 +7,17 @@ use super::fact::Fact;
 use super::findings::passed_line;
 use super::verdict::PlanVerdict;
 use super::{PlanView, PlannedStep};
-use crate::aggregate::Operation;
+use crate::aggregate::{Disruption, Operation};
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
+use crate::domain::reason::AWS_ACCOUNT_DIFFERS;
 use crate::text::operation::{preposition, with_arguments};
 use crate::text::screen::{Form, Screen, Text, node_lines};
 use crate::text::{plain, role_word, short_seconds};
 use crate::update::event::{CheckOutcome, PlannedCheck};
 use crate::update::plan::NO_HISTORY;
-use crate::update::state::ACCOUNT_DIFFERS;
 
 /// What a terminal shows if a node gets a smaller type.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
     /// The resources that each node uses now.
@@ -27,60 +26,20 @@ pub struct Usage {
     pub capacity: Option<String>,
 }
 
-/// The parts of a plan's text that depend on the operation.
-pub(crate) struct Wording {
-    /// The update, as the subject of the headline.
-    pub(super) update: String,
-    /// Whether every node stays in service.
-    pub(super) keeps_serving: bool,
-    /// Whether a warning makes the plan not ready.
-    pub(super) is_strict: bool,
-    /// Whether a canary replaces the election of the leader's step with its own.
-    pub(super) has_canary: bool,
-    /// The node that must be back before the update can start.
-    pub(super) awaited_node: Option<NodeName>,
-    /// Lines below the steps.
-    pub(super) details: Vec<Fact>,
-    /// The last lines: the effects on applications.
-    pub(super) notes: Vec<Fact>,
-}
-
-impl Wording {
-    /// The wording for an operation that takes each node out of service, without details.
-    pub(crate) fn new(view: &PlanView, operation: &Operation) -> Self {
-        let article = if matches!(operation, Operation::Run(_)) { "" } else { "a " };
-        let target = match &view.target_instance_type {
-            Some(target) if *operation == Operation::Resize => format!(" to {target}"),
-            _ => String::new(),
-        };
-        let update =
-            format!("{article}{} {} {}{target}", with_arguments(operation), preposition(operation), view.cluster);
-        Self {
-            update,
-            keeps_serving: false,
-            is_strict: false,
-            has_canary: false,
-            awaited_node: None,
-            details: Vec::new(),
-            notes: Vec::new(),
-        }
-    }
-}
-
 impl PlanView {
     /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
     /// every check and its requirement.
-    pub(crate) fn render(&self, wording: &Wording, verbose: bool) -> Screen {
-        let mut screen = Screen::of_lines([self.headline(wording)]);
+    pub(crate) fn render(&self, verbose: bool) -> Screen {
+        let mut screen = Screen::of_lines([self.headline()]);
         screen.push_all(self.finding_lines(verbose, Form::Full));
 
         if self.shows_steps(verbose) {
             screen.push("");
             screen.push_all(self.aws_account_fact().map(|fact| fact.sentence));
-            screen.append(self.table(wording, verbose));
+            screen.append(self.table(verbose));
             if self.has_work() {
-                screen.push_all(wording.details.iter().map(|fact| fact.sentence.as_str()));
-                screen.push_all(self.impact(wording, verbose).map(|fact| fact.sentence));
+                screen.push_all(self.details(verbose).into_iter().map(|fact| fact.sentence));
+                screen.push_all(self.impact(verbose).map(|fact| fact.sentence));
             }
         }
 
@@ -91,11 +50,11 @@ impl PlanView {
     }
 
     /// The same for a terminal, where the findings and their remedies come last.
-    pub(crate) fn render_short(&self, headline: Text, wording: &Wording, usage: &Usage) -> Screen {
+    pub(crate) fn render_short(&self, headline: Text, usage: &Usage) -> Screen {
         let mut screen = Screen::of_lines([headline]);
         let findings = self.finding_lines(false, Form::Short);
         if self.shows_steps(false) {
-            let facts = self.short_facts(wording, usage);
+            let facts = self.short_facts(usage);
             screen.push("");
             screen.append(self.step_lines(usage));
             if !facts.is_empty() {
@@ -111,7 +70,7 @@ impl PlanView {
     }
 
     /// The labelled lines below the steps, for a terminal.
-    fn short_facts(&self, wording: &Wording, usage: &Usage) -> Vec<Fact> {
+    fn short_facts(&self, usage: &Usage) -> Vec<Fact> {
         let mut facts = Vec::new();
         if let Some(account) = self.aws_account_fact() {
             facts.push(account);
@@ -120,12 +79,23 @@ impl PlanView {
             facts.push(Fact::option("New size", capacity));
         }
         if self.has_work() {
-            facts.extend(wording.details.clone());
+            facts.extend(self.details(false));
             if !self.is_refused() {
-                facts.extend(self.impact(wording, false));
+                facts.extend(self.impact(false));
             }
         }
         facts
+    }
+
+    /// The update, as the subject of the headline.
+    fn subject(&self) -> String {
+        let operation = self.spec.operation();
+        let article = if matches!(operation, Operation::Run(_)) { "" } else { "a " };
+        let target = match &self.target_instance_type {
+            Some(target) if *operation == Operation::Resize => format!(" to {target}"),
+            _ => String::new(),
+        };
+        format!("{article}{} {} {}{target}", with_arguments(operation), preposition(operation), self.cluster)
     }
 
     /// The steps of a refused plan are not useful yet.
@@ -134,13 +104,14 @@ impl PlanView {
     }
 
     fn aws_account_fact(&self) -> Option<Fact> {
-        let is_account = |c: &&PlannedCheck| c.code == ACCOUNT_DIFFERS && CheckStatus::of(c) == CheckStatus::Passed;
+        let is_account = |c: &&PlannedCheck| c.code == AWS_ACCOUNT_DIFFERS && CheckStatus::of(c) == CheckStatus::Passed;
         let check = self.checks.iter().find(is_account)?;
         Some(Fact::new("AWS account", &check.found, &passed_line(check)))
     }
 
-    pub(super) fn headline(&self, wording: &Wording) -> String {
-        let Wording { update, is_strict, awaited_node, .. } = wording;
+    pub(super) fn headline(&self) -> String {
+        let Self { is_strict, awaited_node, .. } = self;
+        let update = self.subject();
         let outlook = if !self.has_work() {
             "would change nothing: no node needs updating".to_owned()
         } else if let Some(node) = awaited_node {
@@ -175,7 +146,7 @@ impl PlanView {
         Screen::of_lines(node_lines(&rows))
     }
 
-    fn table(&self, wording: &Wording, verbose: bool) -> Screen {
+    fn table(&self, verbose: bool) -> Screen {
         let mut titles = vec!["STEP", "NODE", "ROLE", "INSTANCE", "TYPE"];
         if verbose {
             titles.extend(["OUT OF SERVICE", "ELECTIONS", "ZONE", "ADDRESS"]);
@@ -193,7 +164,7 @@ impl PlanView {
             if verbose {
                 let out_of_service = match &step.already {
                     Some(_) => "skipped".into(),
-                    None if wording.keeps_serving => "no".into(),
+                    None if self.spec.disruption() == Disruption::None => "no".into(),
                     None => approximate_duration(step.out_of_service_seconds),
                 };
                 let zone = step.zone.clone().unwrap_or_else(|| "?".into());
@@ -205,14 +176,14 @@ impl PlanView {
     }
 
     /// The lines on leader elections and the time out of service.
-    pub(super) fn impact(&self, wording: &Wording, verbose: bool) -> impl Iterator<Item = Fact> {
-        let elections = self.write_pauses(wording, verbose);
-        let out_of_service = self.time_out_of_service(wording, verbose);
-        elections.into_iter().chain(out_of_service).chain(wording.notes.clone())
+    pub(super) fn impact(&self, verbose: bool) -> impl Iterator<Item = Fact> {
+        let elections = self.write_pauses(verbose);
+        let out_of_service = self.time_out_of_service(verbose);
+        elections.into_iter().chain(out_of_service).chain(self.notes.clone())
     }
 
-    fn write_pauses(&self, wording: &Wording, verbose: bool) -> Option<Fact> {
-        if wording.has_canary {
+    fn write_pauses(&self, verbose: bool) -> Option<Fact> {
+        if self.spec.spec().canary.is_some() {
             return Some(super::canary::planned_elections());
         }
 
@@ -228,9 +199,9 @@ impl PlanView {
         }
     }
 
-    fn time_out_of_service(&self, wording: &Wording, verbose: bool) -> Option<Fact> {
+    fn time_out_of_service(&self, verbose: bool) -> Option<Fact> {
         let nodes = |text: &str, sentence: &str| Some(Fact::new("Nodes", text, sentence));
-        if wording.keeps_serving {
+        if self.spec.disruption() == Disruption::None {
             return nodes("all stay in service", "Every node stays in service.");
         }
         if self.exposure_seconds.is_some() {

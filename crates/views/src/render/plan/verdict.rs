@@ -18,7 +18,6 @@ impl PlanVerdict {
 }
 
 impl PlanView {
-    #[doc(hidden)]
     pub fn verdict(&self) -> PlanVerdict {
         match self.verdict {
             PlanVerdict::READY => PlanVerdict::Ready,
@@ -28,7 +27,6 @@ impl PlanView {
         }
     }
 
-    #[doc(hidden)]
     pub fn is_refused(&self) -> bool {
         self.verdict() == PlanVerdict::Refused
     }

@@ -1,11 +1,11 @@
 //! History rows for the event types and fields that were added after `Event` was released.
 
 use super::{foreign_change, join, optional, rebooted, start_failed, with_attempt};
-use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::{
     CapacityReserved, ElectionPurpose, Extension, History, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult,
 };
 use crate::domain::ids::Revision;
+use crate::domain::reason::{INTERRUPTED, OUTCOME_UNKNOWN};
 use crate::domain::scavenge::reclaimed;
 use crate::recorded::canary::measurement;
 use crate::recorded::drift::tools;
@@ -13,7 +13,6 @@ use crate::text::gate::gate_name;
 use crate::text::operation::{options, run_name, with_arguments};
 use crate::text::short_seconds;
 use crate::update::event::{Event, TaskEnded};
-use crate::update::state::OUTCOME_UNKNOWN;
 
 /// The details for an event of an added type.
 pub(super) fn essence(extension: &Extension) -> String {

@@ -4,10 +4,10 @@ mod added;
 
 use std::fmt;
 
-use crate::aggregate::codes::INTERRUPTED;
-use crate::aggregate::{Extension, History, Spec, describe_foreign_change};
+use crate::aggregate::{Extension, History, describe_foreign_change};
 use crate::domain::catch_up::DataKept;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
+use crate::domain::reason::{INSTANCE_NOT_RUNNING, INTERRUPTED, NODE_ANSWERS, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF};
 use crate::domain::words::count;
 use crate::recorded::old_streams::ec2_message_by_text;
 use crate::recorded::why::Why;
@@ -15,7 +15,7 @@ use crate::text::operation::{change_noun, options, preposition};
 use crate::text::screen::{Form, Screen, Text};
 use crate::text::{names, plain, short_seconds};
 use crate::update::event::*;
-use crate::update::state::{Body, NODE_ANSWERS, NOT_BEGUN, NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, node_of};
+use crate::update::state::{Body, Recorded, node_of};
 
 /// The row for one event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,8 +37,7 @@ impl Line {
     pub fn in_history(recorded: &Recorded, history: &History) -> Self {
         let extension = history.extension(recorded.revision);
         Self::described_by(recorded, extension, |event| match (event, extension) {
-            (Event::UpdateRequested(e), _) if recorded.revision == Revision(0) => request(e, history.update().spec()),
-            // Only the first request has a known operation.
+            (Event::UpdateRequested(e), _) if recorded.revision == Revision(0) => request(e),
             (Event::UpdateRequested(e), _) => {
                 join([format!("another request for {}", e.cluster), by_and_why(&e.by, &e.why)])
             }
@@ -124,7 +123,6 @@ fn details(line: &Line, recorded: &Recorded) -> Text {
 }
 
 /// An event as a line of a log, like the `Display` of its [`Line`].
-#[doc(hidden)]
 pub fn log_line(recorded: &Recorded, history: &History) -> Text {
     let line = Line::in_history(recorded, history);
     if line.essence.is_empty() {
@@ -135,7 +133,6 @@ pub fn log_line(recorded: &Recorded, history: &History) -> Text {
 }
 
 /// Every event of an update. A terminal gets each date once, and no revisions.
-#[doc(hidden)]
 pub fn screen(history: &History, form: Form) -> Screen {
     if form == Form::Full {
         return Screen::of_table(&TITLES, history.recorded().iter().map(|recorded| full_row(recorded, history)));
@@ -254,7 +251,7 @@ fn start_failed(e: &InstanceStartFailed, ec2_message: Option<&str>) -> String {
 fn rebooted(e: &InstanceRebooted, ec2_message: Option<&str>) -> String {
     let outcome = optional(&e.code, |code| match code.as_str() {
         NODE_ANSWERS => "not rebooted: the node is responding again".to_owned(),
-        NOT_RUNNING => "not rebooted: the instance is not running".to_owned(),
+        INSTANCE_NOT_RUNNING => "not rebooted: the instance is not running".to_owned(),
         code => format!("rejected by EC2: {}", ec2_error(code, ec2_message)),
     });
     join([e.instance.to_string(), outcome])
@@ -264,7 +261,8 @@ fn recovery_start(used: bool) -> String {
     if used { "recovery start".into() } else { String::new() }
 }
 
-fn request(e: &UpdateRequested, spec: &Spec) -> String {
+fn request(e: &UpdateRequested) -> String {
+    let spec = &e.spec;
     join([
         format!("{} {} {}", change_noun(spec), preposition(&spec.operation), e.cluster),
         optional(&e.target_instance_type, |t| format!("to {t}")),
@@ -302,7 +300,7 @@ pub fn extended_essence(event: Option<&Event>, extension: Option<&Extension>) ->
 /// The details of a row: a short summary of the event, without its type and node.
 pub fn essence(event: &Event) -> String {
     match event {
-        Event::UpdateRequested(e) => request(e, &e.strategy.into()),
+        Event::UpdateRequested(e) => request(e),
         Event::PauseRequested(e) => by_and_why(&e.by, &e.why),
         Event::ResumeRequested(e) => by_and_why(&e.by, &e.why),
         Event::CancelRequested(e) => {
@@ -404,10 +402,12 @@ pub fn essence(event: &Event) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::aggregate::Entry;
     use crate::test_history::HistoryBuilder;
 
     fn text(history: &[Recorded]) -> String {
-        history.iter().map(|r| format!("{}\n", Line::of(r))).collect()
+        let folded = history.iter().cloned().map(Entry::from).collect();
+        history.iter().map(|r| format!("{}\n", Line::in_history(r, &folded))).collect()
     }
 
     #[test]

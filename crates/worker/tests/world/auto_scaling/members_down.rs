@@ -208,7 +208,7 @@ async fn a_cancelled_update_without_a_node_says_that_it_waits_for_its_group() {
     let mut details = String::new();
     for _ in 0..30 {
         let stream = rig.read().await;
-        details += &esdb_rollout_views::why::why(rig.update, stream.state(), rig.clock.wall()).unwrap().detail;
+        details += &esdb_rollout_views::why::why(rig.update, stream.state(), &stream, rig.clock.wall()).unwrap().detail;
         sleep(SECOND).await;
     }
     assert!(details.contains(GROUP), "{details}");

@@ -922,9 +922,9 @@ async fn a_node_that_only_this_worker_cannot_reach_is_not_down_and_does_not_dela
     until_parked(&rig, "nodeNotReached").await;
 
     let stream = rig.read().await;
-    let progress = Progress::of(rig.update, stream.state(), stream.recorded(), rig.clock.wall());
+    let progress = Progress::of(rig.update, stream.state(), &stream, rig.clock.wall());
     assert_eq!(progress.verdict, "parked", "{progress}");
-    assert_eq!(progress.trouble(), None, "the node is running: {progress}");
+    assert!(progress.not_running.is_empty(), "the node is running: {progress}");
 
     stop.send(Stop::AtSafePoint).unwrap();
     tokio::time::timeout(seconds(10), worker).await.expect("the worker exits without waiting").unwrap().unwrap();

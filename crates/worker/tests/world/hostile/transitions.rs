@@ -6,9 +6,10 @@ use std::fmt::Write;
 
 use esdb_rollout_core::aggregate::Activity;
 use esdb_rollout_core::codec::decode;
+use esdb_rollout_core::domain::reason::{FENCE_NOT_WRITTEN, INSTANCE_STOPPED, STOP_NOT_DONE};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::update::event::{Event, Kind};
-use esdb_rollout_core::update::state::{FENCE_NOT_WRITTEN, FOREIGN_STOP, InHand, STOP_NOT_DONE, State, Step, fold};
+use esdb_rollout_core::update::state::{InHand, State, Step, fold};
 use serde_json::{Value, json};
 
 use super::{fixtures, real_history, stored};
@@ -80,7 +81,7 @@ fn facts(current: &InHand) -> Vec<(String, String, Value)> {
                 &[("", "returnTicket", json!(false)), (" by ticket", "returnTicket", json!(true))]
             }
             "ForeignChangeSeen" => &[
-                ("", "what", json!(FOREIGN_STOP)),
+                ("", "what", json!(INSTANCE_STOPPED)),
                 (" stop not done", "what", json!(STOP_NOT_DONE)),
                 (" tag not written", "what", json!(FENCE_NOT_WRITTEN)),
             ],

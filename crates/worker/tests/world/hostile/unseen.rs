@@ -6,24 +6,25 @@ pub mod instance;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::domain::ids::{Incarnation, InstanceId, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::domain::watch::ClusterWatch;
 use esdb_rollout_core::update::audit::audit;
 use esdb_rollout_core::update::event::PlannedMember;
+use esdb_rollout_core::update::lifecycle::{AddedFacts, Proposal, propose};
 use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_core::update::observed::{InstanceSeen, Observed, Policy, StoreSeen};
-use esdb_rollout_core::update::react::{Next, react};
-use esdb_rollout_core::update::state::{Recorded, State};
-use esdb_rollout_views::article::StatusDocument;
-use esdb_rollout_views::progress::Progress;
+use esdb_rollout_views::article::status_document;
 use esdb_rollout_views::timeline::Line;
+use esdb_rollout_views::trouble::{Account, Heard};
 use uuid::Uuid;
 
 /// Checks that the decision is deterministic, that the audit rejects any call it decides on, and that every view
 /// renders. EC2 reports `reported` as the state of every instance, or reports nothing.
-pub fn look(history: &[Recorded], state: &State, reported: Option<InstanceState>, now: Moment) {
+pub fn look(history: &History, reported: Option<InstanceState>, now: Moment) {
+    let state = history.state();
     let members = state.plan.iter().flat_map(|p| &p.members);
     let seen = |member: &PlannedMember, reported| {
         let instance = instance::instance(member.instance.clone(), member.old_type.clone(), reported);
@@ -62,16 +63,20 @@ pub fn look(history: &[Recorded], state: &State, reported: Option<InstanceState>
         wall: jiff::Timestamp::UNIX_EPOCH,
     };
 
-    let next = react(state, &observed, now);
-    assert_eq!(next, react(state, &observed, now), "the decision is deterministic");
+    let spec = history.update().spec().clone().into();
+    let decide = || propose(state, &spec, AddedFacts::default(), &observed, now);
+    let next = decide();
+    assert_eq!(next, decide(), "the decision is deterministic");
 
-    if let Next::Act(action) = &next {
+    if let Proposal::Act(action) = &next {
         assert!(audit(action, state, &observed, now).is_err(), "{} passed the audit without observations", action.call);
     }
 
     let wall = jiff::Timestamp::UNIX_EPOCH;
-    assert!(!Progress::of(UpdateId(Uuid::nil()), state, history, wall).to_string().is_empty());
+    assert!(
+        !Account::in_history(UpdateId(Uuid::nil()), history, &Heard::default(), wall).progress.to_string().is_empty()
+    );
 
-    serde_json::to_string(&StatusDocument::of(state, history, wall)).expect("the status document serializes");
-    assert!(history.iter().all(|recorded| !Line::of(recorded).to_string().is_empty()));
+    serde_json::to_string(&status_document(history, wall)).expect("the status document serializes");
+    assert!(history.recorded().iter().all(|recorded| !Line::in_history(recorded, history).to_string().is_empty()));
 }

@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
-use esdb_rollout_core::aggregate::{ResolvedSpec, Spec};
+use esdb_rollout_core::aggregate::ResolvedSpec;
 use esdb_rollout_core::domain::ids::NodeName;
-use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, PauseRequested, ResumeRequested};
+use esdb_rollout_core::update::event::{
+    ApprovalGranted, CancelRequested, PauseRequested, ResumeRequested, UpdateRequested,
+};
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::{SimWorld, World};
 use esdb_rollout_views::trouble::{Account, Heard};
-use esdb_rollout_worker::{Neighbours, preview_for};
+use esdb_rollout_worker::{Neighbours, preview};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -240,10 +242,10 @@ async fn a_canary_without_a_resized_voter_is_refused() {
         let mut data = request_data(10);
         data["targetInstanceType"] = json!(target);
         data["nodes"] = json!([node]);
-        let spec = ResolvedSpec::from(Spec::take(&mut data).unwrap());
-        let request = serde_json::from_value(data).unwrap();
+        let request: UpdateRequested = serde_json::from_value(data).unwrap();
+        let spec = ResolvedSpec::from(request.spec.clone());
 
-        let plan = preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[]).await;
+        let plan = preview(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[]).await;
         let is_impossible = plan.assessment.reasons.iter().any(|reason| reason.code == "canaryImpossible");
         assert_eq!(is_impossible, is_refused);
     }

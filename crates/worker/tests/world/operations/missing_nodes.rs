@@ -3,10 +3,10 @@
 use esdb_rollout_core::domain::ids::{NodeName, UpdateId};
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::update::plan::Assessment;
-use esdb_rollout_rig::{Snapshot, quick_world, request};
+use esdb_rollout_rig::{Snapshot, put_spec, quick_world, request};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::status::Status;
-use esdb_rollout_worker::{ClusterHandle, ClusterPoller, NodeMapping, preview_for};
+use esdb_rollout_worker::{ClusterHandle, ClusterPoller, NodeMapping, preview};
 
 use super::*;
 
@@ -86,14 +86,14 @@ pub(super) fn document(spec: &Spec, mut fields: Value) -> Value {
 
 async fn plan(rig: &Rig, handle: &ClusterHandle, spec: Spec, fields: Value) -> Assessment {
     let request = serde_json::from_value(document(&spec, fields)).unwrap();
-    preview_for(handle, &Default::default(), &*rig.log, &rig.clock, &spec.into(), &request, &[]).await.assessment
+    preview(handle, &Default::default(), &*rig.log, &rig.clock, &spec.into(), &request, &[]).await.assessment
 }
 
 /// Requests another update, and returns a rig for it.
 pub(super) async fn submit(rig: &Rig, spec: Spec, fields: Value) -> Rig {
     let next = Rig { update: UpdateId(Uuid::from_u128(rig.update.0.as_u128() + 1)), ..rig.share() };
     let mut data = document(&spec, fields);
-    spec.put(&mut data);
+    put_spec(&spec, &mut data);
     append_request(&next, data).await;
     next
 }

@@ -38,7 +38,7 @@ use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::Reason;
 use esdb_rollout_core::update::task::Run;
-use esdb_rollout_rig::{Rig, Snapshot};
+use esdb_rollout_rig::{Rig, Snapshot, put_spec};
 use esdb_rollout_sim::world::SimWorld;
 use esdb_rollout_views::trouble::{Account, Heard};
 use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Stop, Terms, WorkerError};
@@ -215,7 +215,7 @@ fn patch() -> Spec {
 async fn start(rig: &Rig, spec: &Spec) {
     let resizes = spec.operation == Operation::Resize;
     let mut data = json!({ "cluster": "prod", "targetInstanceType": resizes.then_some("m6i.xlarge") });
-    spec.put(&mut data);
+    put_spec(&spec, &mut data);
     append_request(rig, data).await;
 }
 

@@ -6,10 +6,10 @@ use esdb_rollout_core::domain::instance::{ACCEPTS_TAG, TypeInfo};
 use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{EventLog, Fleet, FleetError};
 use esdb_rollout_core::update::plan::{Assessment, Waiver};
-use esdb_rollout_rig::quick_world;
+use esdb_rollout_rig::{put_spec, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::World;
-use esdb_rollout_worker::preview_for;
+use esdb_rollout_worker::preview;
 
 use super::missing_nodes::{document, refusals, resize, rollback_of, warnings};
 use super::*;
@@ -63,7 +63,7 @@ async fn plan(rig: &Rig, spec: Spec, fields: Value, waived: &[&str]) -> Assessme
     let waivers: Vec<_> = waived.iter().map(waiver).collect();
     let handle = rig.worker(0).clusters[&"prod".into()].clone();
     let request = serde_json::from_value(document(&spec, fields)).unwrap();
-    preview_for(&handle, &Default::default(), &*rig.log, &rig.clock, &spec.into(), &request, &waivers).await.assessment
+    preview(&handle, &Default::default(), &*rig.log, &rig.clock, &spec.into(), &request, &waivers).await.assessment
 }
 
 fn refused_checks(assessment: &Assessment) -> BTreeSet<&str> {
@@ -225,7 +225,7 @@ async fn a_probe_makes_the_first_write_to_a_cluster_only_with_consent() {
         let mut spec = resize();
         spec.probe = Some(Default::default());
         let mut data = document(&spec, json!({ "nodes": ["esdb-4"] }));
-        spec.put(&mut data);
+        put_spec(&spec, &mut data);
         append_request(&rig, data).await;
         let commands = SeparateStore { cluster: probed.log.clone(), allows_writes };
         let (task, stop) = rig.spawn_with(rig.worker(0), Arc::new(commands));

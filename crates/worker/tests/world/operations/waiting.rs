@@ -4,7 +4,7 @@ use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::instance::FENCE_TAG;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::update::event::{PauseRequested, ResumeRequested};
-use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_rig::{Rig, put_spec, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -20,7 +20,7 @@ async fn request(rig: &Rig, mut data: Value) {
 
 fn slow_scavenge() -> Value {
     let mut data = json!({ "nodes": ["esdb-4"] });
-    Spec::new(Operation::Scavenge(Scavenge::default())).put(&mut data);
+    put_spec(&Spec::new(Operation::Scavenge(Scavenge::default())), &mut data);
     data["scavenge"] = json!({ "throttlePercent": 5 });
     data
 }

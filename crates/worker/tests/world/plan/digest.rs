@@ -203,7 +203,7 @@ async fn estimates_use_past_updates_and_the_digest_is_stable_until_the_cluster_c
     let assess = |request: UpdateRequested| {
         let handle = handle.clone();
         let rig = rig.share();
-        async move { preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment }
+        async move { rig.preview(&handle, &request, &[]).await.assessment }
     };
     let exposure = |checks: &[PlannedCheck]| checks.iter().find(|c| c.code == "exposure").unwrap().outcome;
 

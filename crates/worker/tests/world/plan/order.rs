@@ -17,12 +17,12 @@ fn order_of(assessment: &Assessment) -> Vec<NodeName> {
 async fn a_voter_that_is_down_is_first_in_the_plan_and_in_the_update() {
     let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
-    let healthy = preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment;
+    let healthy = rig.preview(&handle, &restart(), &[]).await.assessment;
     let last_follower = order_of(&healthy)[LAST_FOLLOWER].clone();
 
     rig.world.with(|w| w.freeze(index_of(w, &last_follower)));
     tokio::time::sleep(Duration::from_secs(30)).await;
-    let assessment = preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment;
+    let assessment = rig.preview(&handle, &restart(), &[]).await.assessment;
     assert_eq!(order_of(&assessment)[0], last_follower);
     let plan = assessment.plan.as_ref().unwrap();
     assert_eq!(plan.digest, healthy.plan.unwrap().digest, "health is not part of the digest");
@@ -41,7 +41,7 @@ async fn a_voter_that_is_down_is_first_in_the_plan_and_in_the_update() {
 async fn only_a_restart_that_no_update_caused_moves_a_voter_forward() {
     let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
-    let planned = async || order_of(&preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment);
+    let planned = async || order_of(&rig.preview(&handle, &restart(), &[]).await.assessment);
     let by_role = planned().await;
     let (_worker, _stop) = rig.spawn(0);
     let run = async |n: u128, request: UpdateRequested| {
@@ -77,7 +77,7 @@ async fn only_a_restart_that_no_update_caused_moves_a_voter_forward() {
 async fn a_worker_that_takes_over_knows_which_restarts_earlier_updates_caused() {
     let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
-    let by_role = order_of(&preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment);
+    let by_role = order_of(&rig.preview(&handle, &restart(), &[]).await.assessment);
 
     let one_follower = with(restart(), serde_json::json!({ "nodes": [by_role[LAST_FOLLOWER]] }));
     rig.run_to_end(one_follower, Duration::from_secs(3600)).await;

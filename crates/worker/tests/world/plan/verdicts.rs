@@ -5,7 +5,7 @@ use esdb_rollout_core::domain::auto_scaling::{AttachedVolume, GroupAccess, Launc
 use esdb_rollout_core::domain::capacity::{ReservationInspection, WantedPlace};
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_rig::access::Access;
-use esdb_rollout_worker::{Neighbours, preview_for, resolve_spec};
+use esdb_rollout_worker::{Neighbours, preview, resolve_spec};
 
 use super::*;
 
@@ -122,7 +122,7 @@ async fn assess_in_a_group(spec: &Spec, request: UpdateRequested, alter: fn(&mut
     alter(&mut handle);
 
     let spec = resolve_spec(spec, &"prod".into(), &Access(GroupAccess::Suspend));
-    preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[]).await.assessment
+    preview(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[]).await.assessment
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

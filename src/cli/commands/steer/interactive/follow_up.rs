@@ -114,7 +114,7 @@ impl Control<'_> {
         let verb = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" };
         let mut action = verb.to_owned();
         if let Some(name) = resolved.subject.cluster()
-            && self.settings.config.clusters.len() > 1
+            && self.config.clusters.len() > 1
         {
             action += &format!(" {}", plain(name.as_str()));
         }

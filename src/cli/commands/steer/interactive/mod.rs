@@ -29,7 +29,8 @@ use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, note_screen};
 use crate::cli::output::status::run_command;
 use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::config::Settings;
+use crate::cli::wire::Adapters;
+use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Event;
@@ -37,9 +38,6 @@ use crate::views::current_node::last_known;
 use crate::views::hearing::Hearing;
 use crate::views::plain;
 use crate::views::screen::Screen;
-
-/// The released target, which JSON logs show and `RUST_LOG` filters on.
-const LOG_TARGET: &str = "esdb_rollout::cli::commands::control";
 
 /// An update that the user has agreed to run in this process. The command for it is stored.
 pub(crate) struct Accepted {
@@ -55,7 +53,7 @@ pub(crate) struct Control<'a> {
     /// Whether to do what a script would, and to accept the offer.
     pub yes: bool,
     pub asked: &'a ByAndWhy,
-    pub settings: &'a Settings,
+    pub config: &'a Config,
     pub log: &'a dyn EventLog,
     pub clock: &'a dyn Clock,
     /// The last monitor of a lease holder. A new one would take seconds to confirm a missing heartbeat again.
@@ -120,7 +118,7 @@ impl Control<'_> {
     }
 
     fn polls(&self) -> ClusterPolls<'_> {
-        ClusterPolls { config: &self.settings.config, clients: Some(self.settings), clock: self.clock }
+        ClusterPolls { config: &self.config, clients: Some(&Adapters), clock: self.clock }
     }
 
     /// Neither `--yes` nor pending input is an answer. Such input may be the rest of a pasted block.
@@ -237,7 +235,7 @@ impl Control<'_> {
 
 /// A read that only a question needs does not change the command's result.
 fn or_no_offer<T>(read: Result<T, Failure>) -> Option<T> {
-    read.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "cannot prepare the question")).ok()
+    read.inspect_err(|error| tracing::debug!(%error, "cannot prepare the question")).ok()
 }
 
 /// Names the node that the update has out of service, according to its stream.

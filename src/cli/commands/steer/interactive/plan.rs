@@ -16,18 +16,18 @@ use crate::cli::wire::{fleet_without_prompt, handle, identify_own_machine, neigh
 use crate::ports::{Clock, SystemClock};
 use crate::update::event::Reason;
 use crate::views::plain;
-use crate::views::plan::OperationPlan;
+use crate::views::plan::PlanView;
 
 /// A rollback may be urgent, and the worker runs the same checks.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What this machine knows about a new update.
 pub(super) enum Planned {
-    Accepted(OperationPlan),
+    Accepted(PlanView),
     /// There is no plan to show, because of this cause.
     Unavailable(String),
     Refused {
-        plan: OperationPlan,
+        plan: PlanView,
         /// Whether the request must not be recorded. Otherwise a worker may still accept it.
         is_binding: bool,
         /// The lines that give an `apply` for the same change, if there is one.
@@ -45,7 +45,7 @@ impl Control<'_> {
             Err(_) => return Planned::Unavailable(format!("the checks took over {} s", TIMEOUT.as_secs())),
         };
 
-        let planned = PlannedFollowUp { follow_up, plan: plan.view(), unfinished: unfinished.as_ref() };
+        let planned = PlannedFollowUp { follow_up, plan: &plan, unfinished: unfinished.as_ref() };
         let outlook = planned.judge(is_alone, self.clock);
         let is_binding = matches!(outlook, Outlook::Rejected(_));
         match outlook {
@@ -62,15 +62,15 @@ impl Control<'_> {
         }
     }
 
-    async fn run_checks(&self, follow_up: &FollowUp) -> Result<OperationPlan, Failure> {
+    async fn run_checks(&self, follow_up: &FollowUp) -> Result<PlanView, Failure> {
         let name = &follow_up.request.cluster;
-        let (cluster, fleet) = fleet_without_prompt(name, self.settings).await?;
+        let (cluster, fleet) = fleet_without_prompt(name, self.config).await?;
         let own_machine = identify_own_machine(&fleet).await?;
-        let handle = handle(cluster, self.settings.cluster_dns(name), fleet.running_on(own_machine))?;
+        let handle = handle(cluster, fleet.running_on(own_machine))?;
 
-        let target = PlanTarget { cluster: &handle, neighbours: &neighbours(&self.settings.config, name) };
+        let target = PlanTarget { cluster: &handle, neighbours: &neighbours(&self.config, name) };
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
-        Ok(plan_follow_up(follow_up, &KnownCommands::of_client(self.settings), target, self.log, &clock).await)
+        Ok(plan_follow_up(follow_up, &KnownCommands::of_client(self.config), target, self.log, &clock).await)
     }
 }
 

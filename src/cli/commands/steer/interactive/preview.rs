@@ -14,13 +14,14 @@ use crate::cli::commands::steer::headline::subject;
 use crate::cli::output::print::note_screen;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::freezes::ActiveFreezes;
+use crate::cli::wire::Adapters;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason;
 use crate::domain::words::count;
 use crate::ports::Clock;
 use crate::update::event::{Event, UpdateRequested};
 use crate::views::operator_actions::gates_line;
-use crate::views::plan::{OperationPlan, Usage, not_yet};
+use crate::views::plan::{PlanView, Usage, not_yet};
 use crate::views::screen::{Screen, Text, ago, node_lines};
 use crate::views::status::Status;
 use crate::views::trouble::Heard;
@@ -76,7 +77,7 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
     let clock = control.clock;
     let request = &follow_up.request;
     let is_alone = control.is_alone(&request.cluster).await;
-    let undoes_subject = follow_up.spec.rolls_back == Some(resolved.subject.update);
+    let undoes_subject = follow_up.request.spec.rolls_back == Some(resolved.subject.update);
     let mut screen = if undoes_subject { later_updates(resolved, clock) } else { Screen::default() };
     let verb = if undoes_subject { "Roll back " } else { "Retry " };
     let headline = Text::from(verb).then(mention(&resolved.subject, clock));
@@ -101,7 +102,7 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
     }
 
     if is_alone {
-        screen.push_all(KnownCommands::of_client(control.settings).undefined_command(&follow_up.spec));
+        screen.push_all(KnownCommands::of_client(control.config).undefined_command(&follow_up.request.spec));
     }
     screen.push_all(resolved.kept_nodes().as_ref().map(forecast));
     screen.push_all(resolved.caveat(follow_up));
@@ -123,8 +124,8 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
 }
 
 /// Prints the `screen` of a plan that would be rejected, and returns the error.
-fn reject(mut screen: Screen, follow_up: &FollowUp, plan: &OperationPlan, alternative: &[String]) -> Failure {
-    if !alternative.is_empty() && plan.view().reasons.iter().any(|refusal| refusal.code == reason::CLUSTER_BUSY) {
+fn reject(mut screen: Screen, follow_up: &FollowUp, plan: &PlanView, alternative: &[String]) -> Failure {
+    if !alternative.is_empty() && plan.reasons.iter().any(|refusal| refusal.code == reason::CLUSTER_BUSY) {
         screen.push("With `apply`, --supersede cancels that update. If it is still needed, request it again later.");
     }
     note_screen(&screen);
@@ -136,9 +137,9 @@ fn reject(mut screen: Screen, follow_up: &FollowUp, plan: &OperationPlan, altern
 
 /// Says when or whether the new update starts.
 fn start(planned: &Planned, follow_up: &FollowUp) -> Option<&'static str> {
-    let is_immediate = follow_up.spec.rolls_back.is_some() && follow_up.request.window.is_none();
+    let is_immediate = follow_up.request.spec.rolls_back.is_some() && follow_up.request.window.is_none();
     match planned {
-        Planned::Accepted(plan) if !plan.view().has_work() => Some("At present, no node needs updating."),
+        Planned::Accepted(plan) if !plan.has_work() => Some("At present, no node needs updating."),
         Planned::Accepted(_) if is_immediate => Some("It starts now, despite windows and freezes."),
         _ if is_immediate => Some("It starts if its checks pass, despite windows and freezes."),
         Planned::Unavailable(_) => Some("Its checks may still reject it."),
@@ -201,8 +202,8 @@ async fn outages(control: &Control<'_>, resolved: &Resolved, cluster: &ClusterNa
     let latest = resolved.recent.iter().rfind(|tracked| tracked.is_for(cluster) && tracked.state().plan.is_some());
     let Some(latest) = latest else { return Vec::new() };
 
-    let Control { settings, clock, .. } = *control;
-    let polls = ClusterPolls { config: &settings.config, clients: Some(settings), clock };
+    let Control { config, clock, .. } = *control;
+    let polls = ClusterPolls { config, clients: Some(&Adapters), clock };
     let poll = polls.poll(cluster, latest.members()).await;
     let status = Status::of(cluster, poll.as_ref(), &latest.history, clock.wall());
     status.notices.iter().map(|notice| notice.advice(clock.wall())).collect()

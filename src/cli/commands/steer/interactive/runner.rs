@@ -45,7 +45,7 @@ impl Control<'_> {
 
     /// Whether the cluster is configured here, and no standing worker is configured or was heard recently.
     pub(super) async fn is_alone(&self, cluster: &ClusterName) -> bool {
-        if self.settings.standing_worker || !self.settings.config.clusters.contains_key(cluster) {
+        if self.config.standing_worker || !self.config.clusters.contains_key(cluster) {
             return false;
         }
         Heartbeats::new(Some(cluster.clone()), self.clock.now()).finds_none_recently(self.log).await

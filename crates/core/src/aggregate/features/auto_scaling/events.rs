@@ -7,7 +7,6 @@ use crate::domain::stored::stored;
 stored! {
     /// The state of an Auto Scaling group when it is adopted, or before a member is taken down. Recorded again if the
     /// group's owner suspends it later.
-    #[non_exhaustive]
     struct GroupObserved {
         /// The group's name.
         group: String,
@@ -18,7 +17,6 @@ stored! {
     }
 
     /// Intent: suspend processes of an Auto Scaling group. They are resumed before the update ends.
-    #[non_exhaustive]
     struct GroupSuspendRequested {
         /// The group's name.
         group: String,
@@ -27,7 +25,6 @@ stored! {
     }
 
     /// The outcome of a `GroupSuspendRequested`.
-    #[non_exhaustive]
     struct GroupSuspended {
         /// The group's name.
         group: String,
@@ -41,7 +38,6 @@ stored! {
 
     /// Processes of an Auto Scaling group were resumed outside the update. No further node is taken down until an
     /// operator allows it.
-    #[non_exhaustive]
     struct GroupSuspensionLifted {
         /// The group's name.
         group: String,
@@ -50,8 +46,6 @@ stored! {
     }
 
     /// The lease holder tried to suspend processes again while the event store had no leader, and so without an intent.
-    #[doc(hidden)]
-    #[non_exhaustive]
     struct GroupSuspensionRestored {
         /// The group's name.
         group: String,
@@ -66,7 +60,6 @@ stored! {
     }
 
     /// Intent: resume the processes that the update suspended. Every member passes the group's health checks.
-    #[non_exhaustive]
     struct GroupResumeRequested {
         /// The group's name.
         group: String,
@@ -75,7 +68,6 @@ stored! {
     }
 
     /// The outcome of a `GroupResumeRequested`.
-    #[non_exhaustive]
     struct GroupResumed {
         /// The group's name.
         group: String,
@@ -88,7 +80,6 @@ stored! {
     }
 
     /// The update ends without resuming an Auto Scaling group. Its successor or an operator must resume it.
-    #[non_exhaustive]
     struct GroupLeftSuspended {
         /// The group's name.
         group: String,
@@ -103,8 +94,6 @@ stored! {
     }
 
     /// Processes that a superseded update left suspended, and that its successor must resume.
-    #[doc(hidden)]
-    #[non_exhaustive]
     struct AdoptedGroup {
         /// The group's name.
         group: String,

@@ -156,7 +156,6 @@ impl GroupState {
 
 impl Update {
     /// The groups that this update left for `successor` to resume.
-    #[doc(hidden)]
     pub fn groups_left_to(&self, successor: UpdateId) -> Vec<AdoptedGroup> {
         let mut left = Vec::new();
         for (name, group) in &self.groups.by_name {

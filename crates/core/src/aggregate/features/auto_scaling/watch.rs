@@ -52,13 +52,11 @@ impl GroupWatch {
     }
 
     /// Like [`Self::observe_health`], with the member that has each problem.
-    #[doc(hidden)]
     pub fn observe_member_health(&mut self, name: &str, sent: Moment, problems: Vec<HealthProblem>) {
         self.0.entry(name.to_owned()).or_default().health = Some((sent, problems));
     }
 
     /// Notes the start or the outcome of a recovery suspension.
-    #[doc(hidden)]
     pub fn observe_recovery(&mut self, name: &str, call: RecoverySuspension) {
         let reads = self.0.entry(name.to_owned()).or_default();
         reads.unrecorded = Some(UnrecordedSuspension::merged(reads.unrecorded.take(), call));

@@ -6,7 +6,6 @@ use crate::domain::stored::stored;
 
 stored! {
     /// A resized voter will be tried as the leader before another voter is selected.
-    #[non_exhaustive]
     struct CanarySelected {
         /// The canary.
         node: NodeName,
@@ -18,7 +17,6 @@ stored! {
     }
 
     /// The probe's writes under one leader: the canary, or the leader that it is compared with.
-    #[non_exhaustive]
     struct LeaderMeasured {
         /// The leader.
         node: NodeName,
@@ -39,7 +37,6 @@ stored! {
     }
 
     /// Intent: change a voter's priority for an election, or restore it afterwards.
-    #[non_exhaustive]
     struct ElectionPriorityRequested {
         /// The voter.
         node: NodeName,
@@ -50,7 +47,6 @@ stored! {
     }
 
     /// The voter reports its original priority again, or its instance is not running.
-    #[non_exhaustive]
     struct ElectionPriorityRestored {
         /// The voter.
         node: NodeName,
@@ -59,7 +55,6 @@ stored! {
     }
 
     /// Which leader an election is meant to produce.
-    #[non_exhaustive]
     enum ElectionPurpose {
         /// The canary.
         Canary,
@@ -70,7 +65,6 @@ stored! {
     }
 
     /// Intent: make the leader resign.
-    #[non_exhaustive]
     struct ElectionRequested {
         /// The leader.
         node: NodeName,
@@ -86,7 +80,6 @@ stored! {
     }
 
     /// An election has had a winner for five seconds, and remote probes have reported them; or it was not held.
-    #[non_exhaustive]
     struct ElectionEnded {
         /// The winner. Without one, the node that was to resign.
         node: NodeName,
@@ -99,7 +92,6 @@ stored! {
     }
 
     /// The canary is the leader, and is watched from now on. Recorded again after a pause.
-    #[non_exhaustive]
     struct CanaryStarted {
         /// The canary.
         node: NodeName,
@@ -110,14 +102,12 @@ stored! {
     }
 
     /// The canary has led for the requested time without a failure. It stays the leader.
-    #[non_exhaustive]
     struct CanaryPassed {
         /// The canary.
         node: NodeName,
     }
 
     /// Why a canary failed.
-    #[non_exhaustive]
     enum CanaryFault {
         /// Its median write is both twice the previous leader's and 50 ms more, or is 100 ms more.
         SlowWrites,
@@ -132,7 +122,6 @@ stored! {
     }
 
     /// The canary has failed, and so has the update. The canary resigns, and the request's `onFailure` applies.
-    #[non_exhaustive]
     struct CanaryFailed {
         /// The canary.
         node: NodeName,
@@ -145,7 +134,6 @@ stored! {
     }
 
     /// Another voter leads in place of the failed canary.
-    #[non_exhaustive]
     struct CanaryReplaced {
         /// The new leader.
         node: NodeName,

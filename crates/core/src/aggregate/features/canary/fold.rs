@@ -17,7 +17,6 @@ use crate::update::state::State;
 
 /// A voter that is tried as the leader.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Canary {
     pub selected: CanarySelected,
     /// The leader that the canary is compared with.
@@ -251,7 +250,6 @@ impl Canary {
     }
 }
 
-#[doc(hidden)]
 impl Update {
     /// The latest canary.
     pub fn canary(&self) -> Option<&Canary> {

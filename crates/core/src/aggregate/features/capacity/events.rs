@@ -6,7 +6,6 @@ use crate::domain::stored::stored;
 
 stored! {
     /// The outcome of a `CapacityRequested`.
-    #[non_exhaustive]
     struct CapacityReserved {
         /// The node.
         node: NodeName,

@@ -5,7 +5,6 @@ use crate::domain::stored::stored;
 
 stored! {
     /// What a command restarts.
-    #[non_exhaustive]
     enum RestartKind {
         /// The server process. A restart counts from the start of the command.
         Process,
@@ -14,7 +13,6 @@ stored! {
     }
 
     /// The action to take when a declared restart is not seen in time.
-    #[non_exhaustive]
     enum OnRestartTimeout {
         /// The update continues, with a warning.
         Continue,
@@ -26,7 +24,6 @@ stored! {
 
     /// The restart that a command declares.
     #[derive(Copy)]
-    #[non_exhaustive]
     struct DeclaredRestart {
         /// Whether the service or the machine restarts.
         kind: RestartKind,
@@ -37,7 +34,6 @@ stored! {
     }
 
     /// Records the process that serves after a command. The declared restart is seen when another process replaces it.
-    #[non_exhaustive]
     struct RestartAwaited {
         /// The node.
         node: NodeName,
@@ -46,7 +42,6 @@ stored! {
     }
 
     /// The restart that a command declared has happened.
-    #[non_exhaustive]
     struct RestartSeen {
         /// The node.
         node: NodeName,
@@ -55,7 +50,6 @@ stored! {
     }
 
     /// The restart that a command declared was not seen, and the update continues.
-    #[non_exhaustive]
     struct RestartNotSeen {
         /// The node.
         node: NodeName,
@@ -85,7 +79,6 @@ impl DeclaredRestart {
 
 /// How long a command may run, and what it restarts.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct CommandTerms {
     pub timeout_seconds: f64,
     pub restart: Option<DeclaredRestart>,

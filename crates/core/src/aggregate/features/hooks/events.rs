@@ -8,7 +8,6 @@ use crate::domain::stored::stored;
 
 stored! {
     /// When a hook runs.
-    #[non_exhaustive]
     enum Hook {
         /// Before a node is selected.
         BeforeNode,
@@ -20,7 +19,6 @@ stored! {
 
     /// The hooks of an update. Each is given as a command name or as the host of a URL.
     #[derive(Default, Eq)]
-    #[non_exhaustive]
     struct HookNames {
         /// Runs before each node.
         before_node?: String,
@@ -31,7 +29,6 @@ stored! {
     }
 
     /// Intent to run a hook. From this event on, `after_node` is due for the node.
-    #[non_exhaustive]
     struct HookStarted {
         /// The node.
         node: NodeName,
@@ -48,7 +45,6 @@ stored! {
     }
 
     /// One attempt of a hook finished, with its outcome.
-    #[non_exhaustive]
     struct HookEnded {
         /// The node.
         node: NodeName,
@@ -70,7 +66,6 @@ stored! {
     }
 
     /// The update continues although a hook has not succeeded for a node.
-    #[non_exhaustive]
     struct HookSkipped {
         /// The node.
         node: NodeName,
@@ -81,7 +76,6 @@ stored! {
     }
 
     /// The result of the `while_out` health check changed.
-    #[non_exhaustive]
     struct HealthChanged {
         /// The node for which the check ran.
         node: NodeName,

@@ -6,7 +6,6 @@ use crate::domain::stored::stored;
 
 stored! {
     /// A member is down, and not because of this update. Repeated if its instance is then found stopped or terminated.
-    #[non_exhaustive]
     struct MemberDown {
         /// The member.
         node: NodeName,
@@ -20,7 +19,6 @@ stored! {
     }
 
     /// A member that was down is running again.
-    #[non_exhaustive]
     struct MemberUp {
         /// The member.
         node: NodeName,
@@ -29,7 +27,6 @@ stored! {
     }
 
     /// The update continues without a read-only replica, after a retry or in a rollback.
-    #[non_exhaustive]
     struct ReplicaLeftOut {
         /// The replica.
         node: NodeName,
@@ -40,7 +37,6 @@ stored! {
     }
 
     /// Why an update continues without a read-only replica that is running.
-    #[non_exhaustive]
     enum LeftOutCause {
         /// Its peers report it alive, but the worker cannot reach it.
         Unreachable,
@@ -49,7 +45,6 @@ stored! {
     }
 
     /// Fewer than a majority of the voters were running. If the cluster is the event store, this is recorded afterwards.
-    #[non_exhaustive]
     struct QuorumLost {
         /// The voters that were down, including one that this update had stopped.
         nodes: Vec<NodeName>,
@@ -61,7 +56,6 @@ stored! {
     }
 
     /// A majority of the voters is running again, and has a leader.
-    #[non_exhaustive]
     struct QuorumRestored {
         /// When the outage ended.
         until: jiff::Timestamp,
@@ -70,7 +64,6 @@ stored! {
 
 impl ReplicaLeftOut {
     /// The replica's condition, in a word.
-    #[doc(hidden)]
     pub fn condition(&self) -> String {
         self.cause.map_or_else(|| "down".to_owned(), |cause| cause.to_string())
     }

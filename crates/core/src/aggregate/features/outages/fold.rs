@@ -14,7 +14,6 @@ const OUTAGES_MAX: usize = 1000;
 
 /// A period in which a member was down outside the update's plan, or the cluster had no quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Outage {
     /// The member, or `None` for the quorum.
     pub node: Option<NodeName>,
@@ -29,7 +28,6 @@ pub struct Outage {
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct Outages(Vec<Outage>);
 
-#[doc(hidden)]
 impl Update {
     /// The outages, in the order in which they were recorded.
     pub fn outages(&self) -> &[Outage] {

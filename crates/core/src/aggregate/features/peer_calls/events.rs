@@ -5,7 +5,6 @@ use crate::domain::stored::stored;
 
 stored! {
     /// A node that the update has restarted responds to the worker, but denies its peers' calls.
-    #[non_exhaustive]
     struct PeerCallsDenied {
         /// The node.
         node: NodeName,
@@ -14,7 +13,6 @@ stored! {
     }
 
     /// A node that denied its peers' calls has accepted one.
-    #[non_exhaustive]
     struct PeerCallsAccepted {
         /// The node.
         node: NodeName,

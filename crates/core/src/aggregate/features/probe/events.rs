@@ -5,7 +5,6 @@ use crate::domain::stored::stored;
 stored! {
     /// Added to `WritesProbed`: the interval that the worker's own probe measured.
     #[derive(Copy)]
-    #[non_exhaustive]
     struct ProbeInterval {
         /// Start of the interval.
         measured_from: jiff::Timestamp,

@@ -8,7 +8,6 @@ use crate::update::event::WritesProbed;
 
 /// The measurements of the write probes.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ProbeWatch {
     /// Measurements since the last `WritesProbed`.
     pub unrecorded: Option<WritesProbed>,
@@ -19,7 +18,6 @@ pub struct ProbeWatch {
 
 /// Whether write availability is known.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub enum ProbeStatus {
     /// This worker's probe is not running.
     #[default]

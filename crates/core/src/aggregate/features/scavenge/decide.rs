@@ -23,7 +23,7 @@ use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, NodeResult, UpdateCompleted, UpdateFailed};
 use crate::update::lifecycle::is_put_off;
 use crate::update::limits::{DELAY_CALLS_AFTER, LASTING, SILENT_FOR};
-use crate::update::spec::SCAVENGE_TIMEOUT;
+use crate::update::operation::SCAVENGE_TIMEOUT;
 
 const POLL_EVERY: Duration = Duration::from_secs(5);
 

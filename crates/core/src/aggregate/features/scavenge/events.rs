@@ -6,7 +6,6 @@ use crate::domain::stored::stored;
 
 stored! {
     /// The purpose of a scavenge run. A node's runs follow this order, and each must succeed before the next starts.
-    #[non_exhaustive]
     enum ScavengeStep {
         /// A `syncOnly` run that finishes any stopped or interrupted scavenge.
         FinishStopped,
@@ -17,7 +16,6 @@ stored! {
     }
 
     /// Intent: start a scavenge run on a node.
-    #[non_exhaustive]
     struct ScavengeRequested {
         /// The node.
         node: NodeName,
@@ -28,7 +26,6 @@ stored! {
     }
 
     /// The node has started the requested scavenge run.
-    #[non_exhaustive]
     struct ScavengeStarted {
         /// The node.
         node: NodeName,
@@ -37,7 +34,6 @@ stored! {
     }
 
     /// A scavenge run finished, with its outcome.
-    #[non_exhaustive]
     struct ScavengeEnded {
         /// The node.
         node: NodeName,
@@ -54,7 +50,6 @@ stored! {
     }
 
     /// Why a task is stopped.
-    #[non_exhaustive]
     enum StopReason {
         /// The update is paused, cancelled or rolled back, or its window has closed.
         Suspended,
@@ -63,7 +58,6 @@ stored! {
     }
 
     /// Intent: stop a node's scavenge.
-    #[non_exhaustive]
     struct TaskStopRequested {
         /// The node.
         node: NodeName,

@@ -8,7 +8,6 @@ use crate::domain::stored::stored;
 
 stored! {
     /// Why a projection or subscription group is listed.
-    #[non_exhaustive]
     enum WorkloadState {
         /// It may still return in time, or the leader could not be read.
         Awaited,
@@ -20,7 +19,6 @@ stored! {
 
     /// The projections or subscription groups that were active before a leader change, and have not been since.
     #[derive(Default)]
-    #[non_exhaustive]
     struct InterruptedWorkloads {
         /// The state of each. A group is named `STREAM::GROUP`.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -32,7 +30,6 @@ stored! {
     }
 
     /// What has not continued since the update's leader changes.
-    #[non_exhaustive]
     struct Workloads {
         /// The epoch of the last leader that was asked to resign.
         epoch: i32,
@@ -45,7 +42,6 @@ stored! {
     }
 
     /// Added to the events in [`WorkloadFields::EVENTS`].
-    #[non_exhaustive]
     struct WorkloadFields {
         /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
         workloads: Workloads,

@@ -34,7 +34,6 @@ impl RecordedWorkloads {
 
 impl Update {
     /// The projections and subscription groups that have not continued since this update's leader changes.
-    #[doc(hidden)]
     pub fn workloads(&self) -> Option<&Workloads> {
         self.workloads.latest.as_ref()
     }

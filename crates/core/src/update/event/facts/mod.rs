@@ -148,7 +148,6 @@ with_requester! {
 
 impl Reason {
     /// Like [`Self::new`], with a code from the table.
-    #[doc(hidden)]
     pub fn of(code: Code, found: impl Into<String>, wanted: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { code: code.into(), found: found.into(), wanted: wanted.into(), remedy: remedy.into() }
     }

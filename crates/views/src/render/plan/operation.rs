@@ -1,26 +1,15 @@
-//! Adds the operation's details to a plan: the steps on each node, the hooks, the write probe and the change freeze.
+//! The details of a plan's operation: the steps on each node, the hooks, the write probe and the change freeze.
 
-use std::collections::BTreeSet;
-
-use jiff::Timestamp;
-use serde::{Serialize, Serializer};
-use serde_json::json;
-
-use super::canary;
 use super::fact::Fact;
-use super::findings::node_label;
 use super::nearest_size::with_nearest_size;
-use super::text::{Usage, Wording};
-use super::{PlanView, schedule};
-use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec, Update};
-use crate::domain::ids::{InstanceType, NodeName, UpdateId};
-use crate::domain::reason::Code;
-use crate::text::operation::{planned_erasure, with_arguments};
+use super::text::Usage;
+use super::{PlanView, canary};
+use crate::aggregate::{Disruption, Hook, Operation, Update};
+use crate::domain::ids::{InstanceType, UpdateId};
+use crate::domain::reason::{Code, FROZEN};
+use crate::text::operation::with_arguments;
 use crate::text::screen::{Form, Screen, Text};
-use crate::text::server_versions::ServerVersions;
-use crate::update::event::{Reason, UpdateRequested};
-use crate::update::plan::Assessment;
-use crate::update::state::FROZEN;
+use crate::update::event::UpdatePlanned;
 
 /// The explanation of `--hold-capacity`, shown below a plan.
 const RESERVED_CAPACITY: &str = "
@@ -37,106 +26,16 @@ const ALL_SUBSCRIBERS: &str = "must resubscribe when their node restarts or resi
 const PERSISTENT_SUBSCRIBERS: &str =
     "of persistent subscriptions are disconnected when the leader resigns, and must resubscribe";
 
-/// A change freeze, as shown in a plan.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct PlannedFreeze {
-    until: Timestamp,
-    /// Who froze the cluster, until when, and why.
-    message: String,
-}
-
-impl PlannedFreeze {
-    /// A freeze that ends at `until`.
-    pub fn new(until: Timestamp, message: String) -> Self {
-        Self { until, message }
-    }
-
-    /// Returns the refusal if the freeze is still in effect when the update is due to start.
-    fn blocks(&self, request: &UpdateRequested, now: Timestamp) -> Option<Reason> {
-        if schedule::due_start(request, now) >= self.until {
-            return None;
-        }
-        Some(Reason::of(
-            Code::FROZEN,
-            self.message.clone(),
-            "no change freeze when the update is due to start",
-            "end the freeze, or schedule the update with --not-before; `start` accepts the request, which then waits",
-        ))
-    }
-}
-
-/// A [`PlanView`] of any operation.
-#[derive(Clone, Debug, PartialEq)]
-pub struct OperationPlan {
-    view: PlanView,
-    spec: ResolvedSpec,
-    hooks: HookNames,
-    freeze: Option<PlannedFreeze>,
-    server_versions: ServerVersions,
-    /// What a scavenge erases if it is requested now.
-    erases: Option<String>,
-    schedule: Option<String>,
-    fallback_types: Vec<InstanceType>,
-    /// The target types and the fallback types.
-    requested_types: BTreeSet<InstanceType>,
-    low_priority_canary: Option<Fact>,
-    awaited_node: Option<NodeName>,
-    /// Whether the text calls a plan with warnings not ready.
-    #[doc(hidden)]
-    pub is_strict: bool,
-}
-
-impl OperationPlan {
-    /// Builds the plan from an assessment at `now`. `refused` lists additional reasons to refuse the request.
-    pub fn new(
-        (request, spec): (&UpdateRequested, ResolvedSpec),
-        found: &Assessment,
-        mut refused: Vec<Reason>,
-        hooks: HookNames,
-        freeze: Option<PlannedFreeze>,
-        now: Timestamp,
-    ) -> Self {
-        // A change freeze does not block a rollback.
-        if spec.spec().rolls_back.is_none()
-            && let Some(freeze) = &freeze
-            && let Some(refusal) = freeze.blocks(request, now)
-        {
-            refused.push(refusal);
-        }
-
-        let mut assessment = found.clone();
-        if let Some(warning) = schedule::past_start(request, now) {
-            assessment.checks.push(warning);
-        }
-
-        let plan = found.plan.as_ref();
-        let has_canary = spec.spec().canary.is_some();
-        Self {
-            view: PlanView::of(request, &assessment, refused),
-            schedule: schedule::line(request, now),
-            fallback_types: request.fallback_types.clone().unwrap_or_default(),
-            requested_types: request.types_to_try(),
-            low_priority_canary: if has_canary { plan.and_then(canary::low_priority) } else { None },
-            server_versions: ServerVersions::of(plan, |_| None),
-            erases: planned_erasure(spec.operation(), request, plan, now),
-            spec,
-            hooks,
-            freeze,
-            awaited_node: None,
-            is_strict: false,
-        }
-    }
-
+impl PlanView {
     /// Reports a node that is down and that keeps the superseded update `old` from ending. A resize needs no repair,
     /// because it returns such a node to its previous type.
-    #[doc(hidden)]
     pub fn note_superseded(&mut self, id: UpdateId, old: &Update) {
         let Some(node) = old.node_out_of_service() else { return };
         if old.spec().operation.is_reversible() {
             return;
         }
 
-        for check in &mut self.view.checks {
+        for check in &mut self.checks {
             if check.code == Code::MEMBER_DOWN.as_str() && check.node.as_ref() == Some(node) {
                 check.remedy = Some(format!(
                     "unless it is only restarting, repair {node} first, by hand: update {id} ends only once that node \
@@ -147,47 +46,38 @@ impl OperationPlan {
         }
     }
 
-    /// The verdict, the nodes and the checks.
-    pub fn view(&self) -> &PlanView {
-        &self.view
-    }
-
     /// Formats the plan as text. With `verbose`, shows every check.
     pub fn text(&self, verbose: bool) -> String {
         self.screen(verbose).to_string()
     }
 
-    #[doc(hidden)]
     pub fn screen(&self, verbose: bool) -> Screen {
-        let mut screen = self.shown_view().render(&self.wording(verbose), verbose);
+        let mut screen = self.shown_view().render(verbose);
         screen.append(self.afterword());
         screen
     }
 
     /// The plan for a terminal.
-    #[doc(hidden)]
     pub fn short_screen(&self, usage: &Usage) -> Screen {
-        self.short_screen_under(self.view.headline(&self.wording(false)).into(), usage)
+        self.short_screen_under(self.headline().into(), usage)
     }
 
     /// The same with another headline than the verdict.
-    #[doc(hidden)]
     pub fn short_screen_under(&self, headline: Text, usage: &Usage) -> Screen {
-        let mut screen = self.shown_view().render_short(headline, &self.wording(false), usage);
+        let mut screen = self.shown_view().render_short(headline, usage);
         screen.append(self.afterword());
         screen
     }
 
     /// Whether the short screen ends with a labelled line, so that further ones need no blank line before them.
-    #[doc(hidden)]
     pub fn ends_with_a_label(&self) -> bool {
-        self.view.finding_lines(false, Form::Short).is_empty() && self.afterword().blocks().is_empty()
+        self.finding_lines(false, Form::Short).is_empty() && self.afterword().blocks().is_empty()
     }
 
     /// The view with the remedies that are only displayed. JSON has the ones that a worker would store.
-    fn shown_view(&self) -> PlanView {
-        let mut view = self.view.clone();
-        for refusal in &self.view.reasons {
+    fn shown_view(&self) -> Self {
+        let mut view = self.clone();
+        for refusal in &self.reasons {
             let shown = with_nearest_size(refusal, self.requested_types.iter().cloned());
             if shown == *refusal {
                 continue;
@@ -199,18 +89,6 @@ impl OperationPlan {
         view
     }
 
-    fn wording(&self, verbose: bool) -> Wording {
-        Wording {
-            keeps_serving: self.spec.disruption() == Disruption::None,
-            is_strict: self.is_strict,
-            has_canary: self.spec.spec().canary.is_some(),
-            awaited_node: self.awaited_node.clone(),
-            details: self.details(verbose),
-            notes: self.notes(),
-            ..Wording::new(&self.view, self.spec.operation())
-        }
-    }
-
     /// What reserving capacity costs, and what a scavenge erases.
     fn afterword(&self) -> Screen {
         let mut screen = Screen::default();
@@ -218,7 +96,7 @@ impl OperationPlan {
             screen.push_all(RESERVED_CAPACITY.lines());
         }
 
-        let has_valid_steps = !self.view.is_refused() || self.view.only_lacks_a_worker();
+        let has_valid_steps = !self.is_refused() || self.only_lacks_a_worker();
         if has_valid_steps && let Some(cut_off) = &self.erases {
             screen.push_all(format!("\nThe scavenge erases {cut_off}.\n").lines());
         }
@@ -226,15 +104,15 @@ impl OperationPlan {
     }
 
     /// What the cluster's applications will notice. Neither the verdict nor the digest depends on it.
-    fn notes(&self) -> Vec<Fact> {
+    pub(super) fn list_notes(&self, plan: Option<&UpdatePlanned>) -> Vec<Fact> {
         let mut notes = Vec::new();
-        if !self.view.has_work() {
+        if !self.has_work() {
             return notes;
         }
 
         if self.spec.disruption() != Disruption::None {
             notes.push(Fact::new("Subscribers", ALL_SUBSCRIBERS, &format!("Subscribers {ALL_SUBSCRIBERS}.")));
-        } else if self.view.elections > 0 {
+        } else if self.elections > 0 {
             notes.push(Fact::new("Consumers", PERSISTENT_SUBSCRIBERS, &format!("Consumers {PERSISTENT_SUBSCRIBERS}.")));
         }
 
@@ -252,14 +130,14 @@ impl OperationPlan {
             ));
         }
 
-        if let Some(note) = &self.low_priority_canary {
-            notes.push(note.clone());
+        if spec.canary.is_some() {
+            notes.extend(plan.and_then(canary::low_priority));
         }
         notes
     }
 
     /// The lines below the steps. What is off, or the same in most plans, needs `verbose`.
-    fn details(&self, verbose: bool) -> Vec<Fact> {
+    pub(super) fn details(&self, verbose: bool) -> Vec<Fact> {
         let spec = self.spec.spec();
         let mut facts = Vec::new();
 
@@ -279,7 +157,7 @@ impl OperationPlan {
         let hooks = self.describe_hooks();
         let has_custom_steps = hooks.is_some() || spec.hold_capacity || matches!(spec.operation, Operation::Run(_));
         if verbose || has_custom_steps {
-            facts.push(Fact::option("Each node", &self.node_steps().join(", ")));
+            facts.push(Fact::option("Each node", &self.node_steps.join(", ")));
         }
         if verbose || hooks.is_some() {
             facts.push(Fact::option("Hooks", hooks.as_deref().unwrap_or("none in this configuration")));
@@ -291,7 +169,7 @@ impl OperationPlan {
         }
 
         let freeze = self.freeze.as_ref().map(|freeze| freeze.message.as_str());
-        let is_freeze_a_finding = self.view.reasons.iter().any(|reason| reason.code == FROZEN);
+        let is_freeze_a_finding = self.reasons.iter().any(|reason| reason.code == FROZEN);
         if !is_freeze_a_finding && (verbose || freeze.is_some()) {
             facts.push(Fact::option("Freeze", freeze.unwrap_or("none")));
         }
@@ -332,7 +210,7 @@ impl OperationPlan {
     }
 
     /// The steps performed on each node, in order.
-    fn node_steps(&self) -> Vec<String> {
+    pub(super) fn list_node_steps(&self) -> Vec<String> {
         let operation = self.spec.operation();
         let hook_step = |hook: Hook| self.hooks.get(hook).map(|name| format!("run hook `{name}`"));
 
@@ -376,39 +254,16 @@ impl OperationPlan {
     }
 }
 
-/// The fields of [`PlanView`], with the operation's own `strategy`, and a `message` in each check.
-impl Serialize for OperationPlan {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut json = serde_json::to_value(&self.view).map_err(serde::ser::Error::custom)?;
-        json["strategy"] = self.spec.operation().strategy_name().into();
-        for (index, check) in self.view.checks.iter().enumerate() {
-            let message = match node_label(check) {
-                Some(node) => format!("{node}: {}", check.found),
-                None => check.found.clone(),
-            };
-            json["checks"][index]["message"] = message.into();
-        }
-
-        json["spec"] = json!(self.spec.spec());
-        json["nodeSteps"] = json!(self.node_steps());
-        json["serverVersions"] = json!(self.server_versions);
-        json["notes"] = json!(Vec::from_iter(self.notes().into_iter().map(|fact| fact.sentence)));
-        json["hooks"] = json!(self.hooks);
-        json["freeze"] = json!(self.freeze);
-        if let Some(cut_off) = &self.erases {
-            json["erases"] = json!(cut_off);
-        }
-        json.serialize(serializer)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aggregate::Spec;
+    use crate::aggregate::{HookNames, Spec};
+    use crate::plan::PlannedFreeze;
     use crate::test_history::request;
     use crate::text::operation::erasure_cut_off;
-    use crate::update::event::Window;
+    use crate::update::event::{UpdateRequested, Window};
+    use crate::update::plan::Assessment;
+    use jiff::Timestamp;
 
     #[test]
     fn a_scavenge_states_its_cut_off_and_limits() {
@@ -442,10 +297,16 @@ mod tests {
         ] {
             let request = UpdateRequested { not_before, window, ..request() };
             let freeze = Some(PlannedFreeze::new(at("2026-12-23T00:00:00Z"), "frozen by ada".into()));
-            let requested = (&request, Spec::default().into());
-            let plan =
-                OperationPlan::new(requested, &found, vec![], HookNames::default(), freeze, at("2026-12-21T12:00:00Z"));
-            assert_eq!(plan.view().verdict, verdict, "{request:?}");
+            let plan = PlanView::new(
+                &request,
+                Spec::default().into(),
+                &found,
+                vec![],
+                HookNames::default(),
+                freeze,
+                at("2026-12-21T12:00:00Z"),
+            );
+            assert_eq!(plan.verdict, verdict, "{request:?}");
             assert_eq!(
                 plan.text(false).starts_with("NOT READY: a resize of prod to m6i.xlarge would wait"),
                 verdict == "refused"

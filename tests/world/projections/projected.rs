@@ -1,5 +1,4 @@
-//! Reads an update from the state of the `update-state` projection (`projections/update-state.js`). It is for
-//! programs that use the library; `esdb-rollout` itself reads the streams.
+//! Reads an update from the state of the `update-state` projection (`projections/update-state.js`).
 
 use std::collections::BTreeMap;
 
@@ -7,15 +6,15 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::aggregate::{Activity, Spec, means_down};
-use crate::domain::ids::{NodeName, Revision};
-use crate::domain::time::Moment;
-use crate::recorded::Span;
-use crate::update::event::*;
-use crate::update::plan::Waiver;
-use crate::update::state::{
+use esdb_rollout::domain::ids::{NodeName, Revision};
+use esdb_rollout::domain::time::Moment;
+use esdb_rollout::update::event::*;
+use esdb_rollout::update::plan::Waiver;
+use esdb_rollout::update::state::{
     AwaitedApproval, Body, End, FirstFailure, ForeignChange, Holder, InHand, NOT_RESTARTED, Recorded, State, Step,
 };
+use esdb_rollout::views::Span;
+use esdb_rollout_core::aggregate::{Activity, means_down};
 
 /// The version of the projection's state format that this module reads.
 const FORMAT: u64 = 5;
@@ -47,7 +46,6 @@ const STEPS: [Step; 19] = [
 #[derive(Clone, Debug)]
 pub struct Projected {
     revision: Revision,
-    spec: Spec,
     state: State,
     pub(super) spans: BTreeMap<NodeName, Span>,
 }
@@ -79,13 +77,11 @@ impl Projected {
         }
 
         let revision = get(stored, "revision")?;
-        let mut request = stored["request"].clone();
-        let spec = Spec::take(&mut request).ok()?;
         let assigned: Option<WorkerAssigned> = get(stored, "worker")?;
         let mut state = State {
             last: Some((revision, Uuid::nil())),
             requested_at: get(stored, "requestedAt")?,
-            request: Some(serde_json::from_value(request).ok()?),
+            request: Some(get(stored, "request")?),
             holder: assigned.map(|assigned| holder(assigned, revision)),
             accepted_at: get(stored, "acceptedAt")?,
             plan: get(stored, "plan")?,
@@ -121,17 +117,12 @@ impl Projected {
         if is_down_since_unknown(&state) {
             return None;
         }
-        Some(Projected { revision, spec, state, spans: get(stored, "spans")? })
+        Some(Projected { revision, state, spans: get(stored, "spans")? })
     }
 
     /// The revision of the last event that the projection has processed.
     pub fn revision(&self) -> Revision {
         self.revision
-    }
-
-    /// The operation and its options.
-    pub fn spec(&self) -> &Spec {
-        &self.spec
     }
 
     /// The update's state, limited to the fields that the projection keeps.
@@ -210,7 +201,6 @@ fn first_failure(stored: &Value) -> Option<FirstFailure> {
 }
 
 fn end(stored: &Value) -> Option<End> {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "only these five events end an update")]
     match serde_json::from_value::<Event>(stored.clone()).ok()? {
         Event::UpdateCompleted(e) => Some(End::Completed(e)),
         Event::UpdateFailed(e) => Some(End::Failed(e)),

@@ -1,0 +1,35 @@
+//! A change freeze, as shown in a plan.
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use super::schedule;
+use crate::domain::reason::Code;
+use crate::update::event::{Reason, UpdateRequested};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PlannedFreeze {
+    until: Timestamp,
+    /// Who froze the cluster, until when, and why.
+    pub(super) message: String,
+}
+
+impl PlannedFreeze {
+    /// A freeze that ends at `until`.
+    pub fn new(until: Timestamp, message: String) -> Self {
+        Self { until, message }
+    }
+
+    /// Returns the refusal if the freeze is still in effect when the update is due to start.
+    pub(super) fn blocks(&self, request: &UpdateRequested, now: Timestamp) -> Option<Reason> {
+        if schedule::due_start(request, now) >= self.until {
+            return None;
+        }
+        Some(Reason::of(
+            Code::FROZEN,
+            self.message.clone(),
+            "no change freeze when the update is due to start",
+            "end the freeze, or schedule the update with --not-before; `start` accepts the request, which then waits",
+        ))
+    }
+}

@@ -1,0 +1,78 @@
+//! Reads the configuration from its file and the environment.
+
+use std::path::{Path, PathBuf};
+
+use toml::Table;
+
+use super::{
+    Config, ConfigError, ConfigReader, DEFAULT_FILE, Overrides, Problem, apply_overrides, check_unique_instances,
+    clusters, commands, hooks, notify, store, text,
+};
+
+impl Config {
+    /// Reads the file that `overrides` names, or the default file if it exists, and applies the overrides.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read or is invalid. The error lists every problem.
+    pub fn load(overrides: &Overrides) -> Result<Self, ConfigError> {
+        let path = overrides.file.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_FILE));
+        let mut config = match text::read(&path) {
+            Ok(bytes) => Self::decode(&path, bytes)?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound && overrides.file.is_none() => Self::default(),
+            Err(error) => {
+                let remedy =
+                    "correct --config or ESDB_ROLLOUT_CONFIG, or write a new file with `esdb-rollout setup ADDRESS`";
+                return Err(ConfigError::read_failed(&path, &error, remedy));
+            }
+        };
+        apply_overrides(&mut config, overrides)?;
+        Ok(config)
+    }
+
+    /// Parses the bytes of a configuration file, in any supported encoding.
+    fn decode(file: &Path, bytes: Vec<u8>) -> Result<Self, ConfigError> {
+        let text =
+            text::decode(bytes).map_err(|found| ConfigError::unreadable_file(file, "text", found, text::REMEDY))?;
+        Self::parse(file, &text)
+    }
+
+    /// Parses the text of a configuration file. Paths in it are relative to the file.
+    ///
+    /// # Errors
+    /// Fails if the configuration is invalid. The error lists every problem.
+    pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigError> {
+        let table: Table = text.parse().map_err(|error| syntax_error(file, text, &error))?;
+        let mut reader = ConfigReader { file: file.to_owned(), problems: Vec::new() };
+        let mut root = reader.section(String::new(), table);
+
+        let store = store(&mut reader, &mut root);
+        let clusters = clusters(&mut reader, &mut root);
+        let cluster_names = clusters.keys().cloned().collect();
+        let notify = notify::read(&mut reader, &mut root, &cluster_names);
+        let commands = commands::read(&mut reader, &mut root, &cluster_names);
+        hooks::validate(&mut reader, &clusters, &commands);
+        let standing_worker = root.boolean(&mut reader, super::STANDING_WORKER).unwrap_or(true);
+        root.end(&mut reader);
+
+        check_unique_instances(&mut reader, &clusters);
+        if !reader.problems.is_empty() {
+            return Err(ConfigError { problems: reader.problems });
+        }
+
+        Ok(Self { file: Some(file.to_owned()), store, clusters, notify, commands, standing_worker })
+    }
+}
+
+fn syntax_error(file: &Path, text: &str, error: &toml::de::Error) -> ConfigError {
+    let line = match error.span() {
+        Some(span) => text[..span.start.min(text.len())].matches('\n').count() + 1,
+        None => 1,
+    };
+    ConfigError::one(Problem {
+        file: Some(file.to_owned()),
+        key: format!("line {line}"),
+        expected: "TOML".into(),
+        found: format!("a syntax error ({})", error.message()),
+        remedy: "correct that line".into(),
+    })
+}

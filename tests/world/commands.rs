@@ -1,0 +1,47 @@
+//! Runs subcommands on a rig's event store, without access to the nodes or EC2.
+
+use esdb_rollout::cli::failure::Failure;
+use esdb_rollout::cli::steer::follow_up::{self, RetryArgs, RollbackArgs};
+use esdb_rollout::cli::{CliCommand, ClusterPolls, CommandLine, start};
+use esdb_rollout::config::Config;
+use esdb_rollout::domain::ids::ClusterName;
+use esdb_rollout::exit::Exit;
+use esdb_rollout::ports::{Clock, EventLog};
+use esdb_rollout_core::aggregate::follow_up::Instruction;
+
+pub fn parse(line: &[&str]) -> Result<CliCommand, clap::Error> {
+    CommandLine::read_from(["x"].iter().chain(line)).map(|line| line.command)
+}
+
+pub async fn start(options: &[&str], config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let CliCommand::Start(args) = parse(&[&["start"], options].concat()).unwrap() else { unreachable!() };
+    let connect = async |_| Err("no access to EC2".to_owned());
+    start::execute(args, connect, None, log, &ClusterPolls { config, clients: None, clock }).await
+}
+
+pub async fn instruct(
+    instruction: &Instruction,
+    clusters: &[ClusterName],
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    follow_up::execute(instruction, clusters, log, &ClusterPolls { config: &Config::default(), clients: None, clock })
+        .await
+}
+
+pub async fn retry(args: RetryArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    instruct(&args.instruction(), &[], log, clock).await
+}
+
+pub async fn rollback(args: RetryArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    rollback_when(args, false, log, clock).await
+}
+
+pub async fn rollback_when(
+    RetryArgs { id, asked }: RetryArgs,
+    in_window: bool,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    instruct(&RollbackArgs { id, asked, in_window }.instruction(true), &[], log, clock).await
+}
